@@ -6,7 +6,6 @@
 //! notices is a hole in the checks, and fails the command.
 
 use std::any::Any;
-use std::collections::BTreeMap;
 use std::panic;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -254,8 +253,8 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     panic::set_hook(Box::new(|_| {}));
     let begun = Instant::now();
     let next = AtomicUsize::new(0);
-    // By number in the list, with the seconds it took.
-    let caught = Mutex::new(BTreeMap::new());
+    // The seconds that each took. One mistake may be planted in two kinds of run.
+    let caught = Mutex::new(Vec::new());
     thread::scope(|scope| {
         for _ in 0..arguments.threads.max(1) {
             scope.spawn(|| {
@@ -269,13 +268,13 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
                     };
                     println!("{canary:?}: caught after {seconds:.0} s, by seed {seed}: {what}");
                     let mut caught = caught.lock().unwrap_or_else(PoisonError::into_inner);
-                    caught.insert(*canary, seconds);
+                    caught.push(seconds);
                 }
             });
         }
     });
     let caught = caught.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let slowest = caught.values().copied().fold(0.0, f64::max);
+    let slowest = caught.iter().copied().fold(0.0, f64::max);
     println!(
         "canaries: {} planted, {} caught, slowest {slowest:.0} s",
         chosen.len(),
