@@ -395,7 +395,7 @@ impl Inner {
     }
 
     fn push(&mut self, write: impl FnOnce(&mut BytesMut) -> Result<(), jute::Error>) -> usize {
-        if self.end.is_some() {
+        if matches!(self.end, Some(End::AfterFlush(_) | End::AtOnce(_))) {
             return 0;
         }
         let before = self.frames.len();

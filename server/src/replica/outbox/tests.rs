@@ -219,3 +219,16 @@ fn an_orderly_end_does_not_undo_an_abrupt_one() {
     inner.end_with(End::AfterFlush(Disconnect::SessionRefused));
     assert_eq!(inner.end, Some(End::AtOnce(Disconnect::SlowReader)));
 }
+
+#[test]
+fn a_client_that_is_sent_away_still_gets_the_answers_to_what_it_has_asked() {
+    let outbox = outbox();
+    outbox.lock().leave(Disconnect::Draining);
+    let bytes = outbox
+        .lock()
+        .push_reply(Xid(1), Zxid(7), Ok(&Response::Empty));
+    let mut sent = BytesMut::new();
+    let end = outbox.take(&mut sent);
+    assert_eq!(end, Some(End::AfterAnswers(Disconnect::Draining)));
+    assert_eq!((bytes, sent.len()), (20, 20));
+}
