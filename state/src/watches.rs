@@ -14,6 +14,7 @@
 //! construction. Only the counts that operators read still tell the tables apart.
 
 mod path_hasher;
+mod paths;
 mod rearm;
 mod watchers;
 
@@ -21,7 +22,6 @@ use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
 
-use hashbrown::HashTable;
 use hashbrown::hash_table::OccupiedEntry;
 use quorate_protocol::{Acl, EventType};
 
@@ -29,6 +29,7 @@ use crate::applied::{Change, ChangeKind};
 use crate::connection_map::ConnectionMap;
 
 use path_hasher::{PathHasher, Seed};
+use paths::Paths;
 pub use rearm::rearm;
 use watchers::{Kinds, Watch, Watchers};
 
@@ -116,7 +117,7 @@ pub struct WatchSummary {
 #[derive(Clone, Debug)]
 pub struct WatchTable {
     /// Hashed by [`PathHasher`].
-    paths: HashTable<WatchedPath>,
+    paths: Paths,
     connections: ConnectionMap<Watching>,
     tally: Tally,
     seed: Seed,
@@ -188,7 +189,7 @@ impl WatchTable {
     /// list of paths then makes the table slow. Nothing that can be seen depends on it.
     pub fn with_seed(seed: u64) -> Self {
         Self {
-            paths: HashTable::new(),
+            paths: Paths::new(),
             connections: ConnectionMap::default(),
             tally: Tally::default(),
             seed: Seed(seed),
@@ -205,6 +206,7 @@ impl WatchTable {
         } = self;
         let hash = PathHasher::hash(*seed, path);
         let watched = paths
+            .of_mut(hash)
             .entry(
                 hash,
                 |watched| &*watched.path == path,
@@ -233,7 +235,7 @@ impl WatchTable {
     /// waited for the same. Watches that fire once are gone afterwards.
     pub fn trigger(&mut self, changes: &[Change], deliver: &mut impl FnMut(Event<'_>)) {
         for change in changes {
-            if self.paths.is_empty() {
+            if self.watch_count() == 0 {
                 return;
             }
             let Change {
@@ -308,6 +310,7 @@ impl WatchTable {
         PathHasher::for_each_ancestor(self.seed, path, |hash, ancestor| {
             let found = self
                 .paths
+                .of(hash)
                 .find(hash, |watched| &*watched.path == ancestor)
                 .filter(|watched| watched.tally.recursive > 0);
             if let Some(watched) = found {
@@ -325,7 +328,10 @@ impl WatchTable {
             seed,
         } = self;
         let hash = PathHasher::hash(*seed, path);
-        let Ok(mut entry) = paths.find_entry(hash, |watched| &*watched.path == path) else {
+        let Ok(mut entry) = paths
+            .of_mut(hash)
+            .find_entry(hash, |watched| &*watched.path == path)
+        else {
             return;
         };
         let used_up = wanted.that_fire_once();
@@ -348,7 +354,7 @@ impl WatchTable {
         });
         if watchers.is_empty() {
             entry.remove();
-            self.give_back_memory();
+            paths.give_back_memory(hash, *seed);
         } else {
             watched.watchers = watchers;
         }
@@ -358,6 +364,7 @@ impl WatchTable {
     pub fn contains(&self, connection: u64, path: &str, watcher_type: WatcherType) -> bool {
         let hash = PathHasher::hash(self.seed, path);
         self.paths
+            .of(hash)
             .find(hash, |watched| &*watched.path == path)
             .is_some_and(|watched| {
                 let watch = watched.watchers.get(connection);
@@ -370,6 +377,7 @@ impl WatchTable {
         let hash = PathHasher::hash(self.seed, path);
         let found = self
             .paths
+            .of_mut(hash)
             .find_entry(hash, |watched| &*watched.path == path);
         let (Ok(entry), Some(watching)) = (found, self.connections.get_mut(&connection)) else {
             return false;
@@ -379,7 +387,7 @@ impl WatchTable {
         if watching.paths == 0 {
             self.connections.remove(&connection);
         }
-        self.give_back_memory();
+        self.paths.give_back_memory(hash, self.seed);
         removed
     }
 
@@ -400,16 +408,17 @@ impl WatchTable {
             };
             let found = self
                 .paths
+                .of_mut(listed.hash)
                 .find_entry(listed.hash, |watched| listed.is_of(connection, watched));
             if let Ok(entry) = found {
                 self.tally.remove(entry, connection, watching, Kinds::ALL);
+                self.paths.give_back_memory(listed.hash, self.seed);
             }
         }
         let is_over = watching.paths == 0;
         if is_over {
             self.connections.remove(&connection);
         }
-        self.give_back_memory();
         is_over
     }
 
@@ -465,18 +474,6 @@ impl WatchTable {
                 .map(|connection| (connection, &*watched.path))
         })
     }
-
-    /// After a peak: a table that is nearly empty becomes smaller. The factor keeps the cost per
-    /// removal constant.
-    fn give_back_memory(&mut self) {
-        const SMALL: usize = 1024;
-        let (length, capacity) = (self.paths.len(), self.paths.capacity());
-        if capacity > SMALL && length < capacity / 8 {
-            let seed = self.seed;
-            self.paths
-                .shrink_to(length * 2, |watched| PathHasher::hash(seed, &watched.path));
-        }
-    }
 }
 
 impl WatchedPath {
@@ -500,7 +497,7 @@ impl Watching {
 
     /// Looks at the oldest on the list, if most of it must be gone: at more than come with each watch,
     /// and never at many.
-    fn tidy(&mut self, connection: u64, paths: &HashTable<WatchedPath>) {
+    fn tidy(&mut self, connection: u64, paths: &Paths) {
         const AT_ONCE: usize = 4;
         const SPARE: usize = 16;
         for _ in 0..AT_ONCE {
@@ -511,7 +508,7 @@ impl Watching {
                 return;
             };
             let is_of = |watched: &WatchedPath| oldest.is_of(connection, watched);
-            if paths.find(oldest.hash, is_of).is_some() {
+            if paths.of(oldest.hash).find(oldest.hash, is_of).is_some() {
                 self.listed.push_back(oldest);
             }
         }

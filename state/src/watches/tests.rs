@@ -57,7 +57,7 @@ fn table_with(watches: &[(&str, WatchKind)]) -> WatchTable {
 }
 
 fn assert_empty(table: &WatchTable) {
-    assert!(table.paths.is_empty());
+    assert_eq!(table.paths.iter().count(), 0);
     assert!(table.connections.is_empty());
     assert_eq!(table.watch_count(), 0);
     assert_eq!(table.tally.recursive, 0);
@@ -481,6 +481,16 @@ fn many_watchers_of_one_path_all_hear_of_it_in_order_and_once() {
         .collect();
     assert_eq!(heard, (0..1000).filter(|c| *c != 17).collect::<Vec<u64>>());
     assert_empty(&table);
+}
+
+#[test]
+fn no_new_watch_moves_more_than_a_small_part_of_the_others() {
+    let mut table = WatchTable::new();
+    for number in 0..20_000 {
+        let before = table.paths.capacity();
+        table.add(1, &format!("/n{number}"), Data);
+        assert!(table.paths.capacity() - before < 200);
+    }
 }
 
 #[test]

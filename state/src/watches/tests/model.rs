@@ -185,7 +185,7 @@ fn assert_alike(table: &WatchTable, model: &Model) {
     }
     let watched: BTreeSet<&str> = model.0.iter().map(|row| row.1.as_str()).collect();
     assert_eq!(
-        table.paths.len(),
+        table.paths.iter().count(),
         watched.len(),
         "an empty path stayed behind"
     );
