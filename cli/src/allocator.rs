@@ -15,9 +15,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// The pause doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// From here on huge pages save a few percent of the time. Below, most of each would lie idle: the little that
-/// a fresh server has is in as many places.
-const HUGE_PAGES_FROM_KIB: u64 = 32 * 1024;
+/// Huge pages save a few percent of the time with a large tree, and leave some 50 MiB idle whatever its size: from
+/// here on that is worth it.
+const HUGE_PAGES_FROM_KIB: u64 = 256 * 1024;
 
 /// Whether it is for us to say if there are huge pages. Where whoever starts a server has ruled them out, that stays
 /// so.

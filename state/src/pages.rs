@@ -6,8 +6,9 @@
 use triomphe::Arc;
 
 /// Items per page. A write under a view copies a page; a view counts pages. For the items in use
-/// here (24 to 100 bytes) this keeps the copy near a microsecond.
-const PAGE: usize = 128;
+/// here (24 to 100 bytes) this keeps the copy near a microsecond. One less than a power of two leaves
+/// room for the reference count in a size that allocators have.
+const PAGE: usize = 127;
 
 /// An array of values by index. Those never written have their default.
 #[derive(Clone, Debug)]

@@ -223,7 +223,7 @@ fn a_server_takes_huge_pages_once_it_has_grown() {
     let large = folder.path().join("large");
     fs::write(&large, vec![b'd'; 900_000]).expect("a file");
     let address = format!("127.0.0.1:{port}");
-    for number in 0..45 {
+    for number in 0..310 {
         let path = format!("/{number}");
         let done = quorate(&[
             "create",

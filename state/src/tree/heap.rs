@@ -12,7 +12,8 @@ use triomphe::Arc;
 use crate::pages::{Indexes, Pages};
 
 /// Bytes per chunk. The first write to a chunk that a view holds copies it, in a few microseconds.
-const CHUNK: usize = 32 * 1024;
+/// With its reference count it is a power of two: an allocator would round anything more up by a quarter.
+const CHUNK: usize = 32 * 1024 - size_of::<usize>();
 
 /// The source that a new chunk is copied from: to fill a buffer with zeros first would take as long
 /// again.
@@ -22,7 +23,7 @@ static EMPTY: [u8; CHUNK] = [0; CHUNK];
 const UNIT: usize = 8;
 
 /// Bits of an id that say where in its chunk a record begins, in units.
-const OFFSET_BITS: u32 = (CHUNK / UNIT).trailing_zeros();
+const OFFSET_BITS: u32 = (CHUNK / UNIT).next_power_of_two().trailing_zeros();
 
 /// Marks the id of a large record; the rest is its index.
 const LARGE: u32 = 1 << 31;
