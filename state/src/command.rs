@@ -238,12 +238,29 @@ impl Command {
     ///
     /// [`CommandError`]: the entry comes from another version, or is damaged.
     pub fn decode(stored: &[u8]) -> Result<Self, CommandError> {
+        CommandDecoder::default().decode(&Bytes::copy_from_slice(stored))
+    }
+}
+
+/// Reads commands one after the other, with fewer copies than [`Command::decode`].
+#[derive(Debug, Default)]
+pub struct CommandDecoder {
+    identities: common::LastIdentities,
+}
+
+impl CommandDecoder {
+    /// The command may share the memory of `stored`.
+    ///
+    /// # Errors
+    ///
+    /// As [`Command::decode`].
+    pub fn decode(&mut self, stored: &Bytes) -> Result<Command, CommandError> {
         let (time_ms, body) = split(stored)?;
-        let (origin, rules, action) = match common::decode(body) {
+        let (origin, rules, action) = match common::decode(stored, body, &mut self.identities) {
             Some(command) => command,
             None => rmp_serde::from_slice(body)?,
         };
-        Ok(Self {
+        Ok(Command {
             time_ms,
             origin,
             rules,

@@ -29,7 +29,9 @@ mod watches;
 pub use applied::{Applied, Change, ChangeKind, Reply, SessionEvent, SessionGrant};
 pub use audit::Flaw;
 pub use builder::{BuildError, StateBuilder, StoredCreate, StoredZnode};
-pub use command::{Action, Command, CommandError, Connection, Origin, Rules, SentPassword, Write};
+pub use command::{
+    Action, Command, CommandDecoder, CommandError, Connection, Origin, Rules, SentPassword, Write,
+};
 pub use configure::Configuration;
 pub use connection_map::ConnectionMap;
 pub use error::OpError;

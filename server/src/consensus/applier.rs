@@ -1,8 +1,8 @@
 //! Applies committed entries: the Raft library's state machine.
 //!
 //! It decodes entries, gives each its zxid, and hands them to [`Replica::apply`] in chunks. One
-//! critical section applies many entries, but not so many that readers notice. It only ever waits
-//! for the next entry.
+//! critical section applies many entries, but not so many that readers notice, and these have the
+//! thread between two.
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use futures_util::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
-use quorate_state::{Action, Command, Origin, State};
+use quorate_state::{Action, Command, CommandDecoder, Origin, State};
 
 use super::compaction::Progress;
 use super::membership::incarnations::Incarnations;
@@ -46,6 +46,7 @@ pub struct Applier {
     snapshots: SnapshotStore,
     metrics: Arc<Metrics>,
     run: ServerRun,
+    decoder: CommandDecoder,
     pub(super) last_applied: Option<LogId>,
     membership: StoredMembership,
 }
@@ -65,9 +66,12 @@ impl RaftStateMachine<TypeConfig> for Applier {
         let mut chunk = Chunk::default();
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
-            let entry = Decoded::of(entry)?;
+            let entry = Decoded::of(entry, &mut self.decoder)?;
             chunk.responders.extend(responder);
             self.add(&mut chunk, entry);
+            if chunk.entries.is_empty() {
+                tokio::task::yield_now().await;
+            }
         }
         self.apply_chunk(&mut chunk);
         Ok(())
@@ -122,13 +126,13 @@ impl Decoded {
     /// # Errors
     ///
     /// The entry holds no command that this release knows.
-    pub(super) fn of(entry: Entry) -> Result<Self, io::Error> {
+    pub(super) fn of(entry: Entry, decoder: &mut CommandDecoder) -> Result<Self, io::Error> {
         let log_id = entry.log_id();
         let mut bytes = 0;
         let payload = match entry.payload {
             EntryPayload::Normal(proposal) => {
                 bytes = proposal.0.len() as u64;
-                let command = Command::decode(&proposal.0).map_err(|error| {
+                let command = decoder.decode(&proposal.0).map_err(|error| {
                     io::Error::new(
                         io::ErrorKind::InvalidData,
                         format!("log entry {}: {error}", log_id.index),
@@ -183,6 +187,7 @@ impl Applier {
             snapshots: parts.snapshots.clone(),
             metrics: Arc::clone(&parts.metrics),
             run: parts.run,
+            decoder: CommandDecoder::default(),
             last_applied: parts.last_applied,
             membership: parts.membership.clone(),
         }

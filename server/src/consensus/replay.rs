@@ -7,6 +7,7 @@
 use std::io;
 use std::sync::Arc;
 
+use quorate_state::CommandDecoder;
 use tokio::task::JoinHandle;
 
 use super::applier::{Applier, Decoded};
@@ -49,7 +50,8 @@ pub(super) async fn apply_committed(log: &Arc<Log>, applier: &mut Applier) -> io
 fn read(selection: Selection) -> JoinHandle<io::Result<io::Result<Vec<Decoded>>>> {
     tasks::spawn(tasks::blocking(move || {
         let entries = selection.read()?;
-        let entries = entries.into_iter();
-        entries.map(|entry| Decoded::of(to_entry(entry)?)).collect()
+        let mut decoder = CommandDecoder::default();
+        let decode = |entry| Decoded::of(to_entry(entry)?, &mut decoder);
+        entries.into_iter().map(decode).collect()
     }))
 }

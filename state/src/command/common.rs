@@ -4,6 +4,8 @@
 //! visitor for each field: on a busy server that takes nearly as long as applying them. All other commands,
 //! and bytes that were not written like this, are left to `rmp_serde`.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use quorate_protocol::request::{Create, Delete, SetData};
 use quorate_protocol::{AclEntry, Id, Perms, SessionId};
@@ -144,8 +146,16 @@ fn write_list<T>(out: &mut Out, values: &[T], write: impl Fn(&mut Out, &T) -> Wr
     values.iter().try_for_each(|value| write(out, value))
 }
 
-/// `None`: it is for `rmp_serde` to say what it is, or what is wrong with it.
-pub(super) fn decode(stored: &[u8]) -> Option<(Origin, Rules, Action)> {
+/// The identities of the last command, which the next one mostly has as well, and their stored form.
+pub(super) type LastIdentities = Option<(Vec<u8>, Arc<[Id]>)>;
+
+/// `None`: it is for `rmp_serde` to say what it is, or what is wrong with it. `stored` is a part of `whole`, whose
+/// memory the data share.
+pub(super) fn decode(
+    whole: &Bytes,
+    stored: &[u8],
+    last: &mut LastIdentities,
+) -> Option<(Origin, Rules, Action)> {
     let stored = &mut &stored[..];
     read_fields(stored, 3)?;
     let origin = read_origin(stored)?;
@@ -155,16 +165,10 @@ pub(super) fn decode(stored: &[u8]) -> Option<(Origin, Rules, Action)> {
     }
     read_fields(stored, 3)?;
     let session = SessionId::new(read_int(stored).ok()?)?;
-    let identities = read_list(stored, |stored| {
-        read_fields(stored, 2)?;
-        Some(Id {
-            scheme: read_text(stored)?.to_owned(),
-            id: read_text(stored)?.to_owned(),
-        })
-    })?;
+    let identities = read_identities(stored, last)?;
     let write = match read_variant(stored)? {
-        "Create" => Write::Create(read_create(stored)?),
-        "Create2" => Write::Create2(read_create(stored)?),
+        "Create" => Write::Create(read_create(whole, stored)?),
+        "Create2" => Write::Create2(read_create(whole, stored)?),
         "Delete" => {
             read_fields(stored, 2)?;
             Write::Delete(Delete {
@@ -176,7 +180,7 @@ pub(super) fn decode(stored: &[u8]) -> Option<(Origin, Rules, Action)> {
             read_fields(stored, 3)?;
             Write::SetData(SetData {
                 path: read_text(stored)?.to_owned(),
-                data: read_optional(stored, read_data)?,
+                data: read_data(whole, stored)?,
                 version: read_int(stored).ok()?,
             })
         }
@@ -227,11 +231,11 @@ fn read_variant<'a>(stored: &mut &'a [u8]) -> Option<&'a str> {
     read_text(stored)
 }
 
-fn read_create(stored: &mut &[u8]) -> Option<Create> {
+fn read_create(whole: &Bytes, stored: &mut &[u8]) -> Option<Create> {
     read_fields(stored, 4)?;
     Some(Create {
         path: read_text(stored)?.to_owned(),
-        data: read_optional(stored, read_data)?,
+        data: read_data(whole, stored)?,
         acl: read_list(stored, |stored| {
             read_fields(stored, 3)?;
             Some(AclEntry {
@@ -244,11 +248,34 @@ fn read_create(stored: &mut &[u8]) -> Option<Create> {
     })
 }
 
-fn read_data(stored: &mut &[u8]) -> Option<Bytes> {
-    let length = read_bin_len(stored).ok()?;
-    let (data, rest) = stored.split_at_checked(usize::try_from(length).ok()?)?;
-    *stored = rest;
-    Some(Bytes::copy_from_slice(data))
+fn read_data(whole: &Bytes, stored: &mut &[u8]) -> Option<Option<Bytes>> {
+    read_optional(stored, |stored| {
+        let length = read_bin_len(stored).ok()?;
+        let (data, rest) = stored.split_at_checked(usize::try_from(length).ok()?)?;
+        *stored = rest;
+        Some(whole.slice_ref(data))
+    })
+}
+
+fn read_identities(stored: &mut &[u8], last: &mut LastIdentities) -> Option<Arc<[Id]>> {
+    // A list says where it ends, so what begins with the same bytes is the same.
+    if let Some((form, identities)) = last
+        && let Some(rest) = stored.strip_prefix(&form[..])
+    {
+        *stored = rest;
+        return Some(Arc::clone(identities));
+    }
+    let from = *stored;
+    let identities: Arc<[Id]> = read_list(stored, |stored| {
+        read_fields(stored, 2)?;
+        Some(Id {
+            scheme: read_text(stored)?.to_owned(),
+            id: read_text(stored)?.to_owned(),
+        })
+    })?;
+    let form = from[..from.len() - stored.len()].to_vec();
+    *last = Some((form, Arc::clone(&identities)));
+    Some(identities)
 }
 
 fn read_text<'a>(stored: &mut &'a [u8]) -> Option<&'a str> {

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use quorate_protocol::request::{Create, Delete, SetData};
 use quorate_protocol::{AclEntry, Id, Perms, SessionId};
 
-use super::{Action, Command, Connection, Origin, Rules, Write, common};
+use super::{Action, Command, CommandDecoder, Connection, Origin, Rules, Write, common};
 
 /// Four settings, in an array.
 const BEFORE_SASL: [u8; 5] = [0x94, 0xc2, 0xc3, 0xc2, 0xc2];
@@ -35,8 +35,19 @@ proptest! {
         let body = (&command.origin, &command.rules, &command.action);
         expected.extend(rmp_serde::to_vec(&body).unwrap());
         prop_assert_eq!(&stored[..], expected);
-        let read = common::decode(&stored[9..]);
+        let read = common::decode(&stored, &stored[9..], &mut None);
         prop_assert_eq!(read, Some((command.origin, command.rules, command.action)));
+    }
+
+    #[test]
+    fn commands_in_a_row_are_read_as_each_is_alone(
+        commands in vec(command(), 1..4),
+        order in vec(any::<prop::sample::Index>(), 1..10),
+    ) {
+        let mut decoder = CommandDecoder::default();
+        for command in order.iter().map(|index| index.get(&commands)) {
+            prop_assert_eq!(&decoder.decode(&command.encode(0).unwrap()).unwrap(), command);
+        }
     }
 
     #[test]
@@ -51,7 +62,8 @@ proptest! {
             stored[at] = byte;
         }
         for stored in [&stored[..], &stored[..length.index(stored.len())]] {
-            if let Some(read) = common::decode(stored) {
+            let stored = &Bytes::copy_from_slice(stored);
+            if let Some(read) = common::decode(stored, stored, &mut None) {
                 prop_assert_eq!(read, rmp_serde::from_slice(stored).unwrap());
             }
         }
