@@ -68,6 +68,15 @@ impl State {
             .map(|child| nodes.name(child))
     }
 
+    /// The names of the siblings that were created after the znode at `path`, in that order.
+    pub fn names_after(&self, path: &str) -> impl Iterator<Item = &str> {
+        let nodes = self.tree.nodes();
+        let found = self.tree.find(path).into_iter();
+        found
+            .flat_map(|found| nodes.siblings_from(nodes.slot(found.id).next))
+            .map(|sibling| nodes.name(sibling))
+    }
+
     /// The incarnation of a server's data, if that server was ever admitted. One that comes with
     /// another has lost what it had acknowledged.
     pub fn incarnation_of(&self, server: u64) -> Option<u64> {

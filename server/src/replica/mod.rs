@@ -11,10 +11,13 @@
 pub mod budget;
 pub mod checkpoints;
 mod events;
+mod listing;
 pub mod outbox;
 mod pending_events;
 mod responder;
 pub mod session_tracker;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,7 +33,7 @@ use quorate_state::{
     Action, Applied, Command, Configuration, Connection, Origin, Reply, SessionEvent, State,
     StateView, WatchTable, permits,
 };
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::metrics::{Metrics, Moment, Tally, Times, makes_sequential};
 use crate::replica::outbox::{
@@ -112,6 +115,8 @@ pub struct Replica {
     /// Wakes who gives them out.
     events_pending: Notify,
     outboxes: DashMap<u64, Arc<Outbox>>,
+    /// Room for lists of children that are made in turns.
+    listings: Arc<Semaphore>,
     /// Locked under the state's lock only.
     checkpoints: Mutex<Checkpoints>,
     sessions: Arc<SessionTracker>,
@@ -147,6 +152,7 @@ impl Replica {
             has_pending_events: AtomicBool::new(false),
             events_pending: Notify::new(),
             outboxes: DashMap::new(),
+            listings: Arc::new(Semaphore::new(listing::LISTINGS_MAX)),
             checkpoints: Mutex::default(),
             sessions,
             metrics,

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use parking_lot::MutexGuard;
 use quorate_protocol::handshake::ConnectResponse;
 use quorate_protocol::request::SetWatches2;
-use quorate_protocol::{ErrorCode, OpCode, Response, Xid, Zxid};
+use quorate_protocol::{ErrorCode, OpCode, ReplyHeader, Response, Stat, Xid, Zxid};
 use quorate_state::{OpError, Query, Reader, Reply, SessionGrant, State, WatchKind, WatchTable};
 
 use super::Replica;
+use super::listing::{Listing, names_per_turn};
 use crate::metrics::Tally;
 use crate::replica::outbox::{
     Disconnect, End, Inner, LocalReply, LocalRequest, OpenSession, PendingReply,
@@ -63,28 +64,69 @@ impl Responder<'_> {
         }
     }
 
-    /// Gives one answer whose turn has come, or puts it back if there is no room for it. Returns
-    /// whether it was given.
+    /// Gives one answer whose turn has come, or puts it back if there is no room for it, or if it takes
+    /// another turn. Returns whether it was given.
     pub(super) fn give(&mut self, local: LocalReply) -> bool {
-        if local.request.may_be_large() && self.inner.has_no_room_for(|| self.bytes_of(&local)) {
-            self.inner.pending.put_back(local);
-            return false;
+        let mut listed = None;
+        let waits = local.request.may_be_large()
+            && (self.inner.has_no_room_for(|| self.bytes_of(&local)) || {
+                listed = self.list_some(&local);
+                self.inner.listing.is_some()
+            });
+        match waits {
+            true => self.inner.pending.put_back(local),
+            false => self.give_now(local, listed),
         }
-        self.give_now(local);
-        true
+        !waits
+    }
+
+    /// Takes a turn at a long list of children, if this asks for one. Returns it once it is whole, with its parent's
+    /// stat; until then the outbox keeps it.
+    fn list_some(&mut self, local: &LocalReply) -> Option<(Box<Listing>, Stat)> {
+        let begun = self.inner.listing.take();
+        let LocalRequest::Read {
+            query: Query::GetChildren { path } | Query::GetChildren2 { path },
+            ..
+        } = &local.request
+        else {
+            return None;
+        };
+        let parent = self.state.stat(path)?;
+        let children = usize::try_from(parent.num_children).ok()?;
+        let max = names_per_turn(children);
+        if children <= max || self.inner.pending.has_writes() {
+            return None;
+        }
+        let exists = Query::Exists { path: path.clone() };
+        self.state.read(&exists, &self.reader(local)?).ok()?;
+        let mut listing = match begun {
+            Some(begun) => Some(begun).filter(|begun| begun.is_of(&parent))?,
+            None => {
+                let room = Arc::clone(&self.replica.listings).try_acquire_owned();
+                Box::new(Listing::new(&parent, room.ok()?))
+            }
+        };
+        if listing.add(self.state, path, max) {
+            return Some((listing, parent));
+        }
+        self.inner.listing = Some(listing);
+        None
+    }
+
+    /// Who asks; `None` without a session.
+    fn reader<'a>(&self, local: &'a LocalReply) -> Option<Reader<'a>> {
+        Some(Reader {
+            identities: &local.identities,
+            session: self.inner.session()?.id,
+            skip_acl: self.replica.skip_acl,
+        })
     }
 
     /// How long the answer to a read is, about.
     fn bytes_of(&self, local: &LocalReply) -> usize {
-        let (LocalRequest::Read { query, .. }, Some(session)) =
-            (&local.request, self.inner.session())
+        let (LocalRequest::Read { query, .. }, Some(reader)) = (&local.request, self.reader(local))
         else {
             return 0;
-        };
-        let reader = Reader {
-            identities: &local.identities,
-            session: session.id,
-            skip_acl: self.replica.skip_acl,
         };
         match self.state.read(query, &reader) {
             Ok(Response::Data { data, .. }) => data.map_or(0, |data| data.len()),
@@ -99,7 +141,7 @@ impl Responder<'_> {
     }
 
     /// Gives one answer whose turn has come, however long it is.
-    fn give_now(&mut self, local: LocalReply) {
+    fn give_now(&mut self, local: LocalReply, listed: Option<(Box<Listing>, Stat)>) {
         let inner = &mut *self.inner;
         if local.request.touches_watches()
             && let Some(watches) = &self.watches
@@ -142,6 +184,14 @@ impl Responder<'_> {
                 };
                 inner.end_with(End::AfterFlush(reason));
                 bytes
+            }
+            LocalRequest::Read { query, watch } if let Some((listing, stat)) = listed => {
+                if watch && let Some(watches) = &mut self.watches {
+                    leave_watch(watches, self.number, &query, None);
+                }
+                let stat = matches!(query, Query::GetChildren2 { .. }).then_some(stat);
+                let header = ReplyHeader { xid, zxid, err: 0 };
+                inner.push_with_header(header, |out| listing.encode(stat, out))
             }
             LocalRequest::Read { query, watch } => {
                 let Some(session) = inner.session() else {

@@ -162,9 +162,12 @@ impl Nodes {
 
     /// In the order of their creation.
     pub(crate) fn children(&self, id: NodeId) -> impl Iterator<Item = NodeId> {
-        let mut next = self
-            .child_list(id)
-            .map_or(NodeId::NONE, |child_list| child_list.first);
+        let child_list = self.child_list(id);
+        self.siblings_from(child_list.map_or(NodeId::NONE, |child_list| child_list.first))
+    }
+
+    /// A znode, unless it is [`NodeId::NONE`], and its younger siblings.
+    pub(crate) fn siblings_from(&self, mut next: NodeId) -> impl Iterator<Item = NodeId> {
         std::iter::from_fn(move || {
             let child = next.exists().then_some(next)?;
             next = self.slot(child).next;

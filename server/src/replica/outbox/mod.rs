@@ -26,6 +26,7 @@ use quorate_protocol::{
 };
 use tokio::sync::Notify;
 
+use super::listing::Listing;
 use crate::replica::budget::SendBudget;
 
 pub use self::pending::{LocalReply, PendingReplies, PendingReply};
@@ -62,6 +63,8 @@ pub struct Outbox {
 pub struct Inner {
     frames: BytesMut,
     pub pending: PendingReplies,
+    /// What there is of the first of them, if that is a long list.
+    pub(super) listing: Option<Box<Listing>>,
     identities: Arc<[Id]>,
     session: Option<OpenSession>,
     /// The session is this server's own, for reading without a majority.
@@ -137,6 +140,7 @@ impl Outbox {
             inner: Mutex::new(Inner {
                 frames: BytesMut::new(),
                 pending: PendingReplies::default(),
+                listing: None,
                 identities,
                 session: None,
                 is_read_only: false,
@@ -340,7 +344,6 @@ impl Inner {
         zxid: Zxid,
         result: Result<&Response<'_>, ErrorCode>,
     ) -> usize {
-        self.stats.last_zxid = self.stats.last_zxid.max(zxid.0);
         if let Ok(Response::Data {
             data: Some(data), ..
         }) = result
@@ -348,21 +351,29 @@ impl Inner {
             // In one piece: what follows a megabyte of data would have the buffer grow to twice that.
             self.frames.reserve(data.len() + BESIDE_DATA_BYTES);
         }
+        let err = result.err().map_or(0, ErrorCode::code);
+        self.push_with_header(ReplyHeader { xid, zxid, err }, |out| {
+            result.map_or(Ok(()), |response| response.encode(out))
+        })
+    }
+
+    /// As [`Inner::push_reply`], with any body.
+    pub(super) fn push_with_header(
+        &mut self,
+        header: ReplyHeader,
+        body: impl FnOnce(&mut BytesMut) -> Result<(), jute::Error>,
+    ) -> usize {
+        self.stats.last_zxid = self.stats.last_zxid.max(header.zxid.0);
         self.push(|out| {
-            let err = result.err().map_or(0, ErrorCode::code);
-            jute::encode(&ReplyHeader { xid, zxid, err }, out)?;
-            match result {
-                Ok(response) => response.encode(out),
-                Err(_) => Ok(()),
-            }
+            jute::encode(&header, out)?;
+            body(out)
         })
     }
 
     /// Queues the refusal of a SASL token. Unlike others it has a body, a null token: Java's client reads one.
     pub fn push_sasl_refusal(&mut self, xid: Xid, error: ErrorCode) -> usize {
-        self.push(|out| {
-            let (zxid, err) = (Zxid::ZERO, error.code());
-            jute::encode(&ReplyHeader { xid, zxid, err }, out)?;
+        let (zxid, err) = (Zxid::ZERO, error.code());
+        self.push_with_header(ReplyHeader { xid, zxid, err }, |out| {
             Response::Sasl(None).encode(out)
         })
     }

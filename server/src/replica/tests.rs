@@ -1,0 +1,231 @@
+//! Long lists of children, and what happens between their turns.
+
+use std::sync::Arc;
+
+use bytes::{Buf as _, BytesMut};
+use quorate_protocol::request::{Create, Delete, SetAcl};
+use quorate_protocol::{
+    AclEntry, ErrorCode, OpCode, Password, Perms, ReplyHeader, Response, SessionId, Xid, Zxid, jute,
+};
+use quorate_state::{Action, Command, Connection, Origin, Query, Rules, State, Write};
+
+use super::budget::SendBudget;
+use super::listing::LISTINGS_MAX;
+use super::outbox::{LocalReply, LocalRequest, OpenSession, Outbox, PendingReply};
+use super::session_tracker::SessionTracker;
+use super::{Committed, Outcome, Replica};
+use crate::metrics::Metrics;
+use crate::system::clock::SystemClock;
+
+/// More than one turn takes, with assertions and without.
+const CHILDREN: usize = 5_000;
+
+/// A replica with the children of `/p`, and the session that has made them on another server.
+struct Scene {
+    replica: Replica,
+    session: SessionId,
+    sequence: u64,
+}
+
+fn name(number: usize) -> String {
+    format!("child-{number}")
+}
+
+fn create(path: String) -> Write {
+    let acl = vec![AclEntry::new(Perms::ALL, "world", "anyone")];
+    Write::Create(Create {
+        path,
+        data: None,
+        acl,
+        flags: 0,
+    })
+}
+
+impl Scene {
+    fn new() -> Self {
+        let (sessions, metrics) = (Arc::new(SessionTracker::new(1)), Arc::new(Metrics::new(0)));
+        let clock = Arc::new(SystemClock::new());
+        let mut scene = Self {
+            replica: Replica::new(1, 0, false, State::new(), sessions, metrics, clock, None),
+            session: SessionId::new(1).unwrap(),
+            sequence: 0,
+        };
+        scene.apply(Action::OpenSession {
+            timeout_ms: 10_000,
+            password: Password::default(),
+        });
+        scene.session = scene
+            .replica
+            .inspect(|state| state.sessions().next().unwrap().0);
+        scene.write(create("/p".to_owned()));
+        for number in 0..CHILDREN {
+            scene.write(create(format!("/p/{}", name(number))));
+        }
+        scene
+    }
+
+    fn apply(&mut self, action: Action) {
+        let connection = Connection {
+            server: 2,
+            number: 1,
+        };
+        let origin = Origin {
+            connection,
+            sequence: self.sequence,
+        };
+        self.sequence += 1;
+        let command = Command {
+            time_ms: 0,
+            origin,
+            rules: Rules::default(),
+            action,
+        };
+        let zxid = Zxid(self.replica.last_zxid().0 + 1);
+        let entry = Committed {
+            zxid,
+            term: 1,
+            command: Some(command),
+            configuration: None,
+        };
+        self.replica.apply([entry], &mut Outcome::default());
+    }
+
+    fn write(&mut self, write: Write) {
+        let (session, identities) = (self.session, Arc::from([]));
+        self.apply(Action::Write {
+            session,
+            identities,
+            write,
+        });
+    }
+
+    /// A new connection asks for the children with a watch, and has its first turn.
+    fn ask(&self) -> Arc<Outbox> {
+        let number = self.replica.connection_count() as u64 + 1;
+        let budget = Arc::new(SendBudget::new(usize::MAX));
+        let outbox = Arc::new(Outbox::new(
+            number,
+            ([127, 0, 0, 1], 1).into(),
+            usize::MAX,
+            budget,
+            0,
+        ));
+        outbox.lock().set_session(OpenSession {
+            id: self.session,
+            timeout_ms: 10_000,
+        });
+        self.replica.register(Arc::clone(&outbox));
+        let query = Query::GetChildren2 {
+            path: "/p".to_owned(),
+        };
+        let request = LocalReply {
+            xid: Xid(1),
+            op: Some(OpCode::GetChildren2),
+            since_us: 0,
+            bytes: 0,
+            is_heavy: false,
+            identities: Arc::from([]),
+            request: LocalRequest::Read { query, watch: true },
+        };
+        self.replica.answer(&outbox, &mut vec![request]);
+        outbox
+    }
+
+    /// Takes the turns that are left. The answer has to be of this moment.
+    fn answer(&self, outbox: &Outbox) -> Result<Vec<String>, i32> {
+        while outbox.lock().has_ready_reply() {
+            self.replica.answer(outbox, &mut Vec::new());
+        }
+        let mut sent = BytesMut::new();
+        outbox.take(&mut sent);
+        assert_eq!(sent.get_u32() as usize, sent.len(), "one frame");
+        let mut body = &sent[..];
+        let header: ReplyHeader = jute::decode_next(&mut body).unwrap();
+        assert_eq!(header.zxid, self.replica.last_zxid());
+        let Ok(Response::Children { children, stat }) =
+            Response::decode(OpCode::GetChildren2, body)
+        else {
+            return Err(header.err);
+        };
+        assert_eq!(Some(stat), self.replica.inspect(|state| state.stat("/p")));
+        Ok(children.into_iter().map(Into::into).collect())
+    }
+
+    fn watches(&self) -> usize {
+        self.replica
+            .inspect_watches(quorate_state::WatchTable::watch_count)
+    }
+}
+
+fn waits(outbox: &Outbox) -> bool {
+    outbox.lock().has_ready_reply()
+}
+
+#[test]
+fn writes_are_applied_between_the_turns_of_a_long_list_and_its_watch_begins_with_the_answer() {
+    let mut scene = Scene::new();
+    let outbox = scene.ask();
+    assert!(waits(&outbox));
+    assert_eq!(scene.watches(), 0);
+    scene.write(create("/other".to_owned()));
+    assert_eq!(scene.answer(&outbox), Ok((0..CHILDREN).map(name).collect()));
+    assert_eq!(scene.watches(), 1);
+}
+
+#[test]
+fn a_long_list_shows_children_that_came_and_went_between_its_turns() {
+    let mut scene = Scene::new();
+    let outbox = scene.ask();
+    let path = format!("/p/{}", name(0));
+    scene.write(Write::Delete(Delete { path, version: -1 }));
+    scene.write(create(format!("/p/{}", name(CHILDREN))));
+    assert_eq!(
+        scene.answer(&outbox),
+        Ok((1..=CHILDREN).map(name).collect())
+    );
+}
+
+#[test]
+fn a_long_list_is_refused_if_the_right_to_read_it_has_gone_between_its_turns() {
+    let mut scene = Scene::new();
+    let outbox = scene.ask();
+    let (path, acl) = (
+        "/p".to_owned(),
+        vec![AclEntry::new(Perms::ADMIN, "world", "anyone")],
+    );
+    scene.write(Write::SetAcl(SetAcl {
+        path,
+        acl,
+        version: -1,
+    }));
+    assert_eq!(scene.answer(&outbox), Err(ErrorCode::NoAuth.code()));
+    assert_eq!(scene.watches(), 0);
+}
+
+#[test]
+fn a_write_behind_a_long_list_waits_for_one_more_turn_at_most() {
+    let scene = Scene::new();
+    let outbox = scene.ask();
+    let write = PendingReply::Write {
+        xid: Xid(2),
+        op: OpCode::Create,
+        since_us: 0,
+    };
+    outbox.lock().pending.push(write);
+    assert!(
+        outbox.lock().pending.holds_writes(),
+        "the list would show it"
+    );
+    scene.replica.answer(&outbox, &mut Vec::new());
+    assert!(!outbox.lock().pending.holds_writes());
+}
+
+#[test]
+fn only_a_few_long_lists_are_kept_half_made() {
+    let scene = Scene::new();
+    let begun: Vec<_> = (0..LISTINGS_MAX).map(|_| scene.ask()).collect();
+    assert!(begun.iter().all(|outbox| waits(outbox)));
+    assert!(!waits(&scene.ask()), "it is made in one turn");
+    assert!(scene.answer(&begun[0]).is_ok());
+    assert!(waits(&scene.ask()));
+}
