@@ -56,6 +56,8 @@ pub struct Metrics {
     /// Answers that were held back as there had been many wrong passwords.
     pub auth_delayed: AtomicU64,
     pub commits: AtomicU64,
+    /// How long applying them has taken, and kept readers out.
+    pub(crate) applying_us: AtomicU64,
     pub proposals: AtomicU64,
     /// Entries of another server that leads: received, and applied.
     pub entries_from_leader: AtomicU64,
@@ -126,6 +128,7 @@ impl Metrics {
             auth_failed_x509: AtomicU64::default(),
             auth_delayed: AtomicU64::default(),
             commits: AtomicU64::default(),
+            applying_us: AtomicU64::default(),
             proposals: AtomicU64::default(),
             entries_from_leader: AtomicU64::default(),
             commits_of_leader: AtomicU64::default(),
@@ -197,6 +200,7 @@ impl Metrics {
     pub fn add_applied(&self, tally: &Tally, commits: u64, took_us: u64) {
         self.add(tally);
         self.commits.fetch_add(commits, Relaxed);
+        self.applying_us.fetch_add(took_us, Relaxed);
         if self.follows.load(Relaxed) {
             self.commits_of_leader.fetch_add(commits, Relaxed);
         }

@@ -42,6 +42,17 @@ fn stages(server: &Services, sheet: &mut Sheet) {
         "Time from the arrival of a write until it was on its way to the log, on disk on a majority, visible here, and answered.",
         Samples::Histograms(stages.into()),
     );
+    let applying_us = metrics
+        .applying_us
+        .load(std::sync::atomic::Ordering::Relaxed);
+    sheet.add(
+        "quorate_apply_seconds_total",
+        "Time spent applying writes. One thread does that, and reads wait meanwhile.",
+        Samples::Counters(vec![(
+            Labels::new(),
+            Number::Real(as_f64(applying_us) / 1e6),
+        )]),
+    );
     for (name, help, times) in [
         (
             "quorate_read_seconds",
