@@ -7,7 +7,8 @@
 //! not a whole snapshot, which would cost its clients their connections.
 //!
 //! Writing a large state costs more than keeping a small log, so no snapshot is due before the log
-//! has grown by the size of the state.
+//! has grown by the size of the state. But while little is written a snapshot is in nobody's way, and
+//! the next start takes a third of the time with it: then a shorter log is enough.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -23,13 +24,18 @@ use super::background::Tasks;
 use super::membership::Members;
 use super::raft::Raft;
 use super::snapshot_io::{self, WriteError};
-use super::timings::NO_SPACE_PAUSE;
+use super::timings::{LULL, NO_SPACE_PAUSE};
 use super::types::TypeConfig;
 use crate::metrics::Metrics;
 use crate::replica::Replica;
 use crate::replica::outbox::OutOfService;
 use crate::storage::StorageError;
 use crate::storage::snapshots::SnapshotStore;
+
+/// A start applies a shorter log in well under a second.
+const LONG_LOG_BYTES: u64 = 64 << 20;
+/// With less than this in [`LULL`], little is written.
+const LULL_BYTES: u64 = 1 << 20;
 
 /// When a snapshot is due, and how many to keep.
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +81,18 @@ impl Progress {
     fn is_due(&self, state_bytes: u64) -> bool {
         self.entries.load(Relaxed) >= self.entries_max
             || self.bytes.load(Relaxed) >= self.bytes_max.max(state_bytes)
+    }
+
+    /// Resolves when little is written, and a start would be much shorter with a snapshot. Cancel safe.
+    async fn lull(&self, state_bytes: impl Fn() -> u64) {
+        loop {
+            let before = self.bytes.load(Relaxed);
+            tokio::time::sleep(LULL).await;
+            let bytes = self.bytes.load(Relaxed);
+            if bytes < before + LULL_BYTES && bytes >= LONG_LOG_BYTES.max(state_bytes() / 2) {
+                return;
+            }
+        }
     }
 
     /// Whether anything was applied since the last snapshot.
@@ -139,20 +157,24 @@ impl Compaction {
     }
 
     async fn run(self, stop: CancellationToken) {
+        let state_bytes = || {
+            self.replica
+                .inspect(quorate_state::State::approximate_data_size)
+        };
+        // Who has asked for no bound in bytes wants no snapshots by them.
+        let minds_bytes = self.rules.log_bytes_max < u64::MAX;
         loop {
             let overdue = tokio::select! {
+                () = self.progress.lull(state_bytes), if minds_bytes => true,
                 () = self.progress.due.notified() => false,
                 () = after(self.rules.interval) => self.progress.has_begun(),
                 // Cutting the log may be all that it takes.
                 () = self.members.is_short_of_room() => self.rules.kept.is_some() && self.progress.has_begun(),
                 () = stop.cancelled() => return,
             };
-            let state_bytes = self
-                .replica
-                .inspect(quorate_state::State::approximate_data_size);
             // A snapshot of a wrong state would replace a right one.
             let is_wrong = self.members.out_of_service() == Some(OutOfService::Differs);
-            if is_wrong || !(overdue || self.progress.is_due(state_bytes)) {
+            if is_wrong || !(overdue || self.progress.is_due(state_bytes())) {
                 continue;
             }
             self.progress.restart();
@@ -228,7 +250,39 @@ async fn after(interval: Option<Duration>) {
 
 #[cfg(test)]
 mod tests {
-    use super::{CompactionRules, Progress};
+    use tokio::time::{sleep, timeout};
+
+    use super::{CompactionRules, LONG_LOG_BYTES, LULL, LULL_BYTES, Progress};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_log_gets_its_snapshot_once_little_is_written() {
+        let progress = Progress::new(&CompactionRules {
+            entries_max: u64::MAX,
+            log_bytes_max: 1 << 40,
+            interval: None,
+            kept: None,
+        });
+        let comes = async |state_bytes| {
+            timeout(LULL * 10, progress.lull(|| state_bytes))
+                .await
+                .is_ok()
+        };
+        progress.on_applied(1, LONG_LOG_BYTES - 1);
+        assert!(!comes(0).await, "a short log");
+        progress.on_applied(1, 1);
+        assert!(comes(2 * LONG_LOG_BYTES).await);
+        assert!(!comes(3 * LONG_LOG_BYTES).await, "a far larger state");
+        let writes = async {
+            loop {
+                progress.on_applied(1, LULL_BYTES);
+                sleep(LULL / 2).await;
+            }
+        };
+        tokio::select! {
+            comes = comes(0) => assert!(!comes, "much is written"),
+            () = writes => {}
+        }
+    }
 
     #[test]
     fn a_snapshot_is_due_after_enough_entries_or_bytes() {

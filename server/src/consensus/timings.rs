@@ -143,6 +143,8 @@ pub(super) const SNAPSHOT_PATIENCE: Duration = seconds(10);
 /// After a snapshot could not be stored, no other is accepted for so long: it would fail again, and
 /// each attempt costs the leader the whole file.
 pub(super) const SNAPSHOT_PAUSE: Duration = seconds(2);
+/// If little is written for so long, there is time for a snapshot.
+pub(super) const LULL: Duration = seconds(1);
 /// Pause before the next snapshot is written to a full disk.
 pub(super) const NO_SPACE_PAUSE: Duration = seconds(5);
 
