@@ -68,6 +68,7 @@ use self::proposals::Proposals;
 use self::quorum_contact::QuorumContact;
 use self::raft::Raft;
 use self::read_index::{ReadIndex, ReadIndexWaiter, ReadIndexes};
+use self::replication::Forwarders;
 use self::rival_ensemble::Rivals;
 pub use self::start::Parts;
 use self::types::Proposal;
@@ -174,6 +175,7 @@ pub struct Consensus {
     clock: Arc<dyn Clock>,
     author: Author,
     proposals: Arc<Proposals>,
+    forwarders: Forwarders,
     reads: ReadIndexes,
     snapshots: SnapshotStore,
     /// One snapshot is received at a time.

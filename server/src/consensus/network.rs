@@ -28,6 +28,7 @@ use tokio::time::{Instant, timeout};
 
 use super::quorum_contact::QuorumContact;
 use super::quorum_loss::Silenced;
+use super::replication::Forwarders;
 use super::timings::{LEASE_HEARTBEATS, SNAPSHOT_PATIENCE};
 use super::types::{PeerNode, Snapshot, SnapshotData, TypeConfig, Vote};
 use super::{replication, translate};
@@ -46,6 +47,7 @@ pub struct Network {
     metrics: Arc<Metrics>,
     silenced: Silenced,
     contact: Arc<QuorumContact>,
+    pub(super) forwarders: Forwarders,
     outages: Arc<Mutex<BTreeMap<u64, watch::Sender<u64>>>>,
 }
 
@@ -61,6 +63,7 @@ impl Network {
             metrics,
             silenced,
             contact,
+            forwarders: Forwarders::default(),
             outages: Arc::default(),
         }
     }
@@ -74,6 +77,7 @@ impl Network {
             is_heartbeat: lane == Lane::Heartbeat,
             silenced: self.silenced.clone(),
             contact: Arc::clone(&self.contact),
+            forwarders: self.forwarders.clone(),
             outages,
             unanswered_since: None,
         }
@@ -105,6 +109,7 @@ pub struct PeerClient {
     is_heartbeat: bool,
     silenced: Silenced,
     contact: Arc<QuorumContact>,
+    forwarders: Forwarders,
     /// Counts outages that have ended.
     outages: watch::Sender<u64>,
     /// When the first heartbeat since the last answer was sent.
@@ -274,8 +279,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             return stream_append_sequential(self, requests, option);
         }
         let outages = self.outages.subscribe();
-        let silenced = self.silenced.clone();
-        let answers = replication::answers(&mut self.lane, outages, silenced, requests);
+        let (silenced, forwarders) = (self.silenced.clone(), self.forwarders.clone());
+        let answers = replication::answers(&mut self.lane, outages, silenced, forwarders, requests);
         Box::pin(async { Ok(answers) })
     }
 

@@ -3,19 +3,24 @@
 //! So a follower learns of a commit while its own disk still syncs, and a distant one gets more than
 //! one batch in each round trip. Where answers come fast, batches stay large: two requests are under
 //! way at once, and another only after a pause.
+//!
+//! The Raft library tells of each commit in a request of its own. Where the next entries are about to
+//! come, and no write of the follower's clients waits for it, the commit goes with them instead.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use openraft::error::RPCError;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::network::rpc_error;
 use super::quorum_loss::Silenced;
-use super::timings::{APPEND_PATIENCE, APPEND_PAUSE, OUTAGE};
+use super::timings::{APPEND_PATIENCE, APPEND_PAUSE, COMMIT_WAIT, FORWARDING, OUTAGE};
 use super::translate;
 use super::types::{LogId, TypeConfig};
 use crate::peers::wire::{Appended, Kind};
@@ -27,6 +32,52 @@ const AT_ONCE: usize = 2;
 const REQUESTS_MAX: usize = 64;
 /// Bytes of entries under way at any time, but for the last request.
 const BYTES_MAX: usize = 16 << 20;
+/// Entries are expected once they have followed so many commits in a row. So fewer than one commit in a hundred
+/// waits in vain, whatever clients do.
+const STREAK: u32 = 128;
+/// After so many more, one pause is taken for a hiccup of the machine.
+const STREAK_MAX: u32 = STREAK + 16;
+
+/// When each follower has last forwarded a write to this server. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Forwarders(Arc<Mutex<BTreeMap<u64, Instant>>>);
+
+impl Forwarders {
+    pub(super) fn on_write(&self, server: u64) {
+        self.0.lock().insert(server, Instant::now());
+    }
+
+    fn has(&self, server: u64, now: Instant) -> bool {
+        let last = self.0.lock().get(&server).copied();
+        last.is_some_and(|last| now < last + FORWARDING)
+    }
+}
+
+/// Whether entries have been following commits closely.
+#[derive(Debug, Default)]
+struct Pace {
+    streak: u32,
+    /// The first commit since the last entries.
+    commit_at: Option<Instant>,
+}
+
+impl Pace {
+    fn on_entries(&mut self, now: Instant) {
+        if let Some(commit_at) = self.commit_at.take() {
+            self.streak = match self.streak {
+                streak if now < commit_at + COMMIT_WAIT => STREAK_MAX.min(streak + 1),
+                STREAK_MAX => STREAK,
+                _ => 0,
+            };
+        }
+    }
+
+    /// Until when to wait for entries, if at all.
+    fn on_commit(&mut self, now: Instant) -> Option<Instant> {
+        let until = *self.commit_at.get_or_insert(now) + COMMIT_WAIT;
+        (self.streak >= STREAK && now < until).then_some(until)
+    }
+}
 
 /// What the Raft library is told of a request.
 pub(super) type Answer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
@@ -37,16 +88,24 @@ pub(super) fn answers<'s, S>(
     lane: &'s mut RpcLane,
     outages: watch::Receiver<u64>,
     silenced: Silenced,
+    forwarders: Forwarders,
     requests: S,
 ) -> BoxStream<'s, Answer>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
+    let server = lane.server();
     let replication = Replication {
         lane,
         outages,
         silenced,
-        requests: requests.fuse(),
+        requests: Requests {
+            stream: requests.fuse(),
+            forwarders,
+            server,
+            pace: Pace::default(),
+            commit: None,
+        },
         unanswered: VecDeque::new(),
         unanswered_bytes: 0,
         next_at: Instant::now(),
@@ -73,11 +132,55 @@ struct Replication<'s, S> {
     /// Counts outages that have ended.
     outages: watch::Receiver<u64>,
     silenced: Silenced,
-    requests: stream::Fuse<S>,
+    requests: Requests<S>,
     unanswered: VecDeque<Sent>,
     unanswered_bytes: usize,
     /// When a request may join those under way.
     next_at: Instant,
+}
+
+/// The Raft library's requests, without the commits that entries have brought along.
+struct Requests<S> {
+    stream: stream::Fuse<S>,
+    forwarders: Forwarders,
+    server: u64,
+    pace: Pace,
+    /// A request without entries, and until when it waits for one with them.
+    commit: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
+}
+
+impl<S> Requests<S>
+where
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
+{
+    fn is_done(&self) -> bool {
+        self.stream.is_done()
+    }
+
+    /// A request that is left out needs no answer: the next one says all that it has said. Cancel safe.
+    async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
+        loop {
+            let next = match &self.commit {
+                Some((_, until)) => timeout_at(*until, self.stream.next()).await.ok().flatten(),
+                None => self.stream.next().await,
+            };
+            let waiting = self.commit.take();
+            let Some(request) = next else {
+                return waiting.map(|(request, _)| request);
+            };
+            let now = Instant::now();
+            if !request.entries.is_empty() {
+                self.pace.on_entries(now);
+                return Some(request);
+            }
+            match self.pace.on_commit(now) {
+                Some(until) if !self.forwarders.has(self.server, now) => {
+                    self.commit = Some((request, until));
+                }
+                _ => return Some(request),
+            }
+        }
+    }
 }
 
 /// A request that has not been answered.
@@ -157,5 +260,104 @@ where
             bytes,
         });
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use openraft::EntryPayload;
+    use tokio::sync::mpsc;
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::consensus::log_store::to_log_id;
+    use crate::consensus::types::{Entry, Vote};
+    use crate::storage::log::EntryId;
+
+    type Request = AppendEntriesRequest<TypeConfig>;
+    const FOLLOWER: u64 = 2;
+
+    struct Leader {
+        asks: mpsc::UnboundedSender<Request>,
+        requests: Requests<BoxStream<'static, Request>>,
+    }
+
+    impl Leader {
+        /// One whose entries have followed so many commits closely.
+        fn after(commits: u32) -> Self {
+            let (asks, mut asked) = mpsc::unbounded_channel();
+            let stream = stream::poll_fn(move |context| asked.poll_recv(context));
+            let requests = Requests {
+                stream: stream.boxed().fuse(),
+                forwarders: Forwarders::default(),
+                server: FOLLOWER,
+                pace: Pace::default(),
+                commit: None,
+            };
+            let mut leader = Self { asks, requests };
+            for _ in 0..commits {
+                leader.sends_at_once(0);
+                assert!(leader.sends_at_once(1));
+            }
+            leader
+        }
+
+        /// Whether a request with so many entries is the next one, and does not wait.
+        fn sends_at_once(&mut self, entries: usize) -> bool {
+            let log_id = to_log_id(EntryId { term: 1, index: 1 });
+            let payload = EntryPayload::Blank;
+            let request = Request {
+                vote: Vote::new_committed(1, 1),
+                prev_log_id: None,
+                leader_commit: None,
+                entries: vec![Entry { log_id, payload }; entries],
+            };
+            self.asks.send(request).unwrap();
+            let sent = tokio::task::coop::unconstrained(self.requests.next()).now_or_never();
+            sent.flatten()
+                .is_some_and(|sent| sent.entries.len() == entries)
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_goes_with_the_next_entries_where_these_have_kept_coming() {
+        assert!(Leader::after(STREAK - 1).sends_at_once(0));
+        let mut leader = Leader::after(STREAK);
+        assert!(!leader.sends_at_once(0));
+        assert!(leader.sends_at_once(1));
+        sleep(COMMIT_WAIT * 2).await;
+        assert!(
+            leader.requests.next().now_or_never().is_none(),
+            "it is not sent as well"
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_that_no_entries_follow_is_sent_by_itself_and_the_next_does_not_wait() {
+        let mut leader = Leader::after(STREAK);
+        let begun = Instant::now();
+        assert!(!leader.sends_at_once(0));
+        assert!(leader.requests.next().await.unwrap().entries.is_empty());
+        assert_eq!(begun.elapsed(), COMMIT_WAIT);
+        assert!(leader.sends_at_once(1) && leader.sends_at_once(0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_that_waits_is_sent_when_the_requests_end() {
+        let mut leader = Leader::after(STREAK);
+        assert!(!leader.sends_at_once(0));
+        drop(leader.asks);
+        assert!(leader.requests.next().now_or_never().flatten().is_some());
+        assert!(leader.requests.next().await.is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_whose_clients_write_hears_of_commits_at_once() {
+        let mut leader = Leader::after(STREAK);
+        leader.requests.forwarders.on_write(FOLLOWER + 1);
+        assert!(!leader.sends_at_once(0) && leader.sends_at_once(1));
+        leader.requests.forwarders.on_write(FOLLOWER);
+        assert!(leader.sends_at_once(0));
     }
 }

@@ -141,9 +141,10 @@ impl Service for Consensus {
         self.rejoin(rejoin, address).await
     }
 
-    fn open_forwarded(self: &Arc<Self>, _from: u64, term: u64) -> ForwardedWrites {
+    fn open_forwarded(self: &Arc<Self>, from: u64, term: u64) -> ForwardedWrites {
         ForwardedWrites {
             consensus: Arc::clone(self),
+            from,
             term,
             rejections: Arc::default(),
         }
@@ -153,6 +154,7 @@ impl Service for Consensus {
 /// Writes that another server forwards to this one as the leader of `term`.
 pub struct ForwardedWrites {
     consensus: Arc<Consensus>,
+    from: u64,
     term: u64,
     rejections: Arc<Rejections>,
 }
@@ -163,6 +165,7 @@ impl Forwarded for ForwardedWrites {
         if self.consensus.raft.leadership() != (Leadership::Mine { term }) {
             return Err(format!("this server does not lead in term {term}"));
         }
+        self.consensus.forwarders.on_write(self.from);
         let time_ms = self.consensus.clock.wall_ms();
         let last = commands.len().saturating_sub(1);
         for (index, mut command) in commands.into_iter().enumerate() {

@@ -96,6 +96,7 @@ impl Consensus {
             silenced.clone(),
             Arc::clone(&contact),
         );
+        let forwarders = network.forwarders.clone();
         let raft = start_library(applier, network, &parts).await?;
         let last = parts.log.log().state().last;
         let last = shared.zxids.zxid(last.map_or(0, |last| last.index));
@@ -145,6 +146,7 @@ impl Consensus {
             clock: parts.clock,
             author,
             proposals: shared.proposals,
+            forwarders,
             reads,
             snapshots: parts.snapshots,
             snapshot_room: Arc::new(Semaphore::new(1)),

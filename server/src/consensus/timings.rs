@@ -124,6 +124,10 @@ pub(super) const APPEND_PATIENCE: Duration = seconds(5);
 pub(super) const OUTAGE: Duration = heartbeats(LEASE_HEARTBEATS);
 /// The least time between requests with entries that are under way together, but for the first.
 pub(super) const APPEND_PAUSE: Duration = ms(2);
+/// How long a commit waits for entries that take it to a follower.
+pub(super) const COMMIT_WAIT: Duration = ms(1);
+/// A follower that has forwarded a write within this time is told of commits at once.
+pub(super) const FORWARDING: Duration = heartbeats(2);
 /// A disk that takes longer is not waited for by heartbeats.
 pub(super) const SLOW_SYNC: Duration = ms(20);
 
