@@ -9,6 +9,7 @@ use quorate_server::admin::port::AdminPort;
 use quorate_server::build;
 use quorate_server::config::{Config, ConfigWarning};
 use quorate_server::storage::DataDir;
+use quorate_server::system::threads;
 use quorate_server::{Server, StartError};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -40,9 +41,7 @@ pub(super) fn run_with(
         tracing::warn!("{warning}");
     }
     descriptors::take(&config);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads(given, config.is_ensemble()))
-        .enable_all()
+    let runtime = threads::builder(threads(given, config.is_ensemble()))
         .on_thread_park(allocator::on_idle)
         .build()
         .map_err(|error| failure!(Other: "no threads to run on: {error}"))?;

@@ -20,7 +20,7 @@ use super::types::{
     CommittedLeaderId, Entry, IOFlushed, LeaderId, LogId, Membership, Proposal, TypeConfig, Vote,
 };
 use crate::storage::StorageError;
-use crate::storage::log::{Completion, EntryId, Log, LogEntry, SavedVote, Selection};
+use crate::storage::log::{Completion, EntryId, Log, LogEntry, Reader, SavedVote, Selection};
 
 /// Bytes in one append request. The Raft library's configuration limits only the number of entries, which
 /// would allow hundreds of megabytes.
@@ -34,15 +34,23 @@ const KIND_NORMAL: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
 
 /// The log in the Raft library's form. Clones share it.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct LogStore {
     log: Arc<Log>,
+    /// Where this clone reads for a follower, if it does.
+    reader: Option<Reader>,
+}
+
+impl Clone for LogStore {
+    fn clone(&self) -> Self {
+        Self::new(Arc::clone(&self.log))
+    }
 }
 
 impl LogStore {
     /// Wraps a log for the Raft library.
     pub fn new(log: Arc<Log>) -> LogStore {
-        LogStore { log }
+        LogStore { log, reader: None }
     }
 
     /// The log itself.
@@ -150,6 +158,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
+        match &self.reader {
+            Some(reader) => reader.move_to(start),
+            None => self.reader = Some(Reader::new(Arc::clone(&self.log), start)),
+        }
         let entries = read(self.log.find(start, end, REPLICATION_BYTES_MAX)).await?;
         // The Raft library takes the first one for `start`, also if that was purged meanwhile.
         let begins_there = entries

@@ -14,6 +14,7 @@ use super::Replica;
 use super::outbox::Inner;
 use super::pending_events::PendingEvents;
 use crate::metrics::Summary;
+use crate::system::threads;
 
 /// So many events are given out under one lock, and with the entries that made them: a few dozen
 /// microseconds' work. Where assertions are on nearly all have to wait for a turn of their own, so that
@@ -98,6 +99,10 @@ impl Replica {
     /// Puts at most so many events into outboxes, and says whether there are more.
     pub(super) fn deliver(&self, watches: &mut Watches, max: usize) -> bool {
         let pending = &mut watches.pending;
+        if pending.count() > 0 {
+            // Who is told of a change reads next.
+            threads::on_reader();
+        }
         let mut room = max;
         while room > 0
             && let Some(number) = pending.next()

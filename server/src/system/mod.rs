@@ -10,4 +10,5 @@ pub mod network;
 pub mod random;
 pub(crate) mod summary;
 pub mod tasks;
+pub mod threads;
 pub(crate) mod times;

@@ -32,11 +32,15 @@ use crate::replica::outbox::{Disconnect, End, LocalReply, Outbox, PendingReply, 
 use crate::replica::session_tracker::SessionHeartbeat;
 use crate::serving::room::Writes;
 use crate::system::network::{ReadHalf, WriteHalf, tls};
+use crate::system::threads;
 
 /// Room made for input when there is some: little for a connection that says little, and four times as much
 /// whenever it was used up.
 const READ_BYTES_MIN: usize = 1024;
 const READ_BYTES_MAX: usize = 64 * 1024;
+
+/// A client that asks so often without a write is no writer that looks first, as in a lock or a counter.
+const READS_OF_A_WRITER_MAX: usize = 8;
 
 /// One socket, and what is under way on it.
 #[derive(Debug)]
@@ -53,6 +57,8 @@ pub(in crate::clients) struct Connection {
     patience: Patience,
     /// How many commands this connection has proposed.
     sequence: u64,
+    /// How many requests this server has answered by itself since the last of them.
+    reads: usize,
     /// A command that waits for room in the log's queue.
     held: Option<Held>,
     admission: Admission,
@@ -88,6 +94,7 @@ impl Connection {
             reservation: Reservation::default(),
             output: BytesMut::new(),
             sequence: 0,
+            reads: 0,
             held: None,
             admission: Admission::default(),
             heartbeat: None,
@@ -125,6 +132,9 @@ impl Connection {
         stop: &CancellationToken,
     ) -> Disconnect {
         let shared = Arc::clone(&self.shared);
+        // Once: each new one gets in line with those of all other connections.
+        let stopped = stop.cancelled();
+        tokio::pin!(stopped);
         loop {
             if self.patience.is_draining() {
                 self.answer_locally();
@@ -203,7 +213,7 @@ impl Connection {
                         return reason;
                     }
                 }
-                () = stop.cancelled(), if !self.patience.is_draining() => {
+                () = &mut stopped, if !self.patience.is_draining() => {
                     self.patience.on_stop(Instant::now());
                 }
             }
@@ -342,6 +352,10 @@ impl Connection {
 
     /// Has this server answer what it answers by itself.
     fn answer_locally(&mut self) {
+        self.reads += self.core.replies.len();
+        if self.reads > READS_OF_A_WRITER_MAX && !self.core.replies.is_empty() {
+            threads::on_reader();
+        }
         let replica = &self.shared.server.replica;
         replica.answer(&self.outbox, &mut self.core.replies);
     }
@@ -453,6 +467,7 @@ impl Connection {
         let proposal = command.encode(payload_bytes);
         let proposal = proposal.map_err(|_| Disconnect::Malformed)?;
         self.sequence += 1;
+        self.reads = 0;
         let mut since = None;
         {
             let mut inner = self.outbox.lock();

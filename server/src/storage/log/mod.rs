@@ -2,7 +2,8 @@
 //!
 //! Callers queue operations. One thread takes everything that is queued, writes it as one batch
 //! with one write and one sync, and then calls the completions in order. It does not wait for more:
-//! what arrives during a sync is the next batch. Entries can be read as soon as they are queued.
+//! what arrives during a sync is the next batch. A few entries for a fast disk are written in the
+//! same way by the caller's thread, if that may block. Entries can be read as soon as they are queued.
 //! After a failed write or sync every call fails, nothing is retried, and the fatal hook is called
 //! once. Segments are prepared in advance, so that a full disk is noticed in time: see
 //! [`Log::space`]. Format: `segment`, `entry`. After a crash: `recovery`.
@@ -13,6 +14,7 @@ pub mod inspect;
 mod opening;
 mod preparer;
 mod presence;
+mod reader;
 mod recovery;
 mod reserve;
 mod segment;
@@ -36,12 +38,13 @@ use super::StorageError;
 use super::data_dir::Identity;
 use super::file::{Disk, File};
 use crate::system::summary::Summary;
-use crate::system::tasks;
 use crate::system::times::Times;
+use crate::system::{tasks, threads};
 use entry::ENTRY_OVERHEAD;
 pub use entry::{EntryId, LogEntry, SavedVote};
 pub(crate) use entry::{u32_at, u64_at};
 use preparer::Job;
+pub(crate) use reader::Reader;
 pub(crate) use reserve::RESERVE_FILE;
 use reserve::Reserve;
 use segment::SEGMENT_HEADER;
@@ -62,7 +65,7 @@ pub(crate) const LOG_GONE: &str = "this server has data, and its log was here; i
 /// Fits 32 bits easily. Client requests are far smaller.
 pub const ENTRY_BYTES_MAX: usize = 256 << 20;
 
-/// Called once, from a thread of the log, when the log has failed. The server must exit.
+/// Called once, from any thread, when the log has failed. The server must exit.
 pub type FatalHook = Arc<dyn Fn(&StorageError) + Send + Sync>;
 
 /// Sizes and times.
@@ -74,7 +77,7 @@ pub struct LogOptions {
     pub batch_bytes_max: usize,
     /// Callers wait while more bytes are queued.
     pub queue_bytes_max: usize,
-    /// Most bytes of durable entries to keep in memory.
+    /// Most bytes of durable entries to keep in memory for a follower that lags.
     pub cache_bytes_max: usize,
     /// With less space than this in the current segment and no next one, [`Log::space`] reports
     /// `false`.
@@ -106,7 +109,7 @@ impl Default for LogOptions {
     }
 }
 
-/// Called on the log's thread once an operation is durable or has failed. Must not block.
+/// Called on the writing thread once an operation is durable or has failed. Must not block.
 pub trait Completion: Send + 'static {
     /// Receives the outcome.
     fn complete(self: Box<Self>, result: Result<(), StorageError>);
@@ -225,8 +228,12 @@ struct Inner {
     spare: Option<Segment>,
     /// Whether the writer waits for the next segment.
     starved: bool,
-    /// Whether the writer sleeps until it is woken, as everything is written and sealed.
+    /// Whether the writer's thread sleeps until it is woken.
     resting: bool,
+    /// The writer, while its thread waits for work. Who takes it writes in that thread's place.
+    idle_writer: Option<Box<writer::Writer>>,
+    /// Whether a serving thread is about to take it.
+    is_writer_claimed: bool,
     /// The error for lack of space, while the next segment cannot be made.
     full: Option<StorageError>,
     /// What is kept back on the disk.
@@ -306,8 +313,15 @@ impl Log {
             .queue
             .operations
             .push_back(Operation::Append { count, done });
+        if !inner.is_writer_claimed && inner.is_brief() {
+            let shared = Arc::clone(&self.shared);
+            inner.is_writer_claimed = threads::block_briefly(move || shared.write_here());
+        }
+        let is_claimed = inner.is_writer_claimed;
         drop(inner);
-        self.shared.work.wake();
+        if !is_claimed {
+            self.shared.work.wake();
+        }
         failure.map_or(Ok(()), Err)
     }
 
@@ -432,7 +446,11 @@ impl Log {
 
     /// Notes that entries below `index` were applied, so that they may leave memory.
     pub fn note_applied(&self, index: u64) {
-        self.shared.inner.lock().view.set_applied_next(index);
+        let mut inner = self.shared.inner.lock();
+        inner.view.set_applied_next(index);
+        let forgotten = inner.view.forget_read();
+        drop(inner);
+        drop(forgotten);
     }
 
     /// Finds entries of `start..end`: at least one, and about `bytes_max` bytes. The result stays

@@ -1213,3 +1213,75 @@ fn a_batch_number_that_no_other_can_follow_is_damage() {
     let refused = try_open(&disk, &options).unwrap_err();
     assert!(matches!(refused, StorageError::Damaged { .. }), "{refused}");
 }
+
+#[test]
+fn entries_leave_memory_once_the_applier_and_all_readers_have_them() {
+    const LENGTH: usize = 200 << 10;
+    let log = Arc::new(
+        start(&LogOptions {
+            segment_bytes: 2 << 20,
+            seal_after: Duration::from_secs(3600),
+            ..LogOptions::default()
+        })
+        .1,
+    );
+    let (slow, fast) = (Reader::new(log.clone(), 0), Reader::new(log.clone(), 0));
+    append_each(&log, 5, LENGTH);
+    let first_in_memory = |applied| {
+        log.note_applied(applied);
+        (0..5).find(|index| log.find(*index, 5, 0).is_in_memory())
+    };
+    fast.move_to(4);
+    assert_eq!(first_in_memory(3), Some(0));
+    slow.move_to(2);
+    assert_eq!(first_in_memory(3), Some(2));
+    drop(slow);
+    assert_eq!(first_in_memory(3), Some(3));
+    assert_eq!(first_in_memory(5), Some(4));
+    assert!(
+        all(&log)
+            .into_iter()
+            .eq((0..5).map(|index| entry(1, index, LENGTH)))
+    );
+}
+
+/// Appends from a serving thread, one entry after the other, until one of them is written by such a thread.
+/// Returns the next index.
+fn append_until_one_is_written_here(runtime: &tokio::runtime::Runtime, log: &Arc<Log>) -> u64 {
+    for index in 0..10_000 {
+        let (log, (send, receive)) = (log.clone(), mpsc::channel());
+        let done = move |result: Outcome| {
+            let is_here = tokio::runtime::Handle::try_current().is_ok();
+            send.send(result.map(|()| is_here)).unwrap();
+        };
+        runtime.spawn(async move { log.append([entry(1, index, 10)], Box::new(done)) });
+        if receive
+            .recv_timeout(Duration::from_secs(20))
+            .unwrap()
+            .unwrap()
+        {
+            return index + 1;
+        }
+    }
+    panic!("the log's own thread has written them all");
+}
+
+#[test]
+fn what_a_serving_thread_writes_is_durable_and_sealed_like_all_else() {
+    let runtime = threads::builder(2).build().unwrap();
+    let (disk, log) = start(&LogOptions {
+        seal_after: Duration::from_millis(50),
+        ..small()
+    });
+    let log = Arc::new(log);
+    let next = append_until_one_is_written_here(&runtime, &log);
+    let last = id(1, next - 1);
+    log.save_committed(Some(last)).unwrap();
+    wait_for(|| is_sealed(&disk, last));
+    log.close().unwrap();
+
+    let (disk, log) = start(&small());
+    let log = Arc::new(log);
+    let last = id(1, append_until_one_is_written_here(&runtime, &log) - 1);
+    assert_eq!(after_a_power_cut(&disk).state().last, Some(last));
+}

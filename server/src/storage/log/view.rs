@@ -4,7 +4,7 @@
 //! to the last one), and `runs` has the places of older ones on disk. An entry leaves memory only
 //! when it is durable, so each is in at least one of the two.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::super::StorageError;
 use super::entry::{Checkpoint, ENTRY_OVERHEAD, EntryId, LogEntry, SavedVote};
@@ -15,6 +15,9 @@ const RUN_BYTES_MAX: u64 = 64 << 10;
 /// If the applier lags behind, entries stay in memory up to this multiple of the cache's bound.
 /// Beyond that it reads from disk.
 const LAG_FACTOR: usize = 4;
+/// So much stays in memory although nobody has asked for it: a new leader begins with its last entries. Little, as
+/// memory that is used again soon is still in the processor's cache.
+const TAIL_BYTES: usize = 128 << 10;
 
 /// Entries `first..=last` are in the batches at `offset..offset + length` of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +44,8 @@ pub(crate) struct View {
     durable_next: u64,
     /// Entries below this index were given to the applier.
     applied_next: u64,
+    /// The first index that each [`Reader`](super::Reader) will ask for next, by its number.
+    pub(crate) readers: BTreeMap<u64, u64>,
 }
 
 /// The places of a range of entries.
@@ -238,6 +243,20 @@ impl View {
             self.cache_bytes -= ENTRY_OVERHEAD + entry.payload.len();
             evicted.push(entry);
         }
+    }
+
+    /// Takes the entries out of memory that the disk, the applier and all readers have, but for the last few.
+    pub(crate) fn forget_read(&mut self) -> Vec<LogEntry> {
+        let readers = self.readers.values().copied();
+        let next = readers.fold(self.durable_next.min(self.applied_next), u64::min);
+        let mut forgotten = Vec::new();
+        while self.cache_bytes > TAIL_BYTES
+            && let Some(entry) = self.cache.pop_front_if(|entry| entry.id.index < next)
+        {
+            self.cache_bytes -= ENTRY_OVERHEAD + entry.payload.len();
+            forgotten.push(entry);
+        }
+        forgotten
     }
 
     /// Keeps only the newest entries in memory, about `bytes_max` bytes of them. For a log that is read back: all

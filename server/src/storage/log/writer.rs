@@ -4,7 +4,8 @@
 //! on. Nothing is retried, but for a write that finds no room on the disk. Completions are called in
 //! the order of their operations.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +20,15 @@ use super::entry::{BatchBuffer, Checkpoint, EntryId, LogEntry, Place, checksum_s
 use super::preparer::Job;
 use super::recovery::{self, Recovered};
 use super::segment::{self, NewSegment, SEGMENT_HEADER, Segment};
+use super::signal::{Signal, run_on_this_thread};
 use super::view::{Run, View};
 use super::{Completion, ENTRY_OVERHEAD, Inner, Operation, Queue, Shared, Stop, free_after};
+
+/// A batch of so many entries and bytes is worth no change of thread, if the one before it took the disk no longer than
+/// this. With more under way, the next requests are taken in while the disk syncs.
+const BRIEF_ENTRIES_MAX: usize = 8;
+const BRIEF_BYTES_MAX: usize = 64 << 10;
+const BRIEF: Duration = Duration::from_millis(1);
 
 /// The position of the next batch, and the state before it.
 pub(crate) struct Position {
@@ -135,6 +143,18 @@ pub(crate) struct Writer {
     /// The number of entries that are left of the first append in the queue.
     partial: Option<(usize, Box<dyn Completion>)>,
     current: Current,
+    /// Whether the last batch was small, and the disk fast.
+    was_brief: bool,
+}
+
+/// What the writer does next.
+enum Work {
+    /// Write the queue that it has taken.
+    Queue,
+    Seal,
+    /// Free these entries, and its own buffers.
+    Release(VecDeque<LogEntry>),
+    End(End),
 }
 
 /// The effects of the batch under construction.
@@ -158,7 +178,76 @@ enum End {
     Failed(StorageError),
 }
 
+impl Inner {
+    /// Whether the writer is idle, and what is queued would keep it for a moment only.
+    pub(super) fn is_brief(&self) -> bool {
+        let writer = self.idle_writer.as_ref();
+        writer.is_some_and(|writer| writer.was_brief)
+            && self.queue.entries.len() <= BRIEF_ENTRIES_MAX
+            && self.queued_bytes <= BRIEF_BYTES_MAX
+            && self.check_alive().is_ok()
+    }
+}
+
 impl Shared {
+    /// Waits to be woken, for at most `patience`, and lends the writer meanwhile. Returns it, and whether that time has
+    /// passed without a batch.
+    fn idle<'a>(
+        &'a self,
+        mut inner: MutexGuard<'_, Inner>,
+        writer: Box<Writer>,
+        patience: Option<Duration>,
+    ) -> impl Future<Output = (Box<Writer>, bool)> + Send + use<'a> {
+        let sequence = writer.position.sequence;
+        // A task that is killed must take the writer with it, which holds all this.
+        let kept = match self.work {
+            Signal::Thread(_) => inner.idle_writer.replace(writer),
+            Signal::Task(_) => Some(writer),
+        };
+        inner.resting = patience.is_none();
+        let wait = self.work.wait(inner, patience);
+        async move {
+            let timed_out = wait.await;
+            let mut kept = kept;
+            loop {
+                let wait = {
+                    let mut inner = self.inner.lock();
+                    let writer = kept.take().or_else(|| inner.idle_writer.take());
+                    inner.resting = writer.is_none();
+                    if let Some(writer) = writer {
+                        let nothing_came = timed_out && writer.position.sequence == sequence;
+                        return (writer, nothing_came);
+                    }
+                    self.work.wait(inner, None)
+                };
+                wait.await;
+            }
+        }
+    }
+
+    /// Writes what is queued on this thread, or has the writer's own do it if that is no longer brief.
+    pub(super) fn write_here(&self) {
+        let mut inner = self.inner.lock();
+        inner.is_writer_claimed = false;
+        let is_brief = inner.is_brief();
+        if let Some(mut writer) = inner.idle_writer.take_if(|_| is_brief) {
+            std::mem::swap(&mut writer.queue, &mut inner.queue);
+            MutexGuard::unlocked(&mut inner, || {
+                run_on_this_thread(async {
+                    // The writer's thread finds out why, and tells all who wait.
+                    if let Err(End::Failed(error)) = writer.work(Work::Queue).await {
+                        self.fail(error);
+                    }
+                });
+            });
+            inner.idle_writer = Some(writer);
+        }
+        // A thread that rests would not seal.
+        if inner.resting || !inner.queue.operations.is_empty() || inner.check_alive().is_err() {
+            self.work.wake();
+        }
+    }
+
     /// Returns when a write that has failed with `error` is worth another attempt, as the disk was
     /// full. Any other failure is final.
     async fn make_room(&self, error: StorageError) -> Result<(), End> {
@@ -196,105 +285,99 @@ impl Writer {
             queue: Queue::default(),
             partial: None,
             current: Current::default(),
+            was_brief: false,
         }
     }
 
-    pub(crate) async fn run(mut self) {
-        let end = self.write_until_the_end().await;
-        {
-            let mut inner = self.shared.inner.lock();
-            inner.writer_ended = true;
-        }
-        self.shared.chores.wake();
+    pub(crate) async fn run(self) {
+        let shared = self.shared.clone();
+        self.ask_for_next_segment(&mut shared.inner.lock());
+        let mut writer = Box::new(self);
+        let mut nothing_came = false;
+        let end = loop {
+            let work = {
+                let mut inner = shared.inner.lock();
+                match writer.next_work(&mut inner, std::mem::take(&mut nothing_came)) {
+                    ControlFlow::Continue(work) => Ok((writer, work)),
+                    ControlFlow::Break(patience) => Err(shared.idle(inner, writer, patience)),
+                }
+            };
+            match work {
+                Ok((back, work)) => {
+                    writer = back;
+                    if let Err(end) = writer.work(work).await {
+                        break end;
+                    }
+                }
+                Err(idle) => (writer, nothing_came) = idle.await,
+            }
+        };
+        shared.inner.lock().writer_ended = true;
+        shared.chores.wake();
         let error = match end {
             End::Closed => {
-                self.shared.inner.lock().closed = true;
+                shared.inner.lock().closed = true;
                 return;
             }
             End::Abandoned => StorageError::Closed,
-            End::Failed(error) => self.shared.fail(error),
+            End::Failed(error) => shared.fail(error),
         };
-        self.fail_all(&error);
+        writer.fail_all(&error);
     }
 
-    async fn write_until_the_end(&mut self) -> End {
-        {
-            let shared = self.shared.clone();
-            let mut inner = shared.inner.lock();
-            self.ask_for_next_segment(&mut inner);
-        }
-        loop {
-            if let Err(end) = self.step().await {
-                return end;
+    /// What there is to do, or how long to wait for something.
+    fn next_work(
+        &mut self,
+        inner: &mut Inner,
+        nothing_came: bool,
+    ) -> ControlFlow<Option<Duration>, Work> {
+        let Checkpoint {
+            committed, last, ..
+        } = self.position.state;
+        let all_said = self.position.sealed && so_far(inner.view.committed, last) == committed;
+        ControlFlow::Continue(match (&inner.failed, inner.stop) {
+            (Some(error), _) => Work::End(End::Failed(error.clone())),
+            (None, Some(Stop::Abandon)) => Work::End(End::Abandoned),
+            _ if !inner.queue.operations.is_empty() => {
+                std::mem::swap(&mut self.queue, &mut inner.queue);
+                Work::Queue
             }
-        }
+            (None, Some(Stop::Close)) if all_said => Work::End(End::Closed),
+            (None, Some(Stop::Close)) => Work::Seal,
+            _ if nothing_came && !all_said => Work::Seal,
+            _ if !all_said => return ControlFlow::Break(Some(self.shared.options.seal_after)),
+            // What a burst has left behind would stay for as long as nobody writes.
+            _ => match inner.view.release() {
+                released if released.is_empty() => return ControlFlow::Break(None),
+                released => {
+                    inner.queue = Queue::default();
+                    Work::Release(released)
+                }
+            },
+        })
     }
 
-    /// Waits for operations and writes all of them.
-    async fn step(&mut self) -> Result<(), End> {
-        let seal = self.wait_for_work().await?;
-        if let Some(close) = seal {
-            self.start_batch();
-            self.write_batch(true).await?;
-            return if close { Err(End::Closed) } else { Ok(()) };
-        }
-        while self.partial.is_some() || !self.queue.operations.is_empty() {
-            self.start_batch();
-            self.fill_batch();
-            self.write_batch(false).await?;
-        }
-        Ok(())
-    }
-
-    /// Takes the queue. `Some` asks for a seal instead, and tells whether it is the last one.
-    async fn wait_for_work(&mut self) -> Result<Option<bool>, End> {
-        let shared = self.shared.clone();
-        let mut nothing_came = false;
-        loop {
-            let wait = {
-                let mut inner = shared.inner.lock();
-                inner.resting = false;
-                if let Some(error) = &inner.failed {
-                    return Err(End::Failed(error.clone()));
+    async fn work(&mut self, work: Work) -> Result<(), End> {
+        match work {
+            Work::Queue => {
+                while self.partial.is_some() || !self.queue.operations.is_empty() {
+                    self.start_batch();
+                    self.fill_batch();
+                    self.write_batch(false).await?;
                 }
-                if inner.stop == Some(Stop::Abandon) {
-                    return Err(End::Abandoned);
-                }
-                if !inner.queue.operations.is_empty() {
-                    std::mem::swap(&mut self.queue, &mut inner.queue);
-                    return Ok(None);
-                }
-                let Checkpoint {
-                    committed, last, ..
-                } = self.position.state;
-                let all_said =
-                    self.position.sealed && so_far(inner.view.committed, last) == committed;
-                if inner.stop == Some(Stop::Close) {
-                    return if all_said {
-                        Err(End::Closed)
-                    } else {
-                        Ok(Some(true))
-                    };
-                }
-                if nothing_came && !all_said {
-                    return Ok(Some(false));
-                }
-                if all_said {
-                    // What a burst has left behind would stay for as long as nobody writes.
-                    let released = inner.view.release();
-                    if !released.is_empty() {
-                        inner.queue = Queue::default();
-                        drop(inner);
-                        self.queue = Queue::default();
-                        self.batch = BatchBuffer::default();
-                        continue;
-                    }
-                }
-                inner.resting = all_said;
-                let patience = (!all_said).then_some(shared.options.seal_after);
-                shared.work.wait(inner, patience)
-            };
-            nothing_came = wait.await;
+                Ok(())
+            }
+            Work::Seal => {
+                self.start_batch();
+                self.write_batch(true).await
+            }
+            Work::Release(entries) => {
+                drop(entries);
+                self.queue = Queue::default();
+                self.batch = BatchBuffer::default();
+                Ok(())
+            }
+            Work::End(end) => Err(end),
         }
     }
 
@@ -453,6 +536,7 @@ impl Writer {
     /// Shows readers the batch on disk, evicts entries and calls the completions.
     fn publish(&mut self, offset: u64, length: u64, busy: Duration, sync: Duration) {
         let mut evicted = Vec::new();
+        self.was_brief = busy <= BRIEF && self.current.entries <= BRIEF_ENTRIES_MAX as u64;
         let shared = self.shared.clone();
         let mut inner = shared.inner.lock();
         inner.writing_since = None;
