@@ -30,6 +30,8 @@ const QUIET_TICK: Duration = Duration::from_millis(10);
 const QUIET_PATIENCE: Duration = Duration::from_secs(5);
 /// Of each system, before the first cell.
 const FIRST_WARMUP_MIN: Duration = Duration::from_secs(4);
+/// A server may use the time for a snapshot.
+const PAUSE_BEFORE_RESTART: Duration = Duration::from_secs(3);
 /// Of one run, after outages.
 const REPETITIONS_MAX: usize = 3;
 
@@ -39,9 +41,12 @@ pub(crate) struct CompareArgs {
     /// A first look, in a few minutes: shorter runs, and fewer of them; fewer znodes
     #[arg(long)]
     short: bool,
-    /// Only the operations whose name contains this
+    /// Only the rows whose operation or clients contain this, such as `lock` or `1 x 1`; may be repeated
     #[arg(long, default_value = "")]
-    only: String,
+    only: Vec<String>,
+    /// Only these, separated by commas
+    #[arg(long, value_enum, value_delimiter = ',')]
+    systems: Vec<System>,
     /// How often to start all servers afresh
     #[arg(long)]
     starts: Option<usize>,
@@ -68,12 +73,24 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
     let (starts, rounds) = (args.starts.unwrap_or(starts), args.rounds.unwrap_or(rounds));
     let span = Duration::from_secs_f64(args.seconds.unwrap_or(seconds));
     let mut systems = match servers {
-        1 => vec![System::Zookeeper, System::Quorate, System::Floor],
-        _ => vec![System::Zookeeper, System::Etcd, System::Quorate],
+        1 => vec![
+            System::Zookeeper,
+            System::Before,
+            System::Quorate,
+            System::Floor,
+        ],
+        _ => vec![
+            System::Zookeeper,
+            System::Etcd,
+            System::Before,
+            System::Quorate,
+        ],
     };
-    systems.retain(|system| programs.has(*system));
+    let is_wanted = |system: &System| args.systems.is_empty() || args.systems.contains(system);
+    systems.retain(|system| is_wanted(system) && programs.has(*system));
     let mut cells = cells(servers);
-    cells.retain(|cell| cell.name.contains(&args.only));
+    let is_asked = |row: &str| args.only.iter().any(|part| row.contains(part));
+    cells.retain(|cell| is_asked(&format!("{}, {}", cell.name, cell.shape())));
 
     let created = fs::create_dir_all(&programs.dir);
     created.with_context(|| format!("creating {}", programs.dir.display()))?;
@@ -86,7 +103,10 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
     // Every operation, with many clients: a JVM compiles first what is measured later.
     let mut warm = cells.clone();
     warm.retain(|(cell, _)| cell.run.clients > 1);
-    let warmup = FIRST_WARMUP_MIN.max(10 * span) / u32::try_from(warm.len().max(1))?;
+    let warmup = match systems.contains(&System::Zookeeper) {
+        true => FIRST_WARMUP_MIN.max(10 * span) / u32::try_from(warm.len().max(1))?,
+        false => span,
+    };
     let mut outages = 0;
     for start in 1..=starts {
         report_progress(&format!("start {start} of {starts}"));
@@ -110,7 +130,7 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
         report += &format!("{outages}.\n\n");
     }
     report += &(compared(&cells, &systems) + "\n");
-    if servers == 1 {
+    if servers == 1 && is_asked("memory and start") {
         let znodes = if args.short { 100_000 } else { 1_000_000 };
         report += &(compare_memory(programs, &systems, znodes).await? + "\n");
     }
@@ -269,21 +289,29 @@ async fn compare_memory(programs: &Programs, systems: &[System], znodes: u32) ->
             _ => None,
         };
         let collected = collected.map(|memory| (memory.rss_kib >> 10) as f64);
-        servers.restart().await?;
+        let mut starts = Vec::new();
+        for pause in [Duration::ZERO, PAUSE_BEFORE_RESTART] {
+            if !pause.is_zero() {
+                sleep(pause).await;
+                wait_until_quiet(std::slice::from_ref(&servers)).await?;
+            }
+            servers.restart().await?;
+            starts.push(format!("{:.0}", servers.ready_after.as_secs_f64() * 1e3));
+        }
         rows.push(vec![
             system.to_string(),
             format!("{:.1}", filled.elapsed.as_secs_f64()),
             mib(filled.memory),
             show(collected, 0),
             filled.bytes_per_znode.to_string(),
-            format!("{:.0}", servers.ready_after.as_secs_f64() * 1e3),
+            starts.join(", "),
             mib(servers.memory()?),
         ]);
         servers.stop().await?;
     }
     let heading = format!(
         "{znodes} znodes of 100 B | loaded in s | resident MiB (peak) | after a forced collection MiB \
-         | added B per znode | start until first read ms | resident MiB after restart (peak)"
+         | added B per znode | start until first read ms: at once, after a pause | resident MiB after restart (peak)"
     );
     Ok(markdown(&heading, &rows))
 }

@@ -30,7 +30,7 @@ const CALM: Duration = Duration::from_millis(1_000);
 
 #[derive(Args, Debug)]
 pub(crate) struct FailoverArgs {
-    /// Which server; both, one after the other, by default
+    /// Which server; by default Quorate after ZooKeeper, or after the build that `--before` names
     #[arg(long, value_enum)]
     system: Option<System>,
     /// How often the leader is killed
@@ -46,8 +46,14 @@ pub(crate) struct FailoverArgs {
 pub(crate) async fn failover(args: &FailoverArgs) -> Result<String> {
     let systems = match args.system {
         Some(system) => vec![system],
+        None if args.programs.has(System::Before) => vec![System::Before, System::Quorate],
         None => vec![System::Zookeeper, System::Quorate],
     };
+    let is_known = |system: &System| !matches!(system, System::Etcd | System::Floor);
+    ensure!(
+        systems.iter().all(is_known),
+        "failover measures zookeeper, quorate or before"
+    );
     let mut rows = Vec::new();
     for system in systems {
         if !args.programs.has(system) {

@@ -101,6 +101,19 @@ pub(crate) fn cpu(pid: u32) -> Result<Duration> {
     Ok(Duration::from_millis(ticks * 1_000 / TICKS_PER_SECOND))
 }
 
+/// Of the threads of a process that have this name.
+pub(crate) fn cpu_of_threads(pid: u32, name: &str) -> Result<Duration> {
+    let mut ticks = 0;
+    for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
+        // It may have ended since.
+        let stat = fs::read_to_string(thread?.path().join("stat")).unwrap_or_default();
+        if stat.contains(&format!("({name})")) {
+            ticks += cpu_ticks(&stat).unwrap_or(0);
+        }
+    }
+    Ok(Duration::from_millis(ticks * 1_000 / TICKS_PER_SECOND))
+}
+
 /// Of several processes together; `None` for none.
 pub(crate) fn cpu_of(pids: &[u32]) -> Result<Option<Duration>> {
     let used: Duration = pids.iter().map(|pid| cpu(*pid)).sum::<Result<_>>()?;

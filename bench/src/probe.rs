@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use crate::error::code_name;
 use crate::load::Shared;
 use crate::session::Session;
-use crate::workload::{create, set_data};
+use crate::workload::{create, set_data, unwatched};
 
 /// Between two attempts to connect.
 const RETRY: Duration = Duration::from_millis(10);
@@ -61,11 +61,21 @@ impl Probe {
         let znode = Request::Create(create(path.clone(), &DATA));
         session.ask(&znode).await?;
         session.close().await?;
+        let mut requests = vec![Request::SetData(set_data(path, &DATA))];
+        requests.extend((!pause.is_zero()).then_some(Request::Ping));
+        Ok(Self::asking(server, requests, pause))
+    }
+
+    /// One that only reads.
+    pub(crate) fn reading(server: SocketAddr, pause: Duration) -> Self {
+        let read = Request::GetData(unwatched("/".to_owned()));
+        Self::asking(server, vec![read], pause)
+    }
+
+    fn asking(server: SocketAddr, requests: Vec<Request>, pause: Duration) -> Self {
         let (stop, stopped) = oneshot::channel();
         let seen: Shared<Seen> = Shared::default();
         let noted = seen.clone();
-        let mut requests = vec![Request::SetData(set_data(path, &DATA))];
-        requests.extend((!pause.is_zero()).then_some(Request::Ping));
         let thread = thread::spawn(move || {
             crate::block_on(async {
                 tokio::select! {
@@ -74,12 +84,12 @@ impl Probe {
                 }
             })
         });
-        Ok(Self {
+        Self {
             server,
             seen,
             stop,
             thread,
-        })
+        }
     }
 
     /// Ends it; what went wrong for it on the way is an error.

@@ -46,10 +46,10 @@ const ETCD_QUOTA_BYTES: u64 = 8 << 30;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum System {
     Zookeeper,
-    #[value(skip)]
     Etcd,
+    /// The build of Quorate that `--before` names
+    Before,
     Quorate,
-    #[value(skip)]
     Floor,
 }
 
@@ -58,6 +58,7 @@ impl Display for System {
         f.write_str(match self {
             Self::Zookeeper => "ZooKeeper",
             Self::Etcd => "etcd",
+            Self::Before => "before",
             Self::Quorate => "Quorate",
             Self::Floor => "floor",
         })
@@ -72,6 +73,9 @@ pub(crate) struct Programs {
     pub(crate) dir: PathBuf,
     #[arg(long, default_value = "target/release/quorate")]
     quorate: PathBuf,
+    /// Another build of Quorate, to measure beside it: what a change has gained
+    #[arg(long)]
+    before: Option<PathBuf>,
     #[arg(long, default_value = "/usr/bin/java")]
     pub(crate) java: PathBuf,
     /// Apache ZooKeeper, by default where Debian's package has it
@@ -92,6 +96,7 @@ impl Programs {
         match system {
             System::Zookeeper => self.java.exists() && has_classes(),
             System::Etcd => self.etcd.exists(),
+            System::Before => self.before.is_some(),
             System::Quorate => self.quorate.exists(),
             System::Floor => true,
         }
@@ -117,6 +122,10 @@ impl Programs {
                  -Dcom.sun.management.jmxremote.local.only=true \
                  org.apache.zookeeper.server.quorum.QuorumPeerMain zoo.cfg"
                     .to_owned(),
+            ),
+            System::Before => (
+                self.before.clone().unwrap_or_default(),
+                "serve zoo.cfg".to_owned(),
             ),
             System::Quorate => (self.quorate.clone(), "serve zoo.cfg".to_owned()),
             System::Floor => (
@@ -366,7 +375,7 @@ fn configure(dir: &Path, system: System, index: usize, ports: &[Ports], more: &s
          maxClientCnxns=0\n{more}",
         own.client
     );
-    if system == System::Quorate {
+    if matches!(system, System::Before | System::Quorate) {
         writeln!(config, "metricsProvider.className={PROMETHEUS}")?;
         writeln!(config, "metricsProvider.httpHost=127.0.0.1")?;
         writeln!(config, "metricsProvider.httpPort={}", own.metrics)?;
@@ -465,6 +474,7 @@ mod tests {
         let programs = Programs {
             dir: dir.path().to_owned(),
             quorate: "/bin/false".into(),
+            before: None,
             java: "/usr/bin/java".into(),
             zookeeper_classpath: "/none".to_owned(),
             etcd: "/bin/false".into(),

@@ -2,6 +2,9 @@
 //!
 //! One client asks one thing at a time, so nothing waits for others. Before and after, the page for
 //! Prometheus tells how long writes have taken up to each stage; the difference belongs to this run.
+//!
+//! Then many clients ask at once, and the processor time of a request is parted into what one thread has to do and
+//! what any can: that bounds what more cores give.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,6 +13,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 
 use crate::load::{Job, Stop};
+use crate::machine;
 use crate::run::{self, RunConfig};
 use crate::servers::{Programs, Servers, System, ask};
 use crate::table::{markdown, show};
@@ -20,7 +24,7 @@ const WARMUP: Duration = Duration::from_millis(500);
 
 #[derive(Args, Debug)]
 pub(crate) struct StagesArgs {
-    /// Seconds to measure for, each of the four times
+    /// Seconds to measure for, each time
     #[arg(long, default_value_t = 3.0, value_parser = crate::parse_seconds)]
     seconds: f64,
     #[command(flatten)]
@@ -45,6 +49,10 @@ pub(crate) async fn stages(args: &StagesArgs) -> Result<String> {
         measure(&alone, 0, Op::Set, "set at the only server", seconds).await?,
         measure(&alone, 0, Op::Get, "get at the only server", seconds).await?,
     ];
+    let mut costs = vec![
+        cost(&alone, 0, 0, Op::Set, "set at the only server", seconds).await?,
+        cost(&alone, 0, 0, Op::Get, "get at the only server", seconds).await?,
+    ];
     alone.stop().await?;
     // A read is the same wherever it is asked.
     let three = Servers::start(programs, System::Quorate, 3).await?;
@@ -55,10 +63,64 @@ pub(crate) async fn stages(args: &StagesArgs) -> Result<String> {
     ] {
         rows.push(measure(&three, server, Op::Set, what, seconds).await?);
     }
+    let follower = (leader + 1) % 3;
+    for (asked, measured, what) in [
+        (leader, leader, "set at the leader of three"),
+        (leader, follower, "the same, a follower's part"),
+        (follower, follower, "set at a follower, its own part"),
+    ] {
+        costs.push(cost(&three, asked, measured, Op::Set, what, seconds).await?);
+    }
     three.stop().await?;
     let heading = "one request at a time, 1 KiB; mean us since it came in | on its way to the log \
                    | on disk on a majority | applied | answered | of that the sync | client waits (p50)";
-    Ok(markdown(heading, &rows))
+    let of_costs = "30 x 10, 1 KiB; us of processor time for each | in all | applying | writing the log \
+                    | preparing segments | the rest";
+    Ok(markdown(heading, &rows) + "\n" + &markdown(of_costs, &costs))
+}
+
+/// What a request to one server costs the `measured` one.
+async fn cost(
+    servers: &Servers,
+    asked: usize,
+    measured: usize,
+    op: Op,
+    what: &str,
+    seconds: f64,
+) -> Result<Vec<String>> {
+    let pid = servers.pids()[measured];
+    let used = async || -> Result<[f64; 4]> {
+        let page = metrics(servers.metrics[measured]).await?;
+        let applying = value(&page, "quorate_apply_seconds_total ");
+        Ok([
+            machine::cpu(pid)?.as_secs_f64(),
+            applying.context("the server does not say how long it applies")?,
+            machine::cpu_of_threads(pid, "log-write")?.as_secs_f64(),
+            machine::cpu_of_threads(pid, "log-prepare")?.as_secs_f64(),
+        ])
+    };
+    let job = Job {
+        servers: &[servers.addresses[asked]],
+        config: RunConfig::new(op, 30, 10),
+        warmup: WARMUP,
+        stop: Stop::After(Duration::from_secs_f64(seconds)),
+        pids: &[],
+    };
+    let tree = Tree::make(job.servers, job.config.shape).await?;
+    let before = used().await?;
+    let requests = run::measure(&tree, &job).await?.replies as f64;
+    let after = used().await?;
+    tree.remove().await?;
+    let parts = [0, 1, 2, 3].map(|part| (after[part] - before[part]) * 1e6 / requests);
+    let rest = parts[0] - parts[1..].iter().sum::<f64>();
+    let row = parts.into_iter().chain([rest]).map(|us| show(Some(us), 1));
+    Ok(std::iter::once(what.to_owned()).chain(row).collect())
+}
+
+/// The number behind the beginning of a line.
+fn value(page: &str, line: &str) -> Option<f64> {
+    let mut lines = page.lines();
+    lines.find_map(|found| found.strip_prefix(line)?.parse().ok())
 }
 
 async fn measure(
@@ -95,11 +157,7 @@ async fn measure(
 fn mean_us(before: &str, after: &str, (name, labels): (&str, &str)) -> Option<f64> {
     let added = |kind| {
         let line = format!("quorate_{name}_seconds_{kind}{labels} ");
-        let value = |page: &str| {
-            let mut lines = page.lines();
-            lines.find_map(|found| found.strip_prefix(&line)?.parse::<f64>().ok())
-        };
-        Some(value(after)? - value(before).unwrap_or(0.0))
+        Some(value(after, &line)? - value(before, &line).unwrap_or(0.0))
     };
     let count = added("count").filter(|count| *count > 0.0)?;
     Some(added("sum")? / count * 1e6)

@@ -7,8 +7,9 @@ use anyhow::Result;
 use quorate_protocol::Request;
 use tokio::time::sleep;
 
-use super::{CALM, Stage, dial};
+use super::{CALM, PAUSE, Stage, dial};
 use crate::load::{Job, Stop};
+use crate::probe::Probe;
 use crate::run::{self, RunConfig};
 use crate::session::Session;
 use crate::workload::{Op, Shape};
@@ -134,4 +135,28 @@ pub(super) async fn overload(stage: &mut Stage) -> Result<(usize, &'static str)>
     let resident = stage.servers.memory()?.rss_peak_kib >> 10;
     stage.note(format!("resident {resident} MiB at most"));
     Ok((CLIENTS * OUTSTANDING, "writes outstanding"))
+}
+
+/// A reader at each server, while these apply as many writes as they can.
+pub(super) async fn reads_beside_writes(stage: &mut Stage) -> Result<(usize, &'static str)> {
+    let servers = stage.servers.addresses.clone();
+    let readers = servers.iter().map(|server| Probe::reading(*server, PAUSE));
+    stage.probes.extend(readers);
+    stage.before = stage.calm().await;
+    let job = Job {
+        servers: &servers,
+        config: RunConfig::new(Op::Set, 200, 100),
+        warmup: Duration::ZERO,
+        stop: Stop::After(Duration::from_secs(if stage.is_short { 1 } else { 5 })),
+        pids: &[],
+    };
+    let since = Instant::now();
+    let writes = run::measure_afresh(&job).await?;
+    let noticed = stage.noticed(since);
+    let (rate, p50) = (writes.ops_per_second(), noticed.p50_ms);
+    stage.note(format!(
+        "{rate:.0} writes a second; a read's p50 {p50:.2} ms"
+    ));
+    stage.others(noticed);
+    Ok((noticed.answers, "reads beside 200 x 100 writes"))
 }

@@ -6,6 +6,7 @@
 
 mod connections;
 mod limits;
+mod tenfold;
 mod znodes;
 
 use std::fs::{self, File};
@@ -83,12 +84,25 @@ enum Scene {
     EphemeralsEnsemble,
     /// 5,000 sessions opened and closed in a second
     Flood,
+    /// A client that reads, while others keep 20,000 writes under way
+    ReadsBesideWrites,
+    /// The same on three servers
+    ReadsBesideWritesEnsemble,
+    /// A million znodes, then ten million
+    TenfoldZnodes,
+    /// 5,000 sessions, then 50,000, or as many as a process may have sockets
+    TenfoldConnections,
+    /// 100,000 watches, each on a path of its own, then a million
+    TenfoldWatches,
+    /// Lists of 10,000 children, then of 100,000
+    TenfoldChildren,
 }
 
 /// What probes have noticed in a span of time.
 #[derive(Clone, Copy, Debug, Default)]
 struct Noticed {
     answers: usize,
+    p50_ms: f64,
     p99_ms: f64,
     max_ms: f64,
 }
@@ -144,8 +158,9 @@ impl Stage {
             let due = last.elapsed().saturating_sub(PAUSE);
             took.extend((due > Duration::from_millis(5)).then_some(due));
             took.sort_unstable();
-            let [p99, max] = [99, 100].map(|percent| percentile(&took, percent));
+            let [p50, p99, max] = [50, 99, 100].map(|percent| percentile(&took, percent));
             worst.answers += took.len();
+            worst.p50_ms = worst.p50_ms.max(p50.as_secs_f64() * 1e3);
             worst.p99_ms = worst.p99_ms.max(p99.as_secs_f64() * 1e3);
             worst.max_ms = worst.max_ms.max(max.as_secs_f64() * 1e3);
         }
@@ -224,7 +239,9 @@ async fn play(args: &StrainArgs, scene: Scene) -> Result<usize> {
     let (count, more, first) = match scene {
         // Strangers stay for as long as the scene lasts.
         Scene::Descriptors => (3, "nio.sessionlessCnxnTimeout=60000\n", "ulimit -n 256"),
-        Scene::WatchesEnsemble | Scene::EphemeralsEnsemble => (3, "", ""),
+        Scene::WatchesEnsemble | Scene::EphemeralsEnsemble | Scene::ReadsBesideWritesEnsemble => {
+            (3, "", "")
+        }
         Scene::Memory => (1, "", limits::JOIN_GROUP),
         _ => (1, "", ""),
     };
@@ -245,6 +262,13 @@ async fn play(args: &StrainArgs, scene: Scene) -> Result<usize> {
         Scene::Descriptors => limits::descriptors(&mut stage).await?,
         Scene::Memory => limits::memory(&mut stage).await?,
         Scene::Overload => limits::overload(&mut stage).await?,
+        Scene::ReadsBesideWrites | Scene::ReadsBesideWritesEnsemble => {
+            limits::reads_beside_writes(&mut stage).await?
+        }
+        Scene::TenfoldZnodes => tenfold::znodes(&mut stage).await?,
+        Scene::TenfoldConnections => tenfold::connections(&mut stage).await?,
+        Scene::TenfoldWatches => tenfold::watches(&mut stage).await?,
+        Scene::TenfoldChildren => tenfold::children(&mut stage).await?,
         Scene::Watches | Scene::WatchesEnsemble => znodes::watches(&mut stage, false).await?,
         Scene::RecursiveWatches => znodes::watches(&mut stage, true).await?,
         Scene::EphemeralsClosed => znodes::ephemerals(&mut stage, &["closed"]).await?,
