@@ -23,9 +23,9 @@ pub(crate) const PREPARING: &str = "segment.tmp";
 /// The magic number. Its place and that of the checksum are the same in every format version.
 const MAGIC: &[u8; 8] = b"QuorLog\n";
 const CHECKSUM_AT: usize = SECTOR - 4;
-/// Most bytes to zero between two syncs. The log's own sync may have to wait for one of these, and so waits for no
-/// more than a batch of its own.
-const ZEROED_PER_SYNC: u64 = 1 << 20;
+/// Most bytes to zero between two syncs, so that preparation does not delay the log's own syncs for
+/// long.
+const ZEROED_PER_SYNC: u64 = 8 << 20;
 
 /// An open segment.
 #[derive(Clone, Debug)]
