@@ -6,6 +6,7 @@ use quorate_protocol::{Acl, Password, Response, SessionId, Zxid};
 
 use crate::command::Connection;
 use crate::error::OpError;
+use crate::kv;
 
 /// The result of one command: the reply to its origin, the changes of the tree, and the change of a
 /// session.
@@ -30,6 +31,8 @@ pub enum Reply {
     /// The command was not the next of its connection, and so it has not been looked at: it is as if
     /// it were not in the log.
     Void,
+    /// Of a command of the key-value store.
+    Kv(Result<kv::Answer, kv::Error>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,6 +12,7 @@ use quorate_protocol::{Id, Password, Response, SessionId, Zxid, request};
 use crate::applied::{Applied, Change, Reply, SessionEvent, SessionGrant};
 use crate::command::{Action, Command, Origin, Rules, Write};
 use crate::error::OpError;
+use crate::kv;
 use crate::sessions::{Inadmissible, Session};
 use crate::state::State;
 use crate::tree::{Author, Decisions, Plan, check_flags};
@@ -54,6 +55,7 @@ impl State {
                 paths,
                 never_used_ms,
             } => self.reap(zxid, time_ms, &paths, never_used_ms),
+            Action::Kv(command) => told(Reply::Kv(kv::apply(&mut self.kv, zxid, *command))),
             Action::Marker { .. } => told(Reply::Nobody),
             Action::Admit {
                 server,

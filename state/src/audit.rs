@@ -6,6 +6,7 @@
 
 use std::fmt;
 
+use crate::kv::Store;
 use crate::sessions::Session;
 use crate::state::{State, digest_of_incarnations};
 
@@ -95,7 +96,11 @@ impl State {
             "sessions",
             "they do not add up to their part of the digest",
         );
+        if let Some(flaw) = self.kv().and_then(Store::flaw) {
+            flaws.add("key-value store", flaw);
+        }
         let digest = tree
+            .wrapping_add(self.kv().map_or(0, Store::digest))
             .wrapping_add(sessions)
             .wrapping_add(digest_of_incarnations(&self.incarnations));
         flaws.check(

@@ -291,6 +291,7 @@ impl StateBuilder {
             tree: self.tree,
             sessions: self.sessions,
             incarnations: std::collections::BTreeMap::new(),
+            kv: None,
         }
     }
 }

@@ -15,8 +15,12 @@ use quorate_protocol::request;
 use quorate_protocol::{AclEntry, Id, Password, SessionId, Zxid};
 use serde::{Deserialize, Serialize};
 
-/// The version in front of every stored command.
+use crate::kv;
+
+/// The version in front of a stored command. Only those of the key-value store have the second: releases without it
+/// read all others.
 const VERSION: u8 = 1;
+const VERSION_KV: u8 = 2;
 /// The time follows the version, little-endian.
 const TIME: std::ops::Range<usize> = 1..9;
 
@@ -133,6 +137,8 @@ pub enum Action {
     Marker { run: u32, epoch: u64 },
     /// The leader has met this server for the first time, with this incarnation of its data.
     Admit { server: u64, incarnation: u64 },
+    /// For the key-value store. It is in the log only if all members know it.
+    Kv(Box<kv::Command>),
 }
 
 /// A session password as a client sent it: any bytes. `Debug` does not show them.
@@ -196,7 +202,7 @@ pub enum CommandError {
     Empty,
     #[error("the entry ends before its time does")]
     Short,
-    #[error("the entry has format version {0}, this program knows {VERSION}: run a newer one")]
+    #[error("the entry has format version {0}, this program knows {VERSION_KV}: run a newer one")]
     Version(u8),
     #[error("the entry does not decode: {0}")]
     Decode(#[from] rmp_serde::decode::Error),
@@ -213,7 +219,10 @@ impl Command {
     /// [`CommandError::Encode`], which no command built from a decoded request meets.
     pub fn encode(&self, payload_bytes: usize) -> Result<Bytes, CommandError> {
         let mut out = Vec::with_capacity(OVERHEAD_BYTES + payload_bytes);
-        out.put_u8(VERSION);
+        out.put_u8(match self.action {
+            Action::Kv(_) => VERSION_KV,
+            _ => VERSION,
+        });
         out.put_i64_le(self.time_ms);
         if !common::encode(&mut out, &self.origin, &self.rules, &self.action)? {
             rmp_serde::encode::write(&mut out, &(&self.origin, &self.rules, &self.action))?;
@@ -273,7 +282,7 @@ impl CommandDecoder {
 fn split(stored: &[u8]) -> Result<(i64, &[u8]), CommandError> {
     match stored.split_first() {
         None => Err(CommandError::Empty),
-        Some((&VERSION, rest)) => {
+        Some((&(VERSION | VERSION_KV), rest)) => {
             let (time, body) = rest.split_first_chunk().ok_or(CommandError::Short)?;
             Ok((i64::from_le_bytes(*time), body))
         }

@@ -14,6 +14,9 @@ pub(crate) enum Fact {
     Quota = 4,
     Acl = 5,
     Incarnation = 6,
+    Store = 7,
+    Version = 8,
+    Lease = 9,
 }
 
 /// Odd numbers without a pattern: the fractional parts of the square roots of 2, 3 and 5.

@@ -17,6 +17,7 @@ mod connection_map;
 mod digest;
 mod error;
 mod expiry;
+pub mod kv;
 mod pages;
 mod read;
 mod sessions;

@@ -1,7 +1,8 @@
 //! A state as bytes, in an order every replica shares.
 //!
 //! One version byte, then MessagePack records: a header, the sessions by id, the znodes (parents
-//! before children, siblings in the order of their creation), the quotas by path. An ACL is written
+//! before children, siblings in the order of their creation), the quotas by path, and in
+//! version 2 the key-value store. An ACL is written
 //! where it first occurs, and named by number from then on. The header's counts say where each part
 //! ends, and its digest what the whole has to add up to: [`State::load`] computes it anew.
 //!
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Connection, Origin};
 use crate::digest;
+use crate::kv::{self, Store};
 use crate::pages::Pages;
 use crate::sessions::{Session, Sessions};
 use crate::state::State;
@@ -27,8 +29,10 @@ use crate::tree::nodes::{ChildList, NodeId, Nodes};
 use crate::tree::znode::{Kind, Znode};
 use crate::tree::{DataTree, Quotas};
 
-/// The version in front of every snapshot.
+/// The version in front of a snapshot. Only one with a key-value store has the second: releases without it read all
+/// others.
 const VERSION: u8 = 1;
+const VERSION_KV: u8 = 2;
 
 /// The ACL of the root, and of every znode whose record names none.
 const FIRST_ACL: u32 = 0;
@@ -46,6 +50,7 @@ pub struct StateView {
     sessions: Pages<Option<Session>>,
     quotas: Quotas,
     incarnations: BTreeMap<u64, u64>,
+    kv: Option<kv::View>,
 }
 
 /// Why a snapshot could not be written or read.
@@ -53,7 +58,9 @@ pub struct StateView {
 pub enum SnapshotError {
     #[error("the snapshot could not be read or written: {0}")]
     Io(#[from] std::io::Error),
-    #[error("the snapshot has format version {0}, this program knows {VERSION}: run a newer one")]
+    #[error(
+        "the snapshot has format version {0}, this program knows {VERSION_KV}: run a newer one"
+    )]
     Version(u8),
     #[error("the snapshot does not encode: {0}")]
     Encode(#[from] rmp_serde::encode::Error),
@@ -164,6 +171,7 @@ impl StateView {
             sessions: state.sessions.slots().clone(),
             quotas: state.tree.quotas().clone(),
             incarnations: state.incarnations.clone(),
+            kv: state.kv().map(Store::view),
         }
     }
 
@@ -195,7 +203,7 @@ impl StateView {
     /// [`SnapshotError::Io`] if `out` does, wrapped in [`SnapshotError::Encode`] at times.
     pub fn write(&self, out: &mut impl Write) -> Result<(), SnapshotError> {
         let mut out = BufWriter::with_capacity(BUFFER, out);
-        out.write_all(&[VERSION])?;
+        out.write_all(&[self.kv.as_ref().map_or(VERSION, |_| VERSION_KV)])?;
         let mut sessions: Vec<&Session> = self.sessions.iter().flatten().collect();
         sessions.sort_unstable_by_key(|session| session.id());
         let header = Header {
@@ -219,6 +227,9 @@ impl StateView {
                 bytes: quota.bytes,
             };
             rmp_serde::encode::write(&mut out, &record)?;
+        }
+        if let Some(kv) = &self.kv {
+            kv.write(&mut out)?;
         }
         out.flush()?;
         Ok(())
@@ -256,11 +267,7 @@ impl State {
     /// [`SnapshotError`]: the bytes are damaged, incomplete, or from a newer version.
     pub fn load(reader: &mut impl Read) -> Result<Self, SnapshotError> {
         let mut reader = BufReader::with_capacity(BUFFER, reader);
-        let mut version = [0];
-        reader.read_exact(&mut version)?;
-        if version != [VERSION] {
-            return Err(SnapshotError::Version(version[0]));
-        }
+        let has_kv = read_version(&mut reader)? == VERSION_KV;
         let mut records = rmp_serde::Deserializer::new(reader);
         let header = Header::deserialize(&mut records)?;
         let mut sessions = Sessions::new();
@@ -275,6 +282,7 @@ impl State {
             let quota = QuotaRecord::deserialize(&mut records)?;
             tree.restore_quota(&quota.path, quota.count, quota.bytes);
         }
+        let kv = has_kv.then(|| Store::load(&mut records)).transpose()?;
         if records.into_inner().read(&mut [0])? != 0 {
             return Err(SnapshotError::Contradiction("something follows its end"));
         }
@@ -283,6 +291,7 @@ impl State {
             tree,
             sessions,
             incarnations: header.incarnations,
+            kv: kv.map(Box::new),
         };
         if state.digest() != header.digest {
             return Err(SnapshotError::Digest {
@@ -300,13 +309,18 @@ impl State {
 ///
 /// [`SnapshotError`]: the bytes do not begin like a snapshot of this version.
 pub fn last_zxid_of_snapshot(reader: &mut impl Read) -> Result<Zxid, SnapshotError> {
-    let mut version = [0];
-    reader.read_exact(&mut version)?;
-    if version != [VERSION] {
-        return Err(SnapshotError::Version(version[0]));
-    }
+    read_version(reader)?;
     let mut records = rmp_serde::Deserializer::new(reader);
     Ok(Header::deserialize(&mut records)?.last_zxid)
+}
+
+fn read_version(reader: &mut impl Read) -> Result<u8, SnapshotError> {
+    let mut version = [0];
+    reader.read_exact(&mut version)?;
+    match version {
+        [known @ (VERSION | VERSION_KV)] => Ok(known),
+        [other] => Err(SnapshotError::Version(other)),
+    }
 }
 
 /// Builds a tree from znodes in the order of a snapshot.

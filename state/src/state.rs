@@ -6,6 +6,7 @@ use std::sync::Arc;
 use quorate_protocol::{Acl, SessionId, Stat, Zxid};
 
 use crate::digest::{Fact, Fingerprint};
+use crate::kv::Store;
 use crate::sessions::{Session, Sessions};
 use crate::snapshot::StateView;
 use crate::tree::{CONFIG_PATH, DataTree};
@@ -18,6 +19,7 @@ pub struct State {
     pub(crate) sessions: Sessions,
     /// The servers that have been admitted, and with which incarnation of their data.
     pub(crate) incarnations: BTreeMap<u64, u64>,
+    pub(crate) kv: Option<Box<Store>>,
 }
 
 impl Default for State {
@@ -34,6 +36,7 @@ impl State {
             tree: DataTree::new(),
             sessions: Sessions::new(),
             incarnations: BTreeMap::new(),
+            kv: None,
         }
     }
 
@@ -83,6 +86,19 @@ impl State {
         self.incarnations.get(&server).copied()
     }
 
+    /// The key-value store, once it is open.
+    pub fn kv(&self) -> Option<&Store> {
+        self.kv.as_deref()
+    }
+
+    /// For a new history that begins with this state: the store's revision goes past those that may have been given
+    /// out since, and all before is compacted. So no revision names two things, and whoever watches reads anew.
+    pub fn skip_revisions(&mut self, count: i64) {
+        if let Some(kv) = &mut self.kv {
+            kv.skip_revisions(count);
+        }
+    }
+
     pub fn session(&self, id: SessionId) -> Option<&Session> {
         self.sessions.get(id)
     }
@@ -109,7 +125,7 @@ impl State {
     }
 
     /// The sum of the hashes of all facts that replicas share: znodes, counters, sessions, quotas,
-    /// incarnations.
+    /// incarnations, the key-value store.
     /// The last zxid is not one of them. Kept up to date by every apply.
     pub fn digest(&self) -> u64 {
         self.tree
@@ -117,6 +133,7 @@ impl State {
             .digest
             .wrapping_add(self.sessions.digest())
             .wrapping_add(digest_of_incarnations(&self.incarnations))
+            .wrapping_add(self.kv().map_or(0, Store::digest))
     }
 
     /// As ZooKeeper counts, with the root twice: 5 at birth.
@@ -126,12 +143,15 @@ impl State {
 
     /// Whether no client has written anything: nothing is lost with this state.
     pub fn is_unused(&self) -> bool {
-        self.session_count() == 0 && self.node_count() == Self::new().node_count()
+        self.session_count() == 0
+            && self.node_count() == Self::new().node_count()
+            && self.kv().is_none_or(Store::is_unused)
     }
 
-    /// Whether a znode was created, or its data set, after that write. Looks at all znodes.
+    /// Whether a znode was created, its data set, or the key-value store written to after that write. Looks at all znodes.
     pub fn was_written_after(&self, zxid: Zxid) -> bool {
         self.stats().any(|stat| stat.mzxid > zxid)
+            || self.kv().is_some_and(|kv| kv.written_at() > zxid)
     }
 
     /// Whether a znode was created by that write or an earlier one. Those that were there at birth do not
@@ -145,12 +165,15 @@ impl State {
         self.creates().filter(|created| *created < zxid).max()
     }
 
-    /// The last write that a znode names.
+    /// The last write that a znode names, or that a client has made to the key-value store.
     pub fn newest_write(&self) -> Zxid {
         let newest = self
             .stats()
             .map(|stat| stat.czxid.max(stat.mzxid).max(stat.pzxid));
-        newest.max().unwrap_or(Zxid::ZERO)
+        newest
+            .chain(self.kv().map(Store::written_at))
+            .max()
+            .unwrap_or(Zxid::ZERO)
     }
 
     /// The writes that have created the znodes.

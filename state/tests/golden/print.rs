@@ -14,7 +14,7 @@ pub(crate) fn applied(applied: &Applied) -> Vec<String> {
             )]
         }
         Reply::Write(result) => self::result(result),
-        Reply::Nobody => Vec::new(),
+        Reply::Nobody | Reply::Kv(_) => Vec::new(),
         Reply::Void => vec!["void".to_owned()],
     };
     lines.extend(applied.changes.iter().map(change));

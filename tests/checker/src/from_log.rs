@@ -87,7 +87,7 @@ impl LogEntry {
                     paths: paths.into_iter().map(Path::from).collect(),
                     never_used_ms,
                 },
-                Action::Marker { .. } | Action::Admit { .. } => LogCommand::Blank,
+                Action::Marker { .. } | Action::Admit { .. } | Action::Kv(_) => LogCommand::Blank,
             },
         }
     }

@@ -44,6 +44,11 @@ struct Origin {
 #[serde(rename_all = "snake_case")]
 enum Said<'a> {
     Blank,
+    /// For the key-value store, in words.
+    Etcd {
+        user: Option<&'a str>,
+        request: String,
+    },
     Open {
         session: i64,
         timeout_ms: i32,
@@ -239,6 +244,10 @@ fn said(command: &Command, zxid: Zxid) -> Said<'_> {
         } => Said::Reap {
             paths,
             never_used_ms: *never_used_ms,
+        },
+        Action::Kv(command) => Said::Etcd {
+            user: command.caller.user(),
+            request: command.request.to_string(),
         },
         Action::Marker { .. } | Action::Admit { .. } => Said::Blank,
     }

@@ -62,6 +62,10 @@ fn described(command: &Command) -> String {
             format!("session {:#x}: {}", session.get(), written(write))
         }
         Action::Reap { paths, .. } => format!("delete if still due: {}", paths.join(" ")),
+        Action::Kv(command) => match command.caller.user() {
+            Some(user) => format!("etcd, user {user:?}: {}", command.request),
+            None => format!("etcd: {}", command.request),
+        },
         Action::Marker { .. } => format!("server {server} asks where the log is"),
         Action::Admit {
             server,

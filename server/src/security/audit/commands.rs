@@ -141,7 +141,7 @@ impl AuditLog {
             // An expiry.
             Reply::Nobody => &Ok(Response::Empty),
             // It was as if it were not in the log.
-            Reply::Void | Reply::Session(_) => return,
+            Reply::Void | Reply::Session(_) | Reply::Kv(_) => return,
         };
         match (draft.asked, result) {
             (Asked::One(change), Ok(_)) => {

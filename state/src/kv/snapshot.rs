@@ -1,0 +1,123 @@
+//! The store as bytes: a header with all that is small, then the versions in the order in which they were made.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Read, Write};
+use std::sync::Arc;
+
+use quorate_protocol::Zxid;
+use rmp_serde::decode::ReadReader;
+use serde::{Deserialize, Serialize};
+
+use super::versions::{Counters, Version};
+use super::{Error, Keys, Lease, Settings, Store};
+use crate::pages::Pages;
+use crate::snapshot::SnapshotError;
+
+/// An immutable view of a store.
+#[derive(Clone, Debug)]
+pub struct View {
+    header: Header,
+    slots: Pages<Option<Version>>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Header {
+    counters: Counters,
+    settings: Arc<Settings>,
+    leases: BTreeMap<i64, Lease>,
+    /// So many of the last versions are events.
+    events: usize,
+    written_at: Zxid,
+}
+
+impl Store {
+    /// It costs a reference count per page of versions, and a copy of the leases.
+    pub fn view(&self) -> View {
+        View {
+            header: Header {
+                counters: self.versions.counters,
+                settings: Arc::clone(&self.settings),
+                leases: self.leases.clone(),
+                events: self.versions.event_count(),
+                written_at: self.written_at,
+            },
+            slots: self.versions.slots.clone(),
+        }
+    }
+
+    pub(crate) fn load<R: Read>(
+        records: &mut rmp_serde::Deserializer<ReadReader<R>>,
+    ) -> Result<Self, SnapshotError> {
+        let (header, versions) = <(Header, u64)>::deserialize(&mut *records)?;
+        let mut store = Self::new(Arc::unwrap_or_clone(header.settings));
+        store.written_at = header.written_at;
+        for (id, lease) in header.leases {
+            store.set_lease(id, Some(lease));
+        }
+        for _ in 0..versions {
+            if !store.versions.restore(Version::deserialize(&mut *records)?) {
+                return Err(SnapshotError::Contradiction(
+                    "a version of a key is out of order",
+                ));
+            }
+        }
+        if !store
+            .versions
+            .restore_counters(header.counters, header.events)
+        {
+            return Err(SnapshotError::Contradiction(
+                "the revision does not fit the keys",
+            ));
+        }
+        let all = store
+            .versions
+            .at(&Keys::with_prefix([].as_slice().into()), i64::MAX);
+        let leased = all
+            .map(|version| version())
+            .filter(|version| version.lease != 0);
+        for pair in leased.map(Version::pair).collect::<Vec<_>>() {
+            if !store.leases.contains_key(&pair.lease) {
+                return Err(SnapshotError::Contradiction("a key has no lease"));
+            }
+            store.move_key(&pair.key, 0, pair.lease);
+        }
+        Ok(store)
+    }
+}
+
+impl View {
+    pub(crate) fn write(&self, out: &mut impl Write) -> Result<(), SnapshotError> {
+        let mut versions: Vec<&Version> = self.slots.iter().flatten().collect();
+        versions.sort_unstable_by_key(|version| (version.mod_revision, version.position));
+        rmp_serde::encode::write(out, &(&self.header, versions.len() as u64))?;
+        for version in versions {
+            rmp_serde::encode::write(out, version)?;
+        }
+        Ok(())
+    }
+
+    /// A hash of all that can be read up to a revision: the same on all servers with the same compacted revision,
+    /// however far they have swept. It looks at all versions.
+    ///
+    /// # Errors
+    ///
+    /// The revision cannot be read.
+    pub fn hash_up_to(&self, revision: i64) -> Result<u64, Error> {
+        let counters = self.header.counters;
+        if revision > counters.revision {
+            return Err(Error::FutureRevision);
+        }
+        if revision < counters.compacted {
+            return Err(Error::Compacted);
+        }
+        let is_old = |version: &&Version| version.mod_revision <= counters.compacted;
+        let old = self.slots.iter().flatten().filter(is_old);
+        let replaced: BTreeSet<u32> = old.filter_map(|version| version.previous).collect();
+        let readable = self.slots.iter().zip(0..).filter_map(|(version, slot)| {
+            let version = version.as_ref()?;
+            let is_gone = replaced.contains(&slot) || is_old(&version) && !version.is_live();
+            (version.mod_revision <= revision && !is_gone).then(|| version.fingerprint())
+        });
+        Ok(readable.fold(0, u64::wrapping_add))
+    }
+}

@@ -1,0 +1,406 @@
+//! All versions of all keys since the last compaction: by key for reads, and by revision for watches.
+//!
+//! Each version names the one before it. Only the slots are in a view; index and history follow from them.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{Error, Keys, Pair};
+use crate::digest::{Fact, Fingerprint};
+use crate::pages::{Indexes, Pages};
+
+/// About what a version takes in memory beside key and value.
+pub(super) const VERSION_BYTES: u64 = 128;
+
+/// So many versions are looked at in one sweep: a millisecond or two. All replicas have to agree on it.
+const SWEPT_AT_ONCE: usize = 4_096;
+
+/// A key at one revision, or its deletion.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Version {
+    /// The key, then the value.
+    data: Bytes,
+    key_len: u32,
+    pub(super) mod_revision: i64,
+    /// Its place among the changes of its revision.
+    pub(super) position: u32,
+    pub(super) create_revision: i64,
+    /// 0 for a deletion.
+    pub(super) version: i64,
+    pub(super) lease: i64,
+    /// The slot of the version before it. Slots differ from replica to replica.
+    #[serde(skip)]
+    pub(super) previous: Option<u32>,
+}
+
+/// The newest version of a key: with this, keys are counted without a look at their slots.
+#[derive(Clone, Copy, Debug)]
+struct Newest {
+    slot: u32,
+    is_live: bool,
+    revision: i64,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Counters {
+    pub(super) revision: i64,
+    pub(super) compacted: i64,
+    /// The last revision of which an event was dropped.
+    forgotten: i64,
+    /// So many of the first events are of the compacted revision, and have been swept.
+    swept: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Versions {
+    pub(super) slots: Pages<Option<Version>>,
+    indexes: Indexes,
+    index: BTreeMap<Box<[u8]>, Newest>,
+    /// The slots of the events, in order.
+    history: VecDeque<u32>,
+    pub(super) counters: Counters,
+    live: u64,
+    bytes: u64,
+    /// The sum of the versions' hashes.
+    digest: u64,
+}
+
+/// A put or a deletion.
+#[derive(Clone, Copy, Debug)]
+pub struct Event<'a> {
+    versions: &'a Versions,
+    version: &'a Version,
+}
+
+impl Version {
+    pub(super) fn key(&self) -> &[u8] {
+        &self.data[..self.key_len as usize]
+    }
+
+    pub(super) fn value(&self) -> &[u8] {
+        &self.data[self.key_len as usize..]
+    }
+
+    pub(super) fn is_live(&self) -> bool {
+        self.version > 0
+    }
+
+    pub(super) fn pair(&self) -> Pair {
+        Pair {
+            key: self.data.slice_ref(self.key()),
+            value: self.data.slice_ref(self.value()),
+            create_revision: self.create_revision,
+            mod_revision: self.mod_revision,
+            version: self.version,
+            lease: self.lease,
+        }
+    }
+
+    pub(super) fn fingerprint(&self) -> u64 {
+        Fingerprint::of(Fact::Version, self.mod_revision.cast_unsigned())
+            .word(u64::from(self.position) << 32 | u64::from(self.key_len))
+            .number(self.create_revision)
+            .number(self.version)
+            .number(self.lease)
+            .bytes(&self.data)
+            .finish()
+    }
+
+    fn bytes(&self) -> u64 {
+        self.data.len() as u64 + VERSION_BYTES
+    }
+}
+
+impl<'a> Event<'a> {
+    pub fn key(self) -> &'a [u8] {
+        self.version.key()
+    }
+
+    pub fn revision(self) -> i64 {
+        self.version.mod_revision
+    }
+
+    pub fn is_put(self) -> bool {
+        self.version.is_live()
+    }
+
+    pub fn pair(self) -> Pair {
+        self.version.pair()
+    }
+
+    /// What the key was before, unless it did not exist, or that was compacted.
+    pub fn previous(self) -> Option<Pair> {
+        let previous = self.versions.slot(self.version.previous?);
+        previous.is_live().then(|| previous.pair())
+    }
+}
+
+impl Versions {
+    pub(super) fn new() -> Self {
+        Self {
+            slots: Pages::new(),
+            indexes: Indexes::default(),
+            index: BTreeMap::new(),
+            history: VecDeque::new(),
+            counters: Counters {
+                revision: 1,
+                compacted: 0,
+                forgotten: 0,
+                swept: 0,
+            },
+            live: 0,
+            bytes: 0,
+            digest: 0,
+        }
+    }
+
+    /// For keys of this revision that come from elsewhere. Its events do not, so the next is the oldest to be read.
+    pub(super) fn after(revision: i64) -> Self {
+        let counters = Counters {
+            revision,
+            compacted: revision + 1,
+            forgotten: revision,
+            swept: 0,
+        };
+        Self {
+            counters,
+            ..Self::new()
+        }
+    }
+
+    /// Adds one of those keys, before any event.
+    pub(super) fn copy_key(&mut self, pair: &Pair) {
+        let revision = self.counters.revision;
+        let position = self.indexes.end();
+        self.add(Version {
+            position,
+            ..self.copy_of(pair)
+        });
+        self.history.pop_back();
+        self.counters.revision = revision;
+    }
+
+    /// Adds an event from elsewhere, of the newest revision or a later one.
+    pub(super) fn copy_event(&mut self, pair: &Pair) {
+        self.add(self.copy_of(pair));
+    }
+
+    fn copy_of(&self, pair: &Pair) -> Version {
+        match pair.version {
+            0 => self.next(&pair.key, &[], pair.mod_revision),
+            version => Version {
+                create_revision: pair.create_revision,
+                version,
+                lease: pair.lease,
+                ..self.next(&pair.key, &pair.value, pair.mod_revision)
+            },
+        }
+    }
+
+    pub(super) fn live(&self) -> u64 {
+        self.live
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn event_count(&self) -> usize {
+        self.history.len()
+    }
+
+    pub(super) fn digest(&self) -> u64 {
+        let counters = &self.counters;
+        Fingerprint::of(Fact::Store, self.digest)
+            .number(counters.revision)
+            .number(counters.compacted)
+            .number(counters.forgotten)
+            .word(counters.swept as u64)
+            .word(self.history.len() as u64)
+            .finish()
+    }
+
+    fn slot(&self, slot: u32) -> &Version {
+        let version = self.slots.get(slot).as_ref();
+        version.expect("a version lives as long as its slot is named")
+    }
+
+    /// The key as it is now.
+    pub(super) fn get(&self, key: &[u8]) -> Option<&Version> {
+        let newest = self.index.get(key).filter(|newest| newest.is_live)?;
+        Some(self.slot(newest.slot))
+    }
+
+    /// The keys as they were at a revision that is not compacted, in order. Each is looked up when it is called for.
+    pub(super) fn at<'a>(
+        &'a self,
+        keys: &Keys,
+        revision: i64,
+    ) -> impl Iterator<Item = impl FnOnce() -> &'a Version + use<'a>> + use<'a> {
+        let all = self.index.range::<[u8], _>(keys.bounds());
+        let slots = all.filter_map(move |(_, newest)| {
+            if newest.revision <= revision {
+                return newest.is_live.then_some(newest.slot);
+            }
+            let mut slot = newest.slot;
+            while self.slot(slot).mod_revision > revision {
+                slot = self.slot(slot).previous?;
+            }
+            self.slot(slot).is_live().then_some(slot)
+        });
+        slots.map(move |slot| move || self.slot(slot))
+    }
+
+    pub(super) fn events_from(&self, revision: i64) -> Option<impl Iterator<Item = Event<'_>>> {
+        let is_before = |slot: &u32| self.slot(*slot).mod_revision < revision;
+        let events = self
+            .history
+            .range(self.history.partition_point(is_before)..);
+        (revision > self.counters.forgotten).then_some(events.map(|slot| Event {
+            versions: self,
+            version: self.slot(*slot),
+        }))
+    }
+
+    /// Puts a key at `revision`, which is the newest or the next.
+    pub(super) fn put(&mut self, key: &[u8], value: &[u8], lease: i64, revision: i64) {
+        let (create_revision, version) = self
+            .get(key)
+            .map_or((revision, 0), |old| (old.create_revision, old.version));
+        self.add(Version {
+            create_revision,
+            version: version + 1,
+            lease,
+            ..self.next(key, value, revision)
+        });
+    }
+
+    /// Deletes a key that exists.
+    pub(super) fn delete(&mut self, key: &[u8], revision: i64) {
+        self.add(self.next(key, &[], revision));
+    }
+
+    fn next(&self, key: &[u8], value: &[u8], revision: i64) -> Version {
+        let last = self.history.back().map(|slot| self.slot(*slot));
+        let last = last.filter(|last| last.mod_revision == revision);
+        Version {
+            data: [key, value].concat().into(),
+            key_len: u32::try_from(key.len()).expect("a key has come in an entry of the log"),
+            mod_revision: revision,
+            position: last.map_or(0, |last| last.position + 1),
+            create_revision: 0,
+            version: 0,
+            lease: 0,
+            previous: None,
+        }
+    }
+
+    /// Adds the newest version of all.
+    fn add(&mut self, mut version: Version) {
+        let slot = self.indexes.take();
+        let newest = Newest {
+            slot,
+            is_live: version.is_live(),
+            revision: version.mod_revision,
+        };
+        let before = match self.index.get_mut(version.key()) {
+            Some(known) => Some(std::mem::replace(known, newest)),
+            None => self.index.insert(version.key().into(), newest),
+        };
+        version.previous = before.map(|before| before.slot);
+        self.live += u64::from(newest.is_live);
+        self.live -= u64::from(before.is_some_and(|before| before.is_live));
+        self.bytes += version.bytes();
+        self.digest = self.digest.wrapping_add(version.fingerprint());
+        self.counters.revision = version.mod_revision;
+        self.slots.set(slot, Some(version));
+        self.history.push_back(slot);
+    }
+
+    /// Adds a version of a snapshot, which has them in order. Returns whether it can be the next one.
+    pub(super) fn restore(&mut self, version: Version) -> bool {
+        let place = |version: &Version| (version.mod_revision, version.position);
+        let last = self.history.back().map(|slot| place(self.slot(*slot)));
+        let fits = version.key_len as usize <= version.data.len() && last < Some(place(&version));
+        if fits {
+            self.add(version);
+        }
+        fits
+    }
+
+    /// Ends a restoration: only the last so many versions are events. Returns whether that can be.
+    pub(super) fn restore_counters(&mut self, counters: Counters, events: usize) -> bool {
+        let Some(older) = self.history.len().checked_sub(events) else {
+            return false;
+        };
+        self.history.drain(..older);
+        self.history.shrink_to_fit();
+        let newest = std::mem::replace(&mut self.counters, counters).revision;
+        counters.swept <= events && (newest..i64::MAX / 2).contains(&counters.revision)
+    }
+
+    pub(super) fn compact(&mut self, revision: i64) -> Result<(), Error> {
+        // As in etcd, 0 changes nothing in a store that was never compacted.
+        if revision <= self.counters.compacted && (revision, self.counters.compacted) != (0, 0) {
+            return Err(Error::Compacted);
+        }
+        if revision > self.counters.revision {
+            return Err(Error::FutureRevision);
+        }
+        self.counters.compacted = revision;
+        self.counters.swept = 0;
+        Ok(())
+    }
+
+    fn unswept(&self) -> Option<u32> {
+        let next = self.history.get(self.counters.swept).copied();
+        next.filter(|slot| self.slot(*slot).mod_revision <= self.counters.compacted)
+    }
+
+    pub(super) fn needs_sweep(&self) -> bool {
+        self.unswept().is_some()
+    }
+
+    /// Frees some of what was replaced up to the compacted revision. The events of that revision stay.
+    pub(super) fn sweep(&mut self) {
+        for _ in 0..SWEPT_AT_ONCE {
+            let Some(slot) = self.unswept() else {
+                return;
+            };
+            let version = self.slots.get_mut(slot).as_mut();
+            if let Some(previous) = version.and_then(|version| version.previous.take()) {
+                self.free(previous);
+            }
+            let version = self.slot(slot);
+            let (revision, is_live) = (version.mod_revision, version.is_live());
+            if revision == self.counters.compacted {
+                self.counters.swept += 1;
+                continue;
+            }
+            // A deletion that a later version names goes when that is swept.
+            let key = version.key();
+            if !is_live
+                && self
+                    .index
+                    .get(key)
+                    .is_some_and(|newest| newest.slot == slot)
+            {
+                let gone = self.free(slot);
+                self.index.remove(gone.key());
+            }
+            self.history.pop_front();
+            self.counters.forgotten = revision;
+        }
+    }
+
+    fn free(&mut self, slot: u32) -> Version {
+        let version = self.slots.get_mut(slot).take();
+        let version = version.expect("a version is freed once");
+        self.indexes.give_back(slot);
+        self.bytes -= version.bytes();
+        self.digest = self.digest.wrapping_sub(version.fingerprint());
+        version
+    }
+}
