@@ -358,6 +358,12 @@ impl fmt::Display for State<'_> {
             state.ephemerals,
             state.sessions,
             state.data_bytes
-        )
+        )?;
+        match state.keys.zip(state.revision) {
+            Some((keys, revision)) => {
+                write!(f, "; {keys} keys of etcd's clients at revision {revision}")
+            }
+            None => Ok(()),
+        }
     }
 }

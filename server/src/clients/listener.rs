@@ -11,7 +11,6 @@ use tokio_util::task::TaskTracker;
 use super::connection::Connection;
 use super::relocation::Relocation;
 use super::shared::Shared;
-use super::slots::ConnectionSlots;
 use super::socket::NewConnection;
 use super::startup_port::Handover;
 use crate::replica::outbox::{Disconnect, Outbox};
@@ -25,7 +24,6 @@ use crate::system::tasks::on_this_host;
 pub struct ClientPort {
     shared: Arc<Shared>,
     connection_numbers: AtomicU64,
-    slots: Arc<ConnectionSlots>,
     ends: Arc<LogLimit>,
 }
 
@@ -40,7 +38,6 @@ impl ClientPort {
         let first_connection = server.consensus.run().first_connection();
         let shared = Shared::new(server, randomness);
         Self {
-            slots: Arc::new(ConnectionSlots::new(&shared.settings)),
             connection_numbers: AtomicU64::new(first_connection),
             shared: Arc::new(shared),
             ends: Arc::default(),
@@ -95,7 +92,7 @@ impl ClientPort {
         } = new;
         let shared = Arc::clone(&self.shared);
         let server = &self.shared.server;
-        let Some(slot) = ConnectionSlots::take(&self.slots, peer) else {
+        let Some(slot) = server.connections.take(peer) else {
             server.metrics.connections_rejected.fetch_add(1, Relaxed);
             return;
         };

@@ -12,6 +12,5 @@ pub mod listener;
 mod relocation;
 mod settings;
 mod shared;
-mod slots;
 pub mod socket;
 pub mod startup_port;

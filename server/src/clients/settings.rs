@@ -6,11 +6,6 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::security::authentication::Authentication;
 
-/// Of the file descriptors a process may have, these are left to the log, snapshots and the rest: a
-/// quarter, within these bounds. Without a descriptor for its next segment the log takes no writes.
-const DESCRIPTORS_KEPT_MIN: u64 = 48;
-const DESCRIPTORS_KEPT_MAX: u64 = 1024;
-
 /// So many of the longest requests of one connection may be under way.
 const FRAMES_UNDER_WAY: usize = 4;
 
@@ -28,22 +23,10 @@ pub(super) struct Settings {
     pub(super) behind_patience: Duration,
     pub(super) session_timeout_min_ms: i32,
     pub(super) session_timeout_max_ms: i32,
-    pub(super) connections_per_address_max: Option<u32>,
-    pub(super) connections_max: Option<u32>,
-    /// How many the operating system has file descriptors for.
-    pub(super) connections_possible: u64,
     pub(super) linearizable_reads: bool,
     pub(super) reconfig_enabled: bool,
     pub(super) zookeeper_passwords: bool,
     pub(super) authentication: Arc<Authentication>,
-}
-
-fn connections_possible() -> u64 {
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    limit.map_or(u64::MAX, |limit| {
-        let kept = (limit / 4).clamp(DESCRIPTORS_KEPT_MIN, DESCRIPTORS_KEPT_MAX);
-        limit.saturating_sub(kept).max(1)
-    })
 }
 
 impl Settings {
@@ -59,9 +42,6 @@ impl Settings {
             behind_patience: ms(config.tick_ms),
             session_timeout_min_ms: i32_of(config.session_timeout_min_ms),
             session_timeout_max_ms: i32_of(config.session_timeout_max_ms),
-            connections_per_address_max: config.connections_per_address_max.map(Into::into),
-            connections_max: config.connections_max.map(Into::into),
-            connections_possible: connections_possible(),
             linearizable_reads: config.linearizable_reads,
             reconfig_enabled: config.reconfig_enabled,
             zookeeper_passwords: config.zookeeper_session_passwords,

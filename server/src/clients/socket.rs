@@ -37,7 +37,11 @@ pub(super) fn bind(network: &dyn Network, config: &Config) -> io::Result<Listene
 }
 
 /// 0.0.0.0 is all addresses, as it is to Java on a machine that has IPv6.
-fn listen(network: &dyn Network, config: &Config, address: SocketAddr) -> io::Result<Listener> {
+///
+/// # Errors
+///
+/// As [`ClientSockets::open`].
+pub fn listen(network: &dyn Network, config: &Config, address: SocketAddr) -> io::Result<Listener> {
     let backlog = config.client_listen_backlog;
     let backlog = backlog.map_or(BACKLOG_DEFAULT, Into::into);
     if address.ip() == Ipv4Addr::UNSPECIFIED {

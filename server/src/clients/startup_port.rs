@@ -20,11 +20,11 @@ use tokio_util::task::TaskTracker;
 
 use super::greeting::{self, Greeting, HANDSHAKE_BYTES_MAX};
 use super::settings::Settings;
-use super::slots::{ConnectionSlot, ConnectionSlots};
 use super::socket::{ClientSockets, NewConnection, linger};
 use crate::admin::four_letter;
 use crate::config::{Config, FourLetterWords};
 use crate::serving::services::TRACE_MASK_DEFAULT;
+use crate::serving::slots::{ConnectionSlot, ConnectionSlots};
 use crate::system::tasks::{self, on_this_host};
 
 /// Room for what a client says first.
@@ -77,7 +77,7 @@ impl StartupPort {
         let responder = Responder {
             words: config.four_letter_words.clone(),
             trace_mask: AtomicI64::new(TRACE_MASK_DEFAULT),
-            slots: Arc::new(ConnectionSlots::new(&settings)),
+            slots: Arc::new(ConnectionSlots::new(config)),
             codec: FrameCodec::new(HANDSHAKE_BYTES_MAX.min(settings.frame_bytes_max)),
             settings,
             stop: stop.clone(),

@@ -111,6 +111,7 @@ pub(super) fn check(
         container_never_used_ms: set.limit("znode.container.maxNeverUsedIntervalMs"),
         members: set.members.values().map(|at| at.value.clone()).collect(),
         members_file: set.members_file.clone(),
+        etcd: super::EtcdConfig::new(&set, (client_address, tls.secure_client_address))?,
         tls,
         authentication,
         admin: AdminConfig::new(&set)?,

@@ -7,7 +7,7 @@
 use super::error::Place;
 use super::kind::{BYTES_MAX, I32_MAX, I32_MIN, Kind, Kind::*, Value, idle};
 use super::properties::Entry;
-use super::{admin, authentication, monitoring, path, throttling, tls, value};
+use super::{admin, authentication, etcd, monitoring, path, throttling, tls, value};
 
 /// A row of the manual.
 pub(super) struct Key {
@@ -200,6 +200,22 @@ pub(super) const TABLES: &[&[Key]] = &[
             Refused(JAVA_CLASS,
                 "name files by ssl.quorum.keyStore.location and ssl.quorum.trustStore.location instead"), "",
             "the same"),
+    ],
+    // etcd's clients.
+    &[
+        key("etcdPort --etcd-port QUORATE_ETCD_PORT_NUMBER", Number(0, 65_535), "",
+            "opens [etcd's API](etcd.md) at this port, usually 2379; 0 takes any free one"),
+        key("etcdPortAddress --etcd-address QUORATE_ETCD_ADDRESS", Host, "as `clientPortAddress`", "its address"),
+        key("etcd.url --etcd-url QUORATE_ETCD_URL", Of(etcd::url),
+            "of that address, or else of the host in this server's line, or else of `localhost`",
+            "where clients that ask for the members are told to find this server"),
+        key("etcd.tls", Switch, "false", "`true` has this port speak TLS only, with the files and rules of `ssl.*`"),
+        key("etcd.quotaBytes", Number(1, BYTES_MAX), "2147483648",
+            "all versions of all keys together; beyond it the alarm NOSPACE is raised"),
+        key("etcd.revisionsKept", Number(0, BYTES_MAX), "0",
+            "the leader compacts what is older than so many revisions; 0 leaves that to clients"),
+        key("etcd.progressIntervalMs", Number(100, I32_MAX), "600000",
+            "how often a quiet watch that has asked for it is told the revision"),
     ],
     // Administrators and probes.
     &[

@@ -14,6 +14,7 @@ mod authentication;
 mod check;
 mod encoding;
 mod error;
+mod etcd;
 mod half_done;
 pub mod jaas;
 mod jaas_file;
@@ -42,6 +43,7 @@ use std::path::{Path, PathBuf};
 pub use self::admin::{AdminConfig, DEFAULT_ADMIN_PORT};
 pub use self::authentication::{AuditConfig, AuthenticationConfig, DigestAlgorithm};
 pub use self::error::{ConfigError, ConfigWarning, Note, Place};
+pub use self::etcd::EtcdConfig;
 pub use self::member::{ClientAddress, Member, PeerAddress, Role};
 pub use self::monitoring::MonitoringConfig;
 pub use self::secret::Secret;
@@ -189,6 +191,7 @@ pub struct Config {
     pub admin: AdminConfig,
     pub monitoring: MonitoringConfig,
     pub throttling: ThrottlingConfig,
+    pub etcd: EtcdConfig,
 }
 
 /// Decodes a small file in any encoding that the configuration may have.

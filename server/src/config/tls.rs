@@ -128,7 +128,7 @@ impl TlsConfig {
         }
         let secure = |_| set.address("secureClientPortAddress", "secureClientPort");
         let asks = |key| set.last(key).filter(|_| set.is(key)).map(|it| &it.place);
-        let for_clients = port.or(asks("client.portUnification"));
+        let for_clients = port.or(asks("client.portUnification")).or(asks("etcd.tls"));
         let for_peers = asks("sslQuorum").or(asks("portUnification"));
         Ok(Self {
             secure_client_address: port.map(secure).transpose()?,

@@ -72,6 +72,10 @@ impl EnsembleView for Consensus {
         self.members().is_draining()
     }
 
+    fn has_kv(&self) -> bool {
+        self.replica.inspect(|state| state.kv().is_some())
+    }
+
     fn is_full(&self) -> bool {
         !self.has_space()
     }

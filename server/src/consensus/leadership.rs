@@ -95,6 +95,7 @@ impl Members {
             self.metrics.searches.fetch_add(1, Relaxed);
             return;
         }
+        self.metrics.leaders_seen.fetch_add(1, Relaxed);
         // A quick election shows as a change from one leader to the next.
         let took_ms = since_ms.take().map_or(0, |since_ms| now_ms - since_ms);
         if is_alone {

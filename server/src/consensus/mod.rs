@@ -17,6 +17,7 @@ pub mod forwarding;
 pub mod hand_over;
 mod health;
 mod history;
+mod kv;
 mod leader_gone;
 pub mod leadership;
 pub mod log_store;
@@ -102,6 +103,11 @@ impl ServerRun {
     /// to get to it.
     pub fn administrators_connection(self) -> u64 {
         u64::from(self.run) << 32 | u64::from(u32::MAX)
+    }
+
+    /// And what etcd's clients do from this one.
+    pub(crate) fn kv_connection(self) -> u64 {
+        self.administrators_connection() - 1
     }
 
     /// Whether this is run `run` of `server`.
@@ -244,6 +250,22 @@ impl Consensus {
         self.reads.queue.push(waiter);
     }
 
+    /// The zxid of all that was committed by now; `None` if no majority has confirmed it.
+    pub(crate) async fn read_index(&self) -> Option<Zxid> {
+        let ReadIndex { index, .. } = self.reads.request(Vec::new()).await?;
+        Some(self.reads.leader.zxids.zxid(index))
+    }
+
+    /// The same on all its servers.
+    pub fn ensemble_id(&self) -> u64 {
+        self.cluster
+    }
+
+    /// The newest term that this server knows.
+    pub fn term(&self) -> u64 {
+        translate::ballot(&self.raft.view().vote).term
+    }
+
     /// Has the leader change the members, and then answers the client.
     pub fn reconfig(&self, reconfig: PendingReconfig) {
         let members = Arc::clone(&self.members);
@@ -277,6 +299,7 @@ impl Consensus {
             }
             PeerRequest::HandOver { to } => self.serve_hand_over(to).await,
             PeerRequest::Members => self.tell_member_states(),
+            PeerRequest::KnowsKv => PeerResponse::Done,
         }
     }
 

@@ -15,7 +15,8 @@ use tokio::time::Instant;
 use super::formation::TWO_ENSEMBLES;
 use super::server_lines::ServerLines;
 use crate::peers::wire::{
-    Founding, History, Probe, Probed, ServerStatus, Standing, StatusAsked, ZookeeperHistory,
+    Founding, History, Probe, Probed, ServerStatus, Standing, StatusAsked, VERSIONS,
+    ZookeeperHistory,
 };
 use crate::peers::{PeerIdentity, PeerPolicy, Refusal, RefusalCode};
 use crate::storage::Identity;
@@ -53,6 +54,11 @@ pub trait EnsembleView: fmt::Debug + Send + Sync {
 
     /// Whether this server sends its clients to others, before it is stopped.
     fn is_draining(&self) -> bool;
+    /// Whether the key-value store is open, which servers of earlier releases could not follow.
+    fn has_kv(&self) -> bool {
+        false
+    }
+
     /// Whether its log has no room.
     fn is_full(&self) -> bool;
 
@@ -260,6 +266,13 @@ impl PeerPolicy for PeerAdmission {
             return refuse(RefusalCode::Stranger, reason);
         }
         Ok(())
+    }
+
+    fn versions(&self) -> (u16, u16) {
+        match self.view().is_some_and(|view| view.has_kv()) {
+            true => (VERSIONS.1, VERSIONS.1),
+            false => VERSIONS,
+        }
     }
 
     fn on_refused(&self, server: u64, refusal: &Refusal) {

@@ -35,6 +35,11 @@ pub use crate::system::times::{SharedTimes, Times};
 /// Counts since the start, or since the `srst` command for those it resets.
 #[derive(Debug)]
 pub struct Metrics {
+    pub leaders_seen: AtomicU64,
+    /// Writes of etcd's clients whose outcome they were not told.
+    pub kv_writes_failed: AtomicU64,
+    /// Their calls by path, whether that is unary, and code. All are constants, which bounds it.
+    pub grpc_calls: Mutex<BTreeMap<(&'static str, bool, &'static str), u64>>,
     pub packets_received: AtomicU64,
     pub bytes_received: AtomicU64,
     pub bytes_sent: AtomicU64,
@@ -111,6 +116,9 @@ impl Metrics {
     /// Follows so many directories of locks and elections at most.
     pub fn new(lock_directories: usize) -> Self {
         Self {
+            leaders_seen: AtomicU64::default(),
+            kv_writes_failed: AtomicU64::default(),
+            grpc_calls: Mutex::default(),
             packets_received: AtomicU64::default(),
             bytes_received: AtomicU64::default(),
             bytes_sent: AtomicU64::default(),

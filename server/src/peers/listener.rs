@@ -321,11 +321,12 @@ impl<S: Service> PeerPort<S> {
         address: SocketAddr,
     ) -> Result<(PeerIdentity, Connected), Refusal> {
         let (oldest, newest) = hello.versions;
-        if newest < VERSIONS.0 || oldest > VERSIONS.1 {
+        let own = self.policy.versions();
+        if newest < own.0 || oldest > own.1 {
             let reason = format!(
                 "server {} speaks versions {oldest} to {newest} of the peer protocol, this one \
                  {} to {}: update the older one",
-                hello.from.server, VERSIONS.0, VERSIONS.1
+                hello.from.server, own.0, own.1
             );
             return Err(Refusal::new(RefusalCode::Version, reason));
         }

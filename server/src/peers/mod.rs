@@ -48,6 +48,11 @@ pub trait PeerPolicy: Debug + Send + Sync + 'static {
     /// [`Refusal`]: why it is refused.
     fn admit(&self, other: PeerIdentity) -> Result<(), Refusal>;
 
+    /// The oldest and the newest protocol version that this server speaks now.
+    fn versions(&self) -> (u16, u16) {
+        wire::VERSIONS
+    }
+
     /// One of the two servers has refused the other.
     fn on_refused(&self, _server: u64, _refusal: &Refusal) {}
 

@@ -183,6 +183,8 @@ pub enum PeerRequest {
     HandOver { to: Option<u64> },
     /// To the leader: how are the members? Servers of earlier releases do not know it.
     Members,
+    /// Can you apply the commands of the key-value store? Servers that cannot do not know this.
+    KnowsKv,
 }
 
 /// How a member is, as its leader sees it.

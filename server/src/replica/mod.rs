@@ -11,6 +11,7 @@
 pub mod budget;
 pub mod checkpoints;
 mod events;
+mod kv;
 mod listing;
 pub mod outbox;
 mod pending_events;
@@ -45,6 +46,7 @@ use crate::system::clock::Clock;
 
 use checkpoints::{Checkpoints, Digests};
 use events::{EVENTS_AT_ONCE, Watches};
+use kv::Kv;
 use responder::Responder;
 
 /// So many watches of a connection that has ended are forgotten under one lock: about a millisecond's
@@ -126,6 +128,9 @@ pub struct Replica {
     applied: Notify,
     witness: Option<Arc<dyn Witness>>,
     audit: AuditLog,
+    kv: Kv,
+    /// The number of the connection that commands of the key-value store come from in this run.
+    kv_connection: u64,
 }
 
 impl Replica {
@@ -147,6 +152,8 @@ impl Replica {
         Self {
             server,
             skip_acl,
+            kv: Kv::new(&state, clock.monotonic_ms()),
+            kv_connection: 0,
             state: RwLock::new(state),
             watches: Mutex::new(Watches::new(seed)),
             has_pending_events: AtomicBool::new(false),
@@ -167,6 +174,15 @@ impl Replica {
     #[must_use]
     pub fn with_audit(self, audit: AuditLog) -> Self {
         Self { audit, ..self }
+    }
+
+    /// Has those answered who wait for commands of the key-value store from this connection.
+    #[must_use]
+    pub(crate) fn with_kv_connection(self, kv_connection: u64) -> Self {
+        Self {
+            kv_connection,
+            ..self
+        }
     }
 
     pub fn audit(&self) -> &AuditLog {
@@ -200,6 +216,7 @@ impl Replica {
                 .sessions()
                 .map(|(id, session)| (id, session.timeout_ms, session.attached_at));
             self.sessions.restart(open, now_ms);
+            self.kv.restart(&current, now_ms);
         }
         self.cut_all(Disconnect::StateReplaced);
         self.applied.notify_waiters();
@@ -457,6 +474,7 @@ impl Replica {
                 .as_ref()
                 .map(|witness| (witness, command.clone()));
             let draft = self.audit.draft(self.server, zxid, &command);
+            let kv_draft = self.audit.draft_kv(self.server, zxid, &command);
             let age_ms = u64::try_from(now_ms.saturating_sub(command.time_ms)).unwrap_or(0);
             let now = Moment {
                 time_ms: command.time_ms,
@@ -471,6 +489,9 @@ impl Replica {
             if let Some(draft) = draft {
                 self.audit.add_applied(draft, zxid, &applied);
             }
+            if let Some(draft) = kv_draft {
+                self.audit.add_applied_kv(draft, &applied.reply);
+            }
             self.metrics
                 .lock_directories
                 .on_changes(&applied.changes, is_sequential, &state, now);
@@ -484,6 +505,17 @@ impl Replica {
                 }
                 outcome.applied.push(origin);
             }
+            if let Reply::Kv(answer) = applied.reply {
+                let Connection { server, number } = origin.connection;
+                let is_awaited = server == self.server && number == self.kv_connection;
+                self.kv.on_applied(
+                    &state,
+                    is_awaited.then_some(origin.sequence),
+                    answer,
+                    now_us / 1000,
+                );
+                continue;
+            }
             let origin = origin.connection;
             self.fire(&mut watches, zxid, &applied.changes);
             self.reply(
@@ -495,6 +527,7 @@ impl Replica {
                 &mut tally,
             );
         }
+        self.kv.publish(&state);
         let exceeding = state.soft_quota_exceeded_count() - soft_quotas_exceeded;
         if self.deliver(&mut watches, EVENTS_AT_ONCE) {
             self.events_pending.notify_one();

@@ -73,6 +73,10 @@ pub(super) fn spawn(
         config.clone(),
         stop.clone(),
     )));
+    let keep_kv = Arc::clone(consensus).keep_kv(config.etcd.revisions_kept);
+    tracker.spawn(on_this_host(
+        stop.clone().run_until_cancelled_owned(keep_kv),
+    ));
     if let Some(file) = &config.members_file {
         let members = Arc::clone(consensus.members());
         tracker.spawn(on_this_host(

@@ -38,9 +38,11 @@ use crate::security::audit::{Outcome, Record};
 use crate::security::authentication::Authentication;
 use crate::security::tls::{ServerTls, TlsError};
 use crate::serving::drain::Drain;
+use crate::serving::kv::KvRequests;
 use crate::serving::room::Others;
 use crate::serving::services::{Services, TRACE_MASK_DEFAULT};
 use crate::serving::session_throttle::SessionThrottle;
+use crate::serving::slots::ConnectionSlots;
 use crate::storage::{DataDir, StorageError};
 use crate::system::random::Randomness;
 use crate::system::tasks;
@@ -228,6 +230,8 @@ impl Server {
                 config.throttling.sessions,
                 clock.monotonic_ms(),
             ),
+            connections: Arc::new(ConnectionSlots::new(config)),
+            kv: KvRequests::default(),
             drain: Drain::default(),
             others: Others::default(),
             authentication: Arc::new(Authentication::new(config, &random(&**randomness))),

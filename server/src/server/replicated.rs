@@ -65,6 +65,8 @@ impl Replicated {
             Arc::clone(clock),
             witness.clone(),
         );
+        let run = ServerRun::new(server, peer_side.run);
+        let replica = replica.with_kv_connection(run.kv_connection());
         let replica = Arc::new(replica.with_audit(audit.clone()));
         let proposal_budget = Arc::new(ProposalBudget::new(
             config.requests_outstanding_max as usize,
@@ -72,7 +74,7 @@ impl Replicated {
         ));
         let started = Consensus::start(Parts {
             server,
-            run: ServerRun::new(server, peer_side.run),
+            run,
             data: data.identity.incarnation,
             cluster: data.identity.cluster,
             continued,

@@ -2,6 +2,8 @@
 
 pub mod drain;
 pub mod health;
+pub mod kv;
 pub mod room;
 pub mod services;
 pub mod session_throttle;
+pub mod slots;

@@ -18,8 +18,10 @@ use crate::security::authentication::Authentication;
 use crate::security::authentication::failures::Failures;
 use crate::security::tls::ServerTls;
 use crate::serving::drain::Drain;
+use crate::serving::kv::KvRequests;
 use crate::serving::room::Others;
 use crate::serving::session_throttle::SessionThrottle;
+use crate::serving::slots::ConnectionSlots;
 use crate::storage::log::Log;
 use crate::system::clock::Clock;
 
@@ -49,6 +51,9 @@ pub struct Services {
     pub drain: Drain,
     pub others: Others,
     pub session_throttle: SessionThrottle,
+    /// Of all ports for clients.
+    pub connections: Arc<ConnectionSlots>,
+    pub kv: KvRequests,
 }
 
 impl fmt::Debug for Services {

@@ -14,7 +14,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 
 /// The lines of one kind.
 #[derive(Debug)]
-pub(crate) struct LogLimit {
+pub struct LogLimit {
     lines_max: u32,
     window: Duration,
     lines: Mutex<Lines>,
@@ -35,7 +35,7 @@ impl Default for LogLimit {
 
 impl LogLimit {
     /// So many lines in each `window`.
-    pub(crate) fn new(lines_max: u32, window: Duration) -> Self {
+    pub fn new(lines_max: u32, window: Duration) -> Self {
         Self {
             lines_max,
             window,
@@ -44,7 +44,7 @@ impl LogLimit {
     }
 
     /// How many lines were left out since the last one that was written, if another may be written now.
-    pub(crate) fn next(&self) -> Option<u64> {
+    pub fn next(&self) -> Option<u64> {
         self.next_at(Instant::now())
     }
 

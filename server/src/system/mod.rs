@@ -5,7 +5,7 @@
 
 pub mod build;
 pub mod clock;
-pub(crate) mod log_limit;
+pub mod log_limit;
 pub mod network;
 pub mod random;
 pub(crate) mod summary;

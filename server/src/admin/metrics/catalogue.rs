@@ -7,6 +7,7 @@
 //! and znodes there are.
 
 mod absent;
+mod etcd;
 mod own;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -31,6 +32,7 @@ pub(crate) fn families(server: &Services) -> Vec<Family> {
     summaries(server, &mut sheet);
     absent::add(&mut sheet);
     own::add(server, &mut sheet);
+    etcd::add(server, &mut sheet);
     sheet.0
 }
 

@@ -14,6 +14,7 @@ sslQuorum=true
 ssl.quorum.keyStore.location=/k
 ssl.quorum.trustStore.location=/t
 audit.enable=true
+etcdPort=2379
 quorate.backupDir=/b
 connection_throttle_tokens=100
 connection_throttle_weight_enabled=true
@@ -45,6 +46,13 @@ clientPortListenBacklog=77 => client_listen_backlog: Some(77)
 nio.sessionlessCnxnTimeout=1234 => client_handshake_timeout_ms: 1234
 maxClientCnxns=7 => connections_per_address_max: Some(7)
 maxCnxns=500 => connections_max: Some(500)
+etcdPort=2380 => address: Some(0.0.0.0:2380)
+etcdPortAddress=127.0.0.2 => address: Some(127.0.0.2:2379)
+etcd.url=https://zk1:2379/ => url: Some("https://zk1:2379")
+etcd.tls=true => tls: true
+etcd.quotaBytes=77 => quota_bytes: 77
+etcd.revisionsKept=77 => revisions_kept: Some(77)
+etcd.progressIntervalMs=777 => progress_interval_ms: 777
 leaderServes=no => leader_serves: false
 4lw.commands.whitelist=ruok, mntr ,conf => Only({"conf", "mntr", "ruok", "srvr"})
 connection_throttle_tokens=77 => tokens: 231

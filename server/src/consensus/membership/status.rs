@@ -20,7 +20,28 @@ pub struct Followers {
     pub leader_uptime_ms: u64,
 }
 
+/// A server of the ensemble.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    pub server: u64,
+    /// `host:port` for the other servers; none on one that is no ensemble.
+    pub address: Option<String>,
+    pub votes: bool,
+}
+
 impl Members {
+    /// All of them, as far as this server knows.
+    pub fn listed(&self) -> Vec<Listed> {
+        let now = self.raft.view();
+        let voters = now.voters();
+        let listed = now.members().nodes().map(|(server, node)| Listed {
+            server: *server,
+            address: (!node.host.is_empty()).then(|| node.peer_address()),
+            votes: voters.contains(server),
+        });
+        listed.collect()
+    }
+
     /// The number of voters.
     pub fn quorum_size(&self) -> usize {
         self.raft.voter_ids().count()

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::peers::wire::{
     self, Frame, FrameReader, FrameWriter, Hello, Kind, Lane, PeerIdentity, Refusal, RefusalCode,
-    VERSIONS, Welcome,
+    Welcome,
 };
 use crate::peers::{AddressBook, PeerError, PeerPolicy};
 use crate::security::tls::PeerTls;
@@ -144,7 +144,7 @@ async fn dial_once(
         .ok_or_else(|| unreachable("this server has not joined an ensemble yet".to_owned()))?;
     let mut connection = connect(target).await?;
     let hello = Hello {
-        versions: VERSIONS,
+        versions: policy.versions(),
         lane,
         from,
         to: server,

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
 use quorate_protocol::Zxid;
-use quorate_state::{Action, Command, Origin, Rules, State};
+use quorate_state::{Action, Command, Origin, Rules, State, kv};
 use serde::Serialize;
 
 use super::readable_log::read_log;
@@ -293,24 +293,30 @@ impl Legacy {
         self.state
     }
 
-    /// Ends all sessions, and deletes their ephemerals, as if they had expired.
+    /// Ends all sessions and leases, and deletes their ephemerals and keys, as if they had expired.
     pub(crate) fn end_sessions(&mut self, time_ms: i64) {
-        let open: Vec<_> = self
+        let sessions = self
             .state
             .sessions()
-            .map(|(id, open)| (id, open.attached_at))
-            .collect();
-        for (session, attached_at) in open {
+            .map(|(session, open)| Action::ExpireSession {
+                session,
+                attached_at: open.attached_at,
+                next_sequence: None,
+            });
+        let leases = self
+            .state
+            .kv()
+            .into_iter()
+            .flat_map(|store| store.leases().keys());
+        let leases =
+            leases.map(|id| Action::Kv(kv::Command::of_server(kv::Request::Revoke { id: *id })));
+        for action in sessions.chain(leases).collect::<Vec<_>>() {
             let zxid = Zxid(self.state.last_zxid().0.saturating_add(1));
             let expire = Command {
                 time_ms,
                 origin: Origin::default(),
                 rules: Rules::default(),
-                action: Action::ExpireSession {
-                    session,
-                    attached_at,
-                    next_sequence: None,
-                },
+                action,
             };
             self.state.apply(zxid, expire);
         }
@@ -397,6 +403,10 @@ pub(crate) fn begin_with(
     Ok(begun)
 }
 
+/// More revisions than an ensemble gives out in a millisecond, and than one of its servers can have missed.
+const REVISIONS_PER_MS: i64 = 1_000;
+const REVISIONS_LEFT_OUT: i64 = 1_000_000_000;
+
 /// A new ensemble that is not on disk yet.
 struct Successor {
     identity: Identity,
@@ -409,7 +419,7 @@ struct Successor {
 impl Successor {
     /// `members` and `old` are those of the data, which had all that was written until `copied_ms`.
     fn new(
-        state: State,
+        mut state: State,
         members: &Membership,
         old: Identity,
         continued: Continued,
@@ -435,6 +445,12 @@ impl Successor {
             by_clock if by_clock > last => by_clock,
             _ => Zxid(last.0.saturating_add(ZXIDS_LEFT_OUT)),
         };
+        let missed_ms = wall_ms.saturating_sub(copied_ms).max(0);
+        state.skip_revisions(
+            missed_ms
+                .saturating_mul(REVISIONS_PER_MS)
+                .saturating_add(REVISIONS_LEFT_OUT),
+        );
 
         let node = node_of(members, server).or_else(|| terms.member.map(PeerNode::of));
         // A server listens where a `reconfig` has put it. These data may be a copy, beside the server that was

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_protocol::Zxid;
 use quorate_state::State;
+use quorate_state::kv::Store;
 use quorate_zookeeper_files::Restored;
 use serde::Serialize;
 
@@ -145,6 +146,11 @@ pub struct StateSummary {
     pub sessions: u64,
     /// The size of all paths and data.
     pub data_bytes: u64,
+    /// Of the key-value store, if it is open: how many keys it has, and its revision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keys: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<i64>,
 }
 
 /// A problem.
@@ -641,5 +647,7 @@ fn summarize(state: &State) -> StateSummary {
         ephemerals: state.ephemeral_count(),
         sessions: state.session_count(),
         data_bytes: state.approximate_data_size(),
+        keys: state.kv().map(Store::key_count),
+        revision: state.kv().map(Store::revision),
     }
 }

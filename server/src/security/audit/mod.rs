@@ -8,6 +8,7 @@
 
 mod commands;
 mod file;
+mod kv;
 mod record;
 
 use std::fmt;

@@ -32,6 +32,9 @@ pub struct Record {
     pub znode: Option<String>,
     pub znode_type: Option<&'static str>,
     pub acl: Option<String>,
+    /// Of etcd's API, in words, and what has come of it.
+    pub request: Option<String>,
+    pub answer: Option<String>,
     pub result: Outcome,
     pub error: Option<ErrorCode>,
     pub zxid: Option<Zxid>,
@@ -60,6 +63,10 @@ struct Line<'a> {
     znode_type: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     acl: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    request: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    answer: Option<&'a str>,
     result: Outcome,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
@@ -92,7 +99,13 @@ impl Record {
 
     /// About how much memory it takes.
     pub(super) fn bytes(&self) -> usize {
-        let texts = [&self.user, &self.znode, &self.acl];
+        let texts = [
+            &self.user,
+            &self.znode,
+            &self.acl,
+            &self.request,
+            &self.answer,
+        ];
         let texts: usize = texts.into_iter().flatten().map(String::len).sum();
         let identities: usize = self.identities.iter().map(|id| id.id.len() + 64).sum();
         RECORD_BYTES + texts + identities
@@ -110,6 +123,8 @@ impl Record {
             znode: self.znode.as_deref(),
             znode_type: self.znode_type,
             acl: self.acl.as_deref(),
+            request: self.request.as_deref(),
+            answer: self.answer.as_deref(),
             result: self.result,
             error: self.error.map(|error| format!("{error:?}")),
             zxid: self.zxid.map(|zxid| format!("{:#x}", zxid.0)),

@@ -291,7 +291,7 @@ fn labels(name: &'static str, value: &str) -> Labels {
     vec![(name, value.to_owned())]
 }
 
-fn in_seconds(times: &Times) -> Histogram {
+pub(super) fn in_seconds(times: &Times) -> Histogram {
     let bounds = BOUNDS_US.map(|us| as_f64(us) / 1e6);
     let [buckets @ .., beyond] = &times.buckets;
     Histogram {

@@ -6,37 +6,56 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::settings::Settings;
+use crate::config::Config;
 use crate::system::log_limit::LogLimit;
 
+/// Of the file descriptors a process may have, these are left to the log, snapshots and the rest: a
+/// quarter, within these bounds. Without a descriptor for its next segment the log takes no writes.
+const DESCRIPTORS_KEPT_MIN: u64 = 48;
+const DESCRIPTORS_KEPT_MAX: u64 = 1024;
+
 /// Counts them.
-pub(super) struct ConnectionSlots {
+#[derive(Debug)]
+pub struct ConnectionSlots {
     per_address_max: u32,
     max: u64,
     addresses: Mutex<HashMap<IpAddr, u32>>,
     refusals: LogLimit,
 }
 
+/// How many the operating system has file descriptors for.
+fn connections_possible() -> u64 {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    limit.map_or(u64::MAX, |limit| {
+        let kept = (limit / 4).clamp(DESCRIPTORS_KEPT_MIN, DESCRIPTORS_KEPT_MAX);
+        limit.saturating_sub(kept).max(1)
+    })
+}
+
 impl ConnectionSlots {
-    pub(super) fn new(settings: &Settings) -> Self {
-        let max = settings.connections_max.map_or(u64::MAX, u64::from);
+    pub(crate) fn new(config: &Config) -> Self {
+        let max = config
+            .connections_max
+            .map_or(u64::MAX, |max| max.get().into());
         Self {
-            per_address_max: settings.connections_per_address_max.unwrap_or(u32::MAX),
-            max: max.min(settings.connections_possible),
+            per_address_max: config
+                .connections_per_address_max
+                .map_or(u32::MAX, Into::into),
+            max: max.min(connections_possible()),
             addresses: Mutex::new(HashMap::new()),
             refusals: LogLimit::default(),
         }
     }
 
     /// `None`, and a line in the log, if there are as many as there may be.
-    pub(super) fn take(slots: &Arc<Self>, peer: SocketAddr) -> Option<ConnectionSlot> {
+    pub fn take(self: &Arc<Self>, peer: SocketAddr) -> Option<ConnectionSlot> {
         let address = peer.ip();
-        let mut addresses = slots.addresses.lock();
+        let mut addresses = self.addresses.lock();
         let taken = addresses.get(&address).copied().unwrap_or(0);
         let all: u64 = addresses.values().map(|count| u64::from(*count)).sum();
-        if taken >= slots.per_address_max || all >= slots.max {
+        if taken >= self.per_address_max || all >= self.max {
             drop(addresses);
-            if let Some(left_out) = slots.refusals.next() {
+            if let Some(left_out) = self.refusals.next() {
                 tracing::warn!(
                     %peer,
                     left_out,
@@ -47,14 +66,15 @@ impl ConnectionSlots {
         }
         addresses.insert(address, taken + 1);
         Some(ConnectionSlot {
-            slots: Arc::clone(slots),
+            slots: Arc::clone(self),
             address,
         })
     }
 }
 
 /// One connection of those its address, and all together, may have.
-pub(super) struct ConnectionSlot {
+#[derive(Debug)]
+pub struct ConnectionSlot {
     slots: Arc<ConnectionSlots>,
     address: IpAddr,
 }

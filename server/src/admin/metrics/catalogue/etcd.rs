@@ -1,0 +1,115 @@
+//! The metrics that dashboards and alerts for etcd ask for, by its names. They are there once the store is open.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::super::family::Labels;
+use super::own::in_seconds;
+use super::{Number, Samples, Sheet};
+use crate::consensus::leadership::Leadership;
+use crate::serving::services::Services;
+
+pub(super) fn add(server: &Services, sheet: &mut Sheet) {
+    let Some([bytes, keys, revision, compacted, leases]) = server.replica.inspect(|state| {
+        let store = state.kv()?;
+        let [revision, compacted] = [store.revision(), store.compacted()].map(i64::unsigned_abs);
+        Some([
+            store.bytes(),
+            store.key_count(),
+            revision,
+            compacted,
+            store.leases().len() as u64,
+        ])
+    }) else {
+        return;
+    };
+    let (metrics, leadership) = (&server.metrics, server.consensus.leadership());
+    let alone = |value: u64| vec![(Labels::new(), Number::from(value))];
+    for (name, help, value) in [
+        (
+            "etcd_server_has_leader",
+            "1 if this server knows a leader.",
+            (leadership != Leadership::Unknown).into(),
+        ),
+        (
+            "etcd_server_is_leader",
+            "1 if this server leads.",
+            matches!(leadership, Leadership::Mine { .. }).into(),
+        ),
+        (
+            "etcd_server_quota_backend_bytes",
+            "etcd.quotaBytes.",
+            server.config.etcd.quota_bytes,
+        ),
+        (
+            "etcd_mvcc_db_total_size_in_bytes",
+            "All versions of all keys, and the leases.",
+            bytes,
+        ),
+        (
+            "etcd_mvcc_db_total_size_in_use_in_bytes",
+            "The same: there is nothing to defragment.",
+            bytes,
+        ),
+        (
+            "etcd_debugging_mvcc_keys_total",
+            "Keys that exist now.",
+            keys,
+        ),
+        (
+            "etcd_debugging_mvcc_current_revision",
+            "The store's revision.",
+            revision,
+        ),
+        (
+            "etcd_debugging_mvcc_compact_revision",
+            "The oldest revision that can be read.",
+            compacted,
+        ),
+        ("quorate_etcd_leases", "Leases that have not ended.", leases),
+    ] {
+        sheet.add(name, help, Samples::Gauges(alone(value)));
+    }
+    for (name, help, value) in [
+        (
+            "etcd_server_leader_changes_seen_total",
+            "Leaders that this server has come to know.",
+            &metrics.leaders_seen,
+        ),
+        (
+            "etcd_server_proposals_failed_total",
+            "Writes of etcd's clients that have timed out.",
+            &metrics.kv_writes_failed,
+        ),
+    ] {
+        sheet.add(name, help, Samples::Counters(alone(value.load(Relaxed))));
+    }
+    let syncs = vec![(Labels::new(), in_seconds(&server.log.stats().syncs))];
+    sheet.add(
+        "etcd_disk_wal_fsync_duration_seconds",
+        "As quorate_fsync_seconds.",
+        Samples::Histograms(syncs),
+    );
+    let calls = metrics.grpc_calls.lock().clone();
+    let calls = calls.into_iter().map(|((path, is_unary, code), count)| {
+        let (service, method) = path
+            .trim_start_matches('/')
+            .split_once('/')
+            .unwrap_or_default();
+        let kind = if is_unary { "unary" } else { "bidi_stream" };
+        let labels = [
+            ("grpc_code", code),
+            ("grpc_method", method),
+            ("grpc_service", service),
+            ("grpc_type", kind),
+        ];
+        (
+            labels.map(|(name, value)| (name, value.to_owned())).into(),
+            count.into(),
+        )
+    });
+    sheet.add(
+        "grpc_server_handled_total",
+        "Calls of etcd's clients that were answered.",
+        Samples::Counters(calls.collect()),
+    );
+}

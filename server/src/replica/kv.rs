@@ -1,0 +1,256 @@
+//! Where the key-value store meets this server: who waits for its commands, and when its leases end by this clock.
+//!
+//! Every server notes deadlines as it applies grants and keep-alives, which is after their clients have sent them. So
+//! no lease ends sooner than its client was told, whoever comes to lead.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use parking_lot::Mutex;
+use quorate_protocol::Zxid;
+use quorate_state::State;
+use quorate_state::kv::{Answer, Done, Error, Lease, Store};
+use tokio::sync::{oneshot, watch};
+
+use super::Replica;
+
+/// After a time in which no keep-alive could get through, a lease lasts for its time to live, or for this. So one of
+/// an hour does not begin anew at each election.
+const GRACE_MAX_MS: u64 = 60_000;
+/// An expiry that has not been applied after so long is proposed again.
+const AGAIN_MS: u64 = 2_000;
+
+type Outcome = Result<Answer, Error>;
+
+#[derive(Debug)]
+pub(super) struct Kv {
+    waiters: Mutex<Waiters>,
+    deadlines: Mutex<Deadlines>,
+    /// The store's; 0 until it is open.
+    revision: watch::Sender<i64>,
+}
+
+#[derive(Debug, Default)]
+struct Waiters {
+    next_sequence: u64,
+    waiting: BTreeMap<u64, oneshot::Sender<Outcome>>,
+}
+
+/// Waits for the outcome of a command.
+#[derive(Debug)]
+pub(crate) struct Waiter<'a> {
+    kv: &'a Kv,
+    pub(crate) sequence: u64,
+    outcome: oneshot::Receiver<Outcome>,
+}
+
+#[derive(Debug, Default)]
+struct Deadlines {
+    timers: BTreeMap<i64, Timer>,
+    /// When each lease is looked at next.
+    queue: BTreeSet<(u64, i64)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Timer {
+    lease: Lease,
+    ends_ms: u64,
+    look_ms: u64,
+}
+
+impl Kv {
+    pub(super) fn new(state: &State, now_ms: u64) -> Self {
+        let kv = Self {
+            waiters: Mutex::default(),
+            deadlines: Mutex::default(),
+            revision: watch::Sender::new(0),
+        };
+        kv.restart(state, now_ms);
+        kv
+    }
+
+    /// With a state that has not come about here: nobody can tell which commands are in it.
+    pub(super) fn restart(&self, state: &State, now_ms: u64) {
+        self.waiters.lock().waiting.clear();
+        self.restart_leases(state, now_ms);
+        self.publish(state);
+    }
+
+    fn restart_leases(&self, state: &State, now_ms: u64) {
+        let mut deadlines = Deadlines::default();
+        for (id, lease) in state.kv().into_iter().flat_map(Store::leases) {
+            deadlines.renew(*id, *lease, now_ms);
+        }
+        *self.deadlines.lock() = deadlines;
+    }
+
+    /// `sequence` is given for a command that this run of this server has proposed for a client.
+    pub(super) fn on_applied(
+        &self,
+        state: &State,
+        sequence: Option<u64>,
+        outcome: Outcome,
+        now_ms: u64,
+    ) {
+        match outcome.as_ref().map(|answer| &answer.done) {
+            Ok(Done::Renewed { id, lease }) => self.deadlines.lock().renew(*id, *lease, now_ms),
+            Ok(Done::Revoked { id }) => self.deadlines.lock().set(*id, None),
+            Ok(Done::Imported) => self.restart_leases(state, now_ms),
+            _ => {}
+        }
+        if let Some(waiter) =
+            sequence.and_then(|sequence| self.waiters.lock().waiting.remove(&sequence))
+        {
+            waiter.send(outcome).ok();
+        }
+    }
+
+    pub(super) fn publish(&self, state: &State) {
+        if let Some(revision) = state.kv().map(Store::revision) {
+            self.revision
+                .send_if_modified(|known| std::mem::replace(known, revision) != revision);
+        }
+    }
+}
+
+impl Waiter<'_> {
+    /// `None` if it will never be known.
+    pub(crate) async fn outcome(mut self) -> Option<Outcome> {
+        (&mut self.outcome).await.ok()
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.kv.waiters.lock().waiting.remove(&self.sequence);
+    }
+}
+
+fn ms_of(lease: Lease) -> u64 {
+    lease.ttl_s.unsigned_abs().saturating_mul(1000)
+}
+
+impl Deadlines {
+    fn renew(&mut self, id: i64, lease: Lease, now_ms: u64) {
+        // The clock's milliseconds are cut off.
+        let ends_ms = now_ms.saturating_add(ms_of(lease)).saturating_add(1);
+        self.set(
+            id,
+            Some(Timer {
+                lease,
+                ends_ms,
+                look_ms: ends_ms,
+            }),
+        );
+    }
+
+    fn set(&mut self, id: i64, timer: Option<Timer>) {
+        if let Some(old) = self.timers.remove(&id) {
+            self.queue.remove(&(old.look_ms, id));
+        }
+        if let Some(timer) = timer {
+            self.timers.insert(id, timer);
+            self.queue.insert((timer.look_ms, id));
+        }
+    }
+
+    fn grant_grace(&mut self, now_ms: u64) {
+        for timer in self.timers.values_mut() {
+            timer.ends_ms = timer
+                .ends_ms
+                .max(now_ms + ms_of(timer.lease).min(GRACE_MAX_MS));
+            timer.look_ms = timer.ends_ms;
+        }
+        self.queue = self
+            .timers
+            .iter()
+            .map(|(id, timer)| (timer.look_ms, *id))
+            .collect();
+    }
+
+    fn overdue(&mut self, now_ms: u64, max: usize) -> Vec<(i64, Zxid)> {
+        let due = self.queue.range(..=(now_ms, i64::MAX)).take(max);
+        let due: Vec<(i64, Timer)> = due.map(|(_, id)| (*id, self.timers[id])).collect();
+        let look_ms = now_ms + AGAIN_MS;
+        let again = |(id, timer): (i64, Timer)| {
+            self.set(id, Some(Timer { look_ms, ..timer }));
+            (id, timer.lease.renewed_at)
+        };
+        due.into_iter().map(again).collect()
+    }
+}
+
+impl Replica {
+    /// Tells of each new revision of the key-value store; 0 until that is open.
+    pub fn kv_revisions(&self) -> watch::Receiver<i64> {
+        self.kv.revision.subscribe()
+    }
+
+    /// How long a lease has left by this server's clock.
+    pub fn lease_left_ms(&self, id: i64) -> Option<u64> {
+        let ends_ms = self.kv.deadlines.lock().timers.get(&id)?.ends_ms;
+        Some(ends_ms.saturating_sub(self.clock.monotonic_ms() + 1))
+    }
+
+    /// Gives the number for a command that is about to be proposed.
+    pub(crate) fn kv_waiter(&self) -> Waiter<'_> {
+        let (send, outcome) = oneshot::channel();
+        let mut waiters = self.kv.waiters.lock();
+        let sequence = waiters.next_sequence;
+        waiters.next_sequence += 1;
+        waiters.waiting.insert(sequence, send);
+        Waiter {
+            kv: &self.kv,
+            sequence,
+            outcome,
+        }
+    }
+
+    /// Keep-alives may not have got through up to now.
+    pub(crate) fn grant_leases_grace(&self) {
+        self.kv
+            .deadlines
+            .lock()
+            .grant_grace(self.clock.monotonic_ms());
+    }
+
+    /// At most `max` leases that had ended by `now_ms`, each with the command that has last kept it alive.
+    pub(crate) fn overdue_leases(&self, now_ms: u64, max: usize) -> Vec<(i64, Zxid)> {
+        self.kv.deadlines.lock().overdue(now_ms, max)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lease(ttl_s: i64, zxid: i64) -> Lease {
+        Lease {
+            ttl_s,
+            renewed_at: Zxid(zxid),
+        }
+    }
+
+    #[test]
+    fn a_lease_is_overdue_after_its_last_keep_alive_and_again_until_it_has_ended() {
+        let mut deadlines = Deadlines::default();
+        deadlines.renew(7, lease(2, 1), 0);
+        deadlines.renew(7, lease(2, 5), 1_000);
+        assert_eq!(deadlines.overdue(3_000, 9), []);
+        assert_eq!(deadlines.overdue(3_001, 9), [(7, Zxid(5))]);
+        assert_eq!(deadlines.overdue(3_002, 9), []);
+        assert_eq!(deadlines.overdue(3_001 + AGAIN_MS, 9), [(7, Zxid(5))]);
+        deadlines.set(7, None);
+        assert_eq!(deadlines.overdue(u64::MAX / 2, 9), []);
+    }
+
+    #[test]
+    fn grace_never_shortens_a_lease_and_does_not_begin_a_long_one_anew() {
+        let mut deadlines = Deadlines::default();
+        for (id, ttl_s) in [(1, 5), (2, 3_600), (3, 9_000)] {
+            deadlines.renew(id, lease(ttl_s, 1), 0);
+        }
+        deadlines.grant_grace(3_590_000);
+        let ends = deadlines.queue.iter().copied().collect::<Vec<_>>();
+        assert_eq!(ends, [(3_595_000, 1), (3_650_000, 2), (9_000_001, 3)]);
+    }
+}

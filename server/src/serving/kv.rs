@@ -1,0 +1,226 @@
+//! What etcd's API asks of a server: to have a command applied, to catch up, to look at the store, and to open it.
+//!
+//! Commands take the same way to the log as those of ZooKeeper's clients, within the same bounds, and get there once.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_protocol::Zxid;
+use quorate_state::Action;
+use quorate_state::kv::{self, Answer, Caller, Request, Secret, Store};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+use super::room::Writes;
+use super::services::Services;
+use crate::consensus::leadership::Leadership;
+use crate::replica::budget::Admission;
+use crate::system::random::{Randomness as _, SystemRandomness};
+
+/// How long a request may wait for a majority, as in etcd.
+const PATIENCE: Duration = Duration::from_secs(7);
+/// How often a request looks whether there is one again, and a server whether the store can be opened.
+const LOOK: Duration = Duration::from_millis(10);
+const OPEN_LOOK: Duration = Duration::from_millis(200);
+/// Writes that are under way or wait for their turn: so many small ones, or fewer of 256 MiB together.
+const UNITS_MAX: usize = 65_536;
+const UNIT_BYTES: usize = 4_096;
+
+/// Why a request has no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KvError {
+    #[error(transparent)]
+    Refused(kv::Error),
+    #[error("etcd's API is not open yet: {0}")]
+    NotOpen(String),
+    #[error("this server is out of service: {0}")]
+    OutOfService(String),
+    #[error("the disk of the log is full: free some space there")]
+    DiskFull,
+    #[error("too many writes wait at this server: send fewer at once")]
+    Busy,
+    /// A write may yet be applied.
+    #[error("no majority has answered in time")]
+    TimedOut,
+    #[error("this server has fallen behind, and cannot tell whether the write was applied")]
+    Unknown,
+}
+
+/// What those requests share.
+#[derive(Debug)]
+pub struct KvRequests {
+    units: Semaphore,
+    /// How many read indexes have been requested; and the last that was confirmed, by its number.
+    read_indexes: AtomicU64,
+    confirmed: tokio::sync::Mutex<(u64, Zxid)>,
+    why_not_open: Mutex<String>,
+}
+
+impl Default for KvRequests {
+    fn default() -> Self {
+        Self {
+            units: Semaphore::new(UNITS_MAX),
+            read_indexes: AtomicU64::new(0),
+            confirmed: tokio::sync::Mutex::new((0, Zxid::ZERO)),
+            why_not_open: Mutex::new("this server waits for a majority of its ensemble".to_owned()),
+        }
+    }
+}
+
+impl Services {
+    /// Looks at this server's store, which stands still for as long.
+    ///
+    /// # Errors
+    ///
+    /// It is not open, or not to be believed.
+    pub fn inspect_kv<T>(&self, look: impl FnOnce(&Store) -> T) -> Result<T, KvError> {
+        if let Some(why) = self.consensus.members().out_of_service() {
+            return Err(KvError::OutOfService(why.to_string()));
+        }
+        let seen = self.replica.inspect(|state| state.kv().map(look));
+        seen.ok_or_else(|| KvError::NotOpen(self.kv.why_not_open.lock().clone()))
+    }
+
+    /// Has a command applied, and returns what has come of it here. If this is dropped, it may be applied all the same.
+    ///
+    /// # Errors
+    ///
+    /// [`KvError`].
+    pub async fn write_kv(&self, caller: Caller, request: Request) -> Result<Answer, KvError> {
+        let write = async {
+            self.until_kv_is_served().await?;
+            self.propose_kv(caller, request).await
+        };
+        let written = timeout(PATIENCE, write)
+            .await
+            .unwrap_or(Err(KvError::TimedOut));
+        if let Err(KvError::TimedOut | KvError::Unknown) = written {
+            self.metrics.kv_writes_failed.fetch_add(1, Relaxed);
+        }
+        written
+    }
+
+    /// Waits until this server has applied all that was acknowledged before, anywhere. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// [`KvError`].
+    pub async fn catch_up_kv(&self) -> Result<(), KvError> {
+        let caught_up = async {
+            self.until_kv_is_served().await?;
+            self.replica.reach(self.read_index().await).await;
+            Ok(())
+        };
+        timeout(PATIENCE, caught_up)
+            .await
+            .unwrap_or(Err(KvError::TimedOut))
+    }
+
+    /// One that is requested from now on. All who come while one is under way share the next.
+    async fn read_index(&self) -> Zxid {
+        let requested = self.kv.read_indexes.load(SeqCst);
+        let mut confirmed = self.kv.confirmed.lock().await;
+        while confirmed.0 <= requested {
+            let number = self.kv.read_indexes.fetch_add(1, SeqCst) + 1;
+            match self.consensus.read_index().await {
+                Some(zxid) => *confirmed = (number, zxid),
+                None => sleep(LOOK).await,
+            }
+        }
+        confirmed.1
+    }
+
+    /// A write that is proposed without a leader would be applied when there is one, long after it has timed out.
+    async fn until_kv_is_served(&self) -> Result<(), KvError> {
+        self.inspect_kv(|_| ())?;
+        while !self.has_leader_and_serves() {
+            sleep(LOOK).await;
+        }
+        Ok(())
+    }
+
+    fn has_leader_and_serves(&self) -> bool {
+        self.consensus.leadership() != Leadership::Unknown && self.consensus.may_serve()
+    }
+
+    async fn propose_kv(&self, caller: Caller, request: Request) -> Result<Answer, KvError> {
+        if self.writes() == Writes::Refused {
+            return Err(KvError::DiskFull);
+        }
+        let payload_bytes = request.bytes_put();
+        let quota_bytes = self.config.etcd.quota_bytes;
+        let action = Action::Kv(Box::new(kv::Command {
+            caller,
+            quota_bytes,
+            request,
+        }));
+        let (waiter, connection) = (
+            self.replica.kv_waiter(),
+            self.consensus.run().kv_connection(),
+        );
+        let command = self.consensus.command(connection, waiter.sequence, action);
+        let encoded = command.encode(usize::try_from(payload_bytes).unwrap_or(0));
+        let encoded = encoded.expect("texts, bytes and numbers can be encoded");
+        drop(command);
+        let units = u32::try_from(encoded.len().div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX);
+        let _room = self
+            .kv
+            .units
+            .try_acquire_many(units)
+            .map_err(|_| KvError::Busy)?;
+        let mut admission = Admission::default();
+        while !admission.take(&self.proposal_budget, encoded.len()) {
+            admission.turn().await;
+        }
+        admission.pass();
+        self.consensus.propose(connection, waiter.sequence, encoded);
+        waiter
+            .outcome()
+            .await
+            .ok_or(KvError::Unknown)?
+            .map_err(KvError::Refused)
+    }
+
+    /// Opens the store as soon as all members know it, and has it say that this server's API is at `port`. Cancel safe.
+    pub async fn open_kv(&self, port: u16) {
+        let (server, url) = (u64::from(self.config.server_id), self.config.etcd_url(port));
+        self.consensus.ready().await;
+        loop {
+            let request = match self.inspect_kv(|store| store.url_of(server) == Some(&url)) {
+                Ok(true) => return,
+                _ if !self.has_leader_and_serves() => None,
+                Ok(false) => Some(Request::Announce {
+                    server,
+                    url: url.clone(),
+                }),
+                Err(_) => self.opening().await,
+            };
+            let is_done = match request {
+                Some(request) => matches!(
+                    timeout(PATIENCE, self.propose_kv(Caller::Server, request)).await,
+                    Ok(Ok(_))
+                ),
+                None => false,
+            };
+            if !is_done {
+                sleep(OPEN_LOOK).await;
+            }
+        }
+    }
+
+    async fn opening(&self) -> Option<Request> {
+        let Err(why) = self.consensus.all_know_kv().await else {
+            let mut secret = vec![0; 32];
+            SystemRandomness.fill(&mut secret);
+            return Some(Request::Open {
+                secret: Secret(secret.into()),
+            });
+        };
+        if std::mem::replace(&mut *self.kv.why_not_open.lock(), why.clone()) != why {
+            tracing::warn!("etcd's API is not open yet: {why}");
+        }
+        None
+    }
+}
