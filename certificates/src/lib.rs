@@ -22,6 +22,7 @@ mod trust;
 
 pub use self::certificate::{Certificate, Purpose};
 pub use self::identity::{Identity, Unusable};
+pub use self::names::common_name_of;
 pub use self::refusal::{Reason, Refusal, duration, take};
 pub use self::subject::subject_of;
 pub use self::trust::{Hosts, Trust, Unsafe, Visitors};

@@ -101,6 +101,12 @@ impl<'a> Certificate<'a> {
     }
 }
 
+/// The common name of the certificate's subject, if it has one that is text: the user that it stands for in etcd.
+pub fn common_name_of(certificate: &[u8]) -> Option<String> {
+    let name = Certificate::parse(certificate).ok()?.common_names().pop()?;
+    String::from_utf8(name.to_vec()).ok()
+}
+
 fn address(octets: &[u8]) -> Option<IpAddr> {
     let v4 = <[u8; 4]>::try_from(octets).map(IpAddr::from);
     v4.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from))

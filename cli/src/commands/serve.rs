@@ -5,6 +5,7 @@ mod signals;
 
 use std::time::Duration;
 
+use quorate_etcd::EtcdPort;
 use quorate_server::admin::port::AdminPort;
 use quorate_server::build;
 use quorate_server::config::{Config, ConfigWarning};
@@ -80,6 +81,10 @@ async fn serve(config: Config, stop_with_stdin: bool) -> Result<Exit, Failure> {
     let patience =
         Duration::from_millis(u64::from(config.tick_ms) * u64::from(config.init_limit_ticks));
     let waits_for_others = config.is_ensemble() && !DataDir::is_used(&config.data_dir);
+    let etcd = EtcdPort::open(&config).map_err(|(address, error)| {
+        failure!(Bind: "etcd's clients cannot be served at {address} ({error}): stop what has that port, or name \
+            another by etcdPort or --etcd-port")
+    })?;
     let admin = AdminPort::open(&config);
     let start = on_its_own_thread(Server::start(config));
     let started = tokio::select! {
@@ -93,8 +98,10 @@ async fn serve(config: Config, stop_with_stdin: bool) -> Result<Exit, Failure> {
     };
     let mut server = started.or_fail(Exit::Other)?.map_err(refuse_to_start)?;
     admin.serves(server.services());
+    etcd.serves(Some(server.services()));
     while let End::GivesWay = attend(&server, &mut stop, patience).await? {
         admin.starts_again();
+        etcd.serves(None);
         let restart = on_its_own_thread(server.begin_anew());
         let restarted = tokio::select! {
             restarted = restart => restarted,
@@ -106,8 +113,10 @@ async fn serve(config: Config, stop_with_stdin: bool) -> Result<Exit, Failure> {
         };
         server = restarted.or_fail(Exit::Other)?.map_err(refuse_to_start)?;
         admin.serves(server.services());
+        etcd.serves(Some(server.services()));
     }
     admin.stops();
+    etcd.close().await;
     let ended = end(server, &mut stop).await;
     admin.close().await;
     ended

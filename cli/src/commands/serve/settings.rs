@@ -44,6 +44,12 @@ const SETTINGS: &[(&str, &[Setting])] = &[
         ("connections-max", "QUORATE_CONNECTIONS_MAX", "maxCnxns", "N", "Connections in total, 0 for any number [default: 0]"),
         ("four-letter-words", "QUORATE_FOUR_LETTER_WORDS", "4lw.commands.whitelist", "LIST", "Words to answer, such as srvr,mntr,ruok, or * for all [default: srvr]"),
     ]),
+    ("etcd's clients", &[
+        // Kubernetes sets QUORATE_ETCD_PORT in the same way.
+        ("etcd-port", "QUORATE_ETCD_PORT_NUMBER", "etcdPort", "PORT", "Open etcd's API at this port, usually 2379; 0 takes any free one [default: none]"),
+        ("etcd-address", "QUORATE_ETCD_ADDRESS", "etcdPortAddress", "HOST", "Its address [default: that of the client port]"),
+        ("etcd-url", "QUORATE_ETCD_URL", "etcd.url", "URL", "Where clients are told to find this server [default: by its address or its line]"),
+    ]),
     ("Administrators", &[
         ("admin-address", "QUORATE_ADMIN_ADDRESS", "admin.serverAddress", "HOST", "Address of the HTTP port for administrators and probes [default: 127.0.0.1]"),
         // Kubernetes sets QUORATE_ADMIN_PORT in the same way.

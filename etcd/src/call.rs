@@ -1,0 +1,351 @@
+//! One call, whichever way it has come: who makes it, its messages in both directions, and what it can ask of the server.
+
+use std::marker::PhantomData;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use http::HeaderMap;
+use quorate_server::consensus::leadership::Leadership;
+use quorate_server::services::Services;
+use quorate_state::kv::{self, Answer, Caller, Op, Request, Store};
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio_util::sync::CancellationToken;
+use tonic::{Code, Status};
+
+use crate::errors::{self, failed, refused};
+use crate::tokens::Tokens;
+use crate::watches::Watches;
+use crate::wire::{Acknowledgement, Format, Message, ResponseHeader};
+
+/// etcd's default for `--max-request-bytes`.
+const REQUEST_BYTES_MAX: usize = 1536 << 10;
+/// Of a message that is read at all, and of a part of a watch's response: that and half a MiB.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 2 << 20;
+
+/// How often it is looked whether there is a leader, and how many looks without one end streams that ask for one:
+/// about three election timeouts.
+const LEADER_LOOK: Duration = Duration::from_millis(200);
+const LOOKS_WITHOUT_LEADER: u32 = 15;
+
+/// What all calls to one run of a server share.
+pub(crate) struct Api {
+    pub(crate) server: Arc<Services>,
+    pub(crate) watches: Watches,
+    pub(crate) tokens: Tokens,
+    /// One page of metrics, or one hash of all keys, is made at a time.
+    pub(crate) scans: Semaphore,
+    /// Whether there has been no leader for a while.
+    is_leaderless: watch::Sender<bool>,
+}
+
+/// The other end of a connection.
+pub(crate) struct Peer {
+    pub(crate) api: Arc<Api>,
+    pub(crate) address: IpAddr,
+    /// The common name of its certificate.
+    pub(crate) name: Option<String>,
+    /// It is to go to another server.
+    pub(crate) leave: CancellationToken,
+}
+
+#[derive(Clone)]
+pub(crate) struct Call {
+    pub(crate) peer: Arc<Peer>,
+    pub(crate) caller: Caller,
+    pub(crate) format: Format,
+    needs_leader: bool,
+}
+
+/// The encoded messages of one direction. An error is the last.
+pub(crate) type Messages = BoxStream<'static, Result<Bytes, Status>>;
+
+/// A call by its name, with what answers it.
+pub(crate) struct Method {
+    /// Of gRPC, and of the gateway below `/v3/`.
+    pub(crate) path: &'static str,
+    pub(crate) gateway: &'static [&'static str],
+    pub(crate) handler: Handler,
+}
+
+type Unary = dyn Fn(Call, Bytes) -> BoxFuture<'static, Result<Bytes, Status>> + Send + Sync;
+type Streaming = dyn Fn(Call, Messages, mpsc::Sender<Bytes>) -> BoxFuture<'static, Result<(), Status>>
+    + Send
+    + Sync;
+
+pub(crate) enum Handler {
+    Unary(Box<Unary>),
+    Streaming(Box<Streaming>),
+}
+
+/// The two directions of a call that streams.
+pub(crate) struct Streams<Q, A> {
+    format: Format,
+    requests: Messages,
+    responses: mpsc::Sender<Bytes>,
+    kinds: PhantomData<fn(A) -> Q>,
+}
+
+impl Handler {
+    pub(crate) fn unary<Q: Message, A: Message, F>(answer: fn(Call, Q) -> F) -> Self
+    where
+        F: Future<Output = Result<A, Status>> + Send + 'static,
+    {
+        Self::Unary(Box::new(move |call, request| {
+            Box::pin(async move {
+                let format = call.format;
+                let request: Q = format.decode(request)?;
+                if request.encoded_len() > REQUEST_BYTES_MAX {
+                    return Err(errors::etcd(Code::InvalidArgument, "request is too large"));
+                }
+                Ok(format.encode(&answer(call, request).await?))
+            })
+        }))
+    }
+
+    pub(crate) fn streaming<Q: Message, A: Message, F>(answer: fn(Call, Streams<Q, A>) -> F) -> Self
+    where
+        F: Future<Output = Result<(), Status>> + Send + 'static,
+    {
+        Self::Streaming(Box::new(move |call, requests, responses| {
+            let streams = Streams {
+                format: call.format,
+                requests,
+                responses,
+                kinds: PhantomData,
+            };
+            Box::pin(answer(call, streams))
+        }))
+    }
+}
+
+impl<Q: Message, A: Message> Streams<Q, A> {
+    /// `None` once the client has said all. Cancel safe.
+    pub(crate) async fn next(&mut self) -> Result<Option<Q>, Status> {
+        let next = self.requests.next().await.transpose()?;
+        next.map(|bytes| self.format.decode(bytes)).transpose()
+    }
+
+    /// The request of a call that has one.
+    pub(crate) async fn only(&mut self) -> Result<Q, Status> {
+        self.next().await?.ok_or_else(no_request)
+    }
+
+    /// Waits while the client does not read.
+    pub(crate) async fn send(&mut self, response: &A) -> Result<(), Status> {
+        let sent = self.responses.send(self.format.encode(response)).await;
+        sent.map_err(|_| Status::cancelled("the client has gone"))
+    }
+}
+
+fn no_request() -> Status {
+    Status::invalid_argument("the call has no request")
+}
+
+impl Method {
+    pub(crate) fn streams(&self) -> bool {
+        matches!(self.handler, Handler::Streaming(_))
+    }
+
+    /// The responses. The call ends when they are dropped.
+    pub(crate) async fn answer(
+        &'static self,
+        call: Call,
+        mut requests: Messages,
+    ) -> Result<Messages, Status> {
+        let count = self.counter(&call);
+        if call.needs_leader && call.leadership() == Leadership::Unknown {
+            return count(Err(errors::no_leader())).map(|()| stream::empty().boxed());
+        }
+        match &self.handler {
+            Handler::Unary(answer) => {
+                let response = async {
+                    let request = requests.next().await.ok_or_else(no_request)??;
+                    match requests.next().await {
+                        None => answer(call, request).await,
+                        Some(_) => Err(Status::invalid_argument(
+                            "the call has more than one request",
+                        )),
+                    }
+                };
+                let response = response.await;
+                count(response.as_ref().map(drop).map_err(Status::clone))?;
+                Ok(stream::iter([response]).boxed())
+            }
+            Handler::Streaming(answer) => {
+                let (responses, unsent) = mpsc::channel(1);
+                let answering = answer(call.clone(), requests.fuse().boxed(), responses);
+                let answering = async move { count(call.while_served(answering).await) };
+                Ok(drive(Box::pin(answering), unsent))
+            }
+        }
+    }
+
+    fn counter(&self, call: &Call) -> impl Fn(Result<(), Status>) -> Result<(), Status> + use<> {
+        let (metrics, path, is_unary) = (
+            Arc::clone(&call.server().metrics),
+            self.path,
+            !self.streams(),
+        );
+        move |result| {
+            let code = result.as_ref().map_or_else(Status::code, |()| Code::Ok);
+            *metrics
+                .grpc_calls
+                .lock()
+                .entry((path, is_unary, errors::name_of(code)))
+                .or_default() += 1;
+            result
+        }
+    }
+}
+
+/// What a handler sends, and then its error. It runs while these are waited for, so it needs no task.
+fn drive(
+    answering: BoxFuture<'static, Result<(), Status>>,
+    mut unsent: mpsc::Receiver<Bytes>,
+) -> Messages {
+    let (mut answering, mut failure) = (Some(answering), None);
+    let responses = stream::poll_fn(move |context| {
+        if let Some(Poll::Ready(result)) = answering.as_mut().map(|it| it.as_mut().poll(context)) {
+            (answering, failure) = (None, result.err());
+        }
+        let next = unsent.poll_recv(context);
+        next.map(|next| next.map(Ok).or_else(|| failure.take().map(Err)))
+    });
+    responses.boxed()
+}
+
+impl Api {
+    pub(crate) fn new(server: Arc<Services>) -> Self {
+        Self {
+            watches: Watches::new(Arc::clone(&server.replica)),
+            tokens: Tokens::default(),
+            scans: Semaphore::new(1),
+            is_leaderless: watch::Sender::new(false),
+            server,
+        }
+    }
+
+    /// Tells streams when there has been no leader for a while. It never ends.
+    pub(crate) async fn watch_leader(&self) {
+        let mut looks = 0_u32;
+        loop {
+            tokio::time::sleep(LEADER_LOOK).await;
+            looks = match self.server.consensus.leadership() {
+                Leadership::Unknown => looks.saturating_add(1),
+                _ => 0,
+            };
+            let is_so = looks >= LOOKS_WITHOUT_LEADER;
+            self.is_leaderless
+                .send_if_modified(|was| std::mem::replace(was, is_so) != is_so);
+        }
+    }
+}
+
+impl Call {
+    pub(crate) fn new(peer: Arc<Peer>, format: Format, headers: &HeaderMap) -> Self {
+        let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+        let token = header("token")
+            .or(header("authorization"))
+            .filter(|token| !token.is_empty());
+        let caller = match (token, &peer.name) {
+            (Some(token), _) => {
+                let token = token.strip_prefix("Bearer ").unwrap_or(token);
+                peer.api.tokens.caller(&peer.api.server, token)
+            }
+            // Not at the gateway, where a browser would show its certificate for any page that asks.
+            (None, Some(user)) if format == Format::Protobuf => {
+                Caller::Certificate { user: user.clone() }
+            }
+            (None, _) => Caller::Nobody,
+        };
+        let needs_leader =
+            header("hasleader").or(header("grpc-metadata-hasleader")) == Some("true");
+        Self {
+            peer,
+            caller,
+            format,
+            needs_leader,
+        }
+    }
+
+    pub(crate) fn api(&self) -> &Api {
+        &self.peer.api
+    }
+
+    pub(crate) fn server(&self) -> &Services {
+        &self.peer.api.server
+    }
+
+    pub(crate) fn leadership(&self) -> Leadership {
+        self.server().consensus.leadership()
+    }
+
+    /// Ends what may take for ever, when the client is better off at another server.
+    pub(crate) async fn while_served<T>(
+        &self,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let mut is_leaderless = self.api().is_leaderless.subscribe();
+        let leader_lost = async {
+            // Only from now on: there was a leader a moment ago.
+            while is_leaderless.changed().await.is_ok() && !*is_leaderless.borrow() {}
+        };
+        tokio::select! {
+            biased;
+            () = self.peer.leave.cancelled() => Err(errors::stopped()),
+            () = leader_lost, if self.needs_leader => Err(errors::no_leader()),
+            result = work => result,
+        }
+    }
+
+    pub(crate) async fn write(&self, request: Request) -> Result<Answer, Status> {
+        let written = self.server().write_kv(self.caller.clone(), request);
+        written.await.map_err(failed)
+    }
+
+    /// Waits until this server has all that was acknowledged before, anywhere.
+    pub(crate) async fn catch_up(&self) -> Result<(), Status> {
+        self.server().catch_up_kv().await.map_err(failed)
+    }
+
+    /// Looks at this server's store, which stands still for as long.
+    pub(crate) fn look<T>(
+        &self,
+        look: impl FnOnce(&Store) -> Result<T, kv::Error>,
+    ) -> Result<T, Status> {
+        self.server()
+            .inspect_kv(look)
+            .map_err(failed)?
+            .map_err(refused)
+    }
+
+    pub(crate) fn read(&self, op: &Op) -> Result<Answer, Status> {
+        self.look(|store| store.read(&self.caller, op))
+    }
+
+    pub(crate) fn header(&self, revision: i64) -> Option<ResponseHeader> {
+        let server = self.server();
+        Some(ResponseHeader {
+            cluster_id: server.consensus.ensemble_id(),
+            member_id: member_id(server.config.server_id.into()),
+            revision,
+            raft_term: server.consensus.term(),
+        })
+    }
+
+    /// Writes, for a response that has nothing but its header.
+    pub(crate) async fn acknowledge(&self, request: Request) -> Result<Acknowledgement, Status> {
+        let header = self.header(self.write(request).await?.revision);
+        Ok(Acknowledgement { header })
+    }
+}
+
+/// To etcd's clients 0 is nobody, and no server has the number 255.
+pub(crate) fn member_id(server: u64) -> u64 {
+    if server == 0 { 255 } else { server }
+}

@@ -1,0 +1,195 @@
+//! Just enough of a client for the command line: one connection, to etcd or to Quorate. Nothing is repeated.
+
+use std::io;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, stream};
+use http::uri::{PathAndQuery, Uri};
+use hyper::body::Incoming;
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use quorate_server::network::Stream;
+use quorate_server::network::tls::{ClientConfig, ServerName};
+use tokio::net::TcpStream;
+use tonic::body::Body;
+use tonic::client::{Grpc, GrpcService};
+use tonic::metadata::{Ascii, MetadataValue};
+pub use tonic::{Code, Status};
+use tonic::{Request, Streaming};
+
+use crate::grpc::Encoded;
+use crate::wire::{AuthenticateRequest, AuthenticateResponse, Format, Message};
+
+/// A server that is silent for so long is pinged, and has as long to answer. etcd allows one in five seconds.
+const PING: Duration = Duration::from_secs(15);
+
+#[derive(Clone)]
+pub struct Client {
+    grpc: Grpc<Connection>,
+    token: Option<MetadataValue<Ascii>>,
+}
+
+/// What a server sends on a stream.
+pub struct Responses<A>(Streaming<Bytes>, PhantomData<A>);
+
+#[derive(Clone)]
+struct Connection(SendRequest<Body>);
+
+impl GrpcService<Body> for Connection {
+    type ResponseBody = Incoming;
+    type Error = hyper::Error;
+    type Future = BoxFuture<'static, hyper::Result<http::Response<Incoming>>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<hyper::Result<()>> {
+        self.0.poll_ready(context)
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        Box::pin(self.0.send_request(request))
+    }
+}
+
+impl Client {
+    /// `address` is `host:port`. With `tls`, the server's certificate has to be for the name given, or else the host.
+    ///
+    /// # Errors
+    ///
+    /// It cannot be reached, or TLS is not agreed on.
+    pub async fn connect(
+        address: &str,
+        tls: Option<(Arc<ClientConfig>, Option<ServerName<'static>>)>,
+    ) -> io::Result<Self> {
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let origin: Uri = format!("{scheme}://{address}")
+            .parse()
+            .map_err(io::Error::other)?;
+        let tcp = TcpStream::connect(address).await?;
+        tcp.set_nodelay(true)?;
+        let mut stream = Stream::Tcp(tcp);
+        if let Some((config, name)) = tls {
+            let host = origin
+                .host()
+                .unwrap_or_default()
+                .trim_matches(['[', ']'])
+                .to_owned();
+            let name = name
+                .map_or_else(|| ServerName::try_from(host), Ok)
+                .map_err(io::Error::other)?;
+            let mut config = Arc::unwrap_or_clone(config);
+            config.alpn_protocols = vec![b"h2".to_vec()];
+            stream = stream.connect_tls(Arc::new(config), name).await?;
+        }
+        let (reader, writer) = stream.into_split();
+        let mut builder = Builder::new(TokioExecutor::new());
+        builder
+            .timer(TokioTimer::new())
+            .keep_alive_interval(PING)
+            .keep_alive_timeout(PING);
+        let opened = builder
+            .handshake(TokioIo::new(tokio::io::join(reader, writer)))
+            .await;
+        let (sender, connection) = opened.map_err(io::Error::other)?;
+        // It ends with the last clone of the client, and its error is that of all calls.
+        tokio::spawn(connection);
+        let grpc =
+            Grpc::with_origin(Connection(sender), origin).max_decoding_message_size(usize::MAX);
+        Ok(Self { grpc, token: None })
+    }
+
+    /// Does nothing where authentication is off.
+    ///
+    /// # Errors
+    ///
+    /// As the server says.
+    pub async fn log_in(&mut self, name: &str, password: &str) -> Result<(), Status> {
+        let request = AuthenticateRequest {
+            name: name.to_owned(),
+            password: password.to_owned(),
+        };
+        self.token = None;
+        match self
+            .call::<AuthenticateResponse>("/etcdserverpb.Auth/Authenticate", &request)
+            .await
+        {
+            Ok(response) => self.token = response.token.parse().ok(),
+            Err(status) if status.code() == Code::FailedPrecondition => {}
+            Err(status) => return Err(status),
+        }
+        Ok(())
+    }
+
+    /// # Errors
+    ///
+    /// As the server says, or the connection has ended.
+    pub async fn call<A: Message>(
+        &self,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<A, Status> {
+        let request = self.request(Format::Protobuf.encode(request));
+        let response = self
+            .ready()
+            .await?
+            .unary(request, PathAndQuery::from_static(path), Encoded)
+            .await?;
+        Format::Protobuf.decode(response.into_inner())
+    }
+
+    /// Sends one request on a stream that stays open.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::call`].
+    pub async fn stream<A>(
+        &self,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<Responses<A>, Status> {
+        let requests = stream::iter([Format::Protobuf.encode(request)]).chain(stream::pending());
+        let mut request = self.request(requests);
+        // Or a server that has lost the others would keep it open, and say nothing.
+        request
+            .metadata_mut()
+            .insert("hasleader", MetadataValue::from_static("true"));
+        let response = self
+            .ready()
+            .await?
+            .streaming(request, PathAndQuery::from_static(path), Encoded)
+            .await?;
+        Ok(Responses(response.into_inner(), PhantomData))
+    }
+
+    fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert("token", token.clone());
+        }
+        request
+    }
+
+    async fn ready(&self) -> Result<Grpc<Connection>, Status> {
+        let mut grpc = self.grpc.clone();
+        grpc.ready()
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(grpc)
+    }
+}
+
+impl<A: Message> Responses<A> {
+    /// Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// The stream has ended.
+    pub async fn next(&mut self) -> Result<A, Status> {
+        let next = self.0.message().await?;
+        Format::Protobuf
+            .decode(next.ok_or_else(|| Status::unavailable("the server has ended the stream"))?)
+    }
+}

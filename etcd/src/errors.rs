@@ -1,0 +1,78 @@
+//! Refusals as etcd's clients know them: they compare the code and the text.
+
+use quorate_server::serving::kv::KvError;
+use quorate_state::kv::Error;
+use tonic::{Code, Status};
+
+pub(crate) fn etcd(code: Code, text: impl std::fmt::Display) -> Status {
+    Status::new(code, format!("etcdserver: {text}"))
+}
+
+pub(crate) fn no_leader() -> Status {
+    etcd(Code::Unavailable, "no leader")
+}
+
+pub(crate) fn stopped() -> Status {
+    etcd(Code::Unavailable, "server stopped")
+}
+
+pub(crate) fn refused(error: Error) -> Status {
+    use Error::*;
+    let code = match error {
+        EmptyKey | KeyNotFound | TooManyOps | DuplicateKey | NoUser | EmptyRole
+        | InvalidAuthChange => Code::InvalidArgument,
+        Compacted | FutureRevision | LeaseTooLong => Code::OutOfRange,
+        LeaseNotFound => Code::NotFound,
+        LeaseExists | NoRootUser | NoRootRole | UserExists | UserNotFound | RoleExists
+        | RoleNotFound | RoleNotGranted | PermissionNotGranted => Code::FailedPrecondition,
+        PermissionDenied => Code::PermissionDenied,
+        InvalidToken => Code::Unauthenticated,
+        NoSpace => Code::ResourceExhausted,
+        NotOpen => Code::Unavailable,
+        Importing => return Status::unavailable(format!("quorate: {error}")),
+        NotEmpty | ImportReplaced | ImportOutOfOrder => {
+            return Status::failed_precondition(error.to_string());
+        }
+    };
+    etcd(code, error)
+}
+
+pub(crate) fn failed(error: KvError) -> Status {
+    match error {
+        KvError::Refused(error) => refused(error),
+        KvError::DiskFull => refused(Error::NoSpace),
+        KvError::Busy => etcd(Code::ResourceExhausted, "too many requests"),
+        KvError::TimedOut => etcd(Code::Unavailable, "request timed out"),
+        KvError::Unknown => etcd(
+            Code::Unavailable,
+            "request timed out, possibly due to previous leader failure",
+        ),
+        KvError::NotOpen(_) | KvError::OutOfService(_) => {
+            Status::unavailable(format!("quorate: {error}"))
+        }
+    }
+}
+
+/// As gRPC for Go writes it, which is how clients and dashboards have it.
+pub(crate) fn name_of(code: Code) -> &'static str {
+    const NAMES: [&str; 17] = [
+        "OK",
+        "Canceled",
+        "Unknown",
+        "InvalidArgument",
+        "DeadlineExceeded",
+        "NotFound",
+        "AlreadyExists",
+        "PermissionDenied",
+        "ResourceExhausted",
+        "FailedPrecondition",
+        "Aborted",
+        "OutOfRange",
+        "Unimplemented",
+        "Internal",
+        "Unavailable",
+        "DataLoss",
+        "Unauthenticated",
+    ];
+    NAMES.get(code as usize).copied().unwrap_or("Unknown")
+}

@@ -1,0 +1,23 @@
+//! etcd's v3 API on a Quorate server.
+//!
+//! A call goes from [`port`] through `grpc` or `gateway` to its row in `services`, and from there to the server, of
+//! which it asks two things: to have a command applied, and to have caught up. What the answers are is decided by
+//! [`quorate_state::kv`]. Nothing here is replicated: watches are served from the store's history.
+
+mod authority;
+mod call;
+pub mod client;
+mod errors;
+mod gateway;
+mod grpc;
+mod pages;
+pub mod port;
+mod services;
+mod tokens;
+mod watches;
+pub mod wire;
+
+pub use self::port::EtcdPort;
+
+/// The version of etcd whose calls are answered. Clients choose by it what they use.
+const VERSION: &str = "3.7.0";

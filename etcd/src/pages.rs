@@ -1,0 +1,88 @@
+//! What is no call: `/version`, `/health` and its kin, `/metrics`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{Response, StatusCode, Uri};
+use quorate_server::admin::metrics::prometheus;
+use quorate_server::consensus::leadership::Leadership;
+use quorate_server::services::Services;
+use serde_json::json;
+use tonic::body::Body;
+
+use crate::VERSION;
+use crate::call::Api;
+use crate::gateway::{JSON, response};
+
+const TEXT: &str = "text/plain; charset=utf-8";
+/// Probes do not wait for as long as a read may take.
+const READ_PATIENCE: Duration = Duration::from_secs(3);
+
+pub(crate) async fn answer(api: &Api, uri: &Uri) -> Response<Body> {
+    let asks = |pair: &str| {
+        uri.query()
+            .is_some_and(|query| query.split('&').any(|it| it == pair))
+    };
+    let status = |problem: &Option<String>| match problem {
+        None => StatusCode::OK,
+        Some(_) => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    match uri.path() {
+        "/version" => {
+            let versions =
+                json!({ "etcdserver": VERSION, "etcdcluster": VERSION, "storage": VERSION });
+            response(StatusCode::OK, JSON, versions.to_string())
+        }
+        "/health" => {
+            let problem = problem(
+                &api.server,
+                !asks("serializable=true"),
+                !asks("exclude=NOSPACE"),
+            )
+            .await;
+            let reason = problem.as_deref().unwrap_or_default();
+            let health = json!({ "health": problem.is_none().to_string(), "reason": reason });
+            response(status(&problem), JSON, health.to_string())
+        }
+        "/livez" => response(StatusCode::OK, TEXT, "ok\n"),
+        "/readyz" => {
+            let problem = problem(&api.server, true, false).await;
+            response(
+                status(&problem),
+                TEXT,
+                format!("{}\n", problem.as_deref().unwrap_or("ok")),
+            )
+        }
+        "/metrics" => {
+            let (server, wanted) = (Arc::clone(&api.server), prometheus::Wanted::by(uri.query()));
+            let _turn = api.scans.acquire().await;
+            match tokio::task::spawn_blocking(move || prometheus::render(&server, &wanted)).await {
+                Ok(page) => response(StatusCode::OK, prometheus::CONTENT_TYPE, page),
+                Err(error) => response(StatusCode::INTERNAL_SERVER_ERROR, TEXT, error.to_string()),
+            }
+        }
+        _ => {
+            let text = "nothing is here: this port has etcd's v3 API by gRPC and below /v3/, /version, /health and /metrics\n";
+            response(StatusCode::NOT_FOUND, TEXT, text)
+        }
+    }
+}
+
+/// Why this server is not healthy.
+async fn problem(server: &Services, needs_majority: bool, needs_space: bool) -> Option<String> {
+    match server.inspect_kv(|store| store.check_served().map(|()| store.is_full())) {
+        Ok(Err(error)) => return Some(error.to_string()),
+        Err(error) => return Some(error.to_string()),
+        Ok(Ok(true)) if needs_space => return Some("ALARM NOSPACE".to_owned()),
+        Ok(_) if !needs_majority => return None,
+        Ok(_) => {}
+    }
+    if server.consensus.leadership() == Leadership::Unknown {
+        return Some("RAFT NO LEADER".to_owned());
+    }
+    match tokio::time::timeout(READ_PATIENCE, server.catch_up_kv()).await {
+        Ok(Ok(())) => None,
+        Ok(Err(error)) => Some(format!("RANGE ERROR:{error}")),
+        Err(_) => Some("RANGE ERROR:no majority answers".to_owned()),
+    }
+}

@@ -1,0 +1,258 @@
+//! The one port for gRPC, the gateway and the pages, with or without TLS.
+//!
+//! It is taken before the server reads its data. Whoever connects while no server runs, or while that sends its
+//! clients to others, is disconnected at once, and tries the next.
+
+use std::convert::Infallible;
+use std::io::{self, Cursor};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use http::{Request, Response, header};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use quorate_server::clients::socket;
+use quorate_server::config::Config;
+use quorate_server::network::tls::PlainClients;
+use quorate_server::network::{Listener, ReadHalf, Stream, SystemNetwork};
+use quorate_server::services::Services;
+use quorate_server::system::log_limit::LogLimit;
+use tokio::io::AsyncReadExt as _;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{interval, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::body::Body;
+
+use crate::authority::{AnyAuthority, PREFACE};
+use crate::call::{Api, Peer};
+use crate::{gateway, grpc, pages};
+
+/// Calls under way on one connection. A client for Go has only one, for everything.
+const STREAMS_MAX: u32 = 16_384;
+/// What a client may send before it is read: on one call, and on all.
+const STREAM_WINDOW: u32 = 1 << 20;
+const CONNECTION_WINDOW: u32 = 4 << 20;
+/// A client that is silent for so long is pinged, and has as long to answer.
+const PING: Duration = Duration::from_secs(60);
+/// How long a connection with HTTP/1.1 may be without a request.
+const IDLE: Duration = Duration::from_secs(300);
+/// How long answers may take to leave when a connection is to end.
+const STOP_PATIENCE: Duration = Duration::from_secs(1);
+/// How often it is looked whether clients are to go elsewhere, and how long accepting pauses after a failure.
+const LOOK: Duration = Duration::from_millis(200);
+
+/// Dropping this closes the port.
+#[derive(Debug)]
+pub struct EtcdPort {
+    server: watch::Sender<Option<Arc<Services>>>,
+    task: Option<JoinHandle<()>>,
+}
+
+impl EtcdPort {
+    /// Takes the port, if the configuration has one.
+    ///
+    /// # Errors
+    ///
+    /// The address, and why it cannot be had.
+    pub fn open(config: &Config) -> Result<Self, (SocketAddr, io::Error)> {
+        let (server, servers) = watch::channel(None);
+        let listen = |address| {
+            let listener = socket::listen(&SystemNetwork, config, address);
+            let bound = listener.and_then(|listener| Ok((listener.local_addr()?, listener)));
+            let (address, listener) = bound.map_err(|error| (address, error))?;
+            tracing::info!(%address, "etcd's clients are answered");
+            Ok(tokio::spawn(serve(listener, address.port(), servers)))
+        };
+        let task = config.etcd.address.map(listen).transpose()?;
+        Ok(Self { server, task })
+    }
+
+    /// This server answers from now on, or none.
+    pub fn serves(&self, server: Option<&Arc<Services>>) {
+        self.server.send_replace(server.cloned());
+    }
+
+    /// Closes the port, and tells clients to go elsewhere. Calls under way get a moment to end.
+    pub async fn close(self) {
+        drop(self.server);
+        if let Some(task) = self.task
+            && task.await.is_err()
+        {
+            tracing::warn!("etcd's port did not end by itself");
+        }
+    }
+}
+
+async fn serve(listener: Listener, port: u16, mut servers: watch::Receiver<Option<Arc<Services>>>) {
+    let connections = TaskTracker::new();
+    loop {
+        let server = servers.borrow_and_update().clone();
+        let serving = async {
+            let Some(server) = server else {
+                loop {
+                    accept(&listener).await;
+                }
+            };
+            let api = Arc::new(Api::new(server));
+            tokio::join!(
+                admit(&listener, &api, &connections),
+                api.server.open_kv(port),
+                api.watches.follow(),
+                api.watch_leader(),
+            );
+        };
+        tokio::select! {
+            () = serving => {}
+            changed = servers.changed() => if changed.is_err() {
+                break;
+            },
+        }
+    }
+    drop(listener);
+    connections.close();
+    connections.wait().await;
+}
+
+async fn accept(listener: &Listener) -> (Stream, SocketAddr) {
+    loop {
+        match listener.accept().await {
+            Ok(accepted) => return accepted,
+            Err(error) => tracing::debug!(%error, "a connection at etcd's port was not accepted"),
+        }
+        sleep(LOOK).await;
+    }
+}
+
+/// Serves connections until it is dropped, which tells them to end.
+async fn admit(listener: &Listener, api: &Arc<Api>, connections: &TaskTracker) {
+    let server = &api.server;
+    let sends_away = || {
+        server.sends_clients_away().is_some()
+            || server.consensus.members().out_of_service().is_some()
+    };
+    let refusals = Arc::new(LogLimit::default());
+    let mut leave = CancellationToken::new();
+    let mut _guard = leave.clone().drop_guard();
+    let mut looks = interval(LOOK);
+    loop {
+        let (stream, address) = tokio::select! {
+            accepted = accept(listener) => accepted,
+            _ = looks.tick() => {
+                if sends_away() {
+                    leave = CancellationToken::new();
+                    _guard = leave.clone().drop_guard();
+                }
+                continue;
+            }
+        };
+        if sends_away() {
+            continue;
+        }
+        let Some(slot) = server.connections.take(address) else {
+            continue;
+        };
+        let (api, leave, refusals) = (Arc::clone(api), leave.child_token(), Arc::clone(&refusals));
+        connections.spawn(async move {
+            let _slot = slot;
+            match converse(stream, address, api, leave).await {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    if let Some(left_out) = refusals.next() {
+                        tracing::info!(peer = %address, %error, left_out, "a client was refused at etcd's port");
+                    }
+                }
+                Err(error) => tracing::debug!(peer = %address, %error, "a connection at etcd's port has ended"),
+                Ok(()) => {}
+            }
+        });
+    }
+}
+
+async fn converse(
+    mut stream: Stream,
+    address: SocketAddr,
+    api: Arc<Api>,
+    leave: CancellationToken,
+) -> io::Result<()> {
+    let server = &api.server;
+    stream.prepare_for_client()?;
+    if let (true, Some(credentials)) = (server.config.etcd.tls, &server.tls.clients) {
+        let mut tls = Arc::unwrap_or_clone(credentials.acceptor());
+        tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        stream = stream.with_tls(Arc::new(tls), PlainClients::Refused);
+    }
+    let (mut reader, writer) = stream.into_split();
+    let patience = Duration::from_millis(server.config.client_handshake_timeout_ms.into());
+    let first = tokio::select! {
+        first = timeout(patience, first_words(&mut reader)) => first??,
+        () = leave.cancelled() => return Ok(()),
+    };
+    let certificate = reader.peer_certificate();
+    let peer = Arc::new(Peer {
+        api,
+        address: address.ip(),
+        name: certificate.and_then(|shown| quorate_certificates::common_name_of(&shown)),
+        leave: leave.clone(),
+    });
+    let is_http2 = first.starts_with(PREFACE);
+    let reader = AnyAuthority::new(Cursor::new(first).chain(reader), is_http2);
+    let io = TokioIo::new(tokio::io::join(reader, writer));
+    let service = service_fn(move |request| route(Arc::clone(&peer), request));
+    let builder = builder();
+    let connection = builder.serve_connection(io, service);
+    tokio::pin!(connection);
+    let ended = tokio::select! {
+        ended = &mut connection => ended,
+        () = leave.cancelled() => {
+            connection.as_mut().graceful_shutdown();
+            timeout(STOP_PATIENCE, connection).await.unwrap_or(Ok(()))
+        }
+    };
+    ended.map_err(io::Error::other)
+}
+
+/// Enough to tell which HTTP a client speaks. The TLS handshake is over by then.
+async fn first_words(reader: &mut ReadHalf) -> io::Result<BytesMut> {
+    let mut first = BytesMut::new();
+    while first.len() < PREFACE.len() && PREFACE.starts_with(&first) {
+        if reader.receive(&mut first, PREFACE.len()).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(first)
+}
+
+fn builder() -> auto::Builder<TokioExecutor> {
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .auto_date_header(false)
+        .keep_alive_interval(PING)
+        .keep_alive_timeout(PING)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_concurrent_streams(STREAMS_MAX)
+        // A client gives up many calls at once when their deadline passes.
+        .max_pending_accept_reset_streams(STREAMS_MAX as usize);
+    builder
+}
+
+async fn route(peer: Arc<Peer>, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+    let kind = request.headers().get(header::CONTENT_TYPE);
+    let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+    Ok(match gateway::call_of(request.uri().path()) {
+        _ if is_grpc => grpc::answer(peer, request).await,
+        Some(_) => Box::pin(gateway::answer(peer, request)).await,
+        None => Box::pin(pages::answer(&peer.api, request.uri())).await,
+    })
+}

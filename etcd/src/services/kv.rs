@@ -1,0 +1,292 @@
+//! The service KV: requests in the store's words, and its answers in etcd's.
+
+use bytes::Bytes;
+use quorate_state::kv::{
+    Answer, Compare, Delete, Done, Error, Found, Keys, Op, Pair, Put, Range, Relation, Request,
+    Sort, SortBy, Target, Txn,
+};
+use tonic::{Code, Status};
+
+use crate::call::{Call, Streams};
+use crate::errors::{etcd, refused};
+use crate::wire::{self, *};
+
+/// A part of a streamed range has at most so many keys, and ends after so many bytes.
+const CHUNK_KEYS: usize = 1_000;
+const CHUNK_BYTES: usize = 1 << 20;
+
+pub(super) async fn range(call: Call, request: RangeRequest) -> Result<RangeResponse, Status> {
+    let is_serializable = request.serializable;
+    let (header, response) = run(&call, Op::Range(range_of(request)?), is_serializable).await?;
+    Ok(RangeResponse {
+        header,
+        ..response.response_range.unwrap_or_default()
+    })
+}
+
+pub(super) async fn put(call: Call, request: PutRequest) -> Result<PutResponse, Status> {
+    let (header, response) = run(&call, Op::Put(put_of(request)?), false).await?;
+    Ok(PutResponse {
+        header,
+        ..response.response_put.unwrap_or_default()
+    })
+}
+
+pub(super) async fn delete_range(
+    call: Call,
+    request: DeleteRangeRequest,
+) -> Result<DeleteRangeResponse, Status> {
+    let (header, response) = run(&call, Op::Delete(delete_of(request)), false).await?;
+    Ok(DeleteRangeResponse {
+        header,
+        ..response.response_delete_range.unwrap_or_default()
+    })
+}
+
+pub(super) async fn txn(call: Call, request: TxnRequest) -> Result<TxnResponse, Status> {
+    let is_serializable = is_serializable(&request);
+    let (header, response) = run(&call, Op::Txn(txn_of(request)?), is_serializable).await?;
+    Ok(TxnResponse {
+        header,
+        ..response.response_txn.unwrap_or_default()
+    })
+}
+
+/// One of comparisons alone is not.
+fn is_serializable(request: &TxnRequest) -> bool {
+    let mut ops = request.success.iter().chain(&request.failure).peekable();
+    ops.peek().is_some()
+        && ops.all(|op| {
+            op.request_range
+                .as_ref()
+                .is_some_and(|range| range.serializable)
+        })
+}
+
+/// What is compacted cannot be read from now on. Its memory is freed within moments, whether that is waited for or not.
+pub(super) async fn compact(
+    call: Call,
+    request: CompactionRequest,
+) -> Result<Acknowledgement, Status> {
+    let revision = request.revision;
+    call.acknowledge(Request::Compact { revision }).await
+}
+
+pub(super) async fn range_stream(
+    call: Call,
+    mut streams: Streams<RangeRequest, RangeStreamResponse>,
+) -> Result<(), Status> {
+    let request = streams.only().await?;
+    let is_serializable = request.serializable;
+    let range = range_of(request)?;
+    if range.sort != Sort::default()
+        || (range.mod_revisions, range.create_revisions) != ((0, 0), (0, 0))
+    {
+        return Err(Status::unimplemented(
+            "RangeStream neither sorts nor filters by revision: use Range",
+        ));
+    }
+    // The pairs share their memory with the store, so only the part that is being sent is a copy.
+    let (header, whole) = run(&call, Op::Range(range), is_serializable).await?;
+    let whole = whole.response_range.unwrap_or_default();
+    let (mut kvs, mut bytes) = (Vec::new(), 0);
+    for kv in whole.kvs {
+        if kvs.len() >= CHUNK_KEYS || bytes >= CHUNK_BYTES {
+            let range_response = Some(RangeResponse {
+                kvs,
+                ..RangeResponse::default()
+            });
+            streams
+                .send(&RangeStreamResponse { range_response })
+                .await?;
+            (kvs, bytes) = (Vec::new(), 0);
+        }
+        bytes += kv.key.len() + kv.value.len();
+        kvs.push(kv);
+    }
+    let range_response = Some(RangeResponse {
+        header,
+        kvs,
+        more: whole.more,
+        count: whole.count,
+    });
+    streams.send(&RangeStreamResponse { range_response }).await
+}
+
+async fn run(
+    call: &Call,
+    op: Op,
+    is_serializable: bool,
+) -> Result<(Option<ResponseHeader>, ResponseOp), Status> {
+    op.validate().map_err(refused)?;
+    let answer = if op.is_read() {
+        if !is_serializable {
+            call.catch_up().await?;
+        }
+        call.read(&op)?
+    } else {
+        call.write(Request::Op(op)).await?
+    };
+    Ok((call.header(answer.revision), response_of(answer)))
+}
+
+fn invalid(text: &str) -> Status {
+    etcd(Code::InvalidArgument, text)
+}
+
+pub(super) fn keys(key: Bytes, end: Bytes) -> Keys {
+    Keys { key, end }
+}
+
+/// The value of an enum.
+pub(super) fn one_of<T: Copy>(values: &[T], number: i32) -> Option<T> {
+    values.get(usize::try_from(number).ok()?).copied()
+}
+
+fn range_of(request: RangeRequest) -> Result<Range, Status> {
+    use SortBy::*;
+    let by = one_of(&[Key, Version, Create, Mod, Value], request.sort_target);
+    let sort = by.zip(one_of(&[false, false, true], request.sort_order));
+    let (by, descends) = sort.ok_or_else(|| invalid("invalid sort option"))?;
+    Ok(Range {
+        keys: keys(request.key, request.range_end),
+        revision: request.revision,
+        limit: request.limit,
+        sort: Sort { by, descends },
+        keys_only: request.keys_only,
+        count_only: request.count_only,
+        mod_revisions: (request.min_mod_revision, request.max_mod_revision),
+        create_revisions: (request.min_create_revision, request.max_create_revision),
+    })
+}
+
+fn put_of(request: PutRequest) -> Result<Put, Status> {
+    match () {
+        () if request.key.is_empty() => Err(refused(Error::EmptyKey)),
+        () if request.ignore_value && !request.value.is_empty() => {
+            Err(invalid("value is provided"))
+        }
+        () if request.ignore_lease && request.lease != 0 => Err(invalid("lease is provided")),
+        () => Ok(Put {
+            key: request.key,
+            value: (!request.ignore_value).then_some(request.value),
+            lease: (!request.ignore_lease).then_some(request.lease),
+            wants_previous: request.prev_kv,
+        }),
+    }
+}
+
+fn delete_of(request: DeleteRangeRequest) -> Delete {
+    Delete {
+        keys: keys(request.key, request.range_end),
+        wants_previous: request.prev_kv,
+    }
+}
+
+fn txn_of(request: TxnRequest) -> Result<Txn, Status> {
+    let ops = |ops: Vec<RequestOp>| ops.into_iter().map(op_of).collect::<Result<_, _>>();
+    Ok(Txn {
+        compare: request
+            .compare
+            .into_iter()
+            .map(compare_of)
+            .collect::<Result<_, _>>()?,
+        success: ops(request.success)?,
+        failure: ops(request.failure)?,
+    })
+}
+
+fn op_of(op: RequestOp) -> Result<Op, Status> {
+    match (
+        op.request_range,
+        op.request_put,
+        op.request_delete_range,
+        op.request_txn,
+    ) {
+        (Some(range), None, None, None) => range_of(range).map(Op::Range),
+        (None, Some(put), None, None) => put_of(put).map(Op::Put),
+        (None, None, Some(delete), None) => Ok(Op::Delete(delete_of(delete))),
+        (None, None, None, Some(txn)) => txn_of(txn).map(Op::Txn),
+        (None, None, None, None) => Err(refused(Error::KeyNotFound)),
+        _ => Err(invalid("an operation of a txn has more than one request")),
+    }
+}
+
+fn compare_of(compare: wire::Compare) -> Result<Compare, Status> {
+    use Relation::*;
+    let relation = one_of(&[Equal, Greater, Less, NotEqual], compare.result);
+    Ok(Compare {
+        relation: relation.ok_or_else(|| invalid("invalid result of a comparison"))?,
+        target: match compare.target {
+            0 => Target::Version(compare.version),
+            1 => Target::Create(compare.create_revision),
+            2 => Target::Mod(compare.mod_revision),
+            3 => Target::Value(compare.value),
+            4 => Target::Lease(compare.lease),
+            _ => return Err(invalid("invalid target of a comparison")),
+        },
+        keys: keys(compare.key, compare.range_end),
+    })
+}
+
+pub(super) fn key_value(pair: Pair) -> KeyValue {
+    let Pair {
+        key,
+        value,
+        create_revision,
+        mod_revision,
+        version,
+        lease,
+    } = pair;
+    KeyValue {
+        key,
+        create_revision,
+        mod_revision,
+        version,
+        value,
+        lease,
+    }
+}
+
+/// As within a transaction, where a header has only the revision.
+fn response_of(Answer { revision, done }: Answer) -> ResponseOp {
+    let header = Some(ResponseHeader {
+        revision,
+        ..ResponseHeader::default()
+    });
+    let all = |pairs: Vec<Pair>| pairs.into_iter().map(key_value).collect();
+    let mut op = ResponseOp::default();
+    match done {
+        Done::Range(Found { pairs, more, count }) => {
+            op.response_range = Some(RangeResponse {
+                header,
+                kvs: all(pairs),
+                more,
+                count,
+            });
+        }
+        Done::Put { previous } => {
+            op.response_put = Some(PutResponse {
+                header,
+                prev_kv: previous.map(key_value),
+            });
+        }
+        Done::Delete { deleted, previous } => {
+            op.response_delete_range = Some(DeleteRangeResponse {
+                header,
+                deleted,
+                prev_kvs: all(previous),
+            });
+        }
+        Done::Txn { succeeded, answers } => {
+            let responses = answers.into_iter().map(response_of).collect();
+            op.response_txn = Some(TxnResponse {
+                header,
+                succeeded,
+                responses,
+            });
+        }
+        Done::Renewed { .. } | Done::Revoked { .. } | Done::Imported | Done::Nothing => {}
+    }
+    op
+}

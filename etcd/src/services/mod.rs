@@ -1,0 +1,109 @@
+//! Every call that is answered, by its names in gRPC and at the gateway.
+
+mod auth;
+mod election;
+mod import;
+mod kv;
+mod lease;
+mod maintenance;
+mod watch;
+
+use std::sync::LazyLock;
+
+use tonic::Status;
+
+use crate::call::{Handler, Method};
+
+macro_rules! methods {
+    ($($service:literal { $($name:literal $($gateway:literal)* => $kind:ident($answer:path),)* })*) => {
+        vec![$($(Method {
+            path: concat!("/", $service, "/", $name),
+            gateway: &[$($gateway),*],
+            handler: Handler::$kind($answer),
+        },)*)*]
+    };
+}
+
+/// The most frequent come first.
+pub(crate) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
+    methods! {
+        "etcdserverpb.KV" {
+            "Range" "kv/range" => unary(kv::range),
+            "Txn" "kv/txn" => unary(kv::txn),
+            "Put" "kv/put" => unary(kv::put),
+            "DeleteRange" "kv/deleterange" => unary(kv::delete_range),
+            "RangeStream" => streaming(kv::range_stream),
+            "Compact" "kv/compaction" => unary(kv::compact),
+        }
+        "etcdserverpb.Watch" {
+            "Watch" "watch" => streaming(watch::watch),
+        }
+        "etcdserverpb.Lease" {
+            "LeaseGrant" "lease/grant" => unary(lease::grant),
+            "LeaseRevoke" "lease/revoke" "kv/lease/revoke" => unary(lease::revoke),
+            "LeaseKeepAlive" "lease/keepalive" => streaming(lease::keep_alive),
+            "LeaseTimeToLive" "lease/timetolive" "kv/lease/timetolive" => unary(lease::time_to_live),
+            "LeaseLeases" "lease/leases" "kv/lease/leases" => unary(lease::leases),
+        }
+        "v3lockpb.Lock" {
+            "Lock" "lock/lock" => unary(election::lock),
+            "Unlock" "lock/unlock" => unary(election::unlock),
+        }
+        "v3electionpb.Election" {
+            "Campaign" "election/campaign" => unary(election::campaign),
+            "Proclaim" "election/proclaim" => unary(election::proclaim),
+            "Leader" "election/leader" => unary(election::leader),
+            "Observe" "election/observe" => streaming(election::observe),
+            "Resign" "election/resign" => unary(election::resign),
+        }
+        "etcdserverpb.Cluster" {
+            "MemberList" "cluster/member/list" => unary(maintenance::member_list),
+        }
+        "etcdserverpb.Maintenance" {
+            "Status" "maintenance/status" => unary(maintenance::status),
+            "Alarm" "maintenance/alarm" => unary(maintenance::alarm),
+            "Defragment" "maintenance/defragment" => unary(maintenance::defragment),
+            "HashKV" "maintenance/hashkv" => unary(maintenance::hash_kv),
+            "MoveLeader" "maintenance/transfer-leadership" => unary(maintenance::move_leader),
+        }
+        "quorate.Import" {
+            "Step" => unary(import::step),
+        }
+        "grpc.health.v1.Health" {
+            "Check" => unary(maintenance::check_health),
+            "Watch" => streaming(maintenance::watch_health),
+        }
+        "etcdserverpb.Auth" {
+            "Authenticate" "auth/authenticate" => unary(auth::authenticate),
+            "AuthEnable" "auth/enable" => unary(auth::enable),
+            "AuthDisable" "auth/disable" => unary(auth::disable),
+            "AuthStatus" "auth/status" => unary(auth::status),
+            "UserAdd" "auth/user/add" => unary(auth::add_user),
+            "UserGet" "auth/user/get" => unary(auth::get_user),
+            "UserList" "auth/user/list" => unary(auth::list_users),
+            "UserDelete" "auth/user/delete" => unary(auth::delete_user),
+            "UserChangePassword" "auth/user/changepw" => unary(auth::change_password),
+            "UserGrantRole" "auth/user/grant" => unary(auth::grant_role),
+            "UserRevokeRole" "auth/user/revoke" => unary(auth::revoke_role),
+            "RoleAdd" "auth/role/add" => unary(auth::add_role),
+            "RoleGet" "auth/role/get" => unary(auth::get_role),
+            "RoleList" "auth/role/list" => unary(auth::list_roles),
+            "RoleDelete" "auth/role/delete" => unary(auth::delete_role),
+            "RoleGrantPermission" "auth/role/grant" => unary(auth::grant_permission),
+            "RoleRevokePermission" "auth/role/revoke" => unary(auth::revoke_permission),
+        }
+    }
+});
+
+/// The answer to any other call, with what does its job here.
+pub(crate) fn unimplemented(path: &str) -> Status {
+    let has = |word| path.to_ascii_lowercase().contains(word);
+    let instead = match () {
+        () if has("member") => ": members are changed by the server.N lines, or by reconfig",
+        () if has("snapshot") => {
+            ": 'quorate snapshot save' makes a backup, of keys and znodes together"
+        }
+        () => "",
+    };
+    Status::unimplemented(format!("quorate: {path} is not implemented{instead}"))
+}

@@ -1,0 +1,301 @@
+//! The service Watch: one stream, many watches.
+//!
+//! All responses of a stream are made by one loop, in the order in which they are sent. So `created` precedes a
+//! watch's events, nothing follows `canceled`, and progress cannot overtake an event.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_state::kv::{Access, Error, Keys, Store};
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use tonic::Status;
+
+use super::kv::{key_value, keys};
+use crate::call::{Call, MESSAGE_BYTES_MAX, Streams};
+use crate::errors::{name_of, refused};
+use crate::watches::{Turn, Watcher};
+use crate::wire::*;
+
+/// A response takes no further revision beyond so many events or bytes.
+const EVENTS_MAX: usize = 1_000;
+const BYTES_MAX: usize = 1 << 20;
+
+/// In place of a watch's id: none, or all.
+const NO_WATCH: i64 = -1;
+const NO_PUT: i32 = 0;
+const NO_DELETE: i32 = 1;
+
+struct Stream<'a> {
+    call: &'a Call,
+    streams: Streams<WatchRequest, WatchResponse>,
+    watcher: Watcher<'a>,
+    watches: BTreeMap<i64, Options>,
+    next_id: i64,
+    /// Whether the client has asked how far all watches are, and has no answer yet.
+    owes_progress: bool,
+}
+
+struct Options {
+    puts: bool,
+    deletes: bool,
+    previous: bool,
+    fragment: bool,
+    progress: bool,
+    /// Since progress was last due.
+    had_events: bool,
+}
+
+pub(super) async fn watch(
+    call: Call,
+    streams: Streams<WatchRequest, WatchResponse>,
+) -> Result<(), Status> {
+    call.look(Store::check_served)?;
+    let period = Duration::from_millis(call.server().config.etcd.progress_interval_ms.into());
+    let mut ticks = interval_at(Instant::now() + period, period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut stream = Stream {
+        call: &call,
+        streams,
+        watcher: call.api().watches.watcher(),
+        watches: BTreeMap::new(),
+        next_id: 0,
+        owes_progress: false,
+    };
+    // Watches outlive the requests: at the gateway there is only one.
+    let mut has_more = true;
+    loop {
+        tokio::select! {
+            next = stream.streams.next(), if has_more => match next? {
+                Some(request) => stream.on_request(request).await?,
+                None => has_more = false,
+            },
+            () = stream.watcher.due() => stream.send_events().await?,
+            _ = ticks.tick() => stream.notify_progress().await?,
+        }
+        if stream.owes_progress && !stream.watcher.is_due() {
+            stream.answer_progress().await?;
+        }
+        // A long history may have nothing to send, and so nothing to wait for.
+        tokio::task::consume_budget().await;
+    }
+}
+
+impl Stream<'_> {
+    fn response(&self, watch_id: i64, revision: i64) -> WatchResponse {
+        WatchResponse {
+            header: self.call.header(revision),
+            watch_id,
+            ..WatchResponse::default()
+        }
+    }
+
+    fn revision(&self) -> Result<i64, Status> {
+        self.call.look(|store| Ok(store.revision()))
+    }
+
+    async fn on_request(&mut self, request: WatchRequest) -> Result<(), Status> {
+        self.owes_progress |= request.progress_request.is_some();
+        if let Some(request) = request.create_request {
+            return self.create(request).await;
+        }
+        if let Some(WatchCancelRequest { watch_id }) = request.cancel_request
+            && self.watches.remove(&watch_id).is_some()
+        {
+            self.watcher.remove(watch_id);
+            let response = WatchResponse {
+                canceled: true,
+                ..self.response(watch_id, self.revision()?)
+            };
+            self.streams.send(&response).await?;
+        }
+        Ok(())
+    }
+
+    async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Status> {
+        let key = match request.key.is_empty() {
+            true => Bytes::from_static(&[0]),
+            false => request.key.clone(),
+        };
+        let keys = keys(key, request.range_end.clone());
+        let check = || {
+            self.call
+                .look(|store| Ok(store.auth().check(&self.call.caller, &keys, Access::Read)))
+        };
+        // A right may have been granted a moment ago, at another server.
+        if check()?.is_err() {
+            self.call.catch_up().await?;
+        }
+        let permitted = check()?;
+        let compacted = self.call.look(|store| Ok(store.compacted()))?;
+        let (id, revision) = match self.add(&request, keys, permitted) {
+            Ok(added) => added,
+            Err(cancel_reason) => {
+                let refusal = self.response(NO_WATCH, self.revision()?);
+                let refusal = WatchResponse {
+                    created: true,
+                    canceled: true,
+                    cancel_reason,
+                    ..refusal
+                };
+                return self.streams.send(&refusal).await;
+            }
+        };
+        self.streams
+            .send(&WatchResponse {
+                created: true,
+                ..self.response(id, revision)
+            })
+            .await?;
+        if (1..compacted).contains(&request.start_revision) {
+            self.end_compacted(id, compacted).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the watch's id and the store's revision, or why there is no watch.
+    fn add(
+        &mut self,
+        request: &WatchCreateRequest,
+        keys: Keys,
+        permitted: Result<(), Error>,
+    ) -> Result<(i64, i64), String> {
+        let reason = |error| {
+            let status = refused(error);
+            format!(
+                "rpc error: code = {} desc = {}",
+                name_of(status.code()),
+                status.message()
+            )
+        };
+        permitted.map_err(reason)?;
+        if request.start_revision < 0 {
+            return Err(refused(Error::Compacted).message().to_owned());
+        }
+        if keys.is_empty() {
+            return Err("mvcc: watcher range is empty".to_owned());
+        }
+        let id = match request.watch_id {
+            0 => {
+                while self.watches.contains_key(&self.next_id) {
+                    self.next_id += 1;
+                }
+                self.next_id += 1;
+                self.next_id - 1
+            }
+            id if self.watches.contains_key(&id) => {
+                return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
+            }
+            id => id,
+        };
+        let revision = self.watcher.add(id, keys, request.start_revision);
+        let revision = revision.ok_or("quorate: this server has as many watches as it takes")?;
+        let options = Options {
+            puts: !request.filters.contains(&NO_PUT),
+            deletes: !request.filters.contains(&NO_DELETE),
+            previous: request.prev_kv,
+            fragment: request.fragment,
+            progress: request.progress_notify,
+            had_events: false,
+        };
+        self.watches.insert(id, options);
+        Ok((id, revision))
+    }
+
+    async fn end_compacted(&mut self, id: i64, compact_revision: i64) -> Result<(), Status> {
+        self.watches.remove(&id);
+        self.watcher.remove(id);
+        let response = self.response(id, self.revision()?);
+        self.streams
+            .send(&WatchResponse {
+                canceled: true,
+                compact_revision,
+                ..response
+            })
+            .await
+    }
+
+    /// Those of one watch.
+    async fn send_events(&mut self) -> Result<(), Status> {
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        let turn = self.watcher.turn(|id, event| {
+            let options = self.watches.get(&id);
+            if let Some(options) =
+                options.filter(|it| if event.is_put() { it.puts } else { it.deletes })
+            {
+                let event = Event {
+                    kind: (!event.is_put()).into(),
+                    kv: Some(key_value(event.pair())),
+                    prev_kv: options
+                        .previous
+                        .then(|| event.previous())
+                        .flatten()
+                        .map(key_value),
+                };
+                bytes += event.encoded_len();
+                events.push(event);
+            }
+            events.len() < EVENTS_MAX && bytes < BYTES_MAX
+        });
+        let (id, revision) = match turn {
+            Some((id, Turn::Compacted(revision))) => return self.end_compacted(id, revision).await,
+            Some((id, Turn::UpTo(revision))) if !events.is_empty() => (id, revision),
+            _ => return Ok(()),
+        };
+        let may_split = self.watches.get_mut(&id).is_some_and(|options| {
+            options.had_events = true;
+            options.fragment
+        });
+        let mut response = self.response(id, revision);
+        if !may_split || bytes < MESSAGE_BYTES_MAX {
+            return self
+                .streams
+                .send(&WatchResponse { events, ..response })
+                .await;
+        }
+        (response.fragment, bytes) = (true, 0);
+        for event in events {
+            if bytes > 0 && bytes + event.encoded_len() > BYTES_MAX {
+                self.streams.send(&response).await?;
+                (response.events, bytes) = (Vec::new(), 0);
+            }
+            bytes += event.encoded_len();
+            response.events.push(event);
+        }
+        self.streams
+            .send(&WatchResponse {
+                fragment: false,
+                ..response
+            })
+            .await
+    }
+
+    async fn answer_progress(&mut self) -> Result<(), Status> {
+        let progress = self.watcher.progress();
+        // With events to send, the answer follows them. With a start in the future there is none.
+        self.owes_progress = self.watcher.is_due();
+        match progress {
+            Some((revision, behind)) if behind.is_empty() => {
+                self.owes_progress = false;
+                self.streams.send(&self.response(NO_WATCH, revision)).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn notify_progress(&mut self) -> Result<(), Status> {
+        let watches = self.watches.iter_mut();
+        let quiet = watches.filter_map(|(id, it)| {
+            (!std::mem::take(&mut it.had_events) && it.progress).then_some(*id)
+        });
+        let quiet: Vec<i64> = quiet.collect();
+        let Some((revision, behind)) = self.watcher.progress() else {
+            return Ok(());
+        };
+        for id in quiet.into_iter().filter(|id| !behind.contains(id)) {
+            self.streams.send(&self.response(id, revision)).await?;
+        }
+        Ok(())
+    }
+}
