@@ -6,10 +6,11 @@ use clap::Command;
 
 /// Headings, and which commands stand below them. A command that is in none of them is among the last.
 #[rustfmt::skip]
-const GROUPS: [(&str, &[&str]); 7] = [
+const GROUPS: [(&str, &[&str]); 8] = [
     ("Znodes", &["get", "set", "create", "rm", "ls", "stat", "edit", "acl", "quota", "txn", "sync"]),
     ("Subtrees", &["tree", "find", "grep", "du", "cp", "diff", "watch"]),
     ("Locks and elections", &["lock", "elect", "who", "step-down", "transfer", "revoke"]),
+    ("etcd's keys", &["kv"]),
     ("The ensemble", &["status", "health", "members", "sessions", "top", "move-leader", "drain", "undrain"]),
     ("Servers", &["serve", "dev", "container", "certs"]),
     ("Data on disk", &["check", "snapshot", "export", "import", "log", "recover"]),

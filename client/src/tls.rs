@@ -114,6 +114,16 @@ impl TlsOptions {
         TlsOptionsBuilder::empty().trust_pem(trusted)
     }
 
+    /// The same rules for another protocol, and the name that is expected in place of the host's. For the command
+    /// line; no part of the interface.
+    #[doc(hidden)]
+    pub fn for_rustls(&self) -> (Arc<ClientConfig>, Option<ServerName<'static>>) {
+        (
+            self.shared.in_force(),
+            self.shared.recipe.server_name.clone(),
+        )
+    }
+
     /// Agrees on TLS with the server at `host`, over a fresh connection.
     pub(crate) async fn connect<T: Connection>(
         &self,

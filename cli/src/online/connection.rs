@@ -13,6 +13,8 @@ use super::contexts::{self, Auth, Context};
 use super::failure;
 use crate::{Exit, Failure, OrFail as _};
 
+/// Of `--auth`, for a user of etcd's API.
+pub(super) const ETCD_SCHEME: &str = "etcd";
 const SERVER_DEFAULT: &str = "127.0.0.1:2181";
 /// No server can send more at once.
 const REPLY_BYTES_MAX: usize = i32::MAX as usize;
@@ -117,7 +119,7 @@ impl Options {
             .end_on_refusal(true)
             // Who asks for a list of a million names wants it.
             .reply_bytes_max(REPLY_BYTES_MAX);
-        for (scheme, proof) in &self.auth {
+        for (scheme, proof) in self.auth.iter().filter(|(scheme, _)| scheme != ETCD_SCHEME) {
             builder = builder.authenticate(scheme, proof);
         }
         if let Some(login) = &self.login {

@@ -10,6 +10,7 @@ mod connection;
 mod contexts;
 mod contexts_command;
 mod ending;
+pub(crate) mod etcd;
 mod failure;
 mod lock;
 mod output;

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use super::Cli;
 use super::browse::{cp, diff, du, edit, find, grep, tree, watch};
 use super::cluster::{health, membership, sessions, status, top};
+use super::etcd::kv;
 use super::lock::{ask, elect, hold, who};
 use super::znode::{acl, create, get, ls, quota, rm, set, stat, sync, txn};
 use crate::{Exit, Failure};
@@ -37,6 +38,7 @@ pub(crate) enum Verb {
     StepDown(ask::StepDown),
     Transfer(ask::Transfer),
     Revoke(ask::Revoke),
+    Kv(kv::Kv),
     Status(status::Status),
     Health(health::Health),
     Members(membership::Members),
@@ -77,6 +79,7 @@ impl Verb {
                 Self::StepDown(given) => ask::step_down(cli, given).await?.into(),
                 Self::Transfer(given) => ask::transfer(cli, given).await?.into(),
                 Self::Revoke(given) => ask::revoke(cli, given).await?.into(),
+                Self::Kv(given) => kv::run(cli, given).await?.into(),
                 Self::Status(_) => status::run(cli).await?,
                 Self::Health(given) => health::run(cli, given).await?,
                 Self::Members(given) => membership::run(cli, given).await?.into(),

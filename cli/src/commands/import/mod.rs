@@ -13,17 +13,20 @@ use clap::parser::ValueSource;
 
 use super::lines::{LineError, Reader};
 use crate::Failure;
-use crate::online::names_servers;
+use crate::online::{etcd, names_servers, with_session};
 
-/// Make a tree of the lines of 'quorate export --format jsonl'
+/// Make a tree of the lines of 'quorate export --format jsonl', or take over an etcd's keys
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate import tree.jsonl /srv/copy\n  \
-    quorate import app.jsonl --server zk1:2181 --path /restored\n\n\
+    quorate import app.jsonl --server zk1:2181 --path /restored\n  \
+    quorate import --from-etcd http://etcd1:2379 --endpoint http://zk1:2379\n\n\
     A new directory gets everything but ephemerals, whose sessions are not there: data, ACLs, every \
     field of Stat, and the numbers of sequential znodes. A running ensemble numbers its writes itself: \
     there znodes get their data, ACL and kind, and /zookeeper is left alone. It is safe to repeat.\n\n\
     Without a directory, the ensemble is that of --server, QUORATE_SERVER or the context.\n\n\
+    An etcd is copied with its revisions and leases, and followed until Ctrl-C, which finishes the import: stop \
+    its clients before. Its exit codes are those of 'quorate kv'.\n\n\
     Exit codes:\n  \
     0  imported\n  \
     1  the ensemble cannot be reached, or refuses a write\n  \
@@ -31,8 +34,19 @@ use crate::online::names_servers;
     3  the folder has data, or cannot be written")]
 pub(crate) struct Import {
     /// The lines; - is standard input
-    #[arg(id = "FILE")]
-    file: PathBuf,
+    #[arg(id = "FILE", required_unless_present = "from_etcd")]
+    file: Option<PathBuf>,
+    /// Instead of lines: the keys and leases of a running etcd, by its URLs or the name of a context
+    #[arg(long, value_name = "URL,..", conflicts_with_all = ["FILE", "log_dir", "server_id", "path", "overwrite", "auth_file"])]
+    from_etcd: Option<String>,
+    /// Where those go [default: the hosts of --server, at port 2379]
+    #[arg(
+        long,
+        value_name = "URL,..",
+        requires = "from_etcd",
+        conflicts_with = "FILE"
+    )]
+    endpoint: Option<String>,
     /// An empty data directory to fill, or the zoo.cfg that names it
     #[arg(id = "DIR")]
     dir: Option<PathBuf>,
@@ -55,7 +69,12 @@ pub(crate) struct Import {
 
 /// `matches` say where the servers are.
 pub(crate) fn run(given: &Import, matches: &ArgMatches) -> Result<(), Failure> {
-    let path = &given.file;
+    let Some(path) = &given.file else {
+        let from = given.from_etcd.as_deref().unwrap_or_default();
+        return with_session(matches, async |cli| {
+            etcd::import::run(cli, from, given.endpoint.as_deref()).await
+        });
+    };
     let named = |error: &dyn std::fmt::Display| failure!(Usage: "{}: {error}", path.display());
     let goes_to_ensemble = goes_to_ensemble(given, matches)?;
     let input: Box<dyn Read + Send> = match path.as_os_str() == "-" {

@@ -44,7 +44,9 @@ impl Credentials {
         let login = match scheme {
             "sasl" => SaslLogin::digest_md5,
             "scram" => SaslLogin::scram_sha_256,
-            _ if proof.contains(':') && !["digest", "x509", "ip"].contains(&scheme) => {
+            _ if proof.contains(':')
+                && !["digest", "x509", "ip", super::ETCD_SCHEME].contains(&scheme) =>
+            {
                 return Err(usage(
                     "--auth: begin with the scheme, as in digest:user:password",
                 ));

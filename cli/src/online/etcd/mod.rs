@@ -1,0 +1,217 @@
+//! The commands that speak etcd's API, to Quorate or to etcd: how they connect, and what its errors mean.
+
+pub(crate) mod import;
+pub(super) mod kv;
+
+use quorate_etcd::client::{Client, Code, Responses, Status};
+use quorate_etcd::wire::{
+    Message, RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+};
+use quorate_state::kv::Keys;
+use tokio::time::timeout;
+
+use super::connection::{ETCD_SCHEME, Options};
+use crate::{Exit, Failure};
+
+const PORT: u16 = 2379;
+const RANGE: &str = "/etcdserverpb.KV/Range";
+/// Keys that are asked for at once.
+const PAGE: i64 = 1_000;
+
+/// One of several servers, and the way to the others.
+struct Etcd {
+    client: Client,
+    /// The one that answers is the first.
+    urls: Vec<String>,
+    options: Options,
+}
+
+impl Etcd {
+    /// `urls` have commas between them. Without any, the servers of `options` are asked at etcd's usual port.
+    async fn connect(options: &Options, urls: Option<&str>) -> Result<Self, Failure> {
+        let servers = options
+            .server
+            .split('/')
+            .next()
+            .unwrap_or_default()
+            .split(',');
+        let usual = |server: &str| format!("{}:{PORT}", host_and_port(server).0);
+        let urls = match urls {
+            Some(urls) => urls
+                .split(',')
+                .map(|url| url.trim().trim_end_matches('/').to_owned())
+                .collect(),
+            None => servers.map(usual).collect(),
+        };
+        Self::first_of(urls, options.clone()).await
+    }
+
+    /// Goes on with the next server that answers, and logs in anew.
+    async fn reconnect(&mut self) -> Result<(), Failure> {
+        self.urls.rotate_left(1);
+        *self = Self::first_of(self.urls.clone(), self.options.clone()).await?;
+        Ok(())
+    }
+
+    async fn first_of(mut urls: Vec<String>, options: Options) -> Result<Self, Failure> {
+        let mut failures = Vec::new();
+        for _ in 0..urls.len() {
+            match timeout(options.timeout, connect(&urls[0], &options)).await {
+                Ok(Ok(client)) => {
+                    return Ok(Self {
+                        client,
+                        urls,
+                        options,
+                    });
+                }
+                Ok(Err(failure)) if failure.exit != Exit::Unavailable => return Err(failure),
+                Ok(Err(failure)) => failures.push(format!("{}: {}", urls[0], failure.message)),
+                Err(_) => failures.push(format!("{}: no answer", urls[0])),
+            }
+            urls.rotate_left(1);
+        }
+        bail!(Unavailable: "{}: is etcd's API there, by etcdPort, and with TLS or without as here?", failures.join("; "))
+    }
+
+    async fn call<A: Message>(
+        &self,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<A, Failure> {
+        match timeout(self.options.timeout, self.client.call(path, request)).await {
+            Ok(answer) => answer.map_err(|status| self.failure(&status)),
+            Err(_) => {
+                bail!(Unavailable: "{}: no answer within --timeout; a write may have been done", self.urls[0])
+            }
+        }
+    }
+
+    fn failure(&self, status: &Status) -> Failure {
+        let mut failure = Failure::from(status);
+        failure.message = format!("{}: {}", self.urls[0], failure.message);
+        failure
+    }
+
+    /// Gives all these keys to `take` in pages, with the revision that they are of. Returns that.
+    async fn list(
+        &self,
+        keys: Keys,
+        mut take: impl AsyncFnMut(i64, RangeResponse) -> Result<(), Failure>,
+    ) -> Result<i64, Failure> {
+        let mut request = RangeRequest {
+            key: keys.key,
+            range_end: keys.end,
+            limit: PAGE,
+            ..RangeRequest::default()
+        };
+        loop {
+            let page: RangeResponse = self.call(RANGE, &request).await?;
+            if request.revision == 0 {
+                request.revision = page.header.as_ref().map_or(0, |header| header.revision);
+            }
+            let next = page
+                .kvs
+                .last()
+                .filter(|_| page.more)
+                .map(|last| [&last.key[..], &[0]].concat());
+            take(request.revision, page).await?;
+            match next {
+                Some(next) => request.key = next.into(),
+                None => return Ok(request.revision),
+            }
+        }
+    }
+
+    async fn watch(
+        &self,
+        keys: Keys,
+        start_revision: i64,
+    ) -> Result<Responses<WatchResponse>, Failure> {
+        let create = WatchCreateRequest {
+            key: keys.key,
+            range_end: keys.end,
+            start_revision,
+            ..Default::default()
+        };
+        let request = WatchRequest {
+            create_request: Some(create),
+            ..WatchRequest::default()
+        };
+        let stream = self
+            .client
+            .stream("/etcdserverpb.Watch/Watch", &request)
+            .await;
+        stream.map_err(|status| self.failure(&status))
+    }
+
+    /// Cancel safe.
+    async fn next(&self, watch: &mut Responses<WatchResponse>) -> Result<WatchResponse, Failure> {
+        let response = watch.next().await.map_err(|status| self.failure(&status))?;
+        match (response.canceled, response.compact_revision) {
+            (false, _) => Ok(response),
+            (true, 0) => {
+                bail!(Other: "{}: the watch is refused: {}", self.urls[0], response.cancel_reason)
+            }
+            (true, oldest) => {
+                bail!(Conflict: "{}: what came before revision {oldest} is compacted: begin anew", self.urls[0])
+            }
+        }
+    }
+}
+
+fn host_and_port(address: &str) -> (&str, Option<u16>) {
+    let parts = address
+        .rsplit_once(':')
+        .and_then(|(host, port)| Some((host, Some(port.parse().ok()?))));
+    parts.unwrap_or((address, None))
+}
+
+async fn connect(url: &str, options: &Options) -> Result<Client, Failure> {
+    let (tls, address) = match (url.split_once("://"), &options.tls) {
+        (Some(("http", address)), _) => (None, address),
+        (Some(("https", _)), None) => {
+            bail!(Usage: "{url} speaks TLS: name the authority's certificate by --ca")
+        }
+        (Some(("https", address)), tls) => (tls.as_ref(), address),
+        (Some(_), _) => bail!(Usage: "{url}: http://HOST:PORT or https://HOST:PORT is expected"),
+        (None, tls) => (tls.as_ref(), url),
+    };
+    let (host, port) = host_and_port(address);
+    let address = format!("{host}:{}", port.unwrap_or(PORT));
+    let connected = Client::connect(&address, tls.map(|tls| tls.for_rustls())).await;
+    let mut client = connected.map_err(|error| Failure::new(Exit::Unavailable, error))?;
+    if let Some((_, proof)) = options
+        .auth
+        .iter()
+        .find(|(scheme, _)| scheme == ETCD_SCHEME)
+    {
+        let (user, password) = proof.split_once(':').unwrap_or((proof, ""));
+        client
+            .log_in(user, password)
+            .await
+            .map_err(|status| Failure::from(&status))?;
+    }
+    Ok(client)
+}
+
+impl From<&Status> for Failure {
+    fn from(status: &Status) -> Self {
+        let text = super::output::escaped(status.message());
+        let is_of_login =
+            text.contains("user name is empty") || text.contains("authentication failed");
+        match status.code() {
+            Code::PermissionDenied | Code::Unauthenticated => failure!(Denied: "{text}"),
+            _ if is_of_login => {
+                failure!(Denied: "{text}: say who asks by --auth etcd:user:password")
+            }
+            Code::InvalidArgument => failure!(Usage: "{text}"),
+            Code::NotFound => failure!(NotFound: "{text}"),
+            Code::OutOfRange | Code::FailedPrecondition => failure!(Conflict: "{text}"),
+            // The last two are what a lost connection, or another protocol, comes as.
+            Code::Unavailable | Code::Cancelled | Code::Unknown | Code::Internal => {
+                failure!(Unavailable: "{text}")
+            }
+            _ => failure!(Other: "{text}"),
+        }
+    }
+}
