@@ -30,6 +30,15 @@ kazoo *arguments:
 zookeeper-files *arguments:
     QUORATE_ZOOKEEPER_JARS="$(tests/zookeeper_files/fetch-versions)" QUORATE_INTEROP=required cargo test -p quorate-tests --test zookeeper_files -- {{arguments}}
 
+# etcd's API beside etcd itself, and under faults
+etcd *arguments:
+    QUORATE_INTEROP=required cargo test -p quorate-tests --test etcd -- {{arguments}}
+
+# The storage tests of Kubernetes' API server, and etcd's client for Go; it takes Go, and minutes to build
+kubernetes *arguments:
+    cargo build -p quorate-cli
+    tests/etcd/kubernetes/run {{arguments}}
+
 # The server under kills, failing disks and jumping clocks; whatever a test needs and misses is a failure
 integration:
     QUORATE_INTEGRATION=required cargo test -p quorate-tests --test integration

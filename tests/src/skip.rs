@@ -36,6 +36,8 @@ pub enum Need {
     PureSasl,
     /// `tmux`: a terminal that a test types on.
     Tmux,
+    /// etcd's server, and `etcdctl`.
+    Etcd,
     /// A C compiler, ZooKeeper's C client, and the source of its lock recipe in [`C_LOCK`].
     CLock,
 }
@@ -69,6 +71,9 @@ impl Need {
             Self::PureSasl => answers("python3", &["-c", "import puresasl"])
                 .map(drop)
                 .map_err(|_| "Python's pure-sasl is missing (pip install pure-sasl)".to_owned()),
+            Self::Etcd => answers("etcd", &["--version"])
+                .and(answers("etcdctl", &["version"]))
+                .map(drop),
             Self::Tmux => answers("tmux", &["-V"]).map(drop),
             Self::JavaCompiler => answers("javac", &["-version"]).map(drop),
             Self::CLock => {

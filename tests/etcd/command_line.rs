@@ -1,0 +1,151 @@
+//! `quorate kv`, and `quorate import --from-etcd`.
+
+use std::process::Command;
+use std::time::Duration;
+
+use quorate_tests::process::{Finished, Process, run};
+use quorate_tests::server::quorate_binary;
+use quorate_tests::this_test::{assert_has, until};
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::beside_etcd::Both;
+use crate::gateway::{Gateway, base64, ensemble, started};
+
+fn command(at: &Gateway, words: &str) -> Command {
+    let mut command = Command::new(quorate_binary().unwrap());
+    command
+        .args(words.split(' '))
+        .arg(format!("--endpoint=http://{}", at.address));
+    command
+}
+
+fn quorate(at: &Gateway, words: &str) -> Finished {
+    run(command(at, words), "from a pipe", Duration::from_secs(60)).unwrap()
+}
+
+fn until_said(process: &Process, words: &str) {
+    until(|| {
+        Some(process.log_tail())
+            .filter(|said| !said.contains(words))
+            .map_or(Ok(()), Err)
+    });
+}
+
+#[test]
+fn keys_are_put_read_watched_and_deleted_and_holders_shown() {
+    let ensemble = started(ensemble(1));
+    let one = Gateway::of(&ensemble, 1);
+    let watching = command(&one, "kv watch app/ --prefix --since 1");
+    let watching =
+        Process::start("watch", watching, &ensemble.folder(1).join("watch.log")).unwrap();
+    one.succeed("lease/grant", &json!({ "ID": 26, "TTL": 600 }));
+    for (words, code, said) in [
+        ("kv put app/a -1", 0, "2\n"),
+        ("kv put app/b", 0, "3\n"),
+        ("kv get app/b", 0, "from a pipe"),
+        (
+            "kv get app/ --prefix -o raw",
+            0,
+            "app/a\t2\t\t-1\napp/b\t3\t\tfrom a pipe\n",
+        ),
+        ("kv get app/a -o json", 0, "\"mod_revision\": 2"),
+        ("kv get app/", 6, "--prefix"),
+        ("kv del app/ --prefix", 2, "--yes"),
+        ("kv del app/ --prefix --yes", 0, "2\n"),
+        ("kv del app/a", 6, "there is no key app/a"),
+        ("kv who door", 0, "nobody holds door"),
+    ] {
+        let done = quorate(&one, words);
+        assert_eq!(done.code, Some(code), "{words}: {done:?}");
+        assert_has(&(done.stdout + &done.stderr), said);
+    }
+    until_said(
+        &watching,
+        "3  put  app/b  from a pipe\n4  delete  app/a\n4  delete  app/b",
+    );
+    one.succeed("lock/lock", &json!({ "name": base64("door"), "lease": 26 }));
+    assert_has(
+        &quorate(&one, "kv who door -o raw").stdout,
+        "holds\tdoor/1a\t5\t5",
+    );
+
+    one.succeed(
+        "auth/user/add",
+        &json!({ "name": "root", "password": "a:b" }),
+    );
+    one.succeed(
+        "auth/user/grant",
+        &json!({ "user": "root", "role": "root" }),
+    );
+    one.succeed("auth/enable", &json!({}));
+    assert_eq!(quorate(&one, "kv put a 1").code, Some(9));
+    assert_eq!(
+        quorate(&one, "kv put a 1 --auth etcd:root:a:b").stdout,
+        "6\n"
+    );
+    assert_eq!(
+        quorate(&Gateway::at(ensemble.address(1)), "kv get a").code,
+        Some(8)
+    );
+}
+
+#[test]
+fn an_import_that_is_begun_again_ends_with_the_keys_revisions_and_leases_of_etcd() {
+    let Some(both) = Both::start() else { return };
+    let (etcd, ours) = (&both.etcd, &both.quorate);
+    for page in 0..11 {
+        let put = |key| json!({ "request_put": { "key": base64(format!("{page}/{key}")), "value": base64("x") } });
+        etcd.succeed(
+            "kv/txn",
+            &json!({ "success": (0..100).map(put).collect::<Vec<_>>() }),
+        );
+    }
+    etcd.put("large", &"x".repeat(1_000_000));
+    let words = format!("import --from-etcd http://{}", etcd.address);
+    let import = |log: &str| {
+        let import = Process::start(
+            "import",
+            command(ours, &words),
+            &both.servers.1.folder(1).join(log),
+        )
+        .unwrap();
+        until_said(&import, "changes are followed");
+        import
+    };
+    import("first.log").kill();
+    assert_has(
+        &ours.call("kv/range", &json!({ "key": base64("large") }))["message"].to_string(),
+        "being imported",
+    );
+    let copied = etcd.put("0/0", "y");
+    let mut import = import("second.log");
+    etcd.succeed("lease/grant", &json!({ "ID": 26, "TTL": 600 }));
+    etcd.succeed("lock/lock", &json!({ "name": base64("door"), "lease": 26 }));
+    etcd.succeed(
+        "kv/deleterange",
+        &json!({ "key": base64("1/"), "range_end": base64("10") }),
+    );
+    let last = etcd.put("0/0", "z");
+    import.signal(Signal::TERM).unwrap();
+    let ended = until(|| import.exit_status().ok_or("it runs"));
+    assert!(ended.success(), "{}", import.log_tail());
+
+    let mut everything = json!({ "key": base64("\0"), "range_end": base64("\0") });
+    assert_eq!(both.call("kv/range", &everything)["count"], "1002");
+    everything["start_revision"] = (copied + 1).into();
+    assert_eq!(
+        ours.watch(&everything).events_up_to(last),
+        etcd.watch(&everything).events_up_to(last)
+    );
+    assert_eq!(
+        ours.call("lease/keepalive", &json!({ "ID": 26 }))["result"]["TTL"],
+        "600"
+    );
+    both.call("lease/revoke", &json!({ "ID": 26 }));
+    assert_eq!(ours.get("door/1a"), None);
+    assert_has(
+        &quorate(ours, &words).stderr,
+        "only a store that was never used",
+    );
+}
