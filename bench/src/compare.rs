@@ -32,6 +32,8 @@ const QUIET_PATIENCE: Duration = Duration::from_secs(5);
 const FIRST_WARMUP_MIN: Duration = Duration::from_secs(4);
 /// A server may use the time for a snapshot.
 const PAUSE_BEFORE_RESTART: Duration = Duration::from_secs(3);
+/// With more requests under way etcd refuses some, or lets them time out.
+const ETCD_UNDER_WAY_MAX: usize = 5_000;
 /// Of one run, after outages.
 const REPETITIONS_MAX: usize = 3;
 
@@ -73,6 +75,7 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
     let (starts, rounds) = (args.starts.unwrap_or(starts), args.rounds.unwrap_or(rounds));
     let span = Duration::from_secs_f64(args.seconds.unwrap_or(seconds));
     let mut systems = match servers {
+        _ if programs.etcd_api => vec![System::Etcd, System::Quorate],
         1 => vec![
             System::Zookeeper,
             System::Before,
@@ -130,7 +133,7 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
         report += &format!("{outages}.\n\n");
     }
     report += &(compared(&cells, &systems) + "\n");
-    if servers == 1 && is_asked("memory and start") {
+    if servers == 1 && !programs.etcd_api && is_asked("memory and start") {
         let znodes = if args.short { 100_000 } else { 1_000_000 };
         report += &(compare_memory(programs, &systems, znodes).await? + "\n");
     }
@@ -164,6 +167,10 @@ async fn run_matrix(
         for turn in 0..all.len() {
             // It has neither watches nor children.
             if all[turn].system == System::Floor && matches!(cell.run.op, Op::Lock | Op::Tell) {
+                continue;
+            }
+            let under_way = cell.run.clients * cell.run.outstanding;
+            if all[turn].system == System::Etcd && under_way > ETCD_UNDER_WAY_MAX {
                 continue;
             }
             wait_until_quiet(all).await?;
@@ -233,7 +240,7 @@ async fn measure(servers: &Servers, cell: &Cell, span: Duration) -> Result<Outco
         stop: Stop::After(span),
         pids: &servers.pids(),
     };
-    let is_etcd = servers.system == System::Etcd;
+    let is_etcd = servers.speaks_etcd;
     match cell.run.op {
         Op::Lock => lock::measure(&job, is_etcd).await,
         Op::Tell => crowd::tell(&job, is_etcd).await,

@@ -87,6 +87,9 @@ pub(crate) struct Programs {
     /// etcd's server, by default where Debian's package etcd-server has it
     #[arg(long, default_value = "/usr/bin/etcd")]
     pub(crate) etcd: PathBuf,
+    /// Speak etcd's API to Quorate, and compare it with etcd alone
+    #[arg(long)]
+    pub(crate) etcd_api: bool,
 }
 
 impl Programs {
@@ -126,6 +129,10 @@ impl Programs {
             System::Before => (
                 self.before.clone().unwrap_or_default(),
                 "serve zoo.cfg".to_owned(),
+            ),
+            System::Quorate if self.etcd_api => (
+                self.quorate.clone(),
+                format!("serve zoo.cfg --client-port=0 --etcd-port={client_port}"),
             ),
             System::Quorate => (self.quorate.clone(), "serve zoo.cfg".to_owned()),
             System::Floor => (
@@ -180,6 +187,7 @@ struct Ports {
 #[derive(Debug)]
 pub(crate) struct Servers {
     pub(crate) system: System,
+    pub(crate) speaks_etcd: bool,
     pub(crate) addresses: Vec<SocketAddr>,
     /// Where Quorate's tell Prometheus what they know.
     pub(crate) metrics: Vec<SocketAddr>,
@@ -217,6 +225,7 @@ impl Servers {
             .tempdir_in(path::absolute(&programs.dir)?)?;
         let mut servers = Self {
             system,
+            speaks_etcd: system == System::Etcd || programs.etcd_api,
             addresses: Vec::new(),
             metrics: Vec::new(),
             ready_after: Duration::ZERO,
@@ -266,7 +275,7 @@ impl Servers {
     pub(crate) async fn wait_until_ready(&mut self) -> Result<()> {
         let since = Instant::now();
         for (index, address) in self.addresses.clone().into_iter().enumerate() {
-            let is_etcd = self.system == System::Etcd;
+            let is_etcd = self.speaks_etcd;
             let check = || self.check_running();
             let ready = wait(address, is_etcd, since, START_PATIENCE, check).await;
             ready.with_context(|| {
@@ -308,10 +317,10 @@ impl Servers {
     /// Which of them says that it leads. Asked anew each time, because it may change.
     pub(crate) async fn leader(&self) -> Result<usize> {
         for (index, address) in self.addresses.iter().enumerate() {
-            let leads = match self.system {
-                System::Etcd => etcd::leads(*address).await?,
+            let leads = match self.speaks_etcd {
+                true => etcd::leads(*address).await?,
                 // `srvr` is a word that ZooKeeper allows by default.
-                _ => ask(*address, "srvr")
+                false => ask(*address, "srvr")
                     .await
                     .is_ok_and(|answer| answer.lines().any(|line| line == "Mode: leader")),
             };
@@ -377,6 +386,7 @@ fn configure(dir: &Path, system: System, index: usize, ports: &[Ports], more: &s
     );
     if matches!(system, System::Before | System::Quorate) {
         writeln!(config, "metricsProvider.className={PROMETHEUS}")?;
+        writeln!(config, "etcd.quotaBytes={ETCD_QUOTA_BYTES}")?;
         writeln!(config, "metricsProvider.httpHost=127.0.0.1")?;
         writeln!(config, "metricsProvider.httpPort={}", own.metrics)?;
     }
@@ -478,6 +488,7 @@ mod tests {
             java: "/usr/bin/java".into(),
             zookeeper_classpath: "/none".to_owned(),
             etcd: "/bin/false".into(),
+            etcd_api: false,
         };
         for system in [System::Quorate, System::Etcd] {
             let started = Servers::start(&programs, system, 1).await;
