@@ -54,6 +54,10 @@ tls:
   # Or a secret that is there, with tls.crt, tls.key and ca.crt.
   secretName: ""
 
+etcd:
+  # etcd's API, on port 2379; with TLS if tls.clients is on. It rules out going back to a release without it.
+  enabled: false
+
 metrics:
   # Prometheus' format, on port 7000.
   enabled: true

@@ -58,6 +58,10 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- define "quorate.config" -}}
 {{- /* One server alone has to be reachable for those that join it. */ -}}
 {{- $config := dict "quorumListenOnAllIPs" "true" "standaloneEnabled" "false" -}}
+{{- if (.Values.etcd).enabled -}}
+{{- $_ := set $config "etcdPort" "2379" -}}
+{{- $_ := set $config "etcd.tls" (toString .Values.tls.clients) -}}
+{{- end -}}
 {{- if .Values.metrics.enabled -}}
 {{- $_ := set $config "metricsProvider.className" "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider" -}}
 {{- $_ := set $config "metricsProvider.httpHost" "0.0.0.0" -}}

@@ -19,6 +19,9 @@ spec:
         {{- if .Values.tls.clients }}
         - port: client-tls
         {{- end }}
+        {{- if (.Values.etcd).enabled }}
+        - port: etcd
+        {{- end }}
         - port: admin
         {{- if .Values.metrics.enabled }}
         - port: metrics

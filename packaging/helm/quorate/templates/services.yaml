@@ -43,6 +43,11 @@ spec:
       port: 2281
       targetPort: client-tls
     {{- end }}
+    {{- if (.Values.etcd).enabled }}
+    - name: etcd
+      port: 2379
+      targetPort: etcd
+    {{- end }}
 {{- if .Values.metrics.enabled }}
 ---
 apiVersion: v1

@@ -75,6 +75,10 @@ spec:
             - name: client-tls
               containerPort: 2281
             {{- end }}
+            {{- if (.Values.etcd).enabled }}
+            - name: etcd
+              containerPort: 2379
+            {{- end }}
             - name: server
               containerPort: 2888
             - name: admin
