@@ -13,7 +13,7 @@ use crate::beside_etcd::Both;
 use crate::gateway::{Gateway, base64, ensemble, started};
 
 fn command(at: &Gateway, words: &str) -> Command {
-    let mut command = Command::new(quorate_binary().unwrap());
+    let mut command = Command::new(quorate_binary().expect("it is built"));
     command
         .args(words.split(' '))
         .arg(format!("--endpoint=http://{}", at.address));
@@ -21,7 +21,7 @@ fn command(at: &Gateway, words: &str) -> Command {
 }
 
 fn quorate(at: &Gateway, words: &str) -> Finished {
-    run(command(at, words), "from a pipe", Duration::from_secs(60)).unwrap()
+    run(command(at, words), "from a pipe", Duration::from_secs(60)).expect("it ends")
 }
 
 fn until_said(process: &Process, words: &str) {
@@ -126,8 +126,10 @@ fn an_import_that_is_begun_again_ends_with_the_keys_revisions_and_leases_of_etcd
         "kv/deleterange",
         &json!({ "key": base64("1/"), "range_end": base64("10") }),
     );
-    let last = etcd.put("0/0", "z");
     import.signal(Signal::TERM).unwrap();
+    until_said(&import, "the import ends when");
+    // A client that was not stopped in time.
+    let last = etcd.put("0/0", "z");
     let ended = until(|| import.exit_status().ok_or("it runs"));
     assert!(ended.success(), "{}", import.log_tail());
 

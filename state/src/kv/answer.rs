@@ -117,7 +117,7 @@ pub enum Error {
     )]
     Importing,
     #[error(
-        "clients have written keys or leases here: only a store that was never used takes an import"
+        "this store has had keys or leases, of clients or of an import: only a store that was never used takes an import"
     )]
     NotEmpty,
     #[error("another import has begun since")]

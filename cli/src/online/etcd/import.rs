@@ -1,5 +1,6 @@
 //! `quorate import --from-etcd`: copies a running etcd's keys, follows it, and ends when it is told to.
 
+use std::cell::Cell;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Etcd, RANGE};
 use crate::online::Cli;
-use crate::online::signals::Signals;
+use crate::online::signals::{Signals, ended_by};
 use crate::{Exit, Failure, OrFail as _};
 
 /// A step takes no further key beyond so many bytes, and so many leases.
@@ -22,6 +23,8 @@ const STEP_LEASES: usize = 1_000;
 /// How often a server of etcd that was lost is looked for, and for how long: one may be restarted meanwhile.
 const PAUSE: Duration = Duration::from_secs(1);
 const ATTEMPTS: u32 = 60;
+/// If nothing is written for so long, the clients are taken to be stopped.
+const QUIET: Duration = Duration::from_secs(5);
 
 struct Copy {
     source: Etcd,
@@ -64,23 +67,39 @@ impl Copy {
         let mut signals = Signals::ends().or_fail(Exit::Other)?;
         say!(err: "quorate: {keys} keys of revision {} are copied, and changes are followed. Stop etcd's clients, \
             then press Ctrl-C here", self.revision);
+        let is_told = Cell::new(false);
+        let told_twice = async {
+            signals.next().await;
+            is_told.set(true);
+            say!(err: "quorate: the import ends when etcd answers, and has not been written to for {} s; another \
+                Ctrl-C gives it up", QUIET.as_secs());
+            signals.next().await
+        };
+        tokio::select! {
+            followed = self.follow(&is_told) => followed,
+            signal = told_twice => Err(Failure::new(ended_by(signal), "stopped")),
+        }
+    }
+
+    async fn follow(&mut self, is_told: &Cell<bool>) -> Result<(), Failure> {
         let mut watch = self.source.watch(everything(), self.revision + 1).await?;
         loop {
-            let next = tokio::select! {
-                next = self.source.next(&mut watch) => next,
-                _ = signals.next() => break,
-            };
-            match next {
-                Ok(response) => self.copy_events(response).await?,
-                Err(failure) if failure.exit == Exit::Unavailable => {
-                    watch = self.resume(failure).await?
+            let is_to_end = is_told.get();
+            let patience = if is_to_end { QUIET } else { PAUSE };
+            let failure = match timeout(patience, self.source.next(&mut watch)).await {
+                Ok(Ok(response)) => {
+                    self.copy_events(response).await?;
+                    continue;
                 }
-                Err(failure) => return Err(failure),
-            }
-        }
-        tokio::select! {
-            finished = self.finish(watch) => finished,
-            _ = signals.next() => bail!(Other: "stopped"),
+                Ok(Err(failure)) => failure,
+                Err(_) if !is_to_end => continue,
+                Err(_) => match self.last_leases().await {
+                    Ok(Some(leases)) => return self.finish(&leases).await,
+                    Ok(None) => continue,
+                    Err(failure) => failure,
+                },
+            };
+            watch = self.resume(failure).await?;
         }
     }
 
@@ -149,7 +168,10 @@ impl Copy {
     }
 
     async fn resume(&mut self, mut failure: Failure) -> Result<Responses<WatchResponse>, Failure> {
-        say!(err: "quorate: {}; trying again", failure.message);
+        if failure.exit != Exit::Unavailable {
+            return Err(failure);
+        }
+        say!(err: "quorate: {}; trying again for a minute: the import cannot end without etcd", failure.message);
         for _ in 0..ATTEMPTS {
             sleep(PAUSE).await;
             let resumed = async {
@@ -164,26 +186,15 @@ impl Copy {
         Err(failure)
     }
 
-    async fn finish(&mut self, mut watch: Responses<WatchResponse>) -> Result<(), Failure> {
+    /// `None` if there are changes that have not been copied.
+    async fn last_leases(&mut self) -> Result<Option<Vec<LeaseGrantRequest>>, Failure> {
         self.source.reconnect().await?;
-        // Keys first: a lease that has ended by then has none.
-        let mut leases = Vec::new();
-        let mut last = self.newest().await?;
-        for _ in 0..2 {
-            while self.revision < last {
-                let next = timeout(PAUSE * ATTEMPTS, self.source.next(&mut watch)).await;
-                let silent = |_| failure!(Unavailable: "etcd does not tell what has happened up to revision {last}");
-                self.copy_events(next.map_err(silent)??).await?;
-            }
-            leases = self.leases().await?;
-            last = self.newest().await?;
-            if last == self.revision {
-                break;
-            }
-        }
-        if last > self.revision {
-            bail!(Conflict: "etcd is still being written to: stop all its clients first");
-        }
+        let leases = self.leases().await?;
+        Ok((self.newest().await? == self.revision).then_some(leases))
+    }
+
+    async fn finish(&mut self, leases: &[LeaseGrantRequest]) -> Result<(), Failure> {
+        let last = self.revision;
         for leases in leases.chunks(STEP_LEASES).map(<[_]>::to_vec) {
             self.step(ImportRequest {
                 leases,
@@ -196,8 +207,8 @@ impl Copy {
             ..ImportRequest::default()
         })
         .await?;
-        say!(err: "quorate: all up to revision {last} is imported, with {} leases. Stop etcd, and start its clients \
-            with Quorate's addresses", leases.len());
+        say!(err: "quorate: all up to revision {last} is imported, with its leases. Stop etcd, and start its clients \
+            with Quorate's addresses");
         Ok(())
     }
 

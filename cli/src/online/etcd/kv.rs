@@ -21,7 +21,14 @@ const VALUE_BYTES_MAX: u64 = 16 << 20;
 #[command(after_help = "Examples:\n  \
     quorate kv put /app/limit 100\n  \
     quorate kv get /app/ --prefix\n  \
-    quorate kv who /locks/job --endpoint https://etcd1:2379 --ca ca.pem --auth etcd:user:password")]
+    quorate kv who /locks/job --endpoint https://etcd1:2379 --ca ca.pem --auth etcd:user:password\n\n\
+    A user of etcd's logs in by --auth etcd:user:password.\n\n\
+    Exit codes:\n  \
+    2  bad arguments\n  \
+    6  there is no such key\n  \
+    7  that revision is compacted, or the store cannot take this\n  \
+    8  no server answers\n  \
+    9  not without other credentials")]
 pub(crate) struct Kv {
     #[command(subcommand)]
     verb: Verb,
@@ -54,6 +61,7 @@ enum Verb {
     },
     /// Show who holds a lock or leads an election of etcd's, and who waits
     Who {
+        /// As `etcdctl lock` or `elect` has it: the keys NAME/LEASE are its line
         #[arg(id = "NAME")]
         name: String,
     },
@@ -107,12 +115,14 @@ impl Shown {
         }
     }
 
-    fn value(&self) -> &str {
-        self.data
-            .text
-            .as_deref()
-            .or(self.data.base64.as_deref())
-            .unwrap_or_default()
+    fn value(&self) -> String {
+        let base64 = || {
+            self.data
+                .base64
+                .as_ref()
+                .map(|base64| format!("base64:{base64}"))
+        };
+        self.data.text.clone().or_else(base64).unwrap_or_default()
     }
 }
 
@@ -260,7 +270,10 @@ async fn who(cli: &Cli, etcd: &Etcd, name: &str) -> Result<(), Failure> {
         });
     }
     if seats.is_empty() {
-        say(&format!("nobody holds {}", escaped(name)));
+        say(&format!(
+            "nobody holds {0}: there are no keys {0}/LEASE",
+            escaped(name)
+        ));
     }
     cli.output.rows(&seats)
 }

@@ -170,7 +170,7 @@ async fn connect(url: &str, options: &Options) -> Result<Client, Failure> {
     let (tls, address) = match (url.split_once("://"), &options.tls) {
         (Some(("http", address)), _) => (None, address),
         (Some(("https", _)), None) => {
-            bail!(Usage: "{url} speaks TLS: name the authority's certificate by --ca")
+            bail!(Usage: "{url} asks for TLS: name the authority's certificate by --ca")
         }
         (Some(("https", address)), tls) => (tls.as_ref(), address),
         (Some(_), _) => bail!(Usage: "{url}: http://HOST:PORT or https://HOST:PORT is expected"),
@@ -196,7 +196,7 @@ async fn connect(url: &str, options: &Options) -> Result<Client, Failure> {
 
 impl From<&Status> for Failure {
     fn from(status: &Status) -> Self {
-        let text = super::output::escaped(status.message());
+        let text = super::output::escaped(status.message().trim_start_matches("quorate: "));
         let is_of_login =
             text.contains("user name is empty") || text.contains("authentication failed");
         match status.code() {
@@ -207,9 +207,14 @@ impl From<&Status> for Failure {
             Code::InvalidArgument => failure!(Usage: "{text}"),
             Code::NotFound => failure!(NotFound: "{text}"),
             Code::OutOfRange | Code::FailedPrecondition => failure!(Conflict: "{text}"),
-            // The last two are what a lost connection, or another protocol, comes as.
-            Code::Unavailable | Code::Cancelled | Code::Unknown | Code::Internal => {
-                failure!(Unavailable: "{text}")
+            Code::Unavailable => failure!(Unavailable: "{text}"),
+            // What a lost connection, or another protocol, comes as.
+            Code::Cancelled | Code::Unknown | Code::Internal => {
+                failure!(Unavailable: "{text} (is this the port of etcd's API, with TLS or without as here, and does its \
+                    server serve?)")
+            }
+            Code::Unimplemented => {
+                failure!(Usage: "{text}: this is no server of Quorate, which --endpoint has to name")
             }
             _ => failure!(Other: "{text}"),
         }
