@@ -90,11 +90,15 @@ func connect(t testing.TB, servers []server) *kubernetes.Client {
 	return client
 }
 
-// RunEtcd is what the tests of the storage call. Of etcd's configuration they change only how often progress is told.
-func RunEtcd(t testing.TB, changes ...func(*embed.Config)) *kubernetes.Client {
-	config := embed.Config{WatchProgressNotifyInterval: 10 * time.Minute}
-	for _, change := range changes {
-		change(&config)
+// NewTestConfig has the one setting that the tests of the storage change.
+func NewTestConfig(testing.TB) *embed.Config {
+	return &embed.Config{WatchProgressNotifyInterval: 10 * time.Minute}
+}
+
+// RunEtcd is what those tests call.
+func RunEtcd(t testing.TB, config *embed.Config) *kubernetes.Client {
+	if config == nil {
+		config = NewTestConfig(t)
 	}
 	interval := fmt.Sprintf("etcd.progressIntervalMs=%d\n", config.WatchProgressNotifyInterval.Milliseconds())
 	client := connect(t, start(t, 1, interval))
