@@ -183,7 +183,7 @@ mod tests {
 
     /// A method, a path, a long index, the authority, another header; and the same bytes as data.
     fn connection(authority: &[u8], in_data: &[u8]) -> Vec<u8> {
-        let block = |authority| {
+        let block = |authority: &[u8]| {
             [
                 b"\x83\x44\x02\x41\x01\xff\x81\x01\x41",
                 authority,

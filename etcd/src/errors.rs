@@ -47,8 +47,11 @@ pub(crate) fn failed(error: KvError) -> Status {
             Code::Unavailable,
             "request timed out, possibly due to previous leader failure",
         ),
-        KvError::NotOpen(_) | KvError::OutOfService(_) => {
-            Status::unavailable(format!("quorate: {error}"))
+        KvError::NotOpen(why) => {
+            Status::unavailable(format!("quorate: etcd's API is not open yet: {why}"))
+        }
+        KvError::OutOfService(why) => {
+            Status::unavailable(format!("quorate: out of service: {why}"))
         }
     }
 }

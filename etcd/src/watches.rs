@@ -215,7 +215,7 @@ impl Table {
         &mut self,
         store: &Store,
         (watcher, id): (u64, i64),
-        keys: Keys,
+        mut keys: Keys,
         start: i64,
     ) -> Option<i64> {
         while self.note_some(store) {}
@@ -224,7 +224,7 @@ impl Table {
         }
         self.count += 1;
         // Not with the whole request that they came in.
-        let keys = Keys {
+        keys = Keys {
             key: Bytes::copy_from_slice(&keys.key),
             end: Bytes::copy_from_slice(&keys.end),
         };
