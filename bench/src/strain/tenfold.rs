@@ -113,7 +113,7 @@ pub(super) async fn znodes(stage: &mut Stage) -> Result<(usize, &'static str)> {
 
 pub(super) async fn connections(stage: &mut Stage) -> Result<(usize, &'static str)> {
     /// Descriptors that a server, and this program, need for other things.
-    const SPARED: usize = 1_000;
+    const SPARED: usize = 1_100;
     let allowed = getrlimit(Resource::Nofile).current;
     let allowed = allowed.map_or(Ok(usize::MAX), usize::try_from)?;
     let count = stage.scaled(50_000).min(allowed.saturating_sub(SPARED));
