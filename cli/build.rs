@@ -9,7 +9,7 @@ use std::process::Command;
 /// Digits that tell all commits of this project apart.
 const DIGITS: usize = 10;
 /// What the binary is made of, from here. A test compares it with what Cargo says.
-const SOURCES: [&str; 13] = [
+const SOURCES: [&str; 14] = [
     "../Cargo.lock",
     "../Cargo.toml",
     "src",
@@ -21,6 +21,7 @@ const SOURCES: [&str; 13] = [
     "../recipes/src",
     "../server/src",
     "../server/stand-ins",
+    "../etcd/src",
     "../state/src",
     "../zookeeper-files/src",
 ];
