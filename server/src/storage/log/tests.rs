@@ -846,6 +846,18 @@ fn an_idle_log_seals_itself_and_notes_what_is_committed() {
     wait_for(|| is_sealed(&disk, id(1, 1)));
 }
 
+#[test]
+fn a_log_comes_to_rest_when_it_is_told_that_nothing_is_committed() {
+    let (disk, log) = start(&sealing());
+    append(&log, [entry(1, 0, 10)]).unwrap();
+    log.save_committed(Some(id(1, 0))).unwrap();
+    wait_for(|| is_sealed(&disk, id(1, 0)));
+    log.save_committed(None).unwrap();
+    append(&log, [entry(1, 1, 10)]).unwrap();
+    wait_for(|| log.shared.inner.lock().resting);
+    log.close().unwrap();
+}
+
 /// The writer is not woken for each note, but for one that would otherwise stay unwritten.
 #[test]
 fn what_is_committed_when_all_is_sealed_is_noted_as_well() {

@@ -334,7 +334,9 @@ impl Writer {
         let Checkpoint {
             committed, last, ..
         } = self.position.state;
-        let all_said = self.position.sealed && so_far(inner.view.committed, last) == committed;
+        // That nothing is committed cannot be written.
+        let is_noted = so_far(inner.view.committed, last).is_none_or(|now| Some(now) == committed);
+        let all_said = self.position.sealed && is_noted;
         ControlFlow::Continue(match (&inner.failed, inner.stop) {
             (Some(error), _) => Work::End(End::Failed(error.clone())),
             (None, Some(Stop::Abandon)) => Work::End(End::Abandoned),
