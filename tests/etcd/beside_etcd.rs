@@ -100,8 +100,9 @@ impl Draw {
         base64(self.of(&["", "", "", "\0", "a0", "c"]))
     }
 
+    /// In a transaction etcd takes a negative one for compacted, and elsewhere for now.
     fn revision(&mut self) -> i64 {
-        self.revision + self.of(&[-9, -3, -2, -1, 0, 1])
+        (self.revision + self.of(&[-9, -3, -2, -1, 0, 1])).max(1)
     }
 
     /// etcd 3.4 filters, or sorts by anything but the key, only after the limit, unless it is given an order.
