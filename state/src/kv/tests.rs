@@ -457,6 +457,19 @@ fn a_transaction_with_a_read_that_fails_writes_nothing() {
 }
 
 #[test]
+fn of_a_put_with_neither_its_key_nor_its_lease_the_lease_is_missed_as_in_etcd() {
+    let put = Put {
+        key: "a".into(),
+        lease: Some(7),
+        ..Put::default()
+    };
+    assert_eq!(
+        run(&mut open(), Request::Op(Op::Put(put))),
+        Err(Error::LeaseNotFound)
+    );
+}
+
+#[test]
 fn a_key_may_be_written_once_in_what_one_run_could_do() {
     let (a, gone) = (|| put("a", "", 0), || delete(keys("a", "b")));
     for (op, is_valid) in [

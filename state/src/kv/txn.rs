@@ -67,13 +67,11 @@ impl Store {
             Op::Range(range) => Ok(Chosen::Range(range)),
             Op::Put(put) => {
                 let keeps = put.value.is_none() || put.lease.is_none();
-                if keeps && self.versions.get(&put.key).is_none() {
-                    return Err(Error::KeyNotFound);
-                }
                 match put.lease {
                     Some(id) if id != 0 && !self.leases.contains_key(&id) => {
                         Err(Error::LeaseNotFound)
                     }
+                    _ if keeps && self.versions.get(&put.key).is_none() => Err(Error::KeyNotFound),
                     _ => Ok(Chosen::Put(put)),
                 }
             }
