@@ -7,7 +7,7 @@ use quorate_tests::ensemble::Ensemble;
 use quorate_tests::process::Process;
 use quorate_tests::server::free_port;
 use quorate_tests::skip::{Need, available};
-use quorate_tests::this_test::{assert_has, number as variable, seed};
+use quorate_tests::this_test::{assert_has, number as variable};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -183,13 +183,13 @@ impl Draw {
     }
 }
 
-/// `QUORATE_REQUESTS` makes it longer.
+/// `QUORATE_REQUESTS` makes it longer, and `QUORATE_SEED` draws others.
 #[test]
 fn requests_drawn_by_chance_get_the_same_answers_and_make_the_same_events() {
     let Some(both) = Both::start() else { return };
     let everything = json!({ "key": base64("\0"), "range_end": base64("\0"), "prev_kv": true });
     let mut draw = Draw {
-        random: SmallRng::seed_from_u64(seed()),
+        random: SmallRng::seed_from_u64(variable("QUORATE_SEED").unwrap_or(1)),
         revision: 1,
     };
     for _ in 0..variable("QUORATE_REQUESTS").unwrap_or(1_000) / 100 {
