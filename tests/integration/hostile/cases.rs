@@ -16,6 +16,8 @@ use crate::harness::{MARSHALLING_ERROR, Node, UNIMPLEMENTED, say};
 
 /// Between a case and its answer, or the end of its connection.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// After many wrong passwords, which spoilt ones are, a server holds back its answer for so long on purpose.
+const PASSWORD_PAUSE: Duration = Duration::from_secs(1);
 /// How many cases there are at least; fewer means that the table has lost some.
 const CASES_MIN: u32 = 3_000;
 /// What the server may have grown by after all of them: it keeps some megabytes of names.
@@ -75,6 +77,11 @@ impl<'a> Provoker<'a> {
 
     /// A ping follows each case: its answer shows that the connection goes on.
     fn send(&mut self, case: &Case) -> Answer {
+        let pause = match case.op {
+            OpCode::Auth | OpCode::Sasl => PASSWORD_PAUSE,
+            _ => Duration::ZERO,
+        };
+        self.client.set_silence(ANSWER_MAX + pause).unwrap();
         let mut bytes = case.frame.clone();
         bytes.extend_from_slice(&request_frame(78, &Request::Ping));
         // The server may have closed before it has read everything.
