@@ -35,7 +35,7 @@ use search::{Candidate, Claim, Interval, Verdict, search};
 use shown::Shown;
 use witness::explains;
 
-/// How many steps of the model one group may take: half a minute and 100 MB without optimisation.
+/// How many steps of the model one group may take: up to half a minute, and 100 MB.
 /// Histories that a server made need about one step for each operation.
 const STEPS_MAX: u64 = 1_000_000;
 
