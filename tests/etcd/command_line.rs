@@ -3,11 +3,12 @@
 use std::process::Command;
 use std::time::Duration;
 
+use quorate_tests::http;
 use quorate_tests::process::{Finished, Process, run};
 use quorate_tests::server::quorate_binary;
 use quorate_tests::this_test::{assert_has, until};
 use rustix::process::Signal;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::beside_etcd::Both;
 use crate::gateway::{Gateway, base64, ensemble, started};
@@ -54,7 +55,7 @@ fn keys_are_put_read_watched_and_deleted_and_holders_shown() {
         ("kv del app/ --prefix", 2, "--yes"),
         ("kv del app/ --prefix --yes", 0, "2\n"),
         ("kv del app/a", 6, "there is no key app/a"),
-        ("kv who door", 0, "nobody holds door"),
+        ("who etcd:door", 0, "nobody holds etcd:door"),
     ] {
         let done = quorate(&one, words);
         assert_eq!(done.code, Some(code), "{words}: {done:?}");
@@ -65,9 +66,31 @@ fn keys_are_put_read_watched_and_deleted_and_holders_shown() {
         "3  put  app/b  from a pipe\n4  delete  app/a\n4  delete  app/b",
     );
     one.succeed("lock/lock", &json!({ "name": base64("door"), "lease": 26 }));
+    one.succeed("lease/grant", &json!({ "ID": 27, "TTL": 300 }));
+    let second = json!({ "key": base64("door/1b"), "value": base64("bob"), "lease": 27 });
+    one.succeed("kv/put", &second);
+    let line = quorate(&one, "who etcd:door -o json").stdout;
+    let line: Value = serde_json::from_str(&line).unwrap();
+    let seat = |place: usize| {
+        ["state", "identity", "token", "lease_seconds", "session"]
+            .map(|key| line[place][key].clone())
+    };
+    assert_eq!(
+        json!([seat(0), seat(1)]),
+        json!([
+            ["holds", "", 5, 600.0, "1a"],
+            ["waits", "bob", null, 300.0, "1b"]
+        ])
+    );
+    let metrics = || http::get(one.address, "/metrics").unwrap().body;
     assert_has(
-        &quorate(&one, "kv who door -o raw").stdout,
-        "holds\tdoor/1a\t5\t5",
+        &metrics(),
+        "quorate_lock_contenders{directory=\"etcd:door\"} 2",
+    );
+    one.succeed("lease/revoke", &json!({ "ID": 26 }));
+    assert_has(
+        &metrics(),
+        "quorate_lock_handovers_total{directory=\"etcd:door\"} 1",
     );
 
     one.succeed(
@@ -82,7 +105,7 @@ fn keys_are_put_read_watched_and_deleted_and_holders_shown() {
     assert_eq!(quorate(&one, "kv put a 1").code, Some(9));
     assert_eq!(
         quorate(&one, "kv put a 1 --auth etcd:root:a:b").stdout,
-        "6\n"
+        "8\n"
     );
     assert_eq!(
         quorate(&Gateway::at(ensemble.address(1)), "kv get a").code,

@@ -1,5 +1,5 @@
 //! Who stands in line for locks and elections: directories whose children are contenders, as the recipes of
-//! all common libraries name them.
+//! all common libraries name them. Those of etcd's clients, whose keys are `NAME/LEASE`, are the directory `etcd:NAME`.
 //!
 //! A directory is known from the moment a second contender comes to it, so that a lock that nobody else wants
 //! costs nothing. Its contenders are listed once then; after that each one that comes or goes is noted. The
@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use quorate_protocol::Zxid;
+use quorate_state::kv::{Keys, Pair, Store};
 use quorate_state::{Change, ChangeKind, State};
 
 use super::sequential::{SequenceNumbers, place, split};
@@ -61,11 +62,14 @@ struct Inner {
     unfollowed: u64,
 }
 
+/// A contender's number, and when it was created.
+type Place = (u64, Zxid);
+
 #[derive(Debug, Default)]
 struct Directory {
     /// By their numbers, which are in the order in which they came. A candidate to whom leadership is transferred takes
     /// the leader's number, and stands behind it: see `recipes/src/lock/election/transfer.rs`.
-    line: BTreeMap<(u64, Zxid), Contender>,
+    line: BTreeMap<Place, Contender>,
     contention: Contention,
     changed_ms: i64,
 }
@@ -130,17 +134,48 @@ impl LockDirectories {
                     since_ms: Some(now.time_ms),
                     access,
                 };
-                self.on_arrival(directory, place, contender, state, now);
+                let children = state.stat(directory).map_or(0, |stat| stat.num_children);
+                let children = usize::try_from(children).unwrap_or(0);
+                let line = || line_of(directory, state);
+                self.on_arrival(directory, (place, contender), || children, line, now);
             }
         }
     }
 
+    /// Takes note of what has happened in the key-value store from `revision` on.
+    pub fn on_events(&self, store: &Store, revision: i64, now: Moment) {
+        if self.max == 0 || revision > store.revision() || store.is_importing() {
+            return;
+        }
+        for event in store.events_from(revision).into_iter().flatten() {
+            let Some((name, _)) = name_and_lease(event.key()) else {
+                continue;
+            };
+            let path = || format!("etcd:{name}");
+            let keys = || Keys::with_prefix(format!("{name}/").into());
+            let pairs = || store.pairs(&keys()).take(CONTENDERS_MAX + 1);
+            match (event.is_put(), event.previous()) {
+                (true, None) => {
+                    if let Some(arrival) = contender_of(&event.pair(), Some(now.time_ms)) {
+                        let line = || pairs().filter_map(|it| contender_of(&it, None)).collect();
+                        self.on_arrival(&path(), arrival, || pairs().count(), line, now);
+                    }
+                }
+                (false, Some(gone)) if gone.lease != 0 => {
+                    self.on_departure(&path(), gone.create_revision.unsigned_abs(), "", now);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// `children` counts all that is in the directory, and `line` lists its contenders.
     fn on_arrival(
         &self,
         path: &str,
-        place: (u64, Zxid),
-        contender: Contender,
-        state: &State,
+        (place, contender): (Place, Contender),
+        children: impl FnOnce() -> usize,
+        line: impl FnOnce() -> BTreeMap<Place, Contender>,
         now: Moment,
     ) {
         let mut inner = self.inner.lock();
@@ -151,8 +186,7 @@ impl LockDirectories {
             }
             return;
         }
-        let children = state.stat(path).map_or(0, |stat| stat.num_children);
-        let children = usize::try_from(children).unwrap_or(0);
+        let children = children();
         if children < 2 {
             return;
         }
@@ -163,18 +197,8 @@ impl LockDirectories {
             inner.unfollowed += 1;
             return;
         }
-        let contenders = state.child_names(path).filter_map(|name| {
-            let (prefix, number) = split(name)?;
-            let stat = state.stat(&format!("{}/{name}", path.trim_end_matches('/')))?;
-            let contender = Contender {
-                prefix: prefix.into(),
-                since_ms: None,
-                access: access_of(prefix)?,
-            };
-            Some(((number, stat.czxid), contender))
-        });
         let mut directory = Directory {
-            line: contenders.collect(),
+            line: line(),
             changed_ms: now.time_ms,
             ..Directory::default()
         };
@@ -186,7 +210,7 @@ impl LockDirectories {
     }
 
     /// A contender may have another place from now on. Its old one is given up by the same command.
-    fn on_move(&self, path: &str, place: (u64, Zxid), prefix: &str, now: Moment) {
+    fn on_move(&self, path: &str, place: Place, prefix: &str, now: Moment) {
         let mut inner = self.inner.lock();
         if let Some(directory) = inner.directories.get_mut(path) {
             let mut line = directory.line.values();
@@ -246,7 +270,7 @@ impl Inner {
 }
 
 impl Directory {
-    fn enter(&mut self, place: (u64, Zxid), contender: Contender, now: Moment) {
+    fn enter(&mut self, place: Place, contender: Contender, now: Moment) {
         self.changed_ms = now.time_ms;
         let is_first = self.line.is_empty();
         self.line.insert(place, contender);
@@ -285,6 +309,37 @@ impl Directory {
             self.contention.waited_ms += waited_ms;
         }
     }
+}
+
+fn line_of(path: &str, state: &State) -> BTreeMap<Place, Contender> {
+    let contenders = state.child_names(path).filter_map(|name| {
+        let (prefix, number) = split(name)?;
+        let stat = state.stat(&format!("{}/{name}", path.trim_end_matches('/')))?;
+        let contender = Contender {
+            prefix: prefix.into(),
+            since_ms: None,
+            access: access_of(prefix)?,
+        };
+        Some(((number, stat.czxid), contender))
+    });
+    contenders.collect()
+}
+
+fn name_and_lease(key: &[u8]) -> Option<(&str, i64)> {
+    let (name, lease) = str::from_utf8(key).ok()?.rsplit_once('/')?;
+    Some((name, i64::from_str_radix(lease, 16).ok()?))
+}
+
+/// `None` unless the key is named after its own lease.
+fn contender_of(pair: &Pair, since_ms: Option<i64>) -> Option<(Place, Contender)> {
+    let (_, lease) = name_and_lease(&pair.key)?;
+    let contender = Contender {
+        prefix: "".into(),
+        since_ms,
+        access: Access::Exclusive,
+    };
+    let place = (pair.create_revision.unsigned_abs(), Zxid::ZERO);
+    (lease != 0 && lease == pair.lease).then_some((place, contender))
 }
 
 /// What a contender of this name wants; `None` if it is none of a known recipe: see `recipes/src/lock/naming.rs`

@@ -30,6 +30,7 @@ use std::time::Duration;
 use dashmap::DashMap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use quorate_protocol::{Acl, Id, Perms, SessionId, Zxid};
+use quorate_state::kv::Store;
 use quorate_state::{
     Action, Applied, Command, Configuration, Connection, Origin, Reply, SessionEvent, State,
     StateView, WatchTable, permits,
@@ -485,6 +486,7 @@ impl Replica {
                 propagation.record(age_ms * 1000);
             }
             let is_sequential = makes_sequential(&command.action);
+            let revision = state.kv().map(Store::revision);
             let applied = state.apply(zxid, command);
             if let Some(draft) = draft {
                 self.audit.add_applied(draft, zxid, &applied);
@@ -495,6 +497,10 @@ impl Replica {
             self.metrics
                 .lock_directories
                 .on_changes(&applied.changes, is_sequential, &state, now);
+            if let Some((store, before)) = state.kv().zip(revision) {
+                let locks = &self.metrics.lock_directories;
+                locks.on_events(store, before + 1, now);
+            }
             if let Some((witness, command)) = witnessed {
                 witness.on_apply(zxid, term, Some(command), None, &state);
             }

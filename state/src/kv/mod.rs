@@ -188,6 +188,12 @@ impl Store {
         self.lease_keys.get(&lease).into_iter().flatten()
     }
 
+    /// These keys as they are now, in order, whoever asks.
+    pub fn pairs(&self, keys: &Keys) -> impl Iterator<Item = Pair> + use<'_> {
+        let found = self.versions.at(keys, self.revision());
+        found.map(|version| version().pair())
+    }
+
     /// All events from `revision` on, in order; `None` if some of them are gone. They stay for a moment after a
     /// compaction, until they are swept.
     pub fn events_from(&self, revision: i64) -> Option<impl Iterator<Item = Event<'_>>> {

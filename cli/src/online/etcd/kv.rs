@@ -4,8 +4,7 @@ use std::io::Read as _;
 
 use bytes::Bytes;
 use quorate_etcd::wire::{
-    DeleteRangeRequest, DeleteRangeResponse, KeyValue, LeaseTimeToLiveRequest,
-    LeaseTimeToLiveResponse, PutRequest, PutResponse,
+    DeleteRangeRequest, DeleteRangeResponse, KeyValue, PutRequest, PutResponse,
 };
 use quorate_state::kv::Keys;
 
@@ -16,12 +15,12 @@ use crate::online::verb::*;
 /// More than any server takes.
 const VALUE_BYTES_MAX: u64 = 16 << 20;
 
-/// Read, write and watch the keys of etcd's clients, and see who holds their locks
+/// Read, write and watch the keys of etcd's clients
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate kv put /app/limit 100\n  \
     quorate kv get /app/ --prefix\n  \
-    quorate kv who /locks/job --endpoint https://etcd1:2379 --ca ca.pem --auth etcd:user:password\n\n\
+    quorate kv watch /app/ --prefix --endpoint https://etcd1:2379 --ca ca.pem --auth etcd:user:password\n\n\
     A user of etcd's logs in by --auth etcd:user:password.\n\n\
     Exit codes:\n  \
     2  bad arguments\n  \
@@ -59,12 +58,6 @@ enum Verb {
         #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
         since: Option<i64>,
     },
-    /// Show who holds a lock or leads an election of etcd's, and who waits
-    Who {
-        /// As `etcdctl lock` or `elect` has it: the keys NAME/LEASE are its line
-        #[arg(id = "NAME")]
-        name: String,
-    },
 }
 
 #[derive(clap::Args)]
@@ -89,7 +82,7 @@ impl Which {
 
 #[derive(Serialize)]
 struct Shown {
-    /// `put` or `delete` of an event; `holds` or `waits` in a line.
+    /// `put` or `delete` of an event.
     #[serde(skip_serializing_if = "Option::is_none")]
     state: Option<&'static str>,
     key: String,
@@ -132,21 +125,6 @@ columns!(Shown: |it|
     "LEASE" => it.lease.as_deref().unwrap_or_default(),
     "VALUE" => it.value());
 
-#[derive(Serialize)]
-struct Seat {
-    #[serde(flatten)]
-    shown: Shown,
-    /// What is left of its lease.
-    lease_seconds: Option<i64>,
-}
-
-columns!(Seat: |it|
-    "STATE" => it.shown.state.unwrap_or_default(),
-    "KEY" => it.shown.key,
-    "TOKEN" => it.shown.create_revision,
-    "LEASE" => it.lease_seconds.map_or(String::new(), |seconds| format!("{seconds}s")),
-    "VALUE" => it.shown.value());
-
 pub(crate) async fn run(cli: &Cli, given: &Kv) -> Result<(), Failure> {
     let etcd = Etcd::connect(&cli.options, given.endpoint.as_deref()).await?;
     match &given.verb {
@@ -154,18 +132,7 @@ pub(crate) async fn run(cli: &Cli, given: &Kv) -> Result<(), Failure> {
         Verb::Put { key, value } => put(cli, &etcd, key, value.as_deref()).await,
         Verb::Del(which) => delete(cli, &etcd, which).await,
         Verb::Watch { which, since } => watch(cli, &etcd, which, since.unwrap_or(0)).await,
-        Verb::Who { name } => who(cli, &etcd, name).await,
     }
-}
-
-async fn all(etcd: &Etcd, keys: Keys) -> Result<Vec<KeyValue>, Failure> {
-    let mut all = Vec::new();
-    let listed = etcd.list(keys, async |_, page| {
-        all.extend(page.kvs);
-        Ok(())
-    });
-    listed.await?;
-    Ok(all)
 }
 
 fn no_key(which: &Which) -> Failure {
@@ -173,7 +140,7 @@ fn no_key(which: &Which) -> Failure {
 }
 
 async fn get(cli: &Cli, etcd: &Etcd, which: &Which) -> Result<(), Failure> {
-    let found = all(etcd, which.keys()).await?;
+    let found = etcd.all(which.keys()).await?;
     match (&found[..], cli.output.format) {
         (_, _) if which.prefix => cli.output.rows(
             &found
@@ -249,31 +216,4 @@ async fn watch(cli: &Cli, etcd: &Etcd, which: &Which, since: i64) -> Result<(), 
             cli.output.event(&shown, &escaped(line.trim_end()))?;
         }
     }
-}
-
-async fn who(cli: &Cli, etcd: &Etcd, name: &str) -> Result<(), Failure> {
-    let mut line = all(etcd, Keys::with_prefix(format!("{name}/").into())).await?;
-    line.sort_by_key(|kv| kv.create_revision);
-    let mut seats = Vec::new();
-    for kv in &line {
-        let request = LeaseTimeToLiveRequest {
-            id: kv.lease,
-            keys: false,
-        };
-        let lease: LeaseTimeToLiveResponse = etcd
-            .call("/etcdserverpb.Lease/LeaseTimeToLive", &request)
-            .await?;
-        let shown = Shown::of(Some(if seats.is_empty() { "holds" } else { "waits" }), kv);
-        seats.push(Seat {
-            shown,
-            lease_seconds: (lease.ttl >= 0).then_some(lease.ttl),
-        });
-    }
-    if seats.is_empty() {
-        say(&format!(
-            "nobody holds {0}: there are no keys {0}/LEASE",
-            escaped(name)
-        ));
-    }
-    cli.output.rows(&seats)
 }

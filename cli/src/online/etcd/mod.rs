@@ -5,7 +5,8 @@ pub(super) mod kv;
 
 use quorate_etcd::client::{Client, Code, Responses, Status};
 use quorate_etcd::wire::{
-    Message, RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+    KeyValue, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, Message, RangeRequest,
+    RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use quorate_state::kv::Keys;
 use tokio::time::timeout;
@@ -122,6 +123,16 @@ impl Etcd {
         }
     }
 
+    async fn all(&self, keys: Keys) -> Result<Vec<KeyValue>, Failure> {
+        let mut all = Vec::new();
+        let listed = self.list(keys, async |_, page| {
+            all.extend(page.kvs);
+            Ok(())
+        });
+        listed.await?;
+        Ok(all)
+    }
+
     async fn watch(
         &self,
         keys: Keys,
@@ -157,6 +168,31 @@ impl Etcd {
             }
         }
     }
+}
+
+/// The keys of those who hold or wait for the lock or election `name`, in their order, each with its lease's time to live.
+pub(super) async fn line(
+    options: &Options,
+    urls: Option<&str>,
+    name: &str,
+) -> Result<Vec<(KeyValue, Option<i64>)>, Failure> {
+    let etcd = Etcd::connect(options, urls).await?;
+    let mut keys = etcd
+        .all(Keys::with_prefix(format!("{name}/").into()))
+        .await?;
+    keys.sort_by_key(|kv| kv.create_revision);
+    let mut line = Vec::new();
+    for kv in keys {
+        let request = LeaseTimeToLiveRequest {
+            id: kv.lease,
+            keys: false,
+        };
+        let lease: LeaseTimeToLiveResponse = etcd
+            .call("/etcdserverpb.Lease/LeaseTimeToLive", &request)
+            .await?;
+        line.push((kv, (lease.ttl >= 0).then_some(lease.granted_ttl)));
+    }
+    Ok(line)
 }
 
 fn host_and_port(address: &str) -> (&str, Option<u16>) {

@@ -1,30 +1,63 @@
 //! `quorate who`
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use super::super::cluster::clients;
 use super::escaped;
 use super::line::{Line, Seat};
+use crate::online::contexts::unless_empty;
+use crate::online::etcd;
 use crate::online::verb::*;
 
 /// Show who holds a lock, a permit or leadership, and who waits for it
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate who /jobs/backup\n  \
+    quorate who etcd:/jobs/backup    that of etcdctl lock, elect, or Go's concurrency\n  \
     quorate who /jobs/backup -o json | jq -r '.[] | select(.state == \"holds\") | .identity'\n\n\
     The token grows with every holder; holders of other libraries have none. LEASE is how long the\n\
     holder's session lives without a word from it. Names are those that the clients have given\n\
     themselves: Curator's are addresses. ADDRESS is there if servers answer the word cons\n\
-    (4lw.commands.whitelist).\n\n\
+    (4lw.commands.whitelist). Of etcd's, IDENTITY is the key's value, TOKEN its create revision, and\n\
+    SESSION its lease.\n\n\
     Exit code 0 if it is a lock, also if nobody holds it; 6 if there is none.")]
 pub(crate) struct Who {
-    /// A lock, semaphore or election, of quorate, Curator, kazoo, go-zookeeper or ZooKeeper's recipes
+    /// A lock, semaphore or election, of quorate, Curator, kazoo, go-zookeeper or ZooKeeper's recipes; or etcd:NAME
     #[arg(id = "PATH")]
     path: String,
+    /// For etcd:NAME: where etcd's API is, of Quorate or of etcd [default: the hosts of --server, at port 2379]
+    #[arg(long, value_name = "URL,..", env = unless_empty("QUORATE_ENDPOINT"), hide_env_values = true)]
+    endpoint: Option<String>,
 }
 
 pub(crate) async fn run(cli: &Cli, given: &Who) -> Result<(), Failure> {
-    let line = Line::read(cli.client().await?, &given.path).await?;
+    let shown = match given.path.strip_prefix("etcd:") {
+        Some(name) => of_keys(cli, given.endpoint.as_deref(), name).await?,
+        None => of_znodes(cli, &given.path).await?,
+    };
+    if shown.is_empty() {
+        say(&format!("nobody holds {}", escaped(&given.path)));
+    }
+    cli.output.rows(&shown)
+}
+
+async fn of_keys(cli: &Cli, endpoint: Option<&str>, name: &str) -> Result<Vec<Shown>, Failure> {
+    let line = etcd::line(&cli.options, endpoint, name).await?;
+    let shown = line.iter().enumerate().map(|(place, (kv, ttl))| Shown {
+        state: if place == 0 { "holds" } else { "waits" },
+        identity: String::from_utf8_lossy(&kv.value).into_owned(),
+        token: (place == 0).then_some(kv.create_revision.unsigned_abs()),
+        since: None,
+        lease_seconds: ttl.map(|ttl| Duration::from_secs(ttl.unsigned_abs()).as_secs_f64()),
+        address: None,
+        session: (kv.lease != 0).then(|| format!("{:x}", kv.lease)),
+        znode: format!("etcd:{}", String::from_utf8_lossy(&kv.key)),
+    });
+    Ok(shown.collect())
+}
+
+async fn of_znodes(cli: &Cli, path: &str) -> Result<Vec<Shown>, Failure> {
+    let line = Line::read(cli.client().await?, path).await?;
     let holders = line.holders.iter().map(|seat| Shown::of("holds", seat));
     let waiting = line.waiting.iter().map(|seat| Shown::of("waits", seat));
     let mut shown: Vec<_> = holders.chain(waiting).collect();
@@ -42,10 +75,7 @@ pub(crate) async fn run(cli: &Cli, given: &Who) -> Result<(), Failure> {
             }
         }
     }
-    if shown.is_empty() {
-        say(&format!("nobody holds {}", escaped(&given.path)));
-    }
-    cli.output.rows(&shown)
+    Ok(shown)
 }
 
 pub(super) fn time(time: SystemTime) -> String {
@@ -57,13 +87,13 @@ struct Shown {
     state: &'static str,
     identity: String,
     token: Option<u64>,
-    since: String,
+    since: Option<String>,
     /// The timeout of its session.
     lease_seconds: Option<f64>,
     /// Where its client is connected from, if servers tell.
     address: Option<String>,
     session: Option<String>,
-    /// The path of its znode.
+    /// The path of its znode, or `etcd:` and its key.
     znode: String,
 }
 
@@ -73,7 +103,7 @@ impl Shown {
             state,
             identity: seat.identity.clone(),
             token: seat.token,
-            since: time(seat.since),
+            since: Some(time(seat.since)),
             lease_seconds: seat.lease.map(|lease| lease.as_secs_f64()),
             address: None,
             session: seat.session.map(|session| session.to_string()),
@@ -86,7 +116,7 @@ columns!(Shown: |it|
     "STATE" => it.state,
     "IDENTITY" => cell(&Some(&it.identity).filter(|identity| !identity.is_empty())),
     "TOKEN" => cell(&it.token),
-    "SINCE" => it.since,
+    "SINCE" => cell(&it.since),
     "LEASE" => cell(&it.lease_seconds.map(|seconds| format!("{seconds}s"))),
     "ADDRESS" => cell(&it.address),
     "SESSION" => cell(&it.session));
