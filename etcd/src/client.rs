@@ -84,6 +84,15 @@ impl Client {
             config.alpn_protocols = vec![b"h2".to_vec()];
             stream = stream.connect_tls(Arc::new(config), name).await?;
         }
+        Self::over(stream, origin).await
+    }
+
+    /// On a connection to `origin` that somebody else has made.
+    ///
+    /// # Errors
+    ///
+    /// It has ended.
+    pub async fn over(stream: Stream, origin: Uri) -> io::Result<Self> {
         let (reader, writer) = stream.into_split();
         let mut builder = Builder::new(TokioExecutor::new());
         builder
@@ -150,8 +159,22 @@ impl Client {
         path: &'static str,
         request: &impl Message,
     ) -> Result<Responses<A>, Status> {
-        let requests = stream::iter([Format::Protobuf.encode(request)]).chain(stream::pending());
-        let mut request = self.request(requests);
+        self.converse(path, std::slice::from_ref(request)).await
+    }
+
+    /// The same with several.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::call`].
+    pub async fn converse<A>(
+        &self,
+        path: &'static str,
+        requests: &[impl Message],
+    ) -> Result<Responses<A>, Status> {
+        let encode = |request| Format::Protobuf.encode(request);
+        let requests: Vec<Bytes> = requests.iter().map(encode).collect();
+        let mut request = self.request(stream::iter(requests).chain(stream::pending()));
         // Or a server that has lost the others would keep it open, and say nothing.
         request
             .metadata_mut()

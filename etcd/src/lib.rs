@@ -8,6 +8,10 @@ mod authority;
 mod call;
 pub mod client;
 mod errors;
+mod executor;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 mod gateway;
 mod grpc;
 mod pages;

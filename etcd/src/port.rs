@@ -13,14 +13,15 @@ use bytes::BytesMut;
 use http::{Request, Response, header};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use quorate_server::clients::socket;
 use quorate_server::config::Config;
 use quorate_server::network::tls::PlainClients;
-use quorate_server::network::{Listener, ReadHalf, Stream, SystemNetwork};
+use quorate_server::network::{Listener, Network, ReadHalf, Stream};
 use quorate_server::services::Services;
 use quorate_server::system::log_limit::LogLimit;
+use quorate_server::tasks::{self, on_this_host};
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -31,6 +32,7 @@ use tonic::body::Body;
 
 use crate::authority::{AnyAuthority, PREFACE};
 use crate::call::{Api, Peer};
+use crate::executor::{self, Executor};
 use crate::{gateway, grpc, pages};
 
 /// Calls under way on one connection. A client for Go has only one, for everything.
@@ -60,14 +62,14 @@ impl EtcdPort {
     /// # Errors
     ///
     /// The address, and why it cannot be had.
-    pub fn open(config: &Config) -> Result<Self, (SocketAddr, io::Error)> {
+    pub fn open(network: &dyn Network, config: &Config) -> Result<Self, (SocketAddr, io::Error)> {
         let (server, servers) = watch::channel(None);
         let listen = |address| {
-            let listener = socket::listen(&SystemNetwork, config, address);
+            let listener = socket::listen(network, config, address);
             let bound = listener.and_then(|listener| Ok((listener.local_addr()?, listener)));
             let (address, listener) = bound.map_err(|error| (address, error))?;
             tracing::info!(%address, "etcd's clients are answered");
-            Ok(tokio::spawn(serve(listener, address.port(), servers)))
+            Ok(tasks::spawn(serve(listener, address.port(), servers)))
         };
         let task = config.etcd.address.map(listen).transpose()?;
         Ok(Self { server, task })
@@ -158,7 +160,7 @@ async fn admit(listener: &Listener, api: &Arc<Api>, connections: &TaskTracker) {
             continue;
         };
         let (api, leave, refusals) = (Arc::clone(api), leave.child_token(), Arc::clone(&refusals));
-        connections.spawn(async move {
+        connections.spawn(on_this_host(async move {
             let _slot = slot;
             match converse(stream, address, api, leave).await {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -169,7 +171,7 @@ async fn admit(listener: &Listener, api: &Arc<Api>, connections: &TaskTracker) {
                 Err(error) => tracing::debug!(peer = %address, %error, "a connection at etcd's port has ended"),
                 Ok(()) => {}
             }
-        });
+        }));
     }
 }
 
@@ -203,14 +205,15 @@ async fn converse(
     let reader = AnyAuthority::new(Cursor::new(first).chain(reader), is_http2);
     let io = TokioIo::new(tokio::io::join(reader, writer));
     let service = service_fn(move |request| route(Arc::clone(&peer), request));
-    let builder = builder();
+    let (executor, mut calls) = executor::new();
+    let builder = builder(executor);
     let connection = builder.serve_connection(io, service);
     tokio::pin!(connection);
     let ended = tokio::select! {
-        ended = &mut connection => ended,
+        ended = calls.beside(connection.as_mut()) => ended,
         () = leave.cancelled() => {
             connection.as_mut().graceful_shutdown();
-            timeout(STOP_PATIENCE, connection).await.unwrap_or(Ok(()))
+            timeout(STOP_PATIENCE, calls.beside(connection)).await.unwrap_or(Ok(()))
         }
     };
     ended.map_err(io::Error::other)
@@ -227,8 +230,8 @@ async fn first_words(reader: &mut ReadHalf) -> io::Result<BytesMut> {
     Ok(first)
 }
 
-fn builder() -> auto::Builder<TokioExecutor> {
-    let mut builder = auto::Builder::new(TokioExecutor::new());
+fn builder(executor: Executor) -> auto::Builder<Executor> {
+    let mut builder = auto::Builder::new(executor);
     builder
         .http1()
         .timer(TokioTimer::new())

@@ -32,7 +32,7 @@ struct Table {
     revision: i64,
     count: usize,
     last_watcher: u64,
-    watchers: HashMap<u64, Owned>,
+    watchers: BTreeMap<u64, Owned>,
     /// By what they watch. Single keys are looked up; of ranges, each that begins no later than a key is tried.
     of_key: HashMap<Bytes, BTreeSet<(u64, i64)>>,
     of_range: BTreeMap<Keys, BTreeSet<(u64, i64)>>,
@@ -41,7 +41,7 @@ struct Table {
 /// The watches of one [`Watcher`], by their ids.
 #[derive(Default)]
 struct Owned {
-    watches: HashMap<i64, Watch>,
+    watches: BTreeMap<i64, Watch>,
     /// Those with something noted, in their turn.
     due: VecDeque<i64>,
     wake: Arc<Notify>,

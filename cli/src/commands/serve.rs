@@ -9,6 +9,7 @@ use quorate_etcd::EtcdPort;
 use quorate_server::admin::port::AdminPort;
 use quorate_server::build;
 use quorate_server::config::{Config, ConfigWarning};
+use quorate_server::network::SystemNetwork;
 use quorate_server::storage::DataDir;
 use quorate_server::system::threads;
 use quorate_server::{Server, StartError};
@@ -81,7 +82,7 @@ async fn serve(config: Config, stop_with_stdin: bool) -> Result<Exit, Failure> {
     let patience =
         Duration::from_millis(u64::from(config.tick_ms) * u64::from(config.init_limit_ticks));
     let waits_for_others = config.is_ensemble() && !DataDir::is_used(&config.data_dir);
-    let etcd = EtcdPort::open(&config).map_err(|(address, error)| {
+    let etcd = EtcdPort::open(&SystemNetwork, &config).map_err(|(address, error)| {
         failure!(Bind: "etcd's clients cannot be served at {address} ({error}): stop what has that port, or name \
             another by etcdPort or --etcd-port")
     })?;

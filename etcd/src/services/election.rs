@@ -3,6 +3,7 @@
 //! Most clients make the same keys by themselves, and both kinds exclude each other.
 
 use bytes::Bytes;
+use quorate_server::tasks;
 use quorate_state::kv::{
     Answer, Compare, Delete, Done, Error, Keys, Op, Pair, Put, Range, Relation, Request, Sort,
     SortBy, Target, Txn,
@@ -154,7 +155,7 @@ async fn win(
         .concat(),
     );
     // In a task, so that a key which is made after the caller has gone is deleted as well.
-    let entering = tokio::spawn(Place::take(call.clone(), key.clone(), value, lease));
+    let entering = tasks::spawn(Place::take(call.clone(), key.clone(), value, lease));
     let mut place = entering
         .await
         .map_err(|error| Status::internal(error.to_string()))??;
@@ -235,7 +236,7 @@ impl Drop for Place {
             let (call, key) = (self.call.clone(), self.key.clone());
             let leave = only_if(key.clone(), Target::Mod(self.created_at), delete(key));
             // If this fails, the key goes with its lease.
-            tokio::spawn(async move { call.write(leave).await.ok() });
+            tasks::spawn(async move { call.write(leave).await.ok() });
         }
     }
 }

@@ -231,7 +231,7 @@ impl Server {
                 clock.monotonic_ms(),
             ),
             connections: Arc::new(ConnectionSlots::new(config)),
-            kv: KvRequests::default(),
+            kv: KvRequests::new(Arc::clone(randomness)),
             drain: Drain::default(),
             others: Others::default(),
             authentication: Arc::new(Authentication::new(config, &random(&**randomness))),

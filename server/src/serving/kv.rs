@@ -2,6 +2,7 @@
 //!
 //! Commands take the same way to the log as those of ZooKeeper's clients, within the same bounds, and get there once.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use super::room::Writes;
 use super::services::Services;
 use crate::consensus::leadership::Leadership;
 use crate::replica::budget::Admission;
-use crate::system::random::{Randomness as _, SystemRandomness};
+use crate::system::random::Randomness;
 
 /// How long a request may wait for a majority, as in etcd.
 const PATIENCE: Duration = Duration::from_secs(7);
@@ -56,11 +57,13 @@ pub struct KvRequests {
     read_indexes: AtomicU64,
     confirmed: tokio::sync::Mutex<(u64, Zxid)>,
     why_not_open: Mutex<String>,
+    randomness: Arc<dyn Randomness>,
 }
 
-impl Default for KvRequests {
-    fn default() -> Self {
+impl KvRequests {
+    pub(crate) fn new(randomness: Arc<dyn Randomness>) -> Self {
         Self {
+            randomness,
             units: Semaphore::new(UNITS_MAX),
             read_indexes: AtomicU64::new(0),
             confirmed: tokio::sync::Mutex::new((0, Zxid::ZERO)),
@@ -213,7 +216,7 @@ impl Services {
     async fn opening(&self) -> Option<Request> {
         let Err(why) = self.consensus.all_know_kv().await else {
             let mut secret = vec![0; 32];
-            SystemRandomness.fill(&mut secret);
+            self.kv.randomness.fill(&mut secret);
             return Some(Request::Open {
                 secret: Secret(secret.into()),
             });
