@@ -28,7 +28,7 @@ pub(crate) struct AnyAuthority<R> {
     frames: Option<Frames>,
 }
 
-struct Frames {
+pub(crate) struct Frames {
     head: Vec<u8>,
     /// Bytes of the present frame.
     left: usize,
@@ -75,7 +75,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for AnyAuthority<R> {
 }
 
 impl Frames {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             head: Vec::with_capacity(HEAD_BYTES),
             left: PREFACE.len(),
@@ -84,7 +84,7 @@ impl Frames {
         }
     }
 
-    fn pass(&mut self, bytes: &mut [u8]) {
+    pub(crate) fn pass(&mut self, bytes: &mut [u8]) {
         let mut at = 0;
         while let Some(byte) = bytes.get_mut(at) {
             if self.left == 0 {

@@ -183,7 +183,7 @@ fn delete_of(request: DeleteRangeRequest) -> Delete {
     }
 }
 
-fn txn_of(request: TxnRequest) -> Result<Txn, Status> {
+pub(crate) fn txn_of(request: TxnRequest) -> Result<Txn, Status> {
     let ops = |ops: Vec<RequestOp>| ops.into_iter().map(op_of).collect::<Result<_, _>>();
     Ok(Txn {
         compare: request

@@ -3,7 +3,7 @@
 mod auth;
 mod election;
 mod import;
-mod kv;
+pub(crate) mod kv;
 mod lease;
 mod maintenance;
 mod watch;

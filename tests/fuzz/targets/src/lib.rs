@@ -16,6 +16,8 @@ pub mod peers;
 pub mod recipes;
 pub mod state;
 
+pub use quorate_etcd::fuzzing::request as etcd_request;
+
 /// One target.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
@@ -42,7 +44,7 @@ const OPEN_TO_ALL: u64 = 100_000_000;
 const INSIDE: u64 = 20_000_000;
 
 /// All targets, those that matter most first.
-pub const ALL: [Target; 21] = [
+pub const ALL: [Target; 22] = [
     target("frame_stream", client_port::frame_stream, OPEN_TO_ALL, 128),
     target("handshake", client_port::handshake, OPEN_TO_ALL, 96),
     target("jute_request", client_port::jute_request, OPEN_TO_ALL, 192),
@@ -51,6 +53,7 @@ pub const ALL: [Target; 21] = [
     target("four_letter", client_port::four_letter, OPEN_TO_ALL, 128),
     // Signatures take time: it cannot be run as often as the others that are open to all.
     target("certificates", certificates::certificates, INSIDE, 1024),
+    target("etcd_request", etcd_request, INSIDE, 512),
     target("response", client_port::response, INSIDE, 192),
     target("client_session", client::client_session, INSIDE, 384),
     target("state_machine", state::state_machine, INSIDE, 512),
