@@ -111,6 +111,21 @@ pub enum Canary {
     PingNotCounted,
     /// A session ends before it has been silent for its timeout.
     ExpiryTooEarly,
+    // etcd's API.
+    /// Progress is told before the events that it covers (etcd #15220).
+    ProgressBeforeEvents,
+    /// An event is lost between those of the past and those to come (Xline #677).
+    EventLostBeforeLive,
+    /// A watch from exactly the compacted revision is refused (kine #747).
+    StartAtCompactedRefused,
+    /// A read at a compacted revision gets the newest keys (kine #215).
+    CompactedReadAnswered,
+    /// The header of a read at an old revision has that revision (kine #771).
+    OldRevisionInHeader,
+    /// A server reads without having caught up.
+    RangeWithoutReadIndex,
+    /// A lease ends half a second before its time.
+    LeaseEndsEarly,
     // What operators do. All but the last two were so in the first release.
     /// The addresses in the log are dialled though no file names them.
     AddressesOfTheLog,

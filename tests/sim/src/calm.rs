@@ -25,6 +25,7 @@ pub fn settings(servers: u64) -> Settings {
         linearizable_reads: false,
         heartbeat_ms: 50,
         sync_ms: (1, 1),
+        has_etcd: false,
     }
 }
 

@@ -81,6 +81,8 @@ enum Weather {
     Services,
     /// As before, and so do servers.
     ServicesAndPartitions,
+    /// There are clients of etcd's API, and servers lag.
+    Etcd,
     /// Operators do these things, to an ensemble that has begun like this.
     Operators(Beginning, &'static [Act]),
 }
@@ -142,13 +144,14 @@ impl Weather {
             }
             Self::SnapshotsAndPartitions => (&[(F::Partition, 8_000), (F::Slow, 10_000)], often),
             Self::FailingSyncs => (&[(F::SyncFails, 4_000), (F::PowerCutOfMany, 8_000)], drawn),
-            Self::Slow => (&[(F::Slow, 5_000), (F::Partition, 20_000)], drawn),
+            Self::Slow | Self::Etcd => (&[(F::Slow, 5_000), (F::Partition, 20_000)], drawn),
             Self::CutOffClients => (&[(F::ClientsCutOff, 4_000), (F::Slow, 10_000)], drawn),
         };
         plan.settings.snapshot_entries = snapshot_entries;
         let is_drawn = |class: &F| !faults.iter().any(|(planned, _)| planned == class);
         plan.faults.retain(|(class, _)| is_drawn(class));
         plan.faults.extend(faults);
+        plan.settings.has_etcd = matches!(self, Self::Etcd);
         match self {
             Self::Calm => plan.faults.clear(),
             Self::Far => plan.weather.latency_ms = (1, 20),
@@ -208,6 +211,13 @@ const PLANTED: &[(Canary, Weather)] = {
         (C::HolderGoesOn, W::Services),
         (C::PingNotCounted, W::ServicesAndPartitions),
         (C::ExpiryTooEarly, W::Services),
+        (C::ProgressBeforeEvents, W::Etcd),
+        (C::EventLostBeforeLive, W::Etcd),
+        (C::StartAtCompactedRefused, W::Etcd),
+        (C::CompactedReadAnswered, W::Etcd),
+        (C::OldRevisionInHeader, W::Etcd),
+        (C::RangeWithoutReadIndex, W::Etcd),
+        (C::LeaseEndsEarly, W::Etcd),
         (C::EmptyDiskVotes, life(Three, &[Act::WipeWhileBehind])),
         (C::AddressesOfTheLog, life(Three, &[Act::TestCopy])),
         (C::AloneWhateverTheLines, life(One, &[Act::GrowWhileDown])),
@@ -356,6 +366,7 @@ fn vagueness(what: &str) -> u8 {
         "differ after",
         "does not start",
         "works under",
+        "etcd's API",
     ];
     match says_it_all.iter().any(|it| what.contains(it)) {
         _ if names_promise => 1,

@@ -236,6 +236,9 @@ impl Ensemble {
                 format!("{other}={address}:2888:3888:participant;{address}:{CLIENT_PORT}"),
             ));
         }
+        if settings.has_etcd {
+            overrides.extend(crate::etcd::settings(CLIENT_PORT));
+        }
         let mut config = configure(overrides);
         // Smaller than a file may ask for, so that segments come and go.
         config.log_segment_bytes = settings.log_segment_bytes;

@@ -8,6 +8,7 @@ pub mod clock;
 pub mod disk;
 pub mod distance;
 pub mod ensemble;
+pub mod etcd;
 pub mod nemesis;
 pub mod network;
 pub mod operators;

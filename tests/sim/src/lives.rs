@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
+use quorate_sim::etcd::Counts;
 use quorate_sim::operators::{self, Act, Beginning, Plan, Seen};
 use quorate_sim::verdict::Verdict;
 
@@ -53,6 +54,7 @@ struct Sum {
     acts: BTreeMap<Act, u64>,
     acknowledged: u64,
     applied: u64,
+    etcd: Counts,
 }
 
 #[expect(clippy::print_stdout, reason = "what was asked for")]
@@ -67,6 +69,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         }
         sum.acknowledged += verdict.seen.acknowledged;
         sum.applied += verdict.seen.applied;
+        sum.etcd += verdict.seen.etcd;
     });
     let sum = &swept.sum;
     let acts = sum
@@ -87,6 +90,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         swept.violations,
         swept.seconds,
     );
+    println!("{}", sum.etcd);
     let is_long = swept.seeds >= SEEDS_FOR_ALL;
     let is_drawn = arguments.acts.is_empty() && arguments.beginning.is_none();
     let mut missing = Act::ALL.to_vec();

@@ -19,6 +19,8 @@ pub struct Settings {
     pub heartbeat_ms: u32,
     /// The time that a sync takes.
     pub sync_ms: (u64, u64),
+    /// Whether the servers have etcd's API, and clients of it.
+    pub has_etcd: bool,
 }
 
 quorate_checker::listed! {
@@ -108,6 +110,7 @@ impl Plan {
                 u32::try_from(tick_ms / 10).unwrap_or(50)
             },
             sync_ms: one_of(&mut random, &[(0, 0), (0, 2), (1, 10)]),
+            has_etcd: has_etcd(seed),
         };
         let weather = Weather {
             latency_ms: one_of(&mut random, &[(0, 0), (0, 1), (0, 3), (1, 20)]),
@@ -143,6 +146,11 @@ impl Plan {
             },
         }
     }
+}
+
+/// One run in four has.
+pub(crate) fn has_etcd(seed: u64) -> bool {
+    seed % 4 == 3
 }
 
 /// Any of these.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_etcd::EtcdPort;
 use quorate_server::config::{Config, Override};
 use quorate_server::environment::Environment;
 use quorate_server::network::Network;
@@ -194,8 +195,11 @@ async fn run(
         }
     };
     tokio::pin!(stopped);
+    let etcd = EtcdPort::open(&*environment.network, &config);
+    let etcd = etcd.map_err(|(_, error)| Exit::failed(&error))?;
     let mut server = Server::start_in(environment, config, Links::default()).await?;
     loop {
+        etcd.serves(Some(server.services()));
         let running = Arc::new(server);
         *status.lock() = Status::Up(Arc::clone(&running));
         let gives_way = tokio::select! {
@@ -209,7 +213,9 @@ async fn run(
         let Some(ending) = Arc::into_inner(running) else {
             return Err(Exit::failed(&"somebody holds on to the server"));
         };
+        etcd.serves(None);
         if !gives_way {
+            etcd.close().await;
             let stopping = tokio::time::timeout(STOP_PATIENCE, ending.shutdown()).await;
             let in_time = stopping.map_err(|_| Exit::failed(&"it did not stop within a minute"));
             return in_time?.map_err(|why| Exit::failed(&why));

@@ -11,8 +11,10 @@ use quorate_checker::history::{CreateKind, History};
 use quorate_checker::{Report, check};
 use quorate_server::network::Network;
 use quorate_workload::{Dice, Manners, Raw, Recorder, Servers, Workload};
+use tokio::sync::watch;
 
 use crate::ensemble::Ensemble;
+use crate::etcd;
 use crate::nemesis::Nemesis;
 use crate::network::{FIRST_CLIENT, SimNetwork};
 use crate::plan::Plan;
@@ -43,6 +45,7 @@ pub struct Seen {
     pub faulty: Duration,
     /// Comparisons of replicas, entry by entry.
     pub digests: u64,
+    pub etcd: etcd::Counts,
     pub report: Report,
     /// Kept if somebody asks for it.
     pub history: History,
@@ -74,7 +77,9 @@ async fn live(plan: Plan, trace: Trace) -> Seen {
         0 => 0,
         services => services + 1,
     };
-    let mut nemesis = Nemesis::new(&plan, CLIENTS + service_nodes, trace.clone());
+    let first_of_etcd = CLIENTS + service_nodes;
+    let of_etcd = first_of_etcd..first_of_etcd + etcd::CLIENTS * u32::from(plan.settings.has_etcd);
+    let mut nemesis = Nemesis::new(&plan, of_etcd.end, trace.clone());
     let broken = |what: &str| trace.violation(what.to_owned());
     let recorder = trace.recorder();
     let servers = ensemble.ids().into_iter();
@@ -102,6 +107,9 @@ async fn live(plan: Plan, trace: Trace) -> Seen {
         let (recorder, trace) = (recorder.clone(), trace.clone());
         Recipes::start(seed, count, FIRST_SERVICE, &network, &ids, recorder, trace)
     });
+    let ledger = ensemble.witnesses.ledger.clone();
+    let (_, told) = watch::channel(servers.clone());
+    let mut of_etcd = etcd::Clients::start(of_etcd.map(of_client), &told, &ledger, plan.seed);
 
     nemesis.torment(&mut ensemble, faulty).await;
 
@@ -136,6 +144,15 @@ async fn live(plan: Plan, trace: Trace) -> Seen {
             broken("the clients did not settle");
         }
     }
+    if plan.settings.has_etcd {
+        tokio::select! {
+            biased;
+            () = of_etcd.settle() => {}
+            _ = nemesis.tend(&mut ensemble, CONVERGENCE, |_| false) => {
+                broken("etcd's API: a lease does not end, or a watch is not told of the last revision");
+            }
+        }
+    }
     let agree = |ensemble: &Ensemble| {
         let applied = ensemble.applied();
         let newest = applied.values().max().copied();
@@ -168,6 +185,7 @@ async fn live(plan: Plan, trace: Trace) -> Seen {
     Seen {
         faulty,
         digests: compared.digests,
+        etcd: ledger.judge(),
         report,
         history,
     }

@@ -8,6 +8,7 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use quorate_checker::{Tally, Thresholds};
+use quorate_sim::etcd::Counts;
 use quorate_sim::plan::FaultClass;
 use quorate_sim::recipes::{GRANTED_MEANWHILE, LOCK_LOST};
 use quorate_sim::run::{self, Seen};
@@ -31,6 +32,7 @@ struct Sum {
     tally: Tally,
     faulty: Duration,
     digests: u64,
+    etcd: Counts,
 }
 
 #[expect(clippy::print_stdout, reason = "what was asked for")]
@@ -42,6 +44,7 @@ pub(crate) fn run(arguments: &Sweep) -> ExitCode {
         sum.tally.add(&verdict.seen.report.tally);
         sum.faulty += verdict.seen.faulty;
         sum.digests += verdict.seen.digests;
+        sum.etcd += verdict.seen.etcd;
     });
     let (sum, tally) = (&swept.sum, &swept.sum.tally);
     let shortfalls = thresholds(swept.seeds).shortfalls(tally);
@@ -70,6 +73,7 @@ pub(crate) fn run(arguments: &Sweep) -> ExitCode {
         swept.violations,
         swept.seconds,
     );
+    println!("{}", sum.etcd);
     #[expect(clippy::cast_precision_loss, reason = "counts of what was done")]
     let figures = [
         ("sim-hours", hours, "cluster-hours"),
@@ -79,9 +83,12 @@ pub(crate) fn run(arguments: &Sweep) -> ExitCode {
         ("watch-deliveries", tally.events_checked as f64, "events"),
         ("sessions", tally.sessions_opened as f64, "sessions"),
         ("digests", sum.digests as f64, "comparisons"),
+        ("etcd-answers", sum.etcd.answers as f64, "answers"),
+        ("etcd-events", sum.etcd.events as f64, "events"),
         ("grants", tally.grants as f64, "grants"),
     ];
-    arguments.finish(&swept, "run", &figures, shortfalls.is_empty())
+    let is_enough = shortfalls.is_empty() && (swept.seeds < SEEDS_FOR_LOCKS || sum.etcd.has_all());
+    arguments.finish(&swept, "run", &figures, is_enough)
 }
 
 /// Runs a seed, and ends the process with its number if that does not end.

@@ -13,11 +13,13 @@ use quorate_protocol::Zxid;
 use quorate_server::replica::Witness;
 use quorate_state::{Command, Configuration, State};
 
+use crate::etcd::Ledger;
 use crate::trace::Trace;
 
 /// The entries that all servers have applied. Clones share them.
 #[derive(Clone)]
 pub struct Witnesses {
+    pub ledger: Ledger,
     seen: Arc<Mutex<Seen>>,
     trace: Trace,
 }
@@ -52,6 +54,7 @@ pub struct Comparisons {
 impl Witnesses {
     pub fn new(trace: Trace) -> Self {
         Self {
+            ledger: Ledger::new(trace.clone()),
             seen: Arc::default(),
             trace,
         }
@@ -114,6 +117,7 @@ impl Witness for ServersWitness {
         }
         let Some(known) = seen.entries.get(&zxid.0).copied() else {
             seen.entries.insert(zxid.0, seal);
+            self.all.ledger.on_apply(Some(zxid.0 - 1), zxid.0, after);
             let entry = match (command, configuration) {
                 (Some(command), _) => LogEntry::of_command(zxid, term, command),
                 (None, Some(configuration)) => {

@@ -31,5 +31,7 @@ fn the_same_seed_gives_the_same_life() {
     let (once, again) = (live(7, &Act::ALL), live(7, &Act::ALL));
     assert_eq!(once.seen.story, again.seen.story);
     assert_eq!(once.hash, again.hash);
+    assert_eq!(once.violations, Vec::<String>::new());
+    assert!(once.seen.etcd.answers > 50, "{}", once.seen.etcd);
     assert_ne!(once.hash, live(8, &Act::ALL).hash, "another seed");
 }

@@ -79,3 +79,12 @@ fn services_are_given_what_they_were_promised_and_that_again_in_a_replay() {
     assert_eq!((verdict.hash, verdict.events), (again.hash, again.events));
     assert_eq!(verdict.seen.history, again.seen.history);
 }
+
+#[test]
+fn etcds_clients_are_told_what_a_naive_model_says_and_that_again_in_a_replay() {
+    let (once, again) = (run(3), run(3));
+    assert_eq!(once.violations, Vec::<String>::new());
+    let judged = once.seen.etcd;
+    assert!(judged.answers > 100 && judged.events > 20, "{judged}");
+    assert_eq!((once.hash, once.events), (again.hash, again.events));
+}

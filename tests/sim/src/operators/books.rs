@@ -16,6 +16,7 @@ use quorate_protocol::Zxid;
 use quorate_server::replica::Witness;
 use quorate_state::{Action, Command, Configuration, State, Write};
 
+use crate::etcd::Ledger;
 use crate::trace::Trace;
 
 /// A disk: a new one has a new number.
@@ -78,6 +79,7 @@ struct Inner {
 /// Clones are the same books.
 #[derive(Clone)]
 pub struct Books {
+    pub ledger: Ledger,
     inner: Arc<Mutex<Inner>>,
     trace: Trace,
 }
@@ -96,6 +98,7 @@ impl Books {
             ..Inner::default()
         };
         Self {
+            ledger: Ledger::new(trace.clone()),
             inner: Arc::new(Mutex::new(inner)),
             trace,
         }
@@ -421,6 +424,11 @@ impl Witness for OnDisk {
                 self.server, zxid.0
             ));
         }
+        let before = inner.entries[now].before;
+        let before = (inner.entries[before].zxid + 1 == zxid.0).then_some(before);
+        let number = |entry: usize| i64::try_from(entry).unwrap_or(i64::MAX);
+        let ledger = &self.books.ledger;
+        ledger.on_apply(before.map(number), number(now), after);
         if let Some(path) = created(command.as_ref()) {
             inner.created.entry(path).or_insert(now);
         }

@@ -38,6 +38,8 @@ pub struct Habits {
     pub reconfig_enabled: bool,
     /// The lines have names rather than addresses.
     pub has_names: bool,
+    /// The servers have etcd's API.
+    pub has_etcd: bool,
 }
 
 /// Where a server is, as a `server.N` line says it.
@@ -263,6 +265,9 @@ impl Machine {
         ];
         let lines = self.file.lines.iter();
         overrides.extend(lines.map(|(id, line)| ("quorate.server", format!("{id}={line}"))));
+        if habits.has_etcd {
+            overrides.extend(crate::etcd::settings(self.client_port));
+        }
         let mut config = configure(overrides);
         config.log_segment_bytes = SEGMENT_BYTES;
         config.snapshot_log_bytes = None;

@@ -26,8 +26,9 @@ pub use self::acts::Act;
 use self::machine::Habits;
 use self::operator::Operator;
 use self::said::Said;
+use crate::etcd;
 use crate::network::{SimNetwork, Weather};
-use crate::plan::one_of;
+use crate::plan::{has_etcd, one_of};
 use crate::trace::Trace;
 use crate::verdict::{Verdict, play};
 
@@ -90,6 +91,7 @@ impl Plan {
                 standalone_enabled: random.random_bool(0.8),
                 reconfig_enabled,
                 has_names: random.random_bool(0.5),
+                has_etcd: has_etcd(seed),
             },
             trouble_ms,
         }
@@ -110,6 +112,7 @@ pub struct Seen {
     pub acts: BTreeMap<Act, u64>,
     pub acknowledged: u64,
     pub applied: u64,
+    pub etcd: etcd::Counts,
 }
 
 /// Lives a life.
@@ -137,6 +140,13 @@ async fn live(plan: Plan, trace: Trace, said: Said) -> Seen {
         plan.beginning, plan.habits, plan.trouble_ms
     ));
     operator.begin(plan.beginning).await;
+    let (ledger, told) = (
+        operator.books.ledger.clone(),
+        operator.strings[0].subscribe(),
+    );
+    let count = etcd::CLIENTS * u32::from(plan.habits.has_etcd);
+    let networks = (0..count).map(|_| operator.network_of_client());
+    let _of_etcd = etcd::Clients::start(networks, &told, &ledger, plan.seed);
     let mut acts = BTreeMap::new();
     for _ in 0..plan.acts {
         if let Some(act) = operator.act(&plan.kinds).await {
@@ -153,6 +163,7 @@ async fn live(plan: Plan, trace: Trace, said: Said) -> Seen {
         acts,
         acknowledged,
         applied,
+        etcd: ledger.judge(),
     }
 }
 
