@@ -51,7 +51,7 @@ ensemble *arguments:
 upgrade commit:
     test -e target/released/{{commit}}/Cargo.toml || git worktree add --force --detach target/released/{{commit}} {{commit}}
     cd target/released/{{commit}} && cargo build --locked -p quorate-cli --target-dir target
-    QUORATE_RELEASED="$PWD/target/released/{{commit}}/target/debug/quorate" cargo test -p quorate-tests --test ensemble -- upgrade::
+    QUORATE_RELEASED="$PWD/target/released/{{commit}}/target/debug/quorate" cargo test -p quorate-tests --test ensemble --test etcd -- upgrade:: a_released_server
 
 # ZooKeeper's servers are replaced by Quorate's under running clients, so many times, and back
 switch times="5":

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 use std::thread;
 
 use quorate_tests::http;
-use quorate_tests::this_test::{assert_has, until};
+use quorate_tests::this_test::{assert_has, skip_unless, until};
 use serde_json::{Value, json};
 
 use crate::gateway::{Gateway, base64, ensemble, list, number, revision, started};
@@ -295,4 +295,39 @@ fn a_restored_backup_has_the_keys_no_leases_and_no_revision_that_was_given_out_b
         .watch(&json!({ "key": base64("lost"), "start_revision": seen + 1 }))
         .next();
     assert_eq!(number(&ended["compact_revision"]), revision(&all));
+}
+
+/// `just upgrade COMMIT` names its binary.
+#[test]
+fn a_released_server_keeps_the_api_closed_and_is_refused_once_that_has_opened() {
+    let Some(released) = std::env::var_os("QUORATE_RELEASED") else {
+        let reason = "QUORATE_RELEASED names no released binary; see `just upgrade`";
+        return skip_unless("QUORATE_UPGRADE", reason);
+    };
+    let mut ensemble = ensemble(3);
+    ensemble.launch(3).program = Some(released.clone().into());
+    ensemble.start().unwrap();
+    let one = Gateway::of(&ensemble, 1);
+    until(|| match http::get(one.address, "/health") {
+        Ok(answer) if answer.body.contains("server 3 runs a release without it") => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    ensemble.stop(3).unwrap();
+    ensemble.launch(3).program = None;
+    ensemble.spawn(3).unwrap();
+    one.until_healthy();
+    assert_eq!(one.put("a", "1"), 2);
+
+    ensemble.kill(3);
+    ensemble.lose_data(3).unwrap();
+    ensemble.launch(3).program = Some(released.into());
+    ensemble.spawn(3).unwrap();
+    until(|| {
+        let logs = [1, 2, 3].map(|id| ensemble.log(id)).concat();
+        logs.contains("update the older one")
+            .then_some(())
+            .ok_or(logs)
+    });
+    one.until_healthy();
+    assert_eq!(one.put("a", "2"), 3);
 }

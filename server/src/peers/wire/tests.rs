@@ -389,6 +389,12 @@ fn requests_on_the_control_lane_have_the_bytes_of_version_1_and_no_piece_is_take
 
 /// These are newer than the first release. They have the names of the fields, so that others can be
 /// added.
+/// Its entries and snapshots have their samples in `state/tests/formats`.
+#[test]
+fn what_is_new_in_version_2_has_the_bytes_that_it_first_had() {
+    check_bytes(Kind::Request, 48, &PeerRequest::KnowsKv, b"\xa7KnowsKv");
+}
+
 #[test]
 fn the_fields_of_a_status_keep_their_names() {
     let asked = StatusAsked {
