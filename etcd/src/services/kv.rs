@@ -78,8 +78,9 @@ pub(super) async fn range_stream(
 ) -> Result<(), Status> {
     let request = streams.only().await?;
     let is_serializable = request.serializable;
+    let has_order = request.sort_order != 0;
     let range = range_of(request)?;
-    if range.sort != Sort::default()
+    if has_order && range.sort != Sort::default()
         || (range.mod_revisions, range.create_revisions) != ((0, 0), (0, 0))
     {
         return Err(Status::unimplemented(

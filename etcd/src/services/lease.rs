@@ -109,6 +109,9 @@ pub(super) async fn leases(call: Call, _: Empty) -> Result<LeaseLeasesResponse, 
     let (revision, leases) = call.look(|store| {
         store.check_served()?;
         store.auth().check_user(&call.caller)?;
+        for id in store.leases().keys() {
+            store.check_lease(&call.caller, *id, Access::Read)?;
+        }
         Ok((
             store.revision(),
             store
