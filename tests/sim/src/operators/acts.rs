@@ -497,6 +497,7 @@ impl Operator {
             let files = self.copy(machine);
             let copy = self.new_machine();
             self.put_back(copy, &files);
+            self.books.try_out(self.machines[copy].disk_id);
             copies.insert(id, copy);
         }
         let lines = self.lines_of(&copies);

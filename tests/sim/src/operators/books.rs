@@ -60,6 +60,8 @@ pub struct Acknowledged {
 
 #[derive(Default)]
 struct Inner {
+    /// Disks of a copy that is tried out. No client renews a lease there, so the ledger is not told of them.
+    trials: Vec<DiskId>,
     entries: Vec<Entry>,
     known: BTreeMap<Entry, usize>,
     /// By zxid and digest of the state after it.
@@ -123,6 +125,11 @@ impl Books {
     /// A disk now holds what another one does, or held when it was copied.
     pub fn copy(&self, from: Held, to: DiskId) {
         self.inner.lock().held.insert(to, from.0);
+    }
+
+    /// A disk is of an ensemble that has no clients.
+    pub fn try_out(&self, disk: DiskId) {
+        self.inner.lock().trials.push(disk);
     }
 
     /// The contents of a disk.
@@ -428,7 +435,9 @@ impl Witness for OnDisk {
         let before = (inner.entries[before].zxid + 1 == zxid.0).then_some(before);
         let number = |entry: usize| i64::try_from(entry).unwrap_or(i64::MAX);
         let ledger = &self.books.ledger;
-        ledger.on_apply(before.map(number), number(now), after);
+        if !inner.trials.contains(&self.disk) {
+            ledger.on_apply(before.map(number), number(now), after);
+        }
         if let Some(path) = created(command.as_ref()) {
             inner.created.entry(path).or_insert(now);
         }
