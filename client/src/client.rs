@@ -13,8 +13,8 @@ use crate::environment::{Clock, Process, Randomness};
 #[cfg(doc)]
 use crate::error::Reason;
 use crate::operation::{
-    Authenticate, Children, ChildrenCount, Create, Delete, Ephemerals, Exists, Get, GetAcl,
-    Reconfigure, Set, SetAcl, Sync, Watch, WhoAmI,
+    Authenticate, Changes, Children, ChildrenAfter, ChildrenCount, Create, Delete, Ephemerals,
+    Exists, Get, GetAcl, Reconfigure, Set, SetAcl, Sync, Watch, WhoAmI,
 };
 use crate::read_many::ReadMany;
 use crate::session::lease::LeaseInstant;
@@ -356,7 +356,8 @@ impl Client {
         Get::new(self, path)
     }
 
-    /// Reads the names of a znode's children, in no particular order, and its stat.
+    /// Reads the names of a znode's children, and its stat. Quorate sorts them. For very many see
+    /// [`Client::children_in_pages`].
     ///
     /// Takes its place when it is sent or awaited. Cancel safe.
     ///
@@ -367,6 +368,30 @@ impl Client {
     #[doc(alias = "get_children")]
     pub fn children(&self, path: &str) -> Children {
         Children::new(self, path)
+    }
+
+    /// Reads a page of a znode's children: those whose names come after `name`, which is empty for the first.
+    ///
+    /// Takes its place when it is sent or awaited. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::children`], and [`Reason::Unimplemented`] from other servers than Quorate.
+    pub fn children_after(&self, path: &str, name: &str) -> ChildrenAfter {
+        ChildrenAfter::new(self, path, name)
+    }
+
+    /// Reads what has happened to a znode after the write `since`, such as an earlier [`Client::last_zxid`], and
+    /// which children have come and gone. See [`Changes::recursive`]. What this client could not read then is left out.
+    ///
+    /// Takes its place when it is sent or awaited. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// [`Reason::TooOld`]; [`Reason::BadArguments`] if there has been no such write; [`Reason::Unimplemented`] from
+    /// other servers than Quorate; those of a lost connection or session.
+    pub fn changes(&self, path: &str, since: Zxid) -> Changes {
+        Changes::new(self, path, since)
     }
 
     /// Reads a znode's stat; `None` if there is no such znode.

@@ -176,6 +176,12 @@ pub enum Reason {
     /// In a transaction: undone or not attempted, because another operation failed.
     #[error("undone, because another operation of the transaction failed")]
     RolledBack,
+    /// A list is longer than the server's `quorate.answerBytesMax`, or reads in one request are.
+    #[error("the answer would be too large: list in pages, or read less at once")]
+    AnswerTooLarge,
+    /// The server no longer has all changes since that write.
+    #[error("the server has forgotten changes since then: read all anew")]
+    TooOld,
     /// The server is at fault, and does not say whether the request was applied.
     #[error("the server failed")]
     ServerFault,

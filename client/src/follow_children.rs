@@ -1,7 +1,9 @@
 //! The children of one znode, followed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
+
+use quorate_protocol::{EventType, Zxid};
 
 use crate::client::Client;
 use crate::error::{Error, Reason};
@@ -39,6 +41,8 @@ pub struct FollowedChildren {
     client: Client,
     path: String,
     names: BTreeSet<String>,
+    /// Of many names: the changes after this write are read, instead of all of them again.
+    since: Option<Zxid>,
     /// Fires when the names have to be read again; `None`: now.
     watcher: Option<Watcher>,
     /// The session of the last read is over: the next read is for the one after it, if there is one.
@@ -75,8 +79,9 @@ impl IntoFuture for FollowChildren {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let (names, watcher) = read(&self.client, &self.path).await?;
+            let (names, watcher, since) = read(&self.client, &self.path).await?;
             Ok(FollowedChildren {
+                since,
                 client: self.client,
                 path: self.path,
                 names,
@@ -113,38 +118,92 @@ impl FollowedChildren {
                 }
                 self.is_lost = false;
             }
-            let names = match read(&self.client, &self.path).await {
-                Ok((names, watcher)) => {
-                    self.watcher = Some(watcher);
-                    names
-                }
+            match self.refresh().await {
+                Ok(change) if change == ChildrenChange::default() => {}
+                Ok(change) => return Some(Ok(change)),
                 Err(error) => {
                     self.is_lost = error.needs_new_session();
                     return Some(Err(error));
                 }
-            };
-            let change = ChildrenChange {
-                came: names.difference(&self.names).cloned().collect(),
-                went: self.names.difference(&names).cloned().collect(),
-            };
-            self.names = names;
-            if change != ChildrenChange::default() {
-                return Some(Ok(change));
             }
+        }
+    }
+
+    async fn refresh(&mut self) -> Result<ChildrenChange, Error> {
+        if let Some(since) = self.since {
+            match self.catch_up(since).await {
+                Err(Error::Refused { .. }) => {}
+                caught_up => return caught_up,
+            }
+        }
+        let (names, watcher, since) = read(&self.client, &self.path).await?;
+        let change = ChildrenChange {
+            came: names.difference(&self.names).cloned().collect(),
+            went: self.names.difference(&names).cloned().collect(),
+        };
+        (self.names, self.watcher, self.since) = (names, Some(watcher), since);
+        Ok(change)
+    }
+
+    /// Reads only who has come and gone.
+    async fn catch_up(&mut self, mut since: Zxid) -> Result<ChildrenChange, Error> {
+        let watch = self.client.children_after(&self.path, "").limit(0).watch();
+        let (_, watcher) = watch.await?;
+        let (mut is_there, mut more) = (BTreeMap::new(), true);
+        while more {
+            let history = self.client.changes(&self.path, since).await?;
+            (since, more) = (history.up_to, history.more);
+            for (event, _) in history.changes {
+                if let Some((_, name)) = event
+                    .path
+                    .rsplit_once('/')
+                    .filter(|_| event.path != self.path)
+                {
+                    is_there.insert(name.to_owned(), event.kind == EventType::NodeCreated);
+                }
+            }
+        }
+        let mut change = ChildrenChange::default();
+        for (name, is_there) in is_there {
+            if is_there && self.names.insert(name.clone()) {
+                change.came.push(name);
+            } else if !is_there && self.names.remove(&name) {
+                change.went.push(name);
+            }
+        }
+        (self.watcher, self.since) = (Some(watcher), Some(since));
+        Ok(change)
+    }
+}
+
+/// The names, a watch for their changes, and where they are many the write to ask for those from.
+type Read = (BTreeSet<String>, Watcher, Option<Zxid>);
+
+async fn read(client: &Client, path: &str) -> Result<Read, Error> {
+    loop {
+        match list(client, path).await {
+            Err(error) if error.is(Reason::NoNode) => {}
+            listed => return listed,
+        }
+        if let (None, watcher) = client.exists(path).watch().await? {
+            return Ok((BTreeSet::new(), watcher, None));
         }
     }
 }
 
-/// Reads the names, with a watch for changes.
-async fn read(client: &Client, path: &str) -> Result<(BTreeSet<String>, Watcher), Error> {
-    loop {
-        match client.children(path).watch().await {
-            Ok(((names, _), watcher)) => return Ok((names.into_iter().collect(), watcher)),
-            Err(error) if error.is(Reason::NoNode) => {}
-            Err(error) => return Err(error),
+async fn list(client: &Client, path: &str) -> Result<Read, Error> {
+    match client.children_after(path, "").watch().await {
+        Ok((page, watcher)) if !page.more => Ok((page.names.into_iter().collect(), watcher, None)),
+        // What changes while the pages are read fires the watch, and is put right then.
+        Ok((_, watcher)) => {
+            let since = client.last_zxid();
+            let names = client.children_in_pages(path).rest().await?;
+            Ok((names.into_iter().collect(), watcher, Some(since)))
         }
-        if let (None, watcher) = client.exists(path).watch().await? {
-            return Ok((BTreeSet::new(), watcher));
+        Err(error) if error.is(Reason::Unimplemented) => {
+            let ((names, _), watcher) = client.children(path).watch().await?;
+            Ok((names.into_iter().collect(), watcher, None))
         }
+        Err(error) => Err(error),
     }
 }

@@ -168,6 +168,7 @@ impl Bench {
             wait_limit,
             send_by: wait_limit.map(|wait_limit| self.now() + wait_limit),
             was_sent: false,
+            is_extension: op.is_extension(),
             interest,
             reply: Some(reply),
         });

@@ -79,8 +79,8 @@
 //!   to go by.
 //! - **Watches.** [One-shot](operation::Get::watch) with a read, [for good](Client::watch) as a
 //!   stream, the [children](Client::follow_children) of a znode, or a whole
-//!   [subtree in memory](Client::tree). Where something may have been missed, a
-//!   [gap](watch::Gap) says so.
+//!   [subtree in memory](Client::tree). After a lost connection they [catch up](Client::changes); where
+//!   something may have been missed, a [gap](watch::Gap) says so.
 //! - **Dropping a future** at any point is safe: a request that was not sent is not made, of one that
 //!   was only the answer is lost. Dropping a watch takes it away; dropping the last [`Client`] ends
 //!   the session.
@@ -128,6 +128,7 @@ mod four_letter;
 pub mod fuzzing;
 pub mod metrics;
 pub mod operation;
+mod pages;
 mod read_many;
 mod recursive;
 mod sasl;
@@ -148,6 +149,7 @@ pub use dial::{DialError, Step, Stranger, TlsFault};
 pub use error::{Error, Outcome, Reason, Target};
 pub use follow_children::{ChildrenChange, FollowChildren, FollowedChildren};
 pub use four_letter::FourLetterWords;
+pub use pages::ChildPages;
 pub use quorate_protocol::types::PathError;
 pub use quorate_protocol::{AclEntry, EventType, Perms, SessionId, Stat, Zxid, digest_id};
 pub use read_many::{Read, ReadMany};

@@ -1,15 +1,24 @@
-//! Operations of several requests: paths with all their parents, and whole subtrees.
+//! Paths with all their parents, and whole subtrees: in one transaction where servers have one, otherwise in steps.
 
 use crate::client::Client;
 use crate::error::{Error, Reason};
 use crate::operation::Sent;
+use crate::pages::ChildPages;
 
 /// Requests under way at a time, of one such call.
 const PIPELINED: usize = 256;
+/// Deletes in one transaction. Servers do nothing else while they apply one.
+const BATCH: usize = 500;
+/// Bytes of paths in one, far from what a request may have (`jute.maxbuffer`, 1 MiB).
+const BATCH_BYTES: usize = 256 << 10;
+/// Transactions under way.
+const BATCHES_PIPELINED: usize = 4;
+/// Others may create znodes below what is deleted; who never stops has to be stopped first.
+const ROUNDS: usize = 16;
 
 impl Client {
     /// Makes sure that a znode exists, and all above it: persistent, empty, open to everybody where
-    /// they did not exist.
+    /// they did not exist. On Quorate they are created in one transaction.
     ///
     /// Cancel safe: what was created stays. Safe to repeat.
     ///
@@ -24,16 +33,21 @@ impl Client {
         }
         let ends = path.char_indices().skip(1).filter(|(_, c)| *c == '/');
         let ends = ends.map(|(at, _)| at).chain([path.len()]);
-        let creates: Vec<Sent<_>> = ends
-            .map(|end| self.create(&path[..end], b"").idempotent().send())
-            .collect();
+        let paths: Vec<&str> = ends.map(|end| &path[..end]).collect();
+        let all = paths.iter().fold(self.transaction(), |all, path| {
+            all.create(path, b"").if_missing()
+        });
+        match all.idempotent().await {
+            // A client that may not create the parents may still find them there.
+            Err(Error::Refused { .. } | Error::TooLarge { .. }) => {}
+            done => return done.map(drop),
+        }
+        let create = |path: &&str| self.create(path, b"").idempotent().send();
         let mut result = Ok(());
-        for create in creates {
+        for create in paths.iter().map(create).collect::<Vec<_>>() {
             result = match create.await {
-                Err(error) if error.is(Reason::NodeExists) => Ok(()),
-                // A client that may not create the parents may still find them there.
-                Err(error) => Err(error),
-                Ok(_) => Ok(()),
+                Err(error) if !error.is(Reason::NodeExists) => Err(error),
+                _ => Ok(()),
             };
         }
         result
@@ -48,78 +62,207 @@ impl Client {
     ///
     /// [`Reason::NoNode`] if the znode itself does not exist, and those of any read.
     pub async fn list_recursive(&self, path: &str) -> Result<Vec<String>, Error> {
-        let (children, _) = self.children(path).await?;
         let mut all = vec![path.to_owned()];
-        all.extend(children.iter().map(|name| join(path, name)));
-        let mut next = 1;
+        let (mut next, mut has_pages) = (0, true);
         while next < all.len() {
-            let end = all.len().min(next + PIPELINED);
-            let batch: Vec<_> = all[next..end]
-                .iter()
-                .map(|path| self.children(path).send())
+            let batch = all[next..].iter().take(PIPELINED);
+            let batch: Vec<_> = batch
+                .map(|path| self.all_children(path, has_pages))
                 .collect();
-            for (offset, read) in batch.into_iter().enumerate() {
+            for read in batch {
                 match read.await {
-                    Ok((names, _)) => {
-                        let parent = all[next + offset].clone();
+                    Ok(names) => {
+                        let parent = all[next].clone();
                         all.extend(names.iter().map(|name| join(&parent, name)));
                     }
+                    Err(error) if error.is(Reason::Unimplemented) && has_pages => {
+                        has_pages = false;
+                        break;
+                    }
                     // Gone meanwhile.
-                    Err(error) if error.is(Reason::NoNode) => {}
+                    Err(error) if error.is(Reason::NoNode) && next > 0 => {}
                     Err(error) => return Err(error),
                 }
+                next += 1;
             }
-            next = end;
         }
         Ok(all)
     }
 
-    /// Deletes a znode and all below it, children before their parents. Not atomic: what others
-    /// create meanwhile is deleted as well, or makes it fail with [`Reason::NotEmpty`] when it goes
-    /// on for too long. That there is no such znode is success.
+    /// Their first page, or all of them, are asked for at once.
+    fn all_children(&self, path: &str, in_pages: bool) -> Sent<Vec<String>> {
+        if !in_pages {
+            let sent = self.children(path).send();
+            return Sent::driven(async move { Ok(sent.await?.0) });
+        }
+        let (first, client, path) = (
+            self.children_after(path, "").send(),
+            self.clone(),
+            path.to_owned(),
+        );
+        Sent::driven(async move {
+            let mut page = first.await?;
+            if let Some(last) = page.names.last().filter(|_| page.more) {
+                let rest = ChildPages::after(&client, &path, last).rest();
+                page.names.extend(rest.await?);
+            }
+            Ok(page.names)
+        })
+    }
+
+    /// Deletes a znode and all below it, children before their parents. That there is no such znode is success.
+    ///
+    /// On Quorate up to 10,000 znodes go in one transaction; [`Transaction::delete_recursive`] insists on that.
+    /// Otherwise it is not atomic: what others create meanwhile is deleted as well, or makes it fail with
+    /// [`Reason::NotEmpty`] when it goes on for too long.
     ///
     /// Cancel safe: what was deleted stays deleted. Safe to repeat.
     ///
     /// # Errors
     ///
     /// Those of any write.
+    ///
+    /// [`Transaction::delete_recursive`]: crate::Transaction::delete_recursive
     #[doc(alias = "deletingChildrenIfNeeded")]
     pub async fn delete_recursive(&self, path: &str) -> Result<(), Error> {
-        const ROUNDS: usize = 8;
+        self.delete_recursive_with(path, |_| {}).await
+    }
+
+    /// As [`Client::delete_recursive`]. `progress` is told now and then how many more znodes are gone, at least.
+    ///
+    /// # Errors
+    ///
+    /// The same.
+    pub async fn delete_recursive_with(
+        &self,
+        path: &str,
+        mut progress: impl FnMut(usize),
+    ) -> Result<(), Error> {
+        match self.delete_subtrees(path, &mut progress).await {
+            // One by one takes fewer permissions, and no more of a server than ZooKeeper has.
+            Err(error) if error.reason().is_some() && !error.is(Reason::NotEmpty) => {}
+            done => return done,
+        }
         let mut result = Ok(());
         for _ in 0..ROUNDS {
-            let all = match self.list_recursive(path).await {
+            let mut all = match self.list_recursive(path).await {
                 Err(error) if error.is(Reason::NoNode) => return Ok(()),
                 all => all?,
             };
-            result = self.delete_all(&all).await;
-            match &result {
-                Err(error) if error.is(Reason::NotEmpty) => {}
-                _ => break,
+            all.reverse();
+            result = self.delete_all(&all, &mut progress).await;
+            if !result
+                .as_ref()
+                .is_err_and(|error| error.is(Reason::NotEmpty))
+            {
+                break;
             }
         }
         result
     }
 
-    async fn delete_all(&self, all: &[String]) -> Result<(), Error> {
-        let mut result = Ok(());
-        let paths: Vec<&String> = all.iter().rev().collect();
-        for batch in paths.chunks(PIPELINED) {
-            let deletes: Vec<_> = batch
+    /// What is too large for one transaction loses a page of its children first, again and again.
+    async fn delete_subtrees(
+        &self,
+        top: &str,
+        progress: &mut impl FnMut(usize),
+    ) -> Result<(), Error> {
+        // Each with the fewest children that it was seen with, and how often it has had no fewer since.
+        let entry = |paths: Vec<String>| (paths, i32::MAX, 0);
+        let mut pending = vec![entry(vec![top.to_owned()])];
+        while let Some((mut paths, fewest, in_vain)) = pending.pop() {
+            let all = paths
                 .iter()
-                .map(|path| self.delete(path).idempotent().send())
-                .collect();
-            for delete in deletes {
-                match delete.await {
-                    Ok(()) => {}
-                    Err(error) if error.is(Reason::NoNode) => {}
-                    Err(error) => result = Err(error),
+                .fold(self.transaction(), |all, path| all.delete_recursive(path));
+            match all.idempotent().await {
+                Ok(_) => progress(paths.len()),
+                Err(error) if !error.is(Reason::NotEmpty) || in_vain == ROUNDS => {
+                    return Err(error);
+                }
+                Err(_) if paths.len() > 1 => {
+                    let half = paths.split_off(paths.len() / 2);
+                    pending.extend([entry(half), entry(paths)]);
+                }
+                Err(_) => {
+                    let page = match self.children_after(&paths[0], "").limit(BATCH).await {
+                        Err(error) if error.is(Reason::NoNode) => continue,
+                        page => page?,
+                    };
+                    let mut children: Vec<_> = page
+                        .names
+                        .iter()
+                        .map(|name| join(&paths[0], name))
+                        .collect();
+                    children.truncate(batch_length(&children));
+                    pending.push(match page.stat.num_children {
+                        count if count < fewest => (paths, count, 0),
+                        _ => (paths, fewest, in_vain + 1),
+                    });
+                    pending.push(entry(children));
                 }
             }
-            result.clone()?;
+        }
+        Ok(())
+    }
+
+    async fn delete_all(
+        &self,
+        mut paths: &[String],
+        progress: &mut impl FnMut(usize),
+    ) -> Result<(), Error> {
+        while !paths.is_empty() {
+            let mut sent = Vec::new();
+            while !paths.is_empty() && sent.len() < BATCHES_PIPELINED {
+                let (batch, others) = paths.split_at(batch_length(paths));
+                let deletes = batch
+                    .iter()
+                    .fold(self.transaction(), |all, path| all.delete(path));
+                sent.push((batch, deletes.idempotent().send()));
+                paths = others;
+            }
+            for (batch, deletes) in sent {
+                match deletes.await {
+                    Ok(_) => {}
+                    // All or none: what another client has changed meanwhile stands in the way of the others.
+                    Err(Error::Refused { .. } | Error::TooLarge { .. }) => {
+                        self.delete_singly(batch).await?
+                    }
+                    Err(error) => return Err(error),
+                }
+                progress(batch.len());
+            }
+        }
+        Ok(())
+    }
+
+    async fn delete_singly(&self, paths: &[String]) -> Result<(), Error> {
+        let deletes = paths
+            .iter()
+            .map(|path| self.delete(path).idempotent().send());
+        let mut result = Ok(());
+        for delete in deletes.collect::<Vec<_>>() {
+            match delete.await {
+                // Rather another reason than that a child was not permitted to go, or has come.
+                Err(error)
+                    if !error.is(Reason::NoNode)
+                        && (result.is_ok() || !error.is(Reason::NotEmpty)) =>
+                {
+                    result = Err(error);
+                }
+                _ => {}
+            }
         }
         result
     }
+}
+
+fn batch_length(paths: &[String]) -> usize {
+    let mut bytes = 0;
+    let fits = |path: &&String| {
+        bytes += path.len() + 16;
+        bytes <= BATCH_BYTES
+    };
+    paths.iter().take(BATCH).take_while(fits).count().max(1)
 }
 
 /// The path of a child.
@@ -127,5 +270,19 @@ pub(crate) fn join(parent: &str, name: &str) -> String {
     match parent {
         "/" => format!("/{name}"),
         parent => format!("{parent}/{name}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_is_bounded_in_znodes_and_in_bytes_and_never_empty() {
+        let short = vec!["/a".to_owned(); 2 * BATCH];
+        assert_eq!(batch_length(&short), BATCH);
+        let long = vec!["x".repeat(BATCH_BYTES / 4); 10];
+        assert_eq!(batch_length(&long), 3);
+        assert_eq!(batch_length(&["x".repeat(2 * BATCH_BYTES)]), 1);
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_protocol::extension::{CheckStat, ExtendedWrite, Subtree};
 use quorate_protocol::multi::{MultiOp, MultiResult};
 use quorate_protocol::request::{Check, Delete, SetData};
 use quorate_protocol::{AclEntry, ErrorCode, OpCode, Request, Response, Stat};
@@ -51,18 +52,22 @@ struct Step {
 #[derive(Clone, Debug)]
 enum What {
     Check,
+    CheckAbsent,
+    CheckStat(Stat),
     Create { data: Bytes, plan: Plan },
+    CreateIfMissing { data: Bytes, plan: Plan },
     Set { data: Bytes },
     Delete,
+    DeleteRecursive,
 }
 
 impl What {
     fn word(&self) -> &'static str {
         match self {
-            Self::Check => "check",
-            Self::Create { .. } => "create",
+            Self::Check | Self::CheckAbsent | Self::CheckStat(_) => "check",
+            Self::Create { .. } | Self::CreateIfMissing { .. } => "create",
             Self::Set { .. } => "set",
-            Self::Delete => "delete",
+            Self::Delete | Self::DeleteRecursive => "delete",
         }
     }
 }
@@ -85,6 +90,8 @@ pub enum Done {
     Set(Stat),
     /// The znode was deleted.
     Deleted,
+    /// The znode is there, whether it was created or not.
+    Present,
 }
 
 impl Committed {
@@ -152,10 +159,44 @@ impl Transaction {
         self.step(path, What::Delete)
     }
 
+    /// Deletes a znode and all below it, if there is one. It takes DELETE on each of them, and fails with
+    /// [`Reason::NotEmpty`] if they are more than the server's `quorate.recursiveDeleteMax`.
+    ///
+    /// With this step or one of the next three, a transaction fails with [`Reason::Unimplemented`] unless all servers
+    /// are of Quorate, and know them.
+    pub fn delete_recursive(self, path: &str) -> Self {
+        self.step(path, What::DeleteRecursive)
+    }
+
+    /// A condition: there is no such znode. Otherwise it fails with [`Reason::NodeExists`].
+    pub fn check_absent(self, path: &str) -> Self {
+        self.step(path, What::CheckAbsent)
+    }
+
+    /// A condition: the znode has this stat, but for fields that are -1. Unlike a version, its `czxid` tells it from
+    /// one that was made anew. Otherwise it fails with [`Reason::BadVersion`].
+    pub fn check_stat(self, path: &str, stat: Stat) -> Self {
+        self.step(path, What::CheckStat(stat))
+    }
+
+    /// The last create does nothing where the znode exists. It is not sequential, and has no time to live.
+    pub fn if_missing(mut self) -> Self {
+        if let Some(step) = self.steps.last_mut()
+            && let What::Create { data, plan } = step.what.clone()
+        {
+            step.what = What::CreateIfMissing { data, plan };
+        } else {
+            self.misused = Some("if_missing follows a create");
+        }
+        self
+    }
+
     /// Of a check, set or delete: only if the znode has this version.
     pub fn if_version(mut self, version: i32) -> Self {
         match self.steps.last_mut() {
-            Some(step) if !matches!(step.what, What::Create { .. }) => step.version = version,
+            Some(step) if matches!(step.what, What::Check | What::Set { .. } | What::Delete) => {
+                step.version = version
+            }
             _ => self.misused = Some("if_version follows a check, a set or a delete"),
         }
         self
@@ -163,7 +204,7 @@ impl Transaction {
 
     fn plan(mut self, change: impl FnOnce(&mut Plan)) -> Self {
         match self.steps.last_mut().map(|step| &mut step.what) {
-            Some(What::Create { plan, .. }) => change(plan),
+            Some(What::Create { plan, .. } | What::CreateIfMissing { plan, .. }) => change(plan),
             _ => self.misused = Some("a kind of znode or an ACL follows a create"),
         }
         self
@@ -211,6 +252,29 @@ impl Transaction {
                 path: absolute(client, &target, &step.path)?,
                 version,
             }),
+            What::CheckAbsent => MultiOp::Extended(ExtendedWrite::CheckNotExists(Check {
+                path: absolute(client, &target, &step.path)?,
+                version,
+            })),
+            What::CheckStat(stat) => MultiOp::Extended(ExtendedWrite::CheckStat(CheckStat {
+                path: absolute(client, &target, &step.path)?,
+                version,
+                stat: *stat,
+            })),
+            What::DeleteRecursive => MultiOp::Extended(ExtendedWrite::RemoveRecursive(Subtree {
+                path: absolute(client, &target, &step.path)?,
+                limit: i32::MAX,
+            })),
+            What::CreateIfMissing { data, plan } => {
+                let path = plan.absolute(client, &target, &step.path)?;
+                let (Request::Create2(create) | Request::CreateContainer(create)) =
+                    plan.request(&target, path, data.clone())?
+                else {
+                    let what = "if_missing is not for a znode with a time to live";
+                    return Err(Error::InvalidArgument { target, what });
+                };
+                MultiOp::Extended(ExtendedWrite::CreateIfNotExists(create))
+            }
             What::Create { data, plan } => {
                 let path = plan.absolute(client, &target, &step.path)?;
                 match plan.request(&target, path, data.clone())? {
@@ -314,9 +378,15 @@ impl Prepare for Transaction {
                 MultiResult::Create2 { path, stat } => {
                     Done::Created(seen_created(client, &path, stat)?)
                 }
-                MultiResult::Delete => Done::Deleted,
+                MultiResult::Delete | MultiResult::Extended(OpCode::RemoveRecursive, _) => {
+                    Done::Deleted
+                }
+                MultiResult::Extended(OpCode::CreateIfNotExists, _) => Done::Present,
                 MultiResult::SetData(stat) => Done::Set(stat),
-                MultiResult::Check => Done::Checked,
+                MultiResult::Check
+                | MultiResult::Extended(OpCode::CheckNotExists | OpCode::CheckStat, _) => {
+                    Done::Checked
+                }
                 other => return Err(format!("{other:?} in a transaction")),
             })
         });

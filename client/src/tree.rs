@@ -44,8 +44,8 @@ pub enum Change {
         /// As it was.
         old: Node,
     },
-    /// All was read again after the connection had been lost, or after more had happened than could
-    /// be followed. What has changed since, which may be nothing.
+    /// All was read again, as the server could not tell what had happened while the connection was lost, or
+    /// while more happened than could be followed. What has changed since, which may be nothing.
     Resynced(Vec<Change>),
 }
 
@@ -195,7 +195,7 @@ impl Tree {
                 Ok(item) => self.note(item),
                 Err(_) => return None,
             }
-            while let Some(item) = self.watch.try_next() {
+            while let Some(item) = self.watch.next_at_hand() {
                 self.note(item);
             }
         }

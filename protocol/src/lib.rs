@@ -12,6 +12,7 @@
 
 pub mod error_code;
 pub mod event;
+pub mod extension;
 pub mod frame;
 pub mod handshake;
 pub mod header;

@@ -10,9 +10,11 @@ use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 
 use crate::error_code::ErrorCode;
+use crate::extension::{ExtendedRead, ExtendedWrite};
 use crate::jute;
 use crate::op::OpCode;
 use crate::request::{Check, Create, CreateTtl, Delete, SetData, Watched};
+use crate::response::Response;
 use crate::types::Stat;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -63,15 +65,35 @@ pub enum MultiOp {
     SetData(SetData),
     /// Answered without a body.
     Check(Check),
+    /// Answered as it is alone.
+    Extended(ExtendedWrite),
 }
 
-/// A read inside a multiRead. Its watch flag means nothing.
+/// A read inside a multiRead. Apache ZooKeeper takes only the first two.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadOp {
     /// Answered with data and stat.
     GetData(Watched),
     /// Answered with the names.
     GetChildren(Watched),
+    /// Answered with the stat.
+    Exists(Watched),
+    /// Answered with the names and the stat.
+    GetChildren2(Watched),
+    /// Answered as it is alone.
+    Extended(ExtendedRead),
+}
+
+impl ReadOp {
+    /// Whether it asks for a watch.
+    pub fn wants_watch(&self) -> bool {
+        match self {
+            Self::GetData(r) | Self::GetChildren(r) | Self::Exists(r) | Self::GetChildren2(r) => {
+                r.watch
+            }
+            Self::Extended(read) => read.wants_watch(),
+        }
+    }
 }
 
 /// The result of one operation in a multi or multiRead.
@@ -109,6 +131,8 @@ pub enum MultiResult<'a> {
     },
     /// `None` stands for 0: undone, because a later operation failed.
     Error(Option<ErrorCode>),
+    /// Of an operation that Apache ZooKeeper does not take here: its code, and its answer as if it were alone.
+    Extended(OpCode, Response<'a>),
 }
 
 /// An operation that may not stand where it stands.
@@ -141,7 +165,10 @@ pub(crate) fn decode_writes(body: &[u8]) -> Result<Vec<MultiOp>, jute::Error> {
             Some(OpCode::Delete) => MultiOp::Delete(jute::decode_next(body)?),
             Some(OpCode::SetData) => MultiOp::SetData(jute::decode_next(body)?),
             Some(OpCode::Check) => MultiOp::Check(jute::decode_next(body)?),
-            _ => return Err(not_allowed(op)),
+            Some(code) => MultiOp::Extended(
+                ExtendedWrite::decode_next(code, body)?.ok_or_else(|| not_allowed(op))?,
+            ),
+            None => return Err(not_allowed(op)),
         })
     })
 }
@@ -151,7 +178,12 @@ pub(crate) fn decode_reads(body: &[u8]) -> Result<Vec<ReadOp>, jute::Error> {
         Ok(match OpCode::from_code(op) {
             Some(OpCode::GetData) => ReadOp::GetData(jute::decode_next(body)?),
             Some(OpCode::GetChildren) => ReadOp::GetChildren(jute::decode_next(body)?),
-            _ => return Err(not_allowed(op)),
+            Some(OpCode::Exists) => ReadOp::Exists(jute::decode_next(body)?),
+            Some(OpCode::GetChildren2) => ReadOp::GetChildren2(jute::decode_next(body)?),
+            Some(code) => ReadOp::Extended(
+                ExtendedRead::decode_next(code, body)?.ok_or_else(|| not_allowed(op))?,
+            ),
+            None => return Err(not_allowed(op)),
         })
     })
 }
@@ -166,6 +198,10 @@ pub(crate) fn encode_writes(ops: &[MultiOp], out: &mut BytesMut) -> Result<(), j
             MultiOp::Delete(r) => encode_op(OpCode::Delete, r, out)?,
             MultiOp::SetData(r) => encode_op(OpCode::SetData, r, out)?,
             MultiOp::Check(r) => encode_op(OpCode::Check, r, out)?,
+            MultiOp::Extended(write) => {
+                jute::encode(&MultiHeader::request(write.op()), out)?;
+                write.encode(out)?;
+            }
         }
     }
     jute::encode(&MultiHeader::END, out)
@@ -176,6 +212,12 @@ pub(crate) fn encode_reads(ops: &[ReadOp], out: &mut BytesMut) -> Result<(), jut
         match op {
             ReadOp::GetData(r) => encode_op(OpCode::GetData, r, out)?,
             ReadOp::GetChildren(r) => encode_op(OpCode::GetChildren, r, out)?,
+            ReadOp::Exists(r) => encode_op(OpCode::Exists, r, out)?,
+            ReadOp::GetChildren2(r) => encode_op(OpCode::GetChildren2, r, out)?,
+            ReadOp::Extended(read) => {
+                jute::encode(&MultiHeader::request(read.op()), out)?;
+                read.encode(out)?;
+            }
         }
     }
     jute::encode(&MultiHeader::END, out)
@@ -215,6 +257,10 @@ pub(crate) fn encode_results(
                 header(OpCode::GetChildren, out)?;
                 jute::encode(children, out)?;
             }
+            MultiResult::Extended(op, response) => {
+                header(*op, out)?;
+                response.encode(out)?;
+            }
             MultiResult::Error(error) => {
                 let err = error.map_or(0, ErrorCode::code);
                 let header = MultiHeader {
@@ -229,14 +275,14 @@ pub(crate) fn encode_results(
     jute::encode(&MultiHeader::END, out)
 }
 
-pub(crate) fn decode_results(mut body: &[u8]) -> Result<Vec<MultiResult<'static>>, jute::Error> {
+pub(crate) fn decode_results(body: &mut &[u8]) -> Result<Vec<MultiResult<'static>>, jute::Error> {
     let mut results = Vec::new();
     loop {
-        let header: MultiHeader = jute::decode_next(&mut body)?;
+        let header: MultiHeader = jute::decode_next(body)?;
         if header.done {
             return Ok(results);
         }
-        results.push(decode_result(header.op, &mut body)?);
+        results.push(decode_result(header.op, body)?);
     }
 }
 
@@ -275,6 +321,11 @@ fn decode_result(op: i32, body: &mut &[u8]) -> Result<MultiResult<'static>, jute
             MultiResult::GetChildren {
                 children: children.into_iter().map(Cow::Owned).collect(),
             }
+        }
+        Some(code)
+            if code.is_extension() || matches!(code, OpCode::Exists | OpCode::GetChildren2) =>
+        {
+            MultiResult::Extended(code, Response::decode_next(code, body)?)
         }
         _ => return Err(not_allowed(op)),
     })

@@ -1,4 +1,4 @@
-//! Operation codes, as in ZooKeeper's `ZooDefs.OpCode`.
+//! Operation codes, as in ZooKeeper's `ZooDefs.OpCode`, and those of the [extensions](crate::extension).
 
 /// The operation of a request. Only codes that a client may send are here; the internal ones (0
 /// notification, -10 createSession, 20 deleteContainer) are unknown on purpose: ZooKeeper lets any
@@ -64,10 +64,32 @@ pub enum OpCode {
     WhoAmI = 107,
     /// Ends the session.
     CloseSession = -11,
+    /// A page of children in the order of their creation. LinkedIn's.
+    GetChildrenPaginated = 71,
+    /// Children that are ephemeral, or are not. Up to 507 they are ClickHouse Keeper's.
+    FilteredList = 500,
+    /// A condition: there is no such znode.
+    CheckNotExists = 501,
+    /// Makes a znode unless it is there.
+    CreateIfNotExists = 502,
+    /// Removes a znode and all below it.
+    RemoveRecursive = 503,
+    /// A condition on a whole stat.
+    CheckStat = 504,
+    /// Removes a znode if that can be done.
+    TryRemove = 505,
+    /// As `FilteredList`, with the stats and data of the children.
+    FilteredListWithStatsAndData = 506,
+    /// The paths of all below a znode.
+    ListRecursive = 507,
+    /// A page of children in the order of their names. Quorate's.
+    GetChildrenAfter = 700,
+    /// What has changed since a zxid. Quorate's.
+    GetChanges = 701,
 }
 
 impl OpCode {
-    /// Every operation a client may ask for.
+    /// Every operation of ZooKeeper's that a client may ask for.
     pub const ALL: [Self; 29] = [
         Self::Create,
         Self::Delete,
@@ -100,30 +122,58 @@ impl OpCode {
         Self::CloseSession,
     ];
 
+    /// Those that ZooKeeper does not have.
+    pub const EXTENSIONS: [Self; 11] = [
+        Self::GetChildrenPaginated,
+        Self::FilteredList,
+        Self::CheckNotExists,
+        Self::CreateIfNotExists,
+        Self::RemoveRecursive,
+        Self::CheckStat,
+        Self::TryRemove,
+        Self::FilteredListWithStatsAndData,
+        Self::ListRecursive,
+        Self::GetChildrenAfter,
+        Self::GetChanges,
+    ];
+
     /// The number on the wire.
     pub fn code(self) -> i32 {
         self as i32
     }
 
+    /// Whether Apache ZooKeeper does not have it, and ends the connection of a client that asks for it.
+    pub fn is_extension(self) -> bool {
+        matches!(self.code(), 71 | 500..)
+    }
+
     /// The operation with this number; `None` for unknown and for internal ones.
     pub fn from_code(code: i32) -> Option<Self> {
-        Self::ALL.into_iter().find(|op| op.code() == code)
+        Self::every().find(|op| op.code() == code)
+    }
+
+    /// [ZooKeeper's](Self::ALL), then the [extensions](Self::EXTENSIONS).
+    pub fn every() -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().chain(Self::EXTENSIONS)
     }
 
     /// The four letters (or so) by which the `cons` command names the last operation.
     pub fn short_name(self) -> &'static str {
         match self {
-            Self::Create | Self::Create2 | Self::CreateContainer | Self::CreateTtl => "CREA",
-            Self::Delete => "DELE",
+            Self::Create
+            | Self::Create2
+            | Self::CreateContainer
+            | Self::CreateTtl
+            | Self::CreateIfNotExists => "CREA",
+            Self::Delete | Self::RemoveRecursive | Self::TryRemove => "DELE",
             Self::Exists => "EXIS",
             Self::GetData => "GETD",
             Self::SetData => "SETD",
             Self::GetAcl => "GETA",
             Self::SetAcl => "SETA",
-            Self::GetChildren | Self::GetChildren2 => "GETC",
             Self::Sync => "SYNC",
             Self::Ping => "PING",
-            Self::Check => "CHEC",
+            Self::Check | Self::CheckNotExists | Self::CheckStat => "CHEC",
             Self::Multi => "MULT",
             Self::MultiRead => "MLTR",
             Self::Reconfig => "RECO",
@@ -138,6 +188,14 @@ impl OpCode {
             Self::GetAllChildrenNumber => "GETACN",
             Self::WhoAmI => "HOMI",
             Self::CloseSession => "CLOS",
+            Self::GetChildren
+            | Self::GetChildren2
+            | Self::GetChildrenPaginated
+            | Self::FilteredList
+            | Self::FilteredListWithStatsAndData
+            | Self::ListRecursive
+            | Self::GetChildrenAfter => "GETC",
+            Self::GetChanges => "CHNG",
         }
     }
 }

@@ -8,6 +8,7 @@ use std::fmt;
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
+use crate::extension::{ExtendedRead, ExtendedWrite};
 use crate::jute;
 use crate::multi::{self, MultiOp, ReadOp};
 use crate::op::OpCode;
@@ -277,6 +278,10 @@ pub enum Request {
     Sasl(Sasl),
     /// Ends the session.
     CloseSession,
+    /// A write that Apache ZooKeeper does not have.
+    ExtendedWrite(ExtendedWrite),
+    /// A read that it does not have.
+    ExtendedRead(ExtendedRead),
 }
 
 impl Request {
@@ -318,6 +323,12 @@ impl Request {
             OpCode::Auth => Self::Auth(jute::decode(body)?),
             OpCode::Sasl => Self::Sasl(jute::decode(body)?),
             OpCode::CloseSession => Self::CloseSession,
+            _ => match ExtendedWrite::decode_next(op, &mut { body })? {
+                Some(write) => Self::ExtendedWrite(write),
+                None => ExtendedRead::decode_next(op, &mut { body })?
+                    .map(Self::ExtendedRead)
+                    .ok_or_else(|| jute::Error::Invalid(format!("{op:?} has no record")))?,
+            },
         })
     }
 
@@ -348,6 +359,8 @@ impl Request {
             Self::AddWatch(r) => jute::encode(r, out),
             Self::Auth(r) => jute::encode(r, out),
             Self::Sasl(r) => jute::encode(r, out),
+            Self::ExtendedWrite(write) => write.encode(out),
+            Self::ExtendedRead(read) => read.encode(out),
             Self::PingWithQuestion => {
                 out.extend_from_slice(&PING_QUESTION);
                 Ok(())
@@ -388,6 +401,19 @@ impl Request {
             Self::Auth(_) => OpCode::Auth,
             Self::Sasl(_) => OpCode::Sasl,
             Self::CloseSession => OpCode::CloseSession,
+            Self::ExtendedWrite(write) => write.op(),
+            Self::ExtendedRead(read) => read.op(),
+        }
+    }
+
+    /// Whether Apache ZooKeeper does not have it, or one of its parts.
+    pub fn is_extension(&self) -> bool {
+        match self {
+            Self::Multi(ops) => ops.iter().any(|op| matches!(op, MultiOp::Extended(_))),
+            Self::MultiRead(ops) => !ops
+                .iter()
+                .all(|op| matches!(op, ReadOp::GetData(_) | ReadOp::GetChildren(_))),
+            _ => self.op().is_extension(),
         }
     }
 }

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 
 use bytes::{Bytes, BytesMut};
 
+use crate::extension::{Changes, Listed, Page, Paginated};
 use crate::jute;
 use crate::multi::{self, Buffer, MultiResult};
 use crate::op::OpCode;
@@ -48,7 +49,7 @@ pub enum Response<'a> {
     Strings(Vec<Cow<'a, str>>),
     /// getChildren2.
     Children {
-        /// Names without the parent's path, in no particular order.
+        /// Names without the parent's path, sorted unless the server is another's.
         children: Vec<Cow<'a, str>>,
         /// The znode's stat.
         stat: Stat,
@@ -63,6 +64,14 @@ pub enum Response<'a> {
     Sasl(Option<Bytes>),
     /// multi and multiRead: one result per operation.
     Multi(Vec<MultiResult<'a>>),
+    /// filteredListWithStatsAndData.
+    Listed(Box<Listed>),
+    /// getChildrenPaginated.
+    Paginated(Box<Paginated>),
+    /// getChildrenAfter.
+    Page(Box<Page>),
+    /// getChanges.
+    Changes(Box<Changes>),
 }
 
 impl Response<'_> {
@@ -87,6 +96,10 @@ impl Response<'_> {
             Self::Identities(identities) => jute::encode(identities, out),
             Self::Sasl(token) => jute::encode(token, out),
             Self::Multi(results) => multi::encode_results(results, out),
+            Self::Listed(listed) => jute::encode(listed, out),
+            Self::Paginated(page) => jute::encode(page, out),
+            Self::Page(page) => jute::encode(page, out),
+            Self::Changes(changes) => jute::encode(changes, out),
         }
     }
 }
@@ -97,7 +110,11 @@ impl Response<'static> {
     /// # Errors
     ///
     /// Any [`jute::Error`].
-    pub fn decode(op: OpCode, body: &[u8]) -> Result<Self, jute::Error> {
+    pub fn decode(op: OpCode, mut body: &[u8]) -> Result<Self, jute::Error> {
+        Self::decode_next(op, &mut body)
+    }
+
+    pub(crate) fn decode_next(op: OpCode, body: &mut &[u8]) -> Result<Self, jute::Error> {
         Ok(match op {
             OpCode::Delete
             | OpCode::Ping
@@ -107,45 +124,57 @@ impl Response<'static> {
             | OpCode::SetWatches2
             | OpCode::CheckWatches
             | OpCode::RemoveWatches
-            | OpCode::Check => Self::Empty,
-            OpCode::Create | OpCode::Sync => Self::Path(Cow::Owned(jute::decode(body)?)),
+            | OpCode::Check
+            | OpCode::CheckNotExists
+            | OpCode::CheckStat
+            | OpCode::RemoveRecursive
+            | OpCode::TryRemove => Self::Empty,
+            OpCode::Create | OpCode::CreateIfNotExists | OpCode::Sync => {
+                Self::Path(Cow::Owned(jute::decode_next(body)?))
+            }
             OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => {
-                let (path, stat): (String, Stat) = jute::decode(body)?;
+                let (path, stat): (String, Stat) = jute::decode_next(body)?;
                 Self::PathStat {
                     path: Cow::Owned(path),
                     stat,
                 }
             }
-            OpCode::Exists | OpCode::SetData | OpCode::SetAcl => Self::Stat(jute::decode(body)?),
+            OpCode::Exists | OpCode::SetData | OpCode::SetAcl => {
+                Self::Stat(jute::decode_next(body)?)
+            }
             OpCode::GetData | OpCode::Reconfig => {
-                let (data, stat): (Option<Bytes>, Stat) = jute::decode(body)?;
+                let (data, stat): (Option<Bytes>, Stat) = jute::decode_next(body)?;
                 Self::Data {
                     data: data.map(|data| Cow::Owned(data.to_vec())),
                     stat,
                 }
             }
             OpCode::GetAcl => {
-                let (acl, stat) = jute::decode(body)?;
+                let (acl, stat) = jute::decode_next(body)?;
                 Self::Acl { acl, stat }
             }
-            OpCode::GetChildren | OpCode::GetEphemerals => {
-                Self::Strings(owned(jute::decode(body)?))
+            OpCode::GetChildren | OpCode::GetEphemerals | OpCode::ListRecursive => {
+                Self::Strings(owned(jute::decode_next(body)?))
             }
-            OpCode::GetChildren2 => {
-                let (children, stat): (Vec<String>, Stat) = jute::decode(body)?;
+            OpCode::GetChildren2 | OpCode::FilteredList => {
+                let (children, stat): (Vec<String>, Stat) = jute::decode_next(body)?;
                 Self::Children {
                     children: owned(children),
                     stat,
                 }
             }
-            OpCode::GetAllChildrenNumber => Self::Count(jute::decode(body)?),
+            OpCode::GetAllChildrenNumber => Self::Count(jute::decode_next(body)?),
             OpCode::AddWatch => {
-                let _: i32 = jute::decode(body)?;
+                let _: i32 = jute::decode_next(body)?;
                 Self::WatchAdded
             }
-            OpCode::WhoAmI => Self::Identities(jute::decode(body)?),
-            OpCode::Sasl => Self::Sasl(jute::decode(body)?),
+            OpCode::WhoAmI => Self::Identities(jute::decode_next(body)?),
+            OpCode::Sasl => Self::Sasl(jute::decode_next(body)?),
             OpCode::Multi | OpCode::MultiRead => Self::Multi(multi::decode_results(body)?),
+            OpCode::FilteredListWithStatsAndData => Self::Listed(jute::decode_next(body)?),
+            OpCode::GetChildrenPaginated => Self::Paginated(jute::decode_next(body)?),
+            OpCode::GetChildrenAfter => Self::Page(jute::decode_next(body)?),
+            OpCode::GetChanges => Self::Changes(jute::decode_next(body)?),
         })
     }
 }

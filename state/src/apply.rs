@@ -20,13 +20,18 @@ use crate::tree::{Author, Decisions, Plan, check_flags};
 impl State {
     /// Applies one command. It never fails: a refusal is a reply.
     pub fn apply(&mut self, zxid: Zxid, command: Command) -> Applied {
+        let applied = self.run(zxid, command);
+        self.advance(zxid, &applied.changes);
+        applied
+    }
+
+    fn run(&mut self, zxid: Zxid, command: Command) -> Applied {
         let Command {
             time_ms,
             origin,
             rules,
             action,
         } = command;
-        self.last_zxid = zxid;
         match action {
             Action::OpenSession {
                 timeout_ms,
@@ -288,6 +293,10 @@ impl State {
                 check_flags(&ops)?;
                 admitted?;
                 Ok(Response::Multi(self.tree.multi(author, ops, changes)))
+            }
+            Write::Extended(write) => {
+                admitted?;
+                self.tree.extended(author, write, changes)
             }
             Write::Reconfig(_) => Err(OpError::ReconfigDisabled),
         }

@@ -9,6 +9,7 @@
 use quorate_protocol::{Acl, Password, SessionId, Zxid};
 
 use crate::command::{Connection, Origin};
+use crate::history::History;
 use crate::sessions::{Session, Sessions};
 use crate::state::State;
 use crate::tree::acl::AclId;
@@ -288,6 +289,7 @@ impl StateBuilder {
         self.tree.count_quotas();
         State {
             last_zxid,
+            history: History::default(),
             tree: self.tree,
             sessions: self.sessions,
             incarnations: std::collections::BTreeMap::new(),

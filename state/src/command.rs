@@ -10,6 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
+use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request;
 use quorate_protocol::{AclEntry, Id, Password, SessionId, Zxid};
@@ -17,10 +18,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::kv;
 
-/// The version in front of a stored command. Only those of the key-value store have the second: releases without it
-/// read all others.
+/// The version in front of a stored command: the lowest that can hold it, so that earlier releases read all that they
+/// can apply. The second is for the key-value store, the third for [extended writes](Write::is_extended).
 const VERSION: u8 = 1;
 const VERSION_KV: u8 = 2;
+const VERSION_EXTENDED: u8 = 3;
 /// The time follows the version, little-endian.
 const TIME: std::ops::Range<usize> = 1..9;
 
@@ -170,28 +172,69 @@ pub enum Write {
     SetAcl(request::SetAcl),
     Multi(Vec<MultiOp>),
     Reconfig(request::Reconfig),
+    /// It is in the log only if all members know it.
+    Extended(ExtendedWrite),
 }
 
 impl Write {
-    /// Whether an ACL that it asks for has an entry of this scheme.
+    /// Whether an ACL that it asks for has an entry for somebody of this scheme.
     pub fn names_scheme(&self, scheme: &str) -> bool {
-        let names = |acl: &[AclEntry]| {
-            let mut schemes = acl.iter().filter_map(|entry| entry.scheme.as_deref());
-            schemes.any(|named| named == scheme)
+        self.acl_entries().any(|entry| entry.grantee().0 == scheme)
+    }
+
+    /// Whether the first releases cannot apply it.
+    pub fn is_extended(&self) -> bool {
+        let is_extended = |op: &MultiOp| matches!(op, MultiOp::Extended(_));
+        matches!(self, Self::Extended(_))
+            || matches!(self, Self::Multi(ops) if ops.iter().any(is_extended))
+            || self.acl_entries().any(AclEntry::is_inherited)
+    }
+
+    /// Has no recursive delete take more than so many znodes.
+    pub fn limit_deletes(&mut self, znodes_max: i32) {
+        let limit = |write: &mut ExtendedWrite| {
+            if let ExtendedWrite::RemoveRecursive(top) = write
+                && !(0..=znodes_max).contains(&top.limit)
+            {
+                top.limit = znodes_max;
+            }
         };
         match self {
-            Self::Create(r) | Self::Create2(r) | Self::CreateContainer(r) => names(&r.acl),
-            Self::CreateTtl(r) => names(&r.acl),
-            Self::SetAcl(r) => names(&r.acl),
-            Self::Multi(ops) => ops.iter().any(|op| match op {
-                MultiOp::Create(r) | MultiOp::Create2(r) | MultiOp::CreateContainer(r) => {
-                    names(&r.acl)
+            Self::Extended(write) => limit(write),
+            Self::Multi(ops) => {
+                for op in ops {
+                    if let MultiOp::Extended(write) = op {
+                        limit(write);
+                    }
                 }
-                MultiOp::CreateTtl(r) => names(&r.acl),
-                MultiOp::Delete(_) | MultiOp::SetData(_) | MultiOp::Check(_) => false,
-            }),
-            Self::Delete(_) | Self::SetData(_) | Self::Reconfig(_) => false,
+            }
+            _ => {}
         }
+    }
+
+    fn acl_entries(&self) -> impl Iterator<Item = &AclEntry> {
+        let (own, ops): (&[AclEntry], &[MultiOp]) = match self {
+            Self::Create(r)
+            | Self::Create2(r)
+            | Self::CreateContainer(r)
+            | Self::Extended(ExtendedWrite::CreateIfNotExists(r)) => (&r.acl, &[]),
+            Self::CreateTtl(r) => (&r.acl, &[]),
+            Self::SetAcl(r) => (&r.acl, &[]),
+            Self::Multi(ops) => (&[], ops),
+            Self::Delete(_) | Self::SetData(_) | Self::Reconfig(_) | Self::Extended(_) => {
+                (&[], &[])
+            }
+        };
+        own.iter().chain(ops.iter().flat_map(|op| match op {
+            MultiOp::Create(r)
+            | MultiOp::Create2(r)
+            | MultiOp::CreateContainer(r)
+            | MultiOp::Extended(ExtendedWrite::CreateIfNotExists(r)) => &r.acl[..],
+            MultiOp::CreateTtl(r) => &r.acl,
+            MultiOp::Delete(_) | MultiOp::SetData(_) | MultiOp::Check(_) | MultiOp::Extended(_) => {
+                &[]
+            }
+        }))
     }
 }
 
@@ -202,7 +245,9 @@ pub enum CommandError {
     Empty,
     #[error("the entry ends before its time does")]
     Short,
-    #[error("the entry has format version {0}, this program knows {VERSION_KV}: run a newer one")]
+    #[error(
+        "the entry has format version {0}, this program knows {VERSION_EXTENDED}: run a newer one"
+    )]
     Version(u8),
     #[error("the entry does not decode: {0}")]
     Decode(#[from] rmp_serde::decode::Error),
@@ -219,7 +264,8 @@ impl Command {
     /// [`CommandError::Encode`], which no command built from a decoded request meets.
     pub fn encode(&self, payload_bytes: usize) -> Result<Bytes, CommandError> {
         let mut out = Vec::with_capacity(OVERHEAD_BYTES + payload_bytes);
-        out.put_u8(match self.action {
+        out.put_u8(match &self.action {
+            Action::Write { write, .. } if write.is_extended() => VERSION_EXTENDED,
             Action::Kv(_) => VERSION_KV,
             _ => VERSION,
         });
@@ -282,7 +328,7 @@ impl CommandDecoder {
 fn split(stored: &[u8]) -> Result<(i64, &[u8]), CommandError> {
     match stored.split_first() {
         None => Err(CommandError::Empty),
-        Some((&(VERSION | VERSION_KV), rest)) => {
+        Some((&(VERSION..=VERSION_EXTENDED), rest)) => {
             let (time, body) = rest.split_first_chunk().ok_or(CommandError::Short)?;
             Ok((i64::from_le_bytes(*time), body))
         }

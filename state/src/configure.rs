@@ -33,14 +33,16 @@ impl State {
     /// it if anything is new. One without members (a server alone, which is no ensemble) leaves the
     /// node as it is.
     pub fn configure(&mut self, zxid: Zxid, configuration: &Configuration) -> Vec<Change> {
-        self.last_zxid = zxid;
         // A server that is gone may come back with other data.
         self.incarnations
             .retain(|server, _| configuration.servers.contains(server));
-        if configuration.members.is_empty() || self.tree.is_configured(configuration) {
-            return Vec::new();
-        }
-        self.tree.configure(zxid, configuration)
+        let changes =
+            match configuration.members.is_empty() || self.tree.is_configured(configuration) {
+                true => Vec::new(),
+                false => self.tree.configure(zxid, configuration),
+            };
+        self.advance(zxid, &changes);
+        changes
     }
 
     /// Has the next configuration count as the first of an ensemble, which nobody has asked for.

@@ -41,7 +41,7 @@ pub enum OpError {
     /// A multi with create flags that nobody knows: ZooKeeper fails to decode it.
     #[error("the request does not decode")]
     Malformed,
-    /// Of a multiRead, which may ask for the same large data again and again.
+    /// Of a list, or of a multiRead, which may ask for the same large data again and again.
     #[error("the answer would be too large: ask for less at once")]
     AnswerTooLarge,
 }

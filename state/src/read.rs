@@ -5,8 +5,9 @@
 
 use std::borrow::Cow;
 
+use quorate_protocol::extension::{Changed, ExtendedRead};
 use quorate_protocol::multi::{MultiResult, ReadOp};
-use quorate_protocol::{Id, Perms, Response, SessionId};
+use quorate_protocol::{Id, OpCode, Perms, Response, SessionId, Stat};
 
 use crate::error::OpError;
 use crate::state::State;
@@ -18,6 +19,9 @@ use crate::tree::znode::Znode;
 /// MB each. As much as may wait for a client by default; Java's clients refuse answers above 1 MB
 /// anyway.
 const MULTI_READ_BYTES_MAX: usize = 16 << 20;
+
+/// A page fits what every client takes.
+pub(crate) const PAGE_BYTES_MAX: usize = 1_000_000;
 
 /// A client's read, as requested. The paths are as it sent them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +50,20 @@ pub enum Query {
         prefix: Option<String>,
     },
     MultiRead(Vec<ReadOp>),
+    Extended(ExtendedRead),
+}
+
+impl Query {
+    /// One operation of a multiRead as if it were alone.
+    pub fn of_part(op: &ReadOp) -> Self {
+        match op.clone() {
+            ReadOp::GetData(r) => Self::GetData { path: r.path },
+            ReadOp::GetChildren(r) => Self::GetChildren { path: r.path },
+            ReadOp::Exists(r) => Self::Exists { path: r.path },
+            ReadOp::GetChildren2(r) => Self::GetChildren2 { path: r.path },
+            ReadOp::Extended(read) => Self::Extended(read),
+        }
+    }
 }
 
 /// The reader, with its permissions.
@@ -61,9 +79,39 @@ impl State {
     ///
     /// # Errors
     ///
-    /// [`OpError::NoNode`], [`OpError::NoAuth`], [`OpError::BadArguments`] for an exists whose path
-    /// holds a NUL, and [`OpError::AnswerTooLarge`] for a multiRead.
+    /// [`OpError::NoNode`], [`OpError::NoAuth`], [`OpError::BadArguments`], and [`OpError::AnswerTooLarge`] for a
+    /// multiRead.
     pub fn read(&self, query: &Query, reader: &Reader<'_>) -> Result<Response<'_>, OpError> {
+        self.read_within(query, reader, usize::MAX)
+    }
+
+    /// As [`Self::read`], with a bound on the answer.
+    ///
+    /// # Errors
+    ///
+    /// The same, and [`OpError::AnswerTooLarge`] for any list.
+    pub fn read_within(
+        &self,
+        query: &Query,
+        reader: &Reader<'_>,
+        bytes_max: usize,
+    ) -> Result<Response<'_>, OpError> {
+        match self.answer(query, reader, bytes_max)? {
+            list @ (Response::Strings(_) | Response::Children { .. })
+                if answer_bytes(&list, 4) > bytes_max =>
+            {
+                Err(OpError::AnswerTooLarge)
+            }
+            answer => Ok(answer),
+        }
+    }
+
+    fn answer(
+        &self,
+        query: &Query,
+        reader: &Reader<'_>,
+        bytes_max: usize,
+    ) -> Result<Response<'_>, OpError> {
         let nodes = self.tree.nodes();
         match query {
             Query::Exists { path } if path.contains('\0') => Err(OpError::BadArguments),
@@ -109,42 +157,44 @@ impl State {
                         .collect(),
                 ))
             }
-            Query::MultiRead(ops) => self.read_all(ops, reader),
+            Query::MultiRead(ops) => {
+                self.read_all(ops, reader, bytes_max.min(MULTI_READ_BYTES_MAX))
+            }
+            Query::Extended(read) => self.read_extended(read, reader, bytes_max),
         }
     }
 
-    fn read_all(&self, ops: &[ReadOp], reader: &Reader<'_>) -> Result<Response<'_>, OpError> {
+    /// Each operation succeeds or fails for itself.
+    fn read_all(
+        &self,
+        ops: &[ReadOp],
+        reader: &Reader<'_>,
+        mut room: usize,
+    ) -> Result<Response<'_>, OpError> {
         let mut results = Vec::new();
-        let mut bytes = 0;
         for op in ops {
-            let result = self.read_one(op, reader);
-            bytes += bytes_of(&result);
-            if bytes > MULTI_READ_BYTES_MAX {
+            let answer = self.read_within(&Query::of_part(op), reader, room);
+            // A header, a stat, and what a name costs until it is sent.
+            let bytes = 80 + answer.as_ref().map_or(0, |answer| answer_bytes(answer, 24));
+            if bytes > room || answer == Err(OpError::AnswerTooLarge) {
                 return Err(OpError::AnswerTooLarge);
             }
-            results.push(result);
+            room -= bytes;
+            results.push(match (op, answer) {
+                (_, Err(error)) => MultiResult::Error(Some(error.code())),
+                (_, Ok(Response::Data { data, stat })) => MultiResult::GetData { data, stat },
+                (ReadOp::GetChildren(_), Ok(Response::Strings(children))) => {
+                    MultiResult::GetChildren { children }
+                }
+                // Also a filtered list, as Keeper has it.
+                (_, Ok(list @ Response::Children { .. })) => {
+                    MultiResult::Extended(OpCode::GetChildren2, list)
+                }
+                (ReadOp::Extended(read), Ok(answer)) => MultiResult::Extended(read.op(), answer),
+                (_, Ok(stat)) => MultiResult::Extended(OpCode::Exists, stat),
+            });
         }
         Ok(Response::Multi(results))
-    }
-
-    /// Each operation of a multiRead succeeds or fails for itself.
-    fn read_one(&self, op: &ReadOp, reader: &Reader<'_>) -> MultiResult<'_> {
-        let result = match op {
-            ReadOp::GetData(r) => {
-                self.readable(&r.path, reader)
-                    .map(|(id, znode)| MultiResult::GetData {
-                        data: znode.data.map(Cow::Borrowed),
-                        stat: self.tree.nodes().stat_of(id, &znode),
-                    })
-            }
-            ReadOp::GetChildren(r) => {
-                self.readable(&r.path, reader)
-                    .map(|(id, _)| MultiResult::GetChildren {
-                        children: self.children(id),
-                    })
-            }
-        };
-        result.unwrap_or_else(|error| MultiResult::Error(Some(error.code())))
     }
 
     /// Digests are shown in full to those only who may change the ACL.
@@ -163,7 +213,11 @@ impl State {
         })
     }
 
-    fn readable(&self, path: &str, reader: &Reader<'_>) -> Result<(NodeId, Znode<'_>), OpError> {
+    pub(crate) fn readable(
+        &self,
+        path: &str,
+        reader: &Reader<'_>,
+    ) -> Result<(NodeId, Znode<'_>), OpError> {
         self.allowed(path, Perms::READ, reader)
     }
 
@@ -187,22 +241,40 @@ impl State {
     fn children(&self, id: NodeId) -> Vec<Cow<'_, str>> {
         let nodes = self.tree.nodes();
         let mut children = Vec::with_capacity(nodes.child_count(id) as usize);
-        children.extend(nodes.children(id).map(|id| Cow::Borrowed(nodes.name(id))));
+        children.extend(
+            self.tree
+                .children_after(id, "")
+                .map(|id| Cow::Borrowed(nodes.name(id))),
+        );
         children
     }
 }
 
-/// About how many bytes a result takes, in memory or in the answer.
-fn bytes_of(result: &MultiResult<'_>) -> usize {
-    /// A header and a stat; what a name costs until it is sent.
-    const FIXED: usize = 80;
-    const NAME: usize = 24;
-    FIXED
-        + match result {
-            MultiResult::GetData { data, .. } => data.as_ref().map_or(0, |data| data.len()),
-            MultiResult::GetChildren { children } => {
-                children.iter().map(|name| NAME + name.len()).sum()
-            }
-            _ => 0,
+/// About how many bytes an answer has beside a stat, if a name takes so many beside its own.
+pub fn answer_bytes(answer: &Response<'_>, per_name: usize) -> usize {
+    let of_names = |names: &[String]| -> usize { names.iter().map(|it| per_name + it.len()).sum() };
+    let of_data = |data: Option<&[u8]>| data.map_or(0, <[u8]>::len);
+    match answer {
+        Response::Data { data, .. } => of_data(data.as_deref()),
+        Response::Strings(names)
+        | Response::Children {
+            children: names, ..
+        } => names.iter().map(|name| per_name + name.len()).sum(),
+        Response::Listed(listed) => {
+            let data = listed.data.iter().map(|data| per_name + data.len());
+            of_names(&listed.names) + listed.stats.len() * Stat::JUTE_BYTES + data.sum::<usize>()
         }
+        Response::Page(page) => of_names(&page.names),
+        Response::Paginated(page) => of_names(&page.names),
+        Response::Changes(answer) => {
+            let of_change = |change: &Changed| {
+                let znode = change.znode.first();
+                let znode =
+                    znode.map_or(0, |(data, _)| Stat::JUTE_BYTES + of_data(data.as_deref()));
+                16 + per_name + change.path.len() + znode
+            };
+            answer.changes.iter().map(of_change).sum()
+        }
+        _ => 0,
+    }
 }

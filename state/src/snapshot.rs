@@ -1,8 +1,8 @@
 //! A state as bytes, in an order every replica shares.
 //!
 //! One version byte, then MessagePack records: a header, the sessions by id, the znodes (parents
-//! before children, siblings in the order of their creation), the quotas by path, and in
-//! version 2 the key-value store. An ACL is written
+//! before children, siblings in the order of their creation), the quotas by path, and
+//! the key-value store if there is one. An ACL is written
 //! where it first occurs, and named by number from then on. The header's counts say where each part
 //! ends, and its digest what the whole has to add up to: [`State::load`] computes it anew.
 //!
@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Connection, Origin};
 use crate::digest;
+use crate::history::History;
 use crate::kv::{self, Store};
 use crate::pages::Pages;
 use crate::sessions::{Session, Sessions};
@@ -29,10 +30,11 @@ use crate::tree::nodes::{ChildList, NodeId, Nodes};
 use crate::tree::znode::{Kind, Znode};
 use crate::tree::{DataTree, Quotas};
 
-/// The version in front of a snapshot. Only one with a key-value store has the second: releases without it read all
-/// others.
+/// The version in front of a snapshot: the lowest that can hold it, so that earlier releases read all that they can
+/// follow. The second has a key-value store. The third has ACLs that are inherited, and says whether a store follows.
 const VERSION: u8 = 1;
 const VERSION_KV: u8 = 2;
+const VERSION_INHERITED: u8 = 3;
 
 /// The ACL of the root, and of every znode whose record names none.
 const FIRST_ACL: u32 = 0;
@@ -59,7 +61,7 @@ pub enum SnapshotError {
     #[error("the snapshot could not be read or written: {0}")]
     Io(#[from] std::io::Error),
     #[error(
-        "the snapshot has format version {0}, this program knows {VERSION_KV}: run a newer one"
+        "the snapshot has format version {0}, this program knows {VERSION_INHERITED}: run a newer one"
     )]
     Version(u8),
     #[error("the snapshot does not encode: {0}")]
@@ -203,7 +205,12 @@ impl StateView {
     /// [`SnapshotError::Io`] if `out` does, wrapped in [`SnapshotError::Encode`] at times.
     pub fn write(&self, out: &mut impl Write) -> Result<(), SnapshotError> {
         let mut out = BufWriter::with_capacity(BUFFER, out);
-        out.write_all(&[self.kv.as_ref().map_or(VERSION, |_| VERSION_KV)])?;
+        let has_inherited = self.acls().any(|(id, _)| self.nodes.acls.has_inherited(id));
+        out.write_all(&[match self.kv {
+            _ if has_inherited => VERSION_INHERITED,
+            Some(_) => VERSION_KV,
+            None => VERSION,
+        }])?;
         let mut sessions: Vec<&Session> = self.sessions.iter().flatten().collect();
         sessions.sort_unstable_by_key(|session| session.id());
         let header = Header {
@@ -227,6 +234,9 @@ impl StateView {
                 bytes: quota.bytes,
             };
             rmp_serde::encode::write(&mut out, &record)?;
+        }
+        if has_inherited {
+            rmp_serde::encode::write(&mut out, &self.kv.is_some())?;
         }
         if let Some(kv) = &self.kv {
             kv.write(&mut out)?;
@@ -267,7 +277,7 @@ impl State {
     /// [`SnapshotError`]: the bytes are damaged, incomplete, or from a newer version.
     pub fn load(reader: &mut impl Read) -> Result<Self, SnapshotError> {
         let mut reader = BufReader::with_capacity(BUFFER, reader);
-        let has_kv = read_version(&mut reader)? == VERSION_KV;
+        let version = read_version(&mut reader)?;
         let mut records = rmp_serde::Deserializer::new(reader);
         let header = Header::deserialize(&mut records)?;
         let mut sessions = Sessions::new();
@@ -282,6 +292,10 @@ impl State {
             let quota = QuotaRecord::deserialize(&mut records)?;
             tree.restore_quota(&quota.path, quota.count, quota.bytes);
         }
+        let has_kv = match version {
+            VERSION_INHERITED => bool::deserialize(&mut records)?,
+            version => version == VERSION_KV,
+        };
         let kv = has_kv.then(|| Store::load(&mut records)).transpose()?;
         if records.into_inner().read(&mut [0])? != 0 {
             return Err(SnapshotError::Contradiction("something follows its end"));
@@ -292,6 +306,7 @@ impl State {
             sessions,
             incarnations: header.incarnations,
             kv: kv.map(Box::new),
+            history: History::default(),
         };
         if state.digest() != header.digest {
             return Err(SnapshotError::Digest {
@@ -318,7 +333,7 @@ fn read_version(reader: &mut impl Read) -> Result<u8, SnapshotError> {
     let mut version = [0];
     reader.read_exact(&mut version)?;
     match version {
-        [known @ (VERSION | VERSION_KV)] => Ok(known),
+        [known @ VERSION..=VERSION_INHERITED] => Ok(known),
         [other] => Err(SnapshotError::Version(other)),
     }
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use quorate_protocol::{Acl, SessionId, Stat, Zxid};
 
+use crate::applied::Change;
 use crate::digest::{Fact, Fingerprint};
+use crate::history::History;
 use crate::kv::Store;
 use crate::sessions::{Session, Sessions};
 use crate::snapshot::StateView;
@@ -20,6 +22,7 @@ pub struct State {
     /// The servers that have been admitted, and with which incarnation of their data.
     pub(crate) incarnations: BTreeMap<u64, u64>,
     pub(crate) kv: Option<Box<Store>>,
+    pub(crate) history: History,
 }
 
 impl Default for State {
@@ -37,6 +40,7 @@ impl State {
             sessions: Sessions::new(),
             incarnations: BTreeMap::new(),
             kv: None,
+            history: History::default(),
         }
     }
 
@@ -47,6 +51,12 @@ impl State {
 
     /// Takes note of an entry of the log that is no command.
     pub fn skip(&mut self, zxid: Zxid) {
+        self.advance(zxid, &[]);
+    }
+
+    /// An entry has been applied.
+    pub(crate) fn advance(&mut self, zxid: Zxid, changes: &[Change]) {
+        self.history.note(self.last_zxid, zxid, changes);
         self.last_zxid = zxid;
     }
 
@@ -62,22 +72,21 @@ impl State {
         Some(self.tree.nodes().stat(found.id))
     }
 
-    /// The names of a znode's children, in the order of their creation; none if it does not exist.
+    /// The names of a znode's children, sorted; none if it does not exist.
     pub fn child_names(&self, path: &str) -> impl Iterator<Item = &str> {
-        let nodes = self.tree.nodes();
-        let found = self.tree.find(path).into_iter();
-        found
-            .flat_map(|found| nodes.children(found.id))
-            .map(|child| nodes.name(child))
+        self.names_after(path, "")
     }
 
-    /// The names of the siblings that were created after the znode at `path`, in that order.
-    pub fn names_after(&self, path: &str) -> impl Iterator<Item = &str> {
-        let nodes = self.tree.nodes();
-        let found = self.tree.find(path).into_iter();
-        found
-            .flat_map(|found| nodes.siblings_from(nodes.slot(found.id).next))
-            .map(|sibling| nodes.name(sibling))
+    /// Those of them that come after `name`.
+    pub fn names_after(&self, path: &str, name: &str) -> impl Iterator<Item = &str> + use<'_> {
+        let children = self
+            .tree
+            .find(path)
+            .map(|it| self.tree.children_after(it.id, name));
+        children
+            .into_iter()
+            .flatten()
+            .map(|child| self.tree.nodes().name(child))
     }
 
     /// The incarnation of a server's data, if that server was ever admitted. One that comes with

@@ -32,3 +32,34 @@ fn plant_children(client: &Client, parent: &str, names: impl Iterator<Item = Str
         }
     });
 }
+
+#[test]
+fn more_children_than_a_page_are_listed_walked_and_deleted() {
+    quorate_tests::subjects::each_product_shared(|server| {
+        let client = crate::run::plant(&server, "/paged/0999/below, /paged/0999!");
+        plant_children(
+            &client,
+            "/paged",
+            (0..2_100)
+                .filter(|it| *it != 999)
+                .map(|it| format!("{it:04}")),
+        );
+        let said = |line| crate::run::said(&server, line);
+        let mut names = client.children("/paged").unwrap().0;
+        names.sort();
+        assert_eq!(said("ls /paged"), names.join("\n") + "\n");
+        assert_eq!(
+            said("ls /paged -o json"),
+            serde_json::to_string_pretty(&names).unwrap() + "\n"
+        );
+        assert_eq!(
+            said("ls /paged -o csv"),
+            format!("name\r\n{}\r\n", names.join("\r\n"))
+        );
+        names.insert(1_000, "0999/below".to_owned());
+        let paths: Vec<_> = names.iter().map(|name| format!("/paged/{name}")).collect();
+        assert_eq!(said("ls -R /paged"), paths.join("\n") + "\n");
+        said("rm -r --yes /paged");
+        assert_eq!(client.exists("/paged").unwrap(), None);
+    });
+}

@@ -6,6 +6,7 @@
 #![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
 
 mod blocking;
+mod extensions;
 mod operations;
 mod sasl;
 mod sessions;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use quorate_client::EventType;
 use quorate_client::watch::Item;
 use quorate_tests::client_scene::{against_both, against_both_alone};
+use quorate_tests::server::Product;
 use quorate_tests::subjects::Settings;
 
 use crate::until_lost;
@@ -100,7 +101,7 @@ fn a_dropped_watch_is_taken_away_from_the_server() {
 }
 
 #[test]
-fn watches_live_on_over_a_lost_connection_and_streams_say_so() {
+fn watches_live_on_over_a_lost_connection_and_streams_catch_up_or_say_that_they_cannot() {
     against_both(|scene| async move {
         let (client, proxy) = scene.client_behind_proxy().await;
         let other = scene.client().await;
@@ -113,7 +114,11 @@ fn watches_live_on_over_a_lost_connection_and_streams_say_so() {
         other.set("/a", b"missed").await.unwrap();
         proxy.release();
         assert_eq!(changed.await.unwrap().kind, EventType::NodeDataChanged);
-        assert!(matches!(stream.next().await.unwrap(), Item::Gap(_)));
+        match (stream.next().await.unwrap(), scene.server.product()) {
+            (Item::Event(event), Product::Quorate) => assert_eq!(event.path, "/a"),
+            (Item::Gap(_), product) if product != Product::Quorate => {}
+            other => panic!("{other:?}"),
+        }
         other.create("/later", b"").await.unwrap();
         assert_eq!(later.await.unwrap().kind, EventType::NodeCreated);
         loop {

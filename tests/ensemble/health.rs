@@ -59,6 +59,9 @@ fn probes_are_right_while_an_ensemble_starts_loses_its_majority_and_stops() {
     for id in ensemble.ids() {
         wait_for(&ensemble, id, true, "ok");
     }
+    let as_keeper = http::get(admin_address(&ensemble, leader), "/ready").unwrap();
+    let expected = r#"{"status":"ok","details":{"role":"leader","hasLeader":true}}"#;
+    assert_eq!((as_keeper.status, &*as_keeper.body), (200, expected));
     // An election is no reason to send clients elsewhere.
     let others = ensemble.others(leader);
     ensemble.kill(leader);

@@ -4,7 +4,12 @@
 use std::path::PathBuf;
 
 use quorate_tests::scene::play;
-use quorate_tests::this_test::{assert_has, skip_unless};
+use quorate_tests::this_test::{assert_has, skip_unless, until};
+
+use quorate_protocol::Request;
+use quorate_protocol::extension::{ExtendedWrite, Subtree};
+use quorate_tests::client::Connection;
+use quorate_tests::ensemble::Ensemble;
 
 use crate::load::Load;
 use crate::operators::{all_serve, write};
@@ -27,7 +32,8 @@ fn released_servers_are_upgraded_and_rolled_back_and_upgraded_again_and_no_clien
     for id in 1..=3 {
         ensemble.launch(id).program = Some(released.clone());
     }
-    play(ensemble, |scene| {
+    // This is what keeps the way back open.
+    play(ensemble.with("quorate.extendedWrites", "false"), |scene| {
         let load = Load::start(&scene.ensemble.connect_string());
         for program in [None, Some(released), None] {
             for id in 1..=3 {
@@ -110,4 +116,75 @@ fn a_server_of_this_version_without_its_data_is_taken_in_by_released_ones() {
     if let Some(released) = released() {
         come_back_empty(None, Some(&released));
     }
+}
+
+/// Whether a server has the flag of the recursive delete, and what it answers one with.
+fn recursive_delete(ensemble: &Ensemble, id: u64) -> (bool, i32) {
+    let is_offered = ensemble
+        .word(id, "ftfl")
+        .unwrap()
+        .contains("remove_recursive\t1");
+    let top = Subtree {
+        path: "/gone".to_owned(),
+        limit: 10,
+    };
+    let mut client = Connection::open(ensemble.address(id), 10_000).unwrap();
+    (
+        is_offered,
+        client
+            .ask(&Request::ExtendedWrite(ExtendedWrite::RemoveRecursive(top)))
+            .code(),
+    )
+}
+
+fn restart_as(ensemble: &mut Ensemble, id: u64, program: Option<&PathBuf>) {
+    ensemble.stop(id).unwrap();
+    ensemble.launch(id).program = program.cloned();
+    ensemble.spawn(id).unwrap();
+    all_serve(ensemble, &[]);
+}
+
+fn until_offered(ensemble: &Ensemble, id: u64) {
+    until(|| match recursive_delete(ensemble, id) {
+        (true, 0) => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+}
+
+#[test]
+fn extended_writes_wait_for_a_member_that_has_never_answered_and_not_for_one_that_is_away() {
+    let mut ensemble = ensemble(3);
+    ensemble.spawn(1).unwrap();
+    ensemble.spawn(2).unwrap();
+    ensemble.wait_until_all_serve().unwrap();
+    assert_eq!(recursive_delete(&ensemble, 1), (false, -6));
+    ensemble.spawn(3).unwrap();
+    all_serve(&mut ensemble, &[]);
+    until_offered(&ensemble, 1);
+    until_offered(&ensemble, 2);
+    ensemble.kill(3);
+    ensemble.kill(1);
+    ensemble.spawn(1).unwrap();
+    ensemble.wait_until_all_serve().unwrap();
+    until_offered(&ensemble, 1);
+}
+
+#[test]
+fn extended_writes_begin_with_the_last_released_server_gone_and_there_is_a_way_back() {
+    let Some(released) = released() else { return };
+    let mut ensemble = ensemble(3);
+    ensemble.launch(3).program = Some(released.clone());
+    ensemble.start().unwrap();
+    wait_for_line(&ensemble, 1, &["extended writes are not offered"]);
+    assert_eq!(recursive_delete(&ensemble, 1), (false, -6));
+    restart_as(&mut ensemble, 3, None);
+    write(&ensemble, 1, "/gone");
+    until_offered(&ensemble, 1);
+    ensemble.set("quorate.extendedWrites", "false");
+    for program in [None, Some(&released)] {
+        for id in 1..=3 {
+            restart_as(&mut ensemble, id, program);
+        }
+    }
+    write(&ensemble, 1, "/gone");
 }

@@ -8,6 +8,7 @@
 mod clock;
 mod disk;
 mod durability;
+mod extensions;
 mod harness;
 mod hostile;
 mod overload;

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
-use quorate_protocol::{AclEntry, Password, Zxid, jute};
+use quorate_protocol::{Acl, AclEntry, Password, Zxid, jute};
 use quorate_state::{AclId, StateView, StoredZnode, ZnodeKind};
 use serde::Serialize;
 use simd_adler32::Adler32;
@@ -188,7 +188,9 @@ fn write<'a>(
     }
     out.put("/", &count(state.acls().count()))?;
     for (id, acl) in state.acls() {
-        let entries: Vec<AclEntry> = acl.iter().cloned().map(AclEntry::from).collect();
+        // ZooKeeper knows no inheritance, and would let nobody in by such an entry.
+        let plain = |entry: &Acl| AclEntry::new(entry.perms, entry.grantee().0, entry.grantee().1);
+        let entries: Vec<AclEntry> = acl.iter().map(plain).collect();
         out.put("/", &(number(id), entries))?;
     }
     let total = state.znode_count();

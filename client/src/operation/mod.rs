@@ -22,6 +22,7 @@
 
 mod admin;
 mod create;
+mod lists;
 mod read;
 mod write;
 
@@ -42,6 +43,7 @@ pub(crate) use self::admin::auth_bytes;
 pub use self::admin::{Authenticate, Reconfigure, WhoAmI};
 pub use self::create::{Create, Created};
 pub(crate) use self::create::{Plan, created as seen_created};
+pub use self::lists::{Changes, ChildrenAfter, History, Page};
 pub use self::read::{
     Children, ChildrenCount, Ephemerals, Exists, Get, GetAcl, GetWithoutData, Sync, Watch, Watched,
 };
@@ -430,6 +432,7 @@ pub(crate) fn send_once<T>(
         send_by: wait_limit.map(|wait_limit| made + wait_limit),
         was_sent: false,
         may_repeat: policy.idempotent || !target.is_write(),
+        is_extension: request.is_extension(),
         interest,
         reply: Some(reply),
         target: target.clone(),

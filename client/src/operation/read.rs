@@ -3,16 +3,19 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_protocol::extension::ExtendedRead;
 use quorate_protocol::request::{AddWatch, GetEphemerals, PathOnly, Watched as WatchedRequest};
-use quorate_protocol::{AclEntry, Request, Stat};
+use quorate_protocol::{AclEntry, Request, Stat, Zxid};
 use tokio::sync::oneshot;
 
+use super::lists::{ChildrenAfter, Page};
 use super::{
     Policy, Prepare, Prepared, absolute, data_and_stat, decoded, operation, retried, send,
 };
 use crate::client::Client;
 use crate::error::{Error, Target};
 use crate::session::request_queue::Answer;
+use crate::watch::catch_up::CatchUp;
 use crate::watch::queue::Queue;
 use crate::watch::registry::{Interest, Kind, Sink, WatcherId};
 use crate::watch::{WatchStream, Watcher};
@@ -188,7 +191,7 @@ impl Prepare for Exists {
 /// A read that leaves a one-shot watch: its answer comes with a [`Watcher`].
 #[derive(Clone, Debug)]
 #[must_use = "nothing is sent before `.send()` or `.await`"]
-pub struct Watched<R>(R);
+pub struct Watched<R>(pub(super) R);
 
 /// A watch, before the server knows of it.
 struct Planned {
@@ -202,6 +205,10 @@ impl Planned {
             Request::GetData(read) | Request::GetChildren2(read) | Request::Exists(read) => {
                 read.watch = true;
                 read.path.as_str().into()
+            }
+            Request::ExtendedRead(ExtendedRead::GetChildrenAfter(page)) => {
+                page.watch = true;
+                page.path.as_str().into()
             }
             _ => Arc::from(""),
         };
@@ -297,6 +304,7 @@ watched!(
     (Vec<String>, Stat),
     std::convert::identity
 );
+watched!(ChildrenAfter, Children, Page, std::convert::identity);
 watched!(Exists, Data, Option<Stat>, or_none);
 
 /// Watches until the stream is dropped, which has every event of a write that comes after this
@@ -309,6 +317,7 @@ pub struct Watch {
     policy: Policy,
     recursive: bool,
     buffer: usize,
+    since: Option<Zxid>,
 }
 
 /// Events that wait for a slow reader, unless it says otherwise.
@@ -321,6 +330,7 @@ impl Watch {
             path: path.to_owned(),
             policy: Policy::default(),
             recursive: false,
+            since: None,
             buffer: BUFFER,
         }
     }
@@ -332,7 +342,14 @@ impl Watch {
         self
     }
 
-    /// How many events may wait for a slow reader before they become one gap. 1,024 by default.
+    /// Begins with the events after this write, or with a gap if the server does not have them all.
+    pub fn since(mut self, zxid: Zxid) -> Self {
+        self.since = Some(zxid);
+        self
+    }
+
+    /// How many events may wait for a slow reader: 1,024 by default. More are dropped, and fetched from the server
+    /// when it is their turn, or become one gap.
     pub fn buffer(mut self, events: usize) -> Self {
         self.buffer = events;
         self
@@ -355,7 +372,13 @@ impl Watch {
             path: path.as_str().into(),
             number: client.next_number(),
         };
-        let queue = Arc::new(Queue::new(self.buffer, client.last_zxid()));
+        let queue = Arc::new(Queue::new(
+            self.buffer,
+            self.since.unwrap_or(client.last_zxid()),
+        ));
+        if let Some(since) = self.since {
+            queue.push_gap(since);
+        }
         let interest = Interest {
             watcher: watcher.clone(),
             sink: Sink::Stream(Arc::clone(&queue)),
@@ -365,7 +388,7 @@ impl Watch {
             path,
             mode: i32::from(self.recursive),
         });
-        let decode: super::Decode<()> = |_, _| Ok(());
+        let decode: super::Decode<Zxid> = |answer, _| Ok(answer.zxid);
         let sent = super::send_once(
             &client,
             target,
@@ -376,9 +399,15 @@ impl Watch {
         );
         let chroot = client.chroot().clone();
         let requests = Arc::clone(&client.shared().queue);
-        let stream = WatchStream::new(queue, watcher, chroot, requests);
+        let catch_up = CatchUp::new(
+            watcher.clone(),
+            Arc::clone(&requests),
+            client.session_timeout(),
+        );
+        let mut stream = WatchStream::new(queue, catch_up, watcher, chroot, requests);
         super::Sent::driven(async move {
-            sent.await?;
+            let set_at = sent.await?;
+            stream.catch_up.floor = self.since.unwrap_or(set_at);
             Ok(stream)
         })
     }

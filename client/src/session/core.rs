@@ -27,7 +27,7 @@ use self::requests::{put_request, write_auth, write_ping, write_request};
 use super::lease::{Lease, LeaseInstant};
 use super::request_queue::{Call, Closing, Over, Released, RequestQueue, Work};
 use super::window::Window;
-use crate::error::{Error, Target};
+use crate::error::{Error, Reason, Target};
 use crate::sasl::LoginFault;
 use crate::watch::End;
 use crate::watch::registry::{Interest, Registry, WatcherId};
@@ -100,6 +100,8 @@ struct ConnectionState {
     last_ping: Instant,
     /// Whether this server's answers to pings prove that the leader knows of them.
     proves_pings: bool,
+    /// Whether it has answered one. If that was a proof, it is Quorate.
+    has_ponged: bool,
     next_xid: i32,
     /// Requests sent on this connection.
     requests: u64,
@@ -283,6 +285,7 @@ impl Core {
             set_watches: 0,
             last_ping: now,
             proves_pings: false,
+            has_ponged: false,
             next_xid: 1,
             requests: 0,
             last_lasting: 0,
@@ -397,6 +400,15 @@ impl Core {
             if call.is_abandoned() {
                 released.add(&call);
                 unwanted.extend(call.interest.map(|interest| interest.watcher.path));
+                continue;
+            }
+            if call.is_extension && !up.has_ponged {
+                self.waiting.push_front(call);
+                break;
+            }
+            if call.is_extension && !up.proves_pings {
+                released.add(&call);
+                call.answer_refused(Reason::Unimplemented);
                 continue;
             }
             let first = self.in_flight.front();
@@ -693,6 +705,7 @@ impl Call {
             send_by: None,
             was_sent: false,
             may_repeat: false,
+            is_extension: false,
             interest: None,
             reply: None,
         }
@@ -703,6 +716,15 @@ impl Call {
         if !self.was_sent {
             self.send_by = self.wait_limit.map(|wait_limit| now + wait_limit);
         }
+    }
+
+    fn answer_refused(self, reason: Reason) {
+        let (target, repeated) = (self.target.clone(), self.was_sent);
+        self.answer(Err(Error::Refused {
+            target,
+            reason,
+            repeated,
+        }));
     }
 
     fn answer_over(self, over: Over) {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use quorate_protocol::OpCode;
+use quorate_protocol::{OpCode, Zxid};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
@@ -58,6 +58,8 @@ pub(crate) struct Call {
     pub(crate) was_sent: bool,
     /// Whether it may be sent again when it is not known whether it was applied.
     pub(crate) may_repeat: bool,
+    /// Whether it is sent to Quorate only: other servers would end the connection.
+    pub(crate) is_extension: bool,
     /// The watch to register if it succeeds.
     pub(crate) interest: Option<Interest>,
     /// `None` if no caller waits for the answer.
@@ -91,6 +93,7 @@ impl Call {
 #[derive(Clone, Debug)]
 pub(crate) struct Answer {
     pub(crate) body: Bytes,
+    pub(crate) zxid: Zxid,
     /// The request had been sent on an earlier connection too.
     pub(crate) repeated: bool,
 }
@@ -427,6 +430,7 @@ mod tests {
             send_by: None,
             was_sent: false,
             may_repeat: false,
+            is_extension: false,
             interest: None,
             reply: Some(reply),
         };

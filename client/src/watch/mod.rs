@@ -1,9 +1,11 @@
 //! Watches: notifications of changes.
 //!
 //! A one-shot watch ([`Watcher`]) comes with a read, and tells of the first change after it. A
-//! [`WatchStream`] goes on until it is dropped. Both survive a lost connection; a stream says with a
-//! [`Gap`] that something may have been missed meanwhile, so that nothing is missed in silence.
+//! [`WatchStream`] goes on until it is dropped. Both survive a lost connection. A stream then gets what has
+//! happened meanwhile from the server's history. Where there is none, or no longer, it says with a [`Gap`] that
+//! something may have been missed, so that nothing is missed in silence.
 
+pub(crate) mod catch_up;
 pub(crate) mod queue;
 pub(crate) mod registry;
 
@@ -15,6 +17,7 @@ use futures_core::Stream;
 use quorate_protocol::{EventType, Zxid};
 use tokio::sync::oneshot;
 
+use self::catch_up::CatchUp;
 use self::queue::Queue;
 use self::registry::WatcherId;
 use crate::chroot::Chroot;
@@ -31,8 +34,8 @@ pub struct Event {
     pub zxid: Option<Zxid>,
 }
 
-/// Events may be missing: the connection was lost for a while, or the reader was too slow. The
-/// reader has to read again.
+/// Events may be missing: the connection was lost for a while, or the reader was too slow, and
+/// the server does not have them. The reader has to read again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
     /// No event of a write up to this one is missing.
@@ -121,18 +124,21 @@ impl Future for Watcher {
 #[derive(Debug)]
 pub struct WatchStream {
     queue: Arc<Queue>,
+    pub(crate) catch_up: CatchUp,
     registration: Registration,
 }
 
 impl WatchStream {
     pub(crate) fn new(
         queue: Arc<Queue>,
+        catch_up: CatchUp,
         watcher: WatcherId,
         chroot: Chroot,
         requests: Arc<RequestQueue>,
     ) -> Self {
         Self {
             queue,
+            catch_up,
             registration: Registration {
                 watcher: Some(watcher),
                 chroot,
@@ -150,8 +156,15 @@ impl WatchStream {
         std::future::poll_fn(|context| self.poll_item(context)).await
     }
 
-    /// The next event that has come already; does not wait. `None` if there is none.
+    /// The next event that has come already; does not wait. `None` if there is none: then no answer so far has
+    /// shown a change that was not told. So events that would have to be fetched first are a gap here.
     pub fn try_next(&mut self) -> Option<Item> {
+        self.next_at_hand()
+            .or_else(|| self.catch_up.give_up().map(Item::Gap))
+    }
+
+    /// As [`WatchStream::try_next`], but events that are being fetched are left for later.
+    pub fn next_at_hand(&mut self) -> Option<Item> {
         let mut context = Context::from_waker(std::task::Waker::noop());
         match self.poll_item(&mut context) {
             Poll::Ready(item) => item.ok(),
@@ -160,7 +173,7 @@ impl WatchStream {
     }
 
     fn poll_item(&mut self, context: &mut Context<'_>) -> Poll<Result<Item, End>> {
-        let item = ready!(self.queue.poll(context));
+        let item = ready!(self.catch_up.poll(&self.queue, context));
         Poll::Ready(item.map(|item| match item {
             Item::Event(event) => Item::Event(self.registration.seen(event)),
             gap @ Item::Gap(_) => gap,

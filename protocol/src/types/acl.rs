@@ -113,9 +113,24 @@ impl fmt::Debug for Id {
 
 /// The part of an id that may be shown.
 fn shown<'a>(scheme: &str, id: &'a str) -> &'a str {
-    match scheme {
-        "digest" => id.split(':').next().unwrap_or_default(),
+    match grantee(scheme, id) {
+        ("digest", user) => &id[..id.len() - user.find(':').map_or(0, |at| user.len() - at)],
         _ => id,
+    }
+}
+
+/// The scheme of an entry that znodes get from their parent when they are created. Its id is the scheme and the id of
+/// whom it is for: `inherit:digest:bob:HASH`.
+const INHERIT: &str = "inherit";
+
+/// How long the ids of one ACL's inherited entries may be together: each create copies them.
+const INHERITED_BYTES_MAX: usize = 4_096;
+
+/// The scheme and the id of whom an entry is for.
+fn grantee<'a>(scheme: &'a str, id: &'a str) -> (&'a str, &'a str) {
+    match scheme {
+        INHERIT => id.split_once(':').unwrap_or((id, "")),
+        _ => (scheme, id),
     }
 }
 
@@ -152,6 +167,24 @@ impl AclEntry {
             scheme: Some(scheme.to_owned()),
             id: Some(id.to_owned()),
         }
+    }
+
+    /// The same, also for all that is created below the znode from now on. Only Quorate knows it.
+    #[must_use]
+    pub fn inherited(self) -> Self {
+        let (scheme, id) = self.grantee();
+        Self::new(self.perms, INHERIT, &format!("{scheme}:{id}"))
+    }
+
+    /// Whether it is [inherited](Self::inherited).
+    pub fn is_inherited(&self) -> bool {
+        self.scheme.as_deref() == Some(INHERIT)
+    }
+
+    /// The scheme and the id of whom it is for, inherited or not. Null is empty.
+    pub fn grantee(&self) -> (&str, &str) {
+        let [scheme, id] = [&self.scheme, &self.id].map(|it| it.as_deref().unwrap_or_default());
+        grantee(scheme, id)
     }
 
     /// Everything for everyone, which is what most clients send.
@@ -196,10 +229,12 @@ pub enum InvalidAcl {
     /// A znode's ACL has at least one entry.
     #[error("the list is empty")]
     Empty,
-    /// More than [`ACL_ENTRIES_MAX`].
-    #[error("the list has more than {ACL_ENTRIES_MAX} entries")]
+    /// More than [`ACL_ENTRIES_MAX`], or inherited ones of more than 4 KiB.
+    #[error(
+        "the list has more than {ACL_ENTRIES_MAX} entries, or inherited ones of more than {INHERITED_BYTES_MAX} bytes"
+    )]
     TooLong,
-    /// Not `world`, `ip`, `digest`, `sasl`, `x509` or `auth`, or null.
+    /// Not `world`, `ip`, `digest`, `sasl`, `x509`, `auth` or `inherit`, or null.
     #[error("a scheme is unknown")]
     UnknownScheme,
     /// The scheme does not accept the id.
@@ -217,12 +252,12 @@ impl Acl {
     ///
     /// [`InvalidAcl::UnknownScheme`] or [`InvalidAcl::BadId`].
     pub fn new(perms: Perms, scheme: &str, id: &str) -> Result<Self, InvalidAcl> {
-        let accepted = match scheme {
-            "world" => id == "anyone",
-            "digest" => is_digest_id(id),
-            "ip" => parse_ip_id(id).is_some(),
-            "sasl" => is_principal(id),
-            "x509" => is_distinguished_name(id),
+        let accepted = match grantee(scheme, id) {
+            ("world", id) => id == "anyone",
+            ("digest", id) => is_digest_id(id),
+            ("ip", id) => parse_ip_id(id).is_some(),
+            ("sasl", id) => is_principal(id),
+            ("x509", id) => is_distinguished_name(id),
             _ => return Err(InvalidAcl::UnknownScheme),
         };
         if !accepted {
@@ -285,7 +320,7 @@ impl Acl {
         };
         for entry in entries {
             match entry.scheme.as_deref() {
-                Some("auth") => {
+                _ if entry.grantee().0 == "auth" => {
                     let mut proved = identities
                         .iter()
                         .filter(|id| id.is_authenticated())
@@ -296,7 +331,10 @@ impl Acl {
                     proved.try_for_each(|id| {
                         push(Self {
                             perms: entry.perms,
-                            id: id.clone(),
+                            id: match entry.is_inherited() {
+                                true => Id::new(INHERIT, format!("{}:{}", id.scheme, id.id)),
+                                false => id.clone(),
+                            },
                         })
                     })?;
                 }
@@ -307,10 +345,45 @@ impl Acl {
                 None => return Err(InvalidAcl::UnknownScheme),
             }
         }
-        Ok(resolved)
+        Self::check_length(resolved)
     }
 
-    /// The identity that has the permissions.
+    /// The ACL of a new znode for which `own` was asked, below one with `parent`. `None` is the open ACL, which
+    /// clients send where nobody has thought of any: it gives way.
+    ///
+    /// # Errors
+    ///
+    /// [`InvalidAcl::TooLong`].
+    pub fn inherit(own: Option<Vec<Self>>, parent: &[Self]) -> Result<Vec<Self>, InvalidAcl> {
+        let mut all = own.unwrap_or_default();
+        for entry in parent.iter().filter(|entry| entry.is_inherited()) {
+            if !all.contains(entry) {
+                all.push(entry.clone());
+            }
+        }
+        Self::check_length(all)
+    }
+
+    fn check_length(all: Vec<Self>) -> Result<Vec<Self>, InvalidAcl> {
+        let inherited = all.iter().filter(|entry| entry.is_inherited());
+        let bytes: usize = inherited.map(|entry| entry.id.id.len()).sum();
+        match all.len() <= ACL_ENTRIES_MAX && bytes <= INHERITED_BYTES_MAX {
+            true => Ok(all),
+            false => Err(InvalidAcl::TooLong),
+        }
+    }
+
+    /// Whether znodes that are created below get it, too.
+    pub fn is_inherited(&self) -> bool {
+        self.id.scheme == INHERIT
+    }
+
+    /// The scheme and the id of whom it is for, inherited or not.
+    pub fn grantee(&self) -> (&str, &str) {
+        grantee(&self.id.scheme, &self.id.id)
+    }
+
+    /// As clients are told it: see [`Self::grantee`].
     pub fn id(&self) -> &Id {
         &self.id
     }
@@ -318,15 +391,17 @@ impl Acl {
     /// Whether this entry gives a client with `identities` one of the permissions `wanted`.
     pub fn grants(&self, wanted: Perms, identities: &[Id]) -> bool {
         self.perms.intersects(wanted)
-            && match self.id.scheme.as_str() {
-                "world" => true,
-                "ip" => identities
+            && match self.grantee() {
+                ("world", _) => true,
+                ("ip", network) => identities
                     .iter()
-                    .any(|id| id.scheme == "ip" && ip_matches(&self.id.id, &id.id)),
-                "sasl" => identities
+                    .any(|id| id.scheme == "ip" && ip_matches(network, &id.id)),
+                ("sasl", user) => identities
                     .iter()
-                    .any(|id| id.scheme == "sasl" && (id.id == self.id.id || id.is_sasl_super())),
-                _ => identities.contains(&self.id),
+                    .any(|id| id.scheme == "sasl" && (id.id == user || id.is_sasl_super())),
+                (scheme, who) => identities
+                    .iter()
+                    .any(|id| id.scheme == scheme && id.id == who),
             }
     }
 }

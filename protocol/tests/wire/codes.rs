@@ -42,6 +42,13 @@ fn operations_have_zookeepers_numbers() {
     }
 }
 
+#[test]
+fn extensions_have_the_numbers_that_their_clients_send() {
+    let numbers = [71, 500, 501, 502, 503, 504, 505, 506, 507, 700, 701];
+    assert_eq!(OpCode::EXTENSIONS.map(OpCode::code), numbers);
+    assert!(OpCode::every().all(|op| op.is_extension() == numbers.contains(&op.code())));
+}
+
 /// ZooKeeper runs createSession and deleteContainer for any client that sends them.
 #[test]
 fn internal_and_unknown_operations_are_unknown() {

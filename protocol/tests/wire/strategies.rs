@@ -7,6 +7,10 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
+use quorate_protocol::extension::{
+    Changed, Changes, CheckStat, ExtendedRead, ExtendedWrite, FilteredList, GetChanges,
+    GetChildrenAfter, GetChildrenPaginated, ListWithData, Listed, Page, Paginated, Subtree,
+};
 use quorate_protocol::handshake::{ConnectRequest, ConnectResponse};
 use quorate_protocol::multi::{MultiOp, MultiResult, ReadOp};
 use quorate_protocol::request::{
@@ -160,6 +164,9 @@ fn multi_op() -> impl Strategy<Value = MultiOp> {
         delete().prop_map(MultiOp::Delete),
         set_data().prop_map(MultiOp::SetData),
         check().prop_map(MultiOp::Check),
+        extended_writes()
+            .prop_flat_map(select)
+            .prop_map(MultiOp::Extended),
     ]
 }
 
@@ -167,11 +174,81 @@ fn read_op() -> impl Strategy<Value = ReadOp> {
     prop_oneof![
         watched().prop_map(ReadOp::GetData),
         watched().prop_map(ReadOp::GetChildren),
+        watched().prop_map(ReadOp::Exists),
+        watched().prop_map(ReadOp::GetChildren2),
+        extended_reads()
+            .prop_flat_map(select)
+            .prop_map(ReadOp::Extended),
     ]
 }
 
+/// One of each.
+fn extended_writes() -> impl Strategy<Value = Vec<ExtendedWrite>> {
+    (check(), create(), delete(), stat()).prop_map(|(check, create, delete, stat)| {
+        let (path, version) = (|| check.path.clone(), check.version);
+        vec![
+            ExtendedWrite::CreateIfNotExists(create),
+            ExtendedWrite::RemoveRecursive(Subtree {
+                path: path(),
+                limit: version,
+            }),
+            ExtendedWrite::CheckStat(CheckStat {
+                path: path(),
+                version,
+                stat,
+            }),
+            ExtendedWrite::TryRemove(delete),
+            ExtendedWrite::CheckNotExists(check),
+        ]
+    })
+}
+
+/// One of each.
+fn extended_reads() -> impl Strategy<Value = Vec<ExtendedRead>> {
+    let rest = any::<(i32, u8, bool, bool, bool)>();
+    (text(), text(), zxid(), rest).prop_map(|(path, after, since, rest)| {
+        let ((limit, kind, watch, with_stats, with_data), path) = (rest, || path.clone());
+        vec![
+            ExtendedRead::FilteredList(FilteredList {
+                path: path(),
+                watch,
+                kind,
+            }),
+            ExtendedRead::FilteredListWithStatsAndData(ListWithData {
+                path: path(),
+                watch,
+                kind,
+                with_stats,
+                with_data,
+            }),
+            ExtendedRead::ListRecursive(Subtree {
+                path: path(),
+                limit,
+            }),
+            ExtendedRead::GetChildrenPaginated(GetChildrenPaginated {
+                path: path(),
+                limit,
+                from: (since, kind.into()),
+                watch,
+            }),
+            ExtendedRead::GetChildrenAfter(GetChildrenAfter {
+                path: path(),
+                after,
+                limit,
+                watch,
+            }),
+            ExtendedRead::GetChanges(GetChanges {
+                path: path(),
+                since,
+                recursive: watch,
+                with_data,
+            }),
+        ]
+    })
+}
+
 pub(crate) fn op() -> impl Strategy<Value = OpCode> {
-    select(OpCode::ALL.to_vec())
+    select(OpCode::every().collect::<Vec<_>>())
 }
 
 /// Any request for this operation.
@@ -222,6 +299,13 @@ pub(crate) fn request_for(op: OpCode) -> BoxedStrategy<Request> {
             .prop_map(|token| Request::Sasl(Sasl { token }))
             .boxed(),
         OpCode::CloseSession => Just(Request::CloseSession).boxed(),
+        _ => (extended_writes(), extended_reads())
+            .prop_map(move |(writes, reads)| {
+                let writes = writes.into_iter().map(Request::ExtendedWrite);
+                let mut all = writes.chain(reads.into_iter().map(Request::ExtendedRead));
+                all.find(|request| request.op() == op).expect("one of each")
+            })
+            .boxed(),
     }
 }
 
@@ -240,6 +324,9 @@ fn multi_result() -> impl Strategy<Value = MultiResult<'static>> {
         Just(MultiResult::Delete),
         stat().prop_map(MultiResult::SetData),
         Just(MultiResult::Check),
+        select(&OpCode::EXTENSIONS[..]).prop_flat_map(|op| {
+            response_for(op).prop_map(move |answer| MultiResult::Extended(op, answer))
+        }),
         (cow_data(), stat()).prop_map(|(data, stat)| MultiResult::GetData { data, stat }),
         vec(cow_text(), 0..4).prop_map(|children| MultiResult::GetChildren { children }),
         option::of(select(ErrorCode::ALL.to_vec())).prop_map(MultiResult::Error),
@@ -257,8 +344,14 @@ pub(crate) fn response_for(op: OpCode) -> BoxedStrategy<Response<'static>> {
         | OpCode::SetWatches2
         | OpCode::CheckWatches
         | OpCode::RemoveWatches
+        | OpCode::CheckNotExists
+        | OpCode::CheckStat
+        | OpCode::TryRemove
+        | OpCode::RemoveRecursive
         | OpCode::Check => Just(Response::Empty).boxed(),
-        OpCode::Create | OpCode::Sync => cow_text().prop_map(Response::Path).boxed(),
+        OpCode::Create | OpCode::CreateIfNotExists | OpCode::Sync => {
+            cow_text().prop_map(Response::Path).boxed()
+        }
         OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => (cow_text(), stat())
             .prop_map(|(path, stat)| Response::PathStat { path, stat })
             .boxed(),
@@ -271,10 +364,10 @@ pub(crate) fn response_for(op: OpCode) -> BoxedStrategy<Response<'static>> {
         OpCode::GetAcl => (acl_entries(), stat())
             .prop_map(|(acl, stat)| Response::Acl { acl, stat })
             .boxed(),
-        OpCode::GetChildren | OpCode::GetEphemerals => {
+        OpCode::GetChildren | OpCode::GetEphemerals | OpCode::ListRecursive => {
             vec(cow_text(), 0..4).prop_map(Response::Strings).boxed()
         }
-        OpCode::GetChildren2 => (vec(cow_text(), 0..4), stat())
+        OpCode::GetChildren2 | OpCode::FilteredList => (vec(cow_text(), 0..4), stat())
             .prop_map(|(children, stat)| Response::Children { children, stat })
             .boxed(),
         OpCode::GetAllChildrenNumber => any::<i32>().prop_map(Response::Count).boxed(),
@@ -283,6 +376,52 @@ pub(crate) fn response_for(op: OpCode) -> BoxedStrategy<Response<'static>> {
             .prop_map(Response::Identities)
             .boxed(),
         OpCode::Sasl => data().prop_map(Response::Sasl).boxed(),
+        OpCode::FilteredListWithStatsAndData => {
+            (vec(text(), 0..4), stat(), vec(stat(), 0..4), data())
+                .prop_map(|(names, stat, stats, data)| {
+                    let data = data.into_iter().collect();
+                    Response::Listed(
+                        Listed {
+                            names,
+                            stat,
+                            stats,
+                            data,
+                        }
+                        .into(),
+                    )
+                })
+                .boxed()
+        }
+        OpCode::GetChildrenPaginated => (vec(text(), 0..4), stat(), (zxid(), any::<i32>()))
+            .prop_map(|(names, stat, next)| {
+                Response::Paginated(Paginated { names, stat, next }.into())
+            })
+            .boxed(),
+        OpCode::GetChildrenAfter => (vec(text(), 0..4), stat(), any::<bool>())
+            .prop_map(|(names, stat, more)| Response::Page(Page { names, stat, more }.into()))
+            .boxed(),
+        OpCode::GetChanges => {
+            let change = (zxid(), any::<i32>(), text(), vec((data(), stat()), 0..2));
+            let change = change.prop_map(|(zxid, event_type, path, znode)| Changed {
+                zxid,
+                event_type,
+                path,
+                znode,
+            });
+            (zxid(), zxid(), any::<bool>(), vec(change, 0..4))
+                .prop_map(|(oldest, up_to, more, changes)| {
+                    Response::Changes(
+                        Changes {
+                            oldest,
+                            up_to,
+                            more,
+                            changes,
+                        }
+                        .into(),
+                    )
+                })
+                .boxed()
+        }
         OpCode::Multi | OpCode::MultiRead => {
             vec(multi_result(), 0..5).prop_map(Response::Multi).boxed()
         }

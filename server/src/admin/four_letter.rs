@@ -10,7 +10,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
-use super::{listings, monitor, peers, status};
+use super::{keeper, listings, monitor, peers, status};
 use crate::config::FourLetterWords;
 use crate::serving::services::Services;
 
@@ -36,10 +36,13 @@ pub enum Word {
     Hash,
     Gtmk,
     Stmk,
+    Apiv,
+    Ftfl,
+    Lgif,
 }
 
 impl Word {
-    const ALL: [(Self, &'static str); 19] = [
+    const ALL: [(Self, &'static str); 22] = [
         (Self::Ruok, "ruok"),
         (Self::Srvr, "srvr"),
         (Self::Stat, "stat"),
@@ -59,6 +62,9 @@ impl Word {
         (Self::Hash, "hash"),
         (Self::Gtmk, "gtmk"),
         (Self::Stmk, "stmk"),
+        (Self::Apiv, "apiv"),
+        (Self::Ftfl, "ftfl"),
+        (Self::Lgif, "lgif"),
     ];
 
     /// `None` for bytes that are no command, and so may be the length of a frame.
@@ -120,6 +126,9 @@ pub fn answer(server: &Services, word: Word, number: Option<i64>) -> Option<Stri
             "Connection stats reset.\n".to_owned()
         }
         Word::Dirs => status::dirs(server),
+        Word::Apiv => "2".to_owned(),
+        Word::Ftfl => keeper::ftfl(server),
+        Word::Lgif => keeper::lgif(server),
         Word::Hash => server
             .replica
             .inspect(|state| format!("{:x}: {}\n", state.last_zxid().0, state.digest())),

@@ -1,6 +1,7 @@
 //! Status for administrators, and what they may do: never a path to the tree.
 
 pub mod four_letter;
+mod keeper;
 mod listings;
 pub mod metrics;
 mod monitor;

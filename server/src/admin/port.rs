@@ -22,9 +22,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::access::{self, LocalKey};
 use super::json::Json;
+use super::status;
 use crate::admin::http::{self, Peer};
 use crate::admin::metrics::prometheus;
 use crate::config::{AdminConfig, Config};
+use crate::consensus::leadership::Leadership;
 use crate::serving::health::{Facts, Question, Report};
 use crate::serving::services::Services;
 use crate::system::log_limit::LogLimit;
@@ -177,6 +179,7 @@ fn router(shared: Arc<Shared>) -> Router {
     Router::new()
         .route("/livez", get(livez))
         .route("/metrics", get(metrics))
+        .route("/ready", get(ready))
         .route("/readyz", get(readyz))
         .fallback(other)
         .with_state(shared)
@@ -219,6 +222,25 @@ async fn readyz(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap)
         false => Question::Ready,
     };
     answer_probe(&shared, question, &uri, &headers).await
+}
+
+/// The same question, answered as ClickHouse Keeper does.
+async fn ready(State(shared): State<Arc<Shared>>) -> Response {
+    let (is_ready, role, has_leader) = match shared.services() {
+        Ok(server) => (
+            Facts::of(&server).await.judge(Question::Ready).is_good(),
+            status::mode(&server),
+            server.consensus.leadership() != Leadership::Unknown,
+        ),
+        Err(_) => (false, "follower", false),
+    };
+    let (code, word) = match is_ready {
+        true => (StatusCode::OK, "ok"),
+        false => (StatusCode::SERVICE_UNAVAILABLE, "fail"),
+    };
+    let body =
+        format!(r#"{{"status":"{word}","details":{{"role":"{role}","hasLeader":{has_leader}}}}}"#);
+    (code, [(header::CONTENT_TYPE, "application/json")], body).into_response()
 }
 
 /// Whether a word is in the query, with a value or without.

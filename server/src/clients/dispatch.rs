@@ -1,6 +1,7 @@
 //! Which way a request goes: answered here, or into the log.
 
 use bytes::Bytes;
+use quorate_protocol::multi::ReadOp;
 use quorate_protocol::{ErrorCode, Request, Response, request};
 use quorate_state::{Query, WatchKind, WatcherType, Write};
 
@@ -39,6 +40,7 @@ pub fn route(request: Request) -> Route {
         Request::SetAcl(r) => Route::Log(Write::SetAcl(r)),
         Request::Multi(ops) => Route::Log(Write::Multi(ops)),
         Request::Reconfig(r) => Route::Log(Write::Reconfig(r)),
+        Request::ExtendedWrite(r) => Route::Log(Write::Extended(r)),
         Request::CloseSession => Route::CloseSession,
         Request::Exists(r) => read(Query::Exists { path: r.path }, r.watch),
         Request::GetData(r) => read(Query::GetData { path: r.path }, r.watch),
@@ -49,7 +51,14 @@ pub fn route(request: Request) -> Route {
             read(Query::GetAllChildrenNumber { path: r.path }, false)
         }
         Request::GetEphemerals(r) => read(Query::GetEphemerals { prefix: r.prefix }, false),
-        Request::MultiRead(ops) => read(Query::MultiRead(ops), false),
+        Request::MultiRead(ops) => {
+            let watch = ops.iter().any(ReadOp::wants_watch);
+            read(Query::MultiRead(ops), watch)
+        }
+        Request::ExtendedRead(r) => {
+            let watch = r.wants_watch();
+            read(Query::Extended(r), watch)
+        }
         Request::Sync(r) => Route::Barrier(Response::Path(r.path.into())),
         Request::Ping => Route::Touch(Response::Empty),
         Request::PingWithQuestion => Route::Touch(Response::Proof),

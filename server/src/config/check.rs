@@ -25,6 +25,7 @@ const TICK_MS_IN_FILE: u32 = 3000;
 const TICK_MS_ALONE: u32 = 2000;
 const REQUEST_BYTES: u64 = 64 << 20;
 const OUTBOX_BYTES: u64 = 16 << 20;
+const ANSWER_BYTES: u64 = 64 << 20;
 
 /// `file` is the `zoo.cfg`, if there was one: some defaults depend on it.
 pub(super) fn check(
@@ -71,7 +72,11 @@ pub(super) fn check(
         client_address,
         client_listen_backlog: set.limit("clientPortListenBacklog"),
         client_handshake_timeout_ms: set.number("nio.sessionlessCnxnTimeout"),
-        connections_per_address_max: set.limit("maxClientCnxns"),
+        connections_per_address_max: match (set.last("maxClientCnxns"), set.last("etcdPort")) {
+            (Some(_), _) => set.limit("maxClientCnxns"),
+            (None, Some(_)) => NonZeroU32::new(2_000),
+            (None, None) => NonZeroU32::new(60),
+        },
         connections_max: set.limit("maxCnxns"),
         frame_bytes_max: set.number("jute.maxbuffer"),
         requests_outstanding_max,
@@ -80,6 +85,10 @@ pub(super) fn check(
             .unwrap_or((requests_outstanding_max / 4).max(1)),
         request_bytes_outstanding_max: request_bytes,
         outbox_bytes_max: outbox_bytes,
+        answer_bytes_max: at_least_a_frame(&set, "quorate.answerBytesMax", ANSWER_BYTES)?,
+        recursive_delete_max: set.number("quorate.recursiveDeleteMax"),
+        history_bytes: set.number("quorate.historyBytes"),
+        extended_writes: set.is("quorate.extendedWrites"),
         tick_ms,
         init_limit_ticks: set.number("initLimit"),
         sync_limit_ticks: set.number("syncLimit"),

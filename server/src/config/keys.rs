@@ -113,8 +113,8 @@ pub(super) const TABLES: &[&[Key]] = &[
         key("nio.sessionlessCnxnTimeout", Number(1, I32_MAX), "10000",
             "milliseconds that a connection may take to ask for a session"),
         key("maxClientCnxns --connections-per-address-max QUORATE_CONNECTIONS_PER_ADDRESS_MAX",
-            Number(I32_MIN, I32_MAX), "60",
-            "connections from one IP address; 0 is no bound"),
+            Number(I32_MIN, I32_MAX), "60, or 2000 with `etcdPort`",
+            "connections from one IP address; 0 is no bound. Kubernetes' API server opens one for each kind of object"),
         key("maxCnxns --connections-max QUORATE_CONNECTIONS_MAX", Number(I32_MIN, I32_MAX), "0",
             "connections in total; 0 is no bound"),
         key("leaderServes", Of(throttling::leader_serves), "yes",
@@ -350,6 +350,9 @@ pub(super) const TABLES: &[&[Key]] = &[
         key("enforceQuota", Switch, "false", "`true` has hard quotas refuse requests"),
         key("quorate.linearizableReads", Switch, "false",
             "`true` has every read wait until a majority confirms that it misses nothing"),
+        key("quorate.extendedWrites", Switch, "true",
+            "`false` on any server has none offer [the writes that earlier releases do not know](extensions.md#upgrading), \
+             and this one leave a snapshot when it stops"),
         key("extendedTypesEnabled", Switch, "true", "`false` turns znodes with a TTL off"),
         key("znode.container.checkIntervalMs", Number(1, I32_MAX), "60000",
             "how often empty containers and znodes past their TTL are looked for"),
@@ -373,6 +376,13 @@ pub(super) const TABLES: &[&[Key]] = &[
         key("quorate.outboxBytesMax --outbox-bytes-max QUORATE_OUTBOX_BYTES_MAX",
             Number(1, BYTES_MAX), "16 MiB, or 4 × `jute.maxbuffer` if more",
             "a client that lets more answers and events pile up is disconnected"),
+        key("quorate.answerBytesMax", Number(1, BYTES_MAX), "64 MiB, or 4 × `jute.maxbuffer` if more",
+            "a longer list is refused with the error -1. Java's clients lose their connection over more than their own \
+             `jute.maxbuffer`: name that here, and they get the error"),
+        key("quorate.recursiveDeleteMax", Number(1, I32_MAX), "10000",
+            "znodes that one [recursive delete](extensions.md#recursive-delete) takes"),
+        key("quorate.historyBytes", Number(0, BYTES_MAX), "16777216",
+            "memory for [the last changes](extensions.md#changes-since-a-zxid), at about 120 bytes and its path for each"),
     ],
     // Refused.
     &[

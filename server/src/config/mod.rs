@@ -124,6 +124,14 @@ pub struct Config {
     pub request_bytes_outstanding_max: u64,
     /// `quorate.outboxBytesMax`: replies and events that may wait to be sent on one connection, at least one frame.
     pub outbox_bytes_max: u64,
+    /// `quorate.answerBytesMax`: of a list, at least one frame.
+    pub answer_bytes_max: u64,
+    /// `quorate.recursiveDeleteMax`: znodes.
+    pub recursive_delete_max: u32,
+    /// `quorate.historyBytes`.
+    pub history_bytes: u64,
+    /// `quorate.extendedWrites`.
+    pub extended_writes: bool,
 
     /// `tickTime`: ZooKeeper's unit of time.
     pub tick_ms: u32,

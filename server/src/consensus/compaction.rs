@@ -46,6 +46,8 @@ pub struct CompactionRules {
     pub interval: Option<Duration>,
     /// `None` keeps all of them, and all of the log.
     pub kept: Option<usize>,
+    /// One is taken when the server stops, so that an earlier release finds no entry to apply.
+    pub at_stop: bool,
 }
 
 /// Counts what was applied since the last snapshot.
@@ -170,10 +172,19 @@ impl Compaction {
                 () = after(self.rules.interval) => self.progress.has_begun(),
                 // Cutting the log may be all that it takes.
                 () = self.members.is_short_of_room() => self.rules.kept.is_some() && self.progress.has_begun(),
-                () = stop.cancelled() => return,
+                () = stop.cancelled() => false,
             };
             // A snapshot of a wrong state would replace a right one.
             let is_wrong = self.members.out_of_service() == Some(OutOfService::Differs);
+            if stop.is_cancelled() {
+                if self.rules.at_stop
+                    && !is_wrong
+                    && let Err(error) = self.compact().await
+                {
+                    tracing::error!(%error, "no last snapshot was taken: an earlier release may not start from these data");
+                }
+                return;
+            }
             if is_wrong || !(overdue || self.progress.is_due(state_bytes())) {
                 continue;
             }
@@ -261,6 +272,7 @@ mod tests {
             log_bytes_max: 1 << 40,
             interval: None,
             kept: None,
+            at_stop: false,
         });
         let comes = async |state_bytes| {
             timeout(LULL * 10, progress.lull(|| state_bytes))
@@ -291,6 +303,7 @@ mod tests {
             log_bytes_max: 1000,
             interval: None,
             kept: None,
+            at_stop: false,
         });
         progress.on_applied(9, 999);
         assert!(!progress.is_due(0));

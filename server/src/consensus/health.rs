@@ -73,6 +73,11 @@ impl Consensus {
         Some((zxid, i64::try_from(since_1970.as_secs()).ok()?))
     }
 
+    /// The last entry that the newest snapshot covers.
+    pub(crate) fn last_snapshot_index(&self) -> Option<u64> {
+        self.raft.logs().snapshot()
+    }
+
     /// Whether a leader was heard within `limit`: by others from its heartbeats, by the leader itself from its
     /// followers.
     pub fn hears_leader(&self, limit: Duration) -> bool {

@@ -12,6 +12,7 @@ pub mod digest_check;
 mod embedding;
 mod ensemble_view;
 mod explain;
+mod extended_writes;
 pub mod formation;
 pub mod forwarding;
 pub mod hand_over;
@@ -186,6 +187,7 @@ pub struct Consensus {
     snapshots: SnapshotStore,
     /// One snapshot is received at a time.
     snapshot_room: Arc<Semaphore>,
+    knowing: extended_writes::Knowing,
     compaction_failed: watch::Receiver<Option<String>>,
     cluster: u64,
     /// The incarnation of this server's data.
@@ -300,6 +302,7 @@ impl Consensus {
             PeerRequest::HandOver { to } => self.serve_hand_over(to).await,
             PeerRequest::Members => self.tell_member_states(),
             PeerRequest::KnowsKv => PeerResponse::Done,
+            PeerRequest::KnowExtendedWrites => self.knowing.tell(),
         }
     }
 

@@ -210,6 +210,11 @@ impl Logs {
         self.0.last_log_index
     }
 
+    /// The index of the last entry in a snapshot.
+    pub(super) fn snapshot(&self) -> Option<u64> {
+        self.0.snapshot.map(|id| id.index)
+    }
+
     /// Whether this server has voted for a leader that was elected.
     pub(super) fn knows_a_vote(&self) -> bool {
         self.0.vote.committed

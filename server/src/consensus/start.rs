@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::applier::Applier;
 use super::background::Tasks;
 use super::compaction::{Compaction, CompactionRules};
+use super::extended_writes::Knowing;
 use super::formation::{self, Misfit, Plan};
 use super::forwarding::Forwarder;
 use super::health::Silence;
@@ -150,6 +151,7 @@ impl Consensus {
             reads,
             snapshots: parts.snapshots,
             snapshot_room: Arc::new(Semaphore::new(1)),
+            knowing: Knowing::default(),
             compaction_failed,
             cluster: parts.cluster,
             data: parts.data,

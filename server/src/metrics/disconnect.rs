@@ -21,6 +21,10 @@ pub enum Disconnect {
         "the client speaks TLS, and this port does not: give it the secureClientPort, or set client.portUnification"
     )]
     UnexpectedTls,
+    #[error(
+        "the client asks for a framing of ClickHouse Keeper's, which this server does not have: turn off use_xid_64 and pass_opentelemetry_tracing_context there"
+    )]
+    KeeperHandshake,
     #[error("no session was opened in time")]
     HandshakeTimeout,
     #[error("the request is malformed")]

@@ -7,15 +7,22 @@ use quorate_protocol::OpCode;
 
 use crate::system::times::bits;
 
-/// Numbers 1 to 22, 100 to 107, and 0 for the one that is negative.
-const SLOTS: usize = 31;
+/// Numbers 1 to 22, 100 to 107, 500 to 507, 700, 701, 71, and 0 for the one that is negative.
+const SLOTS: usize = 42;
 
 /// Counted on the side.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Operations {
     counts: [u32; SLOTS],
     /// A bit for each that has come.
-    seen: u32,
+    seen: u64,
+}
+
+impl Default for Operations {
+    fn default() -> Self {
+        let (counts, seen) = ([0; SLOTS], 0);
+        Self { counts, seen }
+    }
 }
 
 impl Operations {
@@ -27,8 +34,14 @@ impl Operations {
 }
 
 /// Counted by all.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct SharedOperations([AtomicU64; SLOTS]);
+
+impl Default for SharedOperations {
+    fn default() -> Self {
+        Self([const { AtomicU64::new(0) }; SLOTS])
+    }
+}
 
 impl SharedOperations {
     pub(crate) fn add(&self, operations: &Operations) {
@@ -40,7 +53,7 @@ impl SharedOperations {
     /// By name, every name each time.
     pub(crate) fn read(&self) -> BTreeMap<&'static str, u64> {
         let mut by_name = BTreeMap::new();
-        for op in OpCode::ALL {
+        for op in OpCode::every() {
             *by_name.entry(name(op)).or_default() += self.0[slot(op)].load(Relaxed);
         }
         by_name
@@ -51,6 +64,9 @@ fn slot(op: OpCode) -> usize {
     let slot = match op.code() {
         code @ 1..=22 => code,
         code @ 100..=107 => code - 77,
+        code @ 500..=507 => code - 469,
+        code @ 700..=701 => code - 661,
+        71 => 41,
         _ => 0,
     };
     usize::try_from(slot).unwrap_or(0)
@@ -59,19 +75,27 @@ fn slot(op: OpCode) -> usize {
 /// As ZooKeeper's own counters of later versions than 3.9 have it.
 fn name(op: OpCode) -> &'static str {
     match op {
-        OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => {
-            "op_count_create"
-        }
-        OpCode::Delete => "op_count_delete",
+        OpCode::Create
+        | OpCode::Create2
+        | OpCode::CreateContainer
+        | OpCode::CreateTtl
+        | OpCode::CreateIfNotExists => "op_count_create",
+        OpCode::Delete | OpCode::RemoveRecursive | OpCode::TryRemove => "op_count_delete",
         OpCode::Exists => "op_count_exists",
         OpCode::GetData => "op_count_get_data",
         OpCode::SetData => "op_count_set_data",
         OpCode::GetAcl => "op_count_get_acl",
         OpCode::SetAcl => "op_count_set_acl",
-        OpCode::GetChildren | OpCode::GetChildren2 => "op_count_get_children",
+        OpCode::GetChildren
+        | OpCode::GetChildren2
+        | OpCode::GetChildrenPaginated
+        | OpCode::GetChildrenAfter
+        | OpCode::FilteredList
+        | OpCode::FilteredListWithStatsAndData
+        | OpCode::ListRecursive => "op_count_get_children",
         OpCode::Sync => "op_count_sync",
         OpCode::Ping => "op_count_ping",
-        OpCode::Check => "op_count_check",
+        OpCode::Check | OpCode::CheckNotExists | OpCode::CheckStat => "op_count_check",
         OpCode::Multi => "op_count_multi",
         OpCode::MultiRead => "op_count_multi_read",
         OpCode::Reconfig => "op_count_reconfig",
@@ -85,6 +109,7 @@ fn name(op: OpCode) -> &'static str {
         OpCode::CloseSession => "op_count_close_session",
         // Not in ZooKeeper's list.
         OpCode::Auth | OpCode::Sasl => "op_count_auth",
+        OpCode::GetChanges => "op_count_get_changes",
     }
 }
 
@@ -98,8 +123,8 @@ mod tests {
 
     #[test]
     fn every_operation_has_a_place_of_its_own() {
-        let slots: BTreeSet<usize> = OpCode::ALL.into_iter().map(slot).collect();
-        assert_eq!(slots.len(), OpCode::ALL.len());
+        let slots: BTreeSet<usize> = OpCode::every().map(slot).collect();
+        assert_eq!(slots.len(), OpCode::every().count());
     }
 
     #[test]

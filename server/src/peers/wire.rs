@@ -185,6 +185,8 @@ pub enum PeerRequest {
     Members,
     /// Can you apply the commands of the key-value store? Servers that cannot do not know this.
     KnowsKv,
+    /// Who can apply extended writes, and is to? Servers that cannot do not know this.
+    KnowExtendedWrites,
 }
 
 /// How a member is, as its leader sees it.
@@ -240,6 +242,10 @@ pub enum PeerResponse {
     },
     Members {
         members: Vec<MemberState>,
+    },
+    /// Of the sender, and of those that it has heard of.
+    KnowExtendedWrites {
+        servers: Vec<(u64, bool)>,
     },
     /// Done.
     Done,

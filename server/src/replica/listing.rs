@@ -29,8 +29,8 @@ pub(super) struct Listing {
     /// As they are sent, their number first.
     encoded: BytesMut,
     left: usize,
-    /// The path of the last of them.
-    last: Option<String>,
+    /// The last of them; empty at first.
+    last: String,
     _room: OwnedSemaphorePermit,
 }
 
@@ -42,7 +42,7 @@ impl Listing {
             of: (parent.czxid, parent.pzxid),
             encoded,
             left: usize::try_from(parent.num_children).unwrap_or(0),
-            last: None,
+            last: String::new(),
             _room: room,
         }
     }
@@ -54,10 +54,7 @@ impl Listing {
 
     /// Adds at most so many names of the children of `parent`, and returns whether these were the last.
     pub(super) fn add(&mut self, state: &State, parent: &str, max: usize) -> bool {
-        let names: Vec<&str> = match &self.last {
-            None => state.child_names(parent).take(max).collect(),
-            Some(last) => state.names_after(last).take(max).collect(),
-        };
+        let names: Vec<&str> = state.names_after(parent, &self.last).take(max).collect();
         self.left = self.left.saturating_sub(names.len());
         let begun = self.encoded.len();
         for name in &names {
@@ -69,13 +66,17 @@ impl Listing {
         let Some(last) = names.last().filter(|_| self.left > 0) else {
             return true;
         };
-        if self.last.is_none() {
+        if self.last.is_empty() {
             // The others are about as long, and to grow would copy it again and again.
             let each = (self.encoded.len() - begun) / names.len();
             self.encoded.reserve(self.left * each.min(64));
         }
-        self.last = Some(format!("{}/{last}", parent.trim_end_matches('/')));
+        (*last).clone_into(&mut self.last);
         false
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.encoded.len()
     }
 
     /// Writes the body of the reply, which has the parent's stat if that is given.

@@ -11,6 +11,7 @@
 pub mod budget;
 pub mod checkpoints;
 mod events;
+pub(crate) mod extensions;
 mod kv;
 mod listing;
 pub mod outbox;
@@ -47,6 +48,7 @@ use crate::system::clock::Clock;
 
 use checkpoints::{Checkpoints, Digests};
 use events::{EVENTS_AT_ONCE, Watches};
+use extensions::Extensions;
 use kv::Kv;
 use responder::Responder;
 
@@ -129,6 +131,7 @@ pub struct Replica {
     applied: Notify,
     witness: Option<Arc<dyn Witness>>,
     audit: AuditLog,
+    extensions: Extensions,
     kv: Kv,
     /// The number of the connection that commands of the key-value store come from in this run.
     kv_connection: u64,
@@ -155,6 +158,7 @@ impl Replica {
             skip_acl,
             kv: Kv::new(&state, clock.monotonic_ms()),
             kv_connection: 0,
+            extensions: Extensions::default(),
             state: RwLock::new(state),
             watches: Mutex::new(Watches::new(seed)),
             has_pending_events: AtomicBool::new(false),
@@ -186,6 +190,16 @@ impl Replica {
         }
     }
 
+    #[must_use]
+    pub(crate) fn with_extensions(mut self, extensions: Extensions) -> Self {
+        self.state.get_mut().keep_history(extensions.history_bytes);
+        Self { extensions, ..self }
+    }
+
+    pub(crate) fn extensions(&self) -> &Extensions {
+        &self.extensions
+    }
+
     pub fn audit(&self) -> &AuditLog {
         &self.audit
     }
@@ -210,6 +224,7 @@ impl Replica {
             self.checkpoints.lock().clear();
             self.metrics.lock_directories.clear();
             *current = state;
+            current.keep_history(self.extensions.history_bytes);
             if let Some(witness) = &self.witness {
                 witness.on_replace(&current);
             }

@@ -3,10 +3,14 @@
 use std::sync::Arc;
 
 use parking_lot::MutexGuard;
+use quorate_protocol::extension::Paginated;
 use quorate_protocol::handshake::ConnectResponse;
+use quorate_protocol::multi::MultiResult;
 use quorate_protocol::request::SetWatches2;
 use quorate_protocol::{ErrorCode, OpCode, ReplyHeader, Response, Stat, Xid, Zxid};
-use quorate_state::{OpError, Query, Reader, Reply, SessionGrant, State, WatchKind, WatchTable};
+use quorate_state::{
+    OpError, Query, Reader, Reply, SessionGrant, State, WatchKind, WatchTable, answer_bytes,
+};
 
 use super::Replica;
 use super::listing::{Listing, names_per_turn};
@@ -128,16 +132,9 @@ impl Responder<'_> {
         else {
             return 0;
         };
-        match self.state.read(query, &reader) {
-            Ok(Response::Data { data, .. }) => data.map_or(0, |data| data.len()),
-            Ok(
-                Response::Strings(names)
-                | Response::Children {
-                    children: names, ..
-                },
-            ) => names.iter().map(|name| name.len() + 4).sum(),
-            _ => 0,
-        }
+        let bytes_max = self.replica.extensions.answer_bytes_max;
+        let answer = self.state.read_within(query, &reader, bytes_max);
+        answer.map_or(0, |answer| answer_bytes(&answer, 4))
     }
 
     /// Gives one answer whose turn has come, however long it is.
@@ -151,6 +148,8 @@ impl Responder<'_> {
             inner.end_with(End::AtOnce(Disconnect::TooManyWatches));
             return;
         }
+        let extensions = &self.replica.extensions;
+        let listed = listed.filter(|(listing, _)| listing.bytes() <= extensions.answer_bytes_max);
         let zxid = self.state.last_zxid();
         let xid = match local.op {
             Some(OpCode::Ping) => Xid::PING,
@@ -187,7 +186,7 @@ impl Responder<'_> {
             }
             LocalRequest::Read { query, watch } if let Some((listing, stat)) = listed => {
                 if watch && let Some(watches) = &mut self.watches {
-                    leave_watch(watches, self.number, &query, None);
+                    leave_watch(watches, self.number, &query, Ok(None));
                 }
                 let stat = matches!(query, Query::GetChildren2 { .. }).then_some(stat);
                 let header = ReplyHeader { xid, zxid, err: 0 };
@@ -202,11 +201,12 @@ impl Responder<'_> {
                     session: session.id,
                     skip_acl: self.replica.skip_acl,
                 };
-                let result = self.state.read(&query, &reader);
+                let result = extensions.read(self.state, &query, &reader);
+                let result = result.as_ref().map_err(|error| error.code());
                 if watch && let Some(watches) = &mut self.watches {
-                    leave_watch(watches, self.number, &query, result.as_ref().err());
+                    leave_watch(watches, self.number, &query, result.map(Some));
                 }
-                inner.push_reply(xid, zxid, result.as_ref().map_err(|error| error.code()))
+                inner.push_reply(xid, zxid, result)
             }
             LocalRequest::SetWatchesPart(request) => {
                 self.rearm(&request);
@@ -322,14 +322,33 @@ fn greet(inner: &mut Inner, grant: Option<&SessionGrant>, read_only: Option<bool
 
 /// Registers the watch of a read that asked for one. A read that failed leaves none, but for exists
 /// on a znode that is not there, whose watch waits for it.
-fn leave_watch(watches: &mut WatchTable, number: u64, query: &Query, error: Option<&OpError>) {
-    match (query, error) {
-        (Query::Exists { path }, None | Some(OpError::NoNode))
-        | (Query::GetData { path }, None) => {
+/// `answer` is `None` where only its success is known.
+fn leave_watch(
+    watches: &mut WatchTable,
+    number: u64,
+    query: &Query,
+    answer: Result<Option<&Response<'_>>, ErrorCode>,
+) {
+    match (query, answer) {
+        (Query::Exists { path }, Ok(_) | Err(ErrorCode::NoNode))
+        | (Query::GetData { path }, Ok(_)) => {
             watches.add(number, path, WatchKind::Data);
         }
-        (Query::GetChildren { path } | Query::GetChildren2 { path }, None) => {
+        (Query::GetChildren { path } | Query::GetChildren2 { path }, Ok(_)) => {
             watches.add(number, path, WatchKind::Child);
+        }
+        // Only the last of these pages leaves one.
+        (_, Ok(Some(Response::Paginated(page)))) if page.next != Paginated::END => {}
+        (Query::Extended(list), Ok(_)) => watches.add(number, list.path(), WatchKind::Child),
+        (Query::MultiRead(ops), Ok(Some(Response::Multi(results)))) => {
+            for (op, result) in ops.iter().zip(results).filter(|(op, _)| op.wants_watch()) {
+                let answer = match result {
+                    MultiResult::Error(Some(error)) => Err(*error),
+                    MultiResult::Extended(_, answer) => Ok(Some(answer)),
+                    _ => Ok(None),
+                };
+                leave_watch(watches, number, &Query::of_part(op), answer);
+            }
         }
         _ => {}
     }

@@ -77,6 +77,10 @@ pub(super) fn spawn(
     tracker.spawn(on_this_host(
         stop.clone().run_until_cancelled_owned(keep_kv),
     ));
+    let extended_writes = Arc::clone(consensus).follow_extended_writes(config.extended_writes);
+    tracker.spawn(on_this_host(
+        stop.clone().run_until_cancelled_owned(extended_writes),
+    ));
     if let Some(file) = &config.members_file {
         let members = Arc::clone(consensus.members());
         tracker.spawn(on_this_host(

@@ -17,6 +17,7 @@ use crate::consensus::{Consensus, Parts, ServerRun};
 use crate::metrics::Metrics;
 use crate::replica::Replica;
 use crate::replica::budget::ProposalBudget;
+use crate::replica::extensions::Extensions;
 use crate::replica::session_tracker::SessionTracker;
 use crate::security::audit::AuditLog;
 
@@ -67,6 +68,7 @@ impl Replicated {
         );
         let run = ServerRun::new(server, peer_side.run);
         let replica = replica.with_kv_connection(run.kv_connection());
+        let replica = replica.with_extensions(Extensions::new(config));
         let replica = Arc::new(replica.with_audit(audit.clone()));
         let proposal_budget = Arc::new(ProposalBudget::new(
             config.requests_outstanding_max as usize,
@@ -102,6 +104,7 @@ impl Replicated {
                 log_bytes_max: config.snapshot_log_bytes.unwrap_or(u64::MAX),
                 interval: config.snapshot_interval_ms.map(Duration::from_millis),
                 kept: config.snapshots_kept.map(|kept| u32::from(kept) as usize),
+                at_stop: !config.extended_writes,
             },
             heartbeat_ms: config.heartbeat_ms.into(),
             touch_interval: Duration::from_millis(u64::from(config.tick_ms).div_ceil(4)),

@@ -100,7 +100,7 @@ pub(crate) fn as_f64(number: u64) -> f64 {
 }
 
 /// The numbers of the bits that are set.
-pub(crate) fn bits(mut set: u32) -> impl Iterator<Item = usize> {
+pub(crate) fn bits(mut set: u64) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || {
         let lowest = set.trailing_zeros() as usize;
         let is_any = set != 0;
@@ -145,7 +145,7 @@ impl SharedTimes {
         if times.summary.count == 0 {
             return;
         }
-        for bucket in bits(times.filled) {
+        for bucket in bits(times.filled.into()) {
             self.buckets[bucket].fetch_add(times.buckets[bucket], Relaxed);
         }
         self.sum_us.fetch_add(times.summary.sum, Relaxed);

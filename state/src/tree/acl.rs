@@ -44,6 +44,7 @@ impl AclId {
 pub(crate) struct KnownAcl {
     entries: Arc<[Acl]>,
     fingerprint: u64,
+    has_inherited: bool,
 }
 
 /// The lists, which is all a view needs.
@@ -66,6 +67,10 @@ impl Acls {
 
     pub(crate) fn fingerprint(&self, id: AclId) -> u64 {
         self.0.get(id.0).fingerprint
+    }
+
+    pub(crate) fn has_inherited(&self, id: AclId) -> bool {
+        self.0.get(id.0).has_inherited
     }
 
     /// All that are known.
@@ -103,12 +108,14 @@ impl AclUses {
             return *id;
         }
         let id = AclId(self.indexes.take());
+        let has_inherited = entries.iter().any(Acl::is_inherited);
         let entries = entries.into();
         acls.0.set(
             id.0,
             KnownAcl {
                 entries,
                 fingerprint,
+                has_inherited,
             },
         );
         self.counts
@@ -176,9 +183,9 @@ pub(crate) fn resolve(
 /// Whether an entry is of a scheme that nobody can prove to belong to, and stands for no identity of the
 /// client's own.
 fn names_unproven(acl: &[Acl], identities: &[Id], rules: Rules) -> bool {
-    acl.iter().any(|entry| match entry.id().scheme.as_str() {
-        "x509" => !rules.x509_enabled,
-        "sasl" => !rules.sasl_enabled && !identities.contains(entry.id()),
+    acl.iter().any(|entry| match entry.grantee() {
+        ("x509", _) => !rules.x509_enabled,
+        ("sasl", user) => !rules.sasl_enabled && !identities.contains(&Id::new("sasl", user)),
         _ => false,
     })
 }
@@ -187,10 +194,15 @@ fn names_unproven(acl: &[Acl], identities: &[Id], rules: Rules) -> bool {
 pub(crate) fn masked(acl: &[Acl]) -> Vec<AclEntry> {
     acl.iter()
         .map(|entry| {
-            let id = entry.id();
-            match (id.scheme.as_str(), id.id.split_once(':')) {
+            let (scheme, id) = entry.grantee();
+            match (scheme, id.split_once(':')) {
                 ("digest", Some((user, _))) => {
-                    AclEntry::new(entry.perms, "digest", &format!("{user}:x"))
+                    let masked = AclEntry::new(entry.perms, "digest", &format!("{user}:x"));
+                    if entry.is_inherited() {
+                        masked.inherited()
+                    } else {
+                        masked
+                    }
                 }
                 _ => AclEntry::from(entry.clone()),
             }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_protocol::types::BadFlags;
-use quorate_protocol::{AclEntry, CreateMode, Perms, ZnodePath};
+use quorate_protocol::{Acl, AclEntry, CreateMode, Perms, ZnodePath};
 
 use super::acl::{AclId, resolve};
 use super::nodes::NodeId;
@@ -66,6 +66,10 @@ impl Plan {
     /// Whether a plain create in a multi is answered with the path alone.
     pub(crate) fn is_plain(self) -> bool {
         matches!(self.sort, Sort::Persistent | Sort::Ephemeral)
+    }
+
+    pub(super) fn is_sequential(self) -> bool {
+        self.is_sequential
     }
 
     fn of_flags(flags: i32, ttl_ms: Option<i64>, rules: Rules) -> Result<Self, OpError> {
@@ -135,7 +139,11 @@ impl DataTree {
             self.check_quota(&path, 1, signed(bytes))?;
         }
 
-        let acl = match acl {
+        let acl = match self.nodes.acls.has_inherited(parent_acl) {
+            true => Acl::inherit(acl, self.nodes.acls.get(parent_acl)).map(Some),
+            false => Ok(acl),
+        };
+        let acl = match acl.map_err(|_| OpError::InvalidAcl)? {
             None => AclId::OPEN,
             Some(acl) => self.number_acl(acl),
         };

@@ -1,4 +1,4 @@
-//! From paths to znodes.
+//! From paths to znodes, and from parents to their children in order.
 //!
 //! The table holds ids only: a slot keeps 32 bits of the hash of its path, and the path itself is
 //! compared by walking up. It is cut into many small tables, because a growing hash table moves all
@@ -7,6 +7,7 @@
 use hashbrown::HashTable;
 
 use super::nodes::{NodeId, Nodes};
+use super::sorted::Sorted;
 use crate::digest;
 
 /// How many small tables. At ten million znodes one of them grows in about a millisecond.
@@ -18,12 +19,14 @@ const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 #[derive(Debug)]
 pub(crate) struct Index {
     shards: Vec<HashTable<NodeId>>,
+    pub(super) sorted: Sorted,
 }
 
 impl Index {
     pub(crate) fn new() -> Self {
         Self {
             shards: vec![HashTable::new(); SHARDS],
+            sorted: Sorted::default(),
         }
     }
 
@@ -35,7 +38,10 @@ impl Index {
         let share = end as usize / SHARDS * 9 / 8;
         let mut by_shard: Vec<Vec<(u32, NodeId)>> = Vec::new();
         by_shard.resize_with(SHARDS, || Vec::with_capacity(share));
+        let mut sorted = Sorted::default();
+        sorted.add_parent(nodes, NodeId::ROOT);
         for id in (NodeId::ROOT.0 + 1..end).map(NodeId) {
+            sorted.add_parent(nodes, id);
             let key = nodes.slot(id).key;
             by_shard[shard(key)].push((key, id));
         }
@@ -48,6 +54,7 @@ impl Index {
         };
         Self {
             shards: by_shard.into_iter().map(table).collect(),
+            sorted,
         }
     }
 
@@ -65,14 +72,16 @@ impl Index {
             .copied()
     }
 
-    /// The znode's slot has its key already.
+    /// The znode's slot has its key already, and it is among its parent's children.
     pub(crate) fn insert(&mut self, nodes: &Nodes, id: NodeId) {
         let key = nodes.slot(id).key;
+        self.sorted.insert(nodes, id);
         self.shards[shard(key)].insert_unique(spread(key), id, |id| spread(nodes.slot(*id).key));
     }
 
     pub(crate) fn remove(&mut self, nodes: &Nodes, id: NodeId) {
         let key = nodes.slot(id).key;
+        self.sorted.remove(nodes, id);
         self.shards[shard(key)]
             .find_entry(spread(key), |other| *other == id)
             .expect("a znode of the tree is in the index")

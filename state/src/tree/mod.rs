@@ -16,6 +16,7 @@ mod create;
 mod delete;
 mod due;
 mod edit;
+mod extension;
 mod heap;
 mod index;
 mod journal;
@@ -25,6 +26,7 @@ mod quota;
 pub(crate) mod rebuild;
 mod set_acl;
 mod set_data;
+pub(crate) mod sorted;
 pub(crate) mod znode;
 
 use std::cell::RefCell;
@@ -45,6 +47,7 @@ use heap::{Chunks, Heap};
 use index::Index;
 use journal::Journal;
 use nodes::{NodeId, Nodes};
+use sorted::{Key, Order};
 use znode::Znode;
 
 pub(crate) use create::Plan;
@@ -177,6 +180,26 @@ impl DataTree {
         Some(Found { id, place })
     }
 
+    /// The children from the first on whose key is not below `from`.
+    pub(crate) fn children(
+        &self,
+        parent: NodeId,
+        order: Order,
+        from: Key<'_>,
+    ) -> impl Iterator<Item = NodeId> + use<'_> {
+        self.index.sorted.children(&self.nodes, parent, order, from)
+    }
+
+    /// By name. Every name is after the empty one.
+    pub(crate) fn children_after(
+        &self,
+        parent: NodeId,
+        name: &str,
+    ) -> impl Iterator<Item = NodeId> + use<'_> {
+        let next = [name.as_bytes(), b"\0"].concat();
+        self.children(parent, Order::Name, (0, &next))
+    }
+
     /// The number of an ACL. It lasts as long as a znode has that ACL.
     pub(crate) fn number_acl(&mut self, entries: Vec<Acl>) -> AclId {
         self.acl_uses.number(&mut self.nodes.acls, entries)
@@ -268,7 +291,7 @@ impl DataTree {
 
     /// The paths of these znodes. That of the parent is computed once for siblings that come
     /// together.
-    fn locate(&self, ids: BTreeSet<NodeId>) -> Vec<(Arc<str>, Found)> {
+    fn locate(&self, ids: impl IntoIterator<Item = NodeId>) -> Vec<(Arc<str>, Found)> {
         let mut parent = Found {
             id: NodeId::NONE,
             place: digest::ROOT_PATH,

@@ -6,7 +6,7 @@ use quorate_protocol::multi::{MultiOp, MultiResult};
 use quorate_protocol::request::Check;
 use quorate_protocol::{CreateMode, ErrorCode, Perms, types::BadFlags};
 
-use super::{Author, DataTree, Plan, check_version};
+use super::{Author, DataTree, Found, Plan, check_version};
 use crate::applied::Change;
 use crate::error::OpError;
 
@@ -16,7 +16,7 @@ pub(crate) fn check_flags(ops: &[MultiOp]) -> Result<(), OpError> {
     let all_known = ops.iter().all(|op| match op {
         MultiOp::Create(r) | MultiOp::Create2(r) | MultiOp::CreateContainer(r) => known(r.flags),
         MultiOp::CreateTtl(r) => known(r.flags),
-        MultiOp::Delete(_) | MultiOp::SetData(_) | MultiOp::Check(_) => true,
+        MultiOp::Delete(_) | MultiOp::SetData(_) | MultiOp::Check(_) | MultiOp::Extended(_) => true,
     });
     all_known.then_some(()).ok_or(OpError::Malformed)
 }
@@ -102,6 +102,13 @@ impl DataTree {
                 self.check(author, &r)?;
                 Ok(MultiResult::Check)
             }
+            MultiOp::Extended(write) => {
+                let op = write.op();
+                Ok(MultiResult::Extended(
+                    op,
+                    self.extended(author, write, changes)?,
+                ))
+            }
         }
     }
 
@@ -112,13 +119,13 @@ impl DataTree {
         }
     }
 
-    fn check(&self, author: &Author<'_>, check: &Check) -> Result<(), OpError> {
+    pub(super) fn check(&self, author: &Author<'_>, check: &Check) -> Result<Found, OpError> {
         let found = self.find_valid(&check.path)?;
         let znode = self.nodes.znode(found.id);
         if !self.lets(author, &znode, Perms::READ) {
             return Err(OpError::NoAuth);
         }
-        check_version(check.version, znode.version)
+        check_version(check.version, znode.version).map(|()| found)
     }
 }
 

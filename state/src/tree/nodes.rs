@@ -163,11 +163,7 @@ impl Nodes {
     /// In the order of their creation.
     pub(crate) fn children(&self, id: NodeId) -> impl Iterator<Item = NodeId> {
         let child_list = self.child_list(id);
-        self.siblings_from(child_list.map_or(NodeId::NONE, |child_list| child_list.first))
-    }
-
-    /// A znode, unless it is [`NodeId::NONE`], and its younger siblings.
-    pub(crate) fn siblings_from(&self, mut next: NodeId) -> impl Iterator<Item = NodeId> {
+        let mut next = child_list.map_or(NodeId::NONE, |child_list| child_list.first);
         std::iter::from_fn(move || {
             let child = next.exists().then_some(next)?;
             next = self.slot(child).next;

@@ -190,6 +190,12 @@ pub(crate) fn name(record: &[u8]) -> &[u8] {
     take(&mut &record[1..])
 }
 
+pub(crate) fn czxid_and_name(record: &[u8]) -> (i64, &[u8]) {
+    let mut rest = &record[1..];
+    let name = take(&mut rest);
+    (signed(&mut rest), name)
+}
+
 /// Whether the server may delete the znode by itself (container, TTL).
 pub(crate) fn may_be_reaped(record: &[u8]) -> bool {
     matches!(flags(record) & KIND, CONTAINER | TTL)

@@ -45,9 +45,7 @@ fn response(response: &Response<'_>) -> Vec<String> {
         Response::Children { children, stat } => vec![names(children), self::stat(stat)],
         Response::Count(count) => vec![count.to_string()],
         Response::Multi(results) => results.iter().map(multi_result).collect(),
-        Response::Proof | Response::WatchAdded | Response::Identities(_) | Response::Sasl(_) => {
-            panic!("the state never answers {response:?}")
-        }
+        _ => panic!("no script asks for {response:?}"),
     }
 }
 
@@ -62,6 +60,7 @@ fn multi_result(result: &MultiResult<'_>) -> String {
             format!("get {} {}", self::data(data.as_deref()), self::stat(stat))
         }
         MultiResult::GetChildren { children } => format!("ls {}", names(children)),
+        MultiResult::Extended(_, answer) => response(answer).join(" "),
         MultiResult::Error(None) => "0".to_owned(),
         MultiResult::Error(Some(error)) => format!("{} {error:?}", error.code()),
     }

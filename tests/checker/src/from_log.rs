@@ -145,6 +145,7 @@ fn words_for(write: Write) -> Option<Request> {
             version: it.version,
         },
         Write::Multi(ops) => Request::Multi(ops.into_iter().map(part).collect::<Option<_>>()?),
+        Write::Extended(it) => Request::ExtendedWrite(it),
         Write::Reconfig(_) => return None,
     })
 }
@@ -185,6 +186,7 @@ fn part(op: MultiOp) -> Option<Request> {
             };
             created(create, kind, true)
         }
+        MultiOp::Extended(it) => Request::ExtendedWrite(it),
         MultiOp::Delete(it) => Request::Delete {
             path: it.path.into(),
             version: it.version,

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::{fmt, slice};
 
+use quorate_protocol::extension::{Changes, ExtendedRead, ExtendedWrite, Listed, Page, Paginated};
 use quorate_protocol::{AclEntry, ErrorCode, Id, Stat};
 use serde::{Deserialize, Serialize};
 
@@ -169,6 +170,10 @@ pub enum Request {
         path: Path,
         version: i32,
     },
+    /// A write or a condition that ZooKeeper does not have. It takes a log to judge it.
+    ExtendedWrite(ExtendedWrite),
+    /// The same of a read.
+    ExtendedRead(ExtendedRead),
     /// Of creates, deletes, sets and checks.
     Multi(Vec<Request>),
     GetData {
@@ -286,6 +291,10 @@ pub enum Reply {
         stat: Stat,
     },
     Count(i32),
+    Listed(Box<Listed>),
+    Paginated(Box<Paginated>),
+    Page(Box<Page>),
+    Changes(Box<Changes>),
     /// Of a multi, done or failed, and of a multi of reads.
     Results(Vec<PartResult>),
 }
@@ -563,6 +572,7 @@ impl Request {
                 | Self::SetData { .. }
                 | Self::SetAcl { .. }
                 | Self::Multi(_)
+                | Self::ExtendedWrite(_)
                 | Self::CloseSession
         )
     }
@@ -579,6 +589,7 @@ impl Request {
                 | Self::CountDescendants { .. }
                 | Self::GetEphemerals { .. }
                 | Self::MultiRead(_)
+                | Self::ExtendedRead(_)
         )
     }
 
@@ -610,6 +621,17 @@ impl Request {
             Self::Multi(parts) | Self::MultiRead(parts) => parts,
             request => slice::from_ref(request),
         }
+    }
+}
+
+impl Request {
+    /// The parent on whose children an extended read leaves a watch with this outcome.
+    pub fn extended_watch(&self, outcome: &Outcome) -> Option<Path> {
+        let (Self::ExtendedRead(read), Outcome::Done { reply, .. }) = (self, outcome) else {
+            return None;
+        };
+        let goes_on = matches!(reply, Reply::Paginated(page) if page.next != Paginated::END);
+        (read.wants_watch() && !goes_on).then(|| read.path().into())
     }
 }
 
@@ -669,7 +691,7 @@ impl Reply {
                 let is_same = |(one, other): (&AclEntry, &AclEntry)| {
                     one.perms == other.perms
                         && one.scheme == other.scheme
-                        && (one.id == other.id || one.scheme.as_deref() == Some("digest"))
+                        && (one.id == other.id || one.grantee().0 == "digest")
                 };
                 acl.len() == seen.len() && acl.iter().zip(seen).all(is_same)
             }

@@ -143,6 +143,24 @@ impl<'h> Known<'_, 'h> {
     fn candidates(&self) -> Vec<Candidate<Step<'h>>> {
         let syncs_count = self.judge.history.header.promises.sync_is_a_barrier;
         let mut candidates = Vec::new();
+        // What such writes do depends on whole subtrees, and on ACLs. The log judges all that happens near them.
+        let parts = self
+            .judge
+            .history
+            .operations
+            .iter()
+            .flat_map(|it| it.request.parts());
+        let extended = parts.filter_map(|part| match part {
+            Request::ExtendedWrite(write) => Some(top_of(write.path())),
+            _ => None,
+        });
+        let extended: BTreeSet<&str> = extended.collect();
+        let is_near = |part: &Request| {
+            matches!(part, Request::ExtendedWrite(_))
+                || part
+                    .path()
+                    .is_some_and(|path| extended.contains(top_of(path)))
+        };
         for connection in self.judge.index.connections.values() {
             // Since when what this connection reads is not old, and whether a sync made it so.
             let mut since: Option<(Moment, bool)> = None;
@@ -159,7 +177,7 @@ impl<'h> Known<'_, 'h> {
                 if operation.outcome == Outcome::NotSent || !is_write && !request.is_read() {
                     continue;
                 }
-                if !is_searchable(operation) {
+                if !is_searchable(operation) || request.parts().iter().any(is_near) {
                     self.judge.count(|tally| tally.not_searched += 1);
                     continue;
                 }
@@ -253,6 +271,11 @@ impl<'h> Known<'_, 'h> {
             ..Candidate::new(Step::End { session, must }, interval)
         })
     }
+}
+
+/// The first name in a path.
+fn top_of(path: &str) -> &str {
+    path.split('/').nth(1).unwrap_or_default()
 }
 
 /// Whether the model knows what makes such an answer.

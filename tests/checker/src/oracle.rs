@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_protocol::{Acl, ErrorCode, Id, Perms, Stat};
+use quorate_protocol::{Acl, ErrorCode, Id, Perms, Stat, Zxid};
 
 use crate::history::{
     FinalTree, LogCommand, LogEntry, Operation, Origin, Outcome, PartResult, Path, Reply, Request,
@@ -359,7 +359,18 @@ impl<'h> Oracle<'h> {
         }
         let identities = judge.index.identities_at(operation);
         for (part, answer) in operation.answers() {
-            let expected = tree.read(operation.session, part);
+            let expected = match (part, answer) {
+                (Request::ExtendedRead(read), answer) => {
+                    // How much a server keeps is its own matter.
+                    let oldest = match answer {
+                        Some(Ok(Reply::Changes(changes))) => changes.oldest,
+                        _ => Zxid::ZERO,
+                    };
+                    let now = Zxid(operation.outcome.zxid().unwrap_or_default());
+                    tree.read_extended(read, &identities, (&self.changes, oldest, now))
+                }
+                _ => tree.read(operation.session, part),
+            };
             let znode = part.path().and_then(|path| tree.znode(path));
             let wanted = match part {
                 Request::GetAcl { .. } => Perms::READ.union(Perms::ADMIN),
@@ -542,10 +553,7 @@ fn is_partial(reply: &Reply) -> bool {
 
 /// Whether somebody may read, as far as it is known who that is.
 pub(crate) fn may_read(acl: Option<&[Acl]>, wanted: Perms, identities: &[Id]) -> Option<bool> {
-    let mut schemes = acl
-        .into_iter()
-        .flatten()
-        .map(|entry| entry.id().scheme.as_str());
+    let mut schemes = acl.into_iter().flatten().map(|entry| entry.grantee().0);
     match permits(acl, wanted, identities) {
         true => Some(true),
         false => schemes.all(|scheme| scheme == "digest").then_some(false),

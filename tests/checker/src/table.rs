@@ -48,6 +48,8 @@ impl Table {
     /// children are not among them: some of them have fired.
     pub(crate) fn register(&mut self, operation: &Operation) {
         let is_done = operation.outcome.is_done();
+        self.children
+            .extend(operation.request.extended_watch(&operation.outcome));
         match &operation.request {
             Request::Exists { path, watch: true }
                 // Waits for the znode, too, if there is none.

@@ -11,6 +11,8 @@ use quorate_protocol::{Acl, AclEntry, ErrorCode, Id, Perms, Stat, ZnodePath, Zxi
 
 use crate::history::{CreateKind, Data, EventKind, PartResult, Path, Reply, Request, Rules};
 
+mod extensions;
+
 const CONFIG: &str = "/zookeeper/config";
 const QUOTA: &str = "/zookeeper/quota";
 /// Nobody may delete these.
@@ -218,6 +220,7 @@ impl Tree {
                 check_version(*version, znode.stat.version)?;
                 Ok(Reply::Nothing)
             }
+            Request::ExtendedWrite(write) => self.write_extended(author, write),
             _ => Err(ErrorCode::MarshallingError),
         }
     }
@@ -281,6 +284,7 @@ impl Tree {
             return Err(ErrorCode::NoChildrenForEphemerals);
         }
         let parent_acl = parent.acl.clone();
+        let acl = extensions::inherit(acl, parent_acl.as_deref());
         self.change(&parent_path, |parent| {
             parent.created += 1;
             parent.count_children(1, author.zxid);

@@ -46,6 +46,8 @@ impl Request {
                 path: path.to_string(),
                 version: *version,
             }),
+            Self::ExtendedWrite(it) => Wire::ExtendedWrite(it.clone()),
+            Self::ExtendedRead(it) => Wire::ExtendedRead(it.clone()),
             Self::Multi(parts) => {
                 let ops = parts.iter().map(|part| match part.to_wire()? {
                     Wire::Create(it) => Some(MultiOp::Create(it)),
@@ -55,6 +57,7 @@ impl Request {
                     Wire::Delete(it) => Some(MultiOp::Delete(it)),
                     Wire::SetData(it) => Some(MultiOp::SetData(it)),
                     Wire::Check(it) => Some(MultiOp::Check(it)),
+                    Wire::ExtendedWrite(it) => Some(MultiOp::Extended(it)),
                     _ => None,
                 });
                 Wire::Multi(ops.collect::<Option<_>>()?)
@@ -71,6 +74,8 @@ impl Request {
                 let ops = parts.iter().map(|part| match part.to_wire()? {
                     Wire::GetData(it) => Some(ReadOp::GetData(it)),
                     Wire::GetChildren2(it) => Some(ReadOp::GetChildren(it)),
+                    Wire::Exists(it) => Some(ReadOp::Exists(it)),
+                    Wire::ExtendedRead(it) => Some(ReadOp::Extended(it)),
                     _ => None,
                 });
                 Wire::MultiRead(ops.collect::<Option<_>>()?)
@@ -201,6 +206,10 @@ impl Reply {
                 stat: Some(stat),
             },
             Response::Count(count) => Self::Count(count),
+            Response::Listed(it) => Self::Listed(it),
+            Response::Paginated(it) => Self::Paginated(it),
+            Response::Page(it) => Self::Page(it),
+            Response::Changes(it) => Self::Changes(it),
             Response::Multi(results) => {
                 Self::Results(results.into_iter().map(PartResult::of_wire).collect())
             }
@@ -217,6 +226,7 @@ impl PartResult {
             MultiResult::SetData(stat) => Response::Stat(stat),
             MultiResult::GetData { data, stat } => Response::Data { data, stat },
             MultiResult::GetChildren { children } => Response::Strings(children),
+            MultiResult::Extended(_, answer) => answer,
             MultiResult::Error(code) => return Self::Failed(code.map_or(0, ErrorCode::code)),
         }))
     }

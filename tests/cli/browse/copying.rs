@@ -1,11 +1,13 @@
 //! Copies and comparisons.
 
 use quorate_client::{AclEntry, Perms};
-use quorate_tests::subjects::each_product_shared;
-use quorate_tests::this_test::{assert_begins, assert_has};
+use quorate_tests::process::Signal;
+use quorate_tests::server::Product;
+use quorate_tests::subjects::{Server, Settings, each_product_shared};
+use quorate_tests::this_test::{assert_begins, assert_has, until};
 
 use super::{ALICE, for_alice};
-use crate::run::{plant, quorate, quorate_fed, refused, said};
+use crate::run::{Running, plant, quorate, quorate_fed, refused, said};
 
 #[test]
 fn cp_copies_data_and_acls_and_says_what_it_leaves_out() {
@@ -107,5 +109,75 @@ fn diff_reads_files_of_an_export() {
         assert_eq!(other.code, Some(6), "{}", other.stderr);
         let foreign = quorate_fed(&server, "diff - /export", "hello\n");
         assert_eq!(foreign.code, Some(2), "{}", foreign.stderr);
+    });
+}
+
+#[test]
+fn a_mirror_follows_through_a_restart_of_its_servers_and_mends_what_others_did_to_it() {
+    each_product_shared(|server| {
+        let mut standby = Server::start(Product::Quorate, &Settings::default()).unwrap();
+        let (source, target) = (
+            plant(&server, "/mirror/a/b=1"),
+            plant(&standby, "/mirror/stale/x"),
+        );
+        let both = format!("/mirror /mirror --to-server {}", standby.address());
+        let are_equal = || {
+            until(|| {
+                let differences = quorate(&server, &*format!("diff {both} --no-ephemerals"));
+                if differences.code == Some(0) {
+                    Ok(())
+                } else {
+                    Err(differences.stdout)
+                }
+            })
+        };
+        assert_has(
+            &refused(&server, &*format!("cp {both} --follow"), 7),
+            "there already",
+        );
+        let mut mirror = Running::start(&server, &*format!("cp {both} --follow --overwrite"));
+        assert_begins(&mirror.line(), "2 znodes created at /mirror");
+        are_equal();
+        source
+            .wait(|c| c.create("/mirror/held", b"").ephemeral())
+            .unwrap();
+        source
+            .wait(|c| {
+                c.transaction()
+                    .delete("/mirror/a/b")
+                    .delete("/mirror/a")
+                    .create("/mirror/a", b"2")
+            })
+            .unwrap();
+        are_equal();
+        assert_eq!(target.exists("/mirror/held").unwrap(), None);
+        target.delete("/mirror/a").unwrap();
+        standby.restart().unwrap();
+        source.create("/mirror/a/c", "3").unwrap();
+        until(|| {
+            said(&standby, "ls -R /mirror")
+                .contains("/a/c")
+                .then_some(())
+                .ok_or("not yet")
+        });
+        mirror.signal(Signal::INT);
+        assert_eq!(mirror.end().0, Some(0));
+    });
+}
+
+#[test]
+fn a_mirror_that_holds_its_source_or_lies_in_it_is_refused_under_any_name_of_the_servers() {
+    each_product_shared(|server| {
+        let client = plant(&server, "/nested/a/b=1");
+        let at = server.address();
+        for places in [
+            "/nested/a /nested".to_owned(),
+            format!("/nested/a /nested/a --to-server {at}"),
+            format!("/nested/a / --to-server {at}/nested"),
+        ] {
+            let complaint = refused(&server, &*format!("cp --follow --overwrite {places}"), 2);
+            assert_has(&complaint, "a mirror lies apart");
+        }
+        assert_eq!(client.children("/nested/a").unwrap().0, ["b"]);
     });
 }

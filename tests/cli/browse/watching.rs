@@ -5,7 +5,7 @@ use quorate_tests::server::{Product, quorate_binary};
 use quorate_tests::subjects::{Server, Settings, each_product_shared};
 use quorate_tests::this_test::{assert_begins, assert_has};
 
-use crate::run::{Running, plant};
+use crate::run::{Running, plant, refused};
 
 #[track_caller]
 fn expect(watch: &mut Running, line: &str) {
@@ -70,7 +70,8 @@ fn watch_runs_a_command_for_each_change() {
 
 #[test]
 fn watch_goes_on_after_a_restart_and_says_what_may_be_missing() {
-    let mut server = Server::start(Product::Quorate, &Settings::default()).unwrap();
+    let settings = Settings::default().with("quorate.historyBytes", "0");
+    let mut server = Server::start(Product::Quorate, &settings).unwrap();
     let client = plant(&server, "/restart=0");
     let mut watch = Running::start(&server, "watch /restart --initial --count 2");
     expect(&mut watch, "initial /restart");
@@ -79,4 +80,29 @@ fn watch_goes_on_after_a_restart_and_says_what_may_be_missing() {
     client.set("/restart", "1").unwrap();
     expect(&mut watch, "changed /restart");
     expect_end(watch);
+}
+
+#[test]
+fn watch_begins_after_a_write_or_says_that_it_cannot() {
+    each_product_shared(|server| {
+        let client = plant(&server, "/since/a=0");
+        let since = client.client().last_zxid().0;
+        client.set("/since/a", "1").unwrap();
+        let mut watch = Running::start(
+            &server,
+            &*format!("watch /since -r --once --since {since:#x}"),
+        );
+        match server.product() {
+            Product::Quorate => expect(&mut watch, "changed /since/a"),
+            _ => assert_begins(
+                &watch.line(),
+                &format!("gap /since: changes since {since:#x}"),
+            ),
+        }
+        expect_end(watch);
+        assert_has(
+            &refused(&server, "watch /since --since 0x7fffffffffff", 2),
+            "no such write",
+        );
+    });
 }

@@ -5,12 +5,16 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use quorate_protocol::extension::{
+    CheckStat, ExtendedRead, ExtendedWrite, FilteredList, GetChanges, GetChildrenAfter,
+    GetChildrenPaginated, ListWithData, Subtree,
+};
 use quorate_protocol::multi::{MultiOp, ReadOp};
 use quorate_protocol::request::{
     Check, CreateTtl, GetEphemerals, PathOnly, Reconfig, Sasl, SetWatches, SetWatches2, Watched,
     WatchesOfType,
 };
-use quorate_protocol::{AclEntry, OpCode, Request, Zxid};
+use quorate_protocol::{AclEntry, OpCode, Request, Stat, Zxid};
 use quorate_tests::client::{
     Connection, Message, add_watch, authenticate, check, connect_frame, create, create_record,
     create_ttl, delete, delete_record, exists, get_children, get_data, hello, request_frame,
@@ -39,7 +43,7 @@ pub(super) fn every_request() -> Vec<Request> {
         path: "/x".to_owned(),
         watcher_type: 3,
     };
-    let requests = vec![
+    let mut requests = vec![
         create("/x", b"data", 0),
         Request::Create2(create_record("/x", b"data", 0)),
         Request::CreateContainer(create_record("/x", b"data", 4)),
@@ -112,9 +116,71 @@ pub(super) fn every_request() -> Vec<Request> {
         }),
         Request::CloseSession,
     ];
-    let is_there = |op: &OpCode| requests.iter().any(|request| request.op() == *op);
-    assert!(OpCode::ALL.iter().all(is_there), "an operation is missing");
+    requests.extend(extensions());
+    let is_there = |op| requests.iter().any(|request| request.op() == op);
+    assert!(OpCode::every().all(is_there), "an operation is missing");
     requests
+}
+
+fn extensions() -> impl Iterator<Item = Request> {
+    let (path, version, limit, watch, kind) = (|| "/x".to_owned(), -1, 10, false, 0);
+    let writes = [
+        ExtendedWrite::CheckNotExists(Check {
+            path: path(),
+            version,
+        }),
+        ExtendedWrite::CreateIfNotExists(create_record("/x", b"data", 0)),
+        ExtendedWrite::RemoveRecursive(Subtree {
+            path: path(),
+            limit,
+        }),
+        ExtendedWrite::CheckStat(CheckStat {
+            path: path(),
+            version,
+            stat: Stat::default(),
+        }),
+        ExtendedWrite::TryRemove(delete_record("/x", version)),
+    ];
+    let reads = [
+        ExtendedRead::FilteredList(FilteredList {
+            path: path(),
+            watch,
+            kind,
+        }),
+        ExtendedRead::FilteredListWithStatsAndData(ListWithData {
+            path: path(),
+            watch,
+            kind,
+            with_stats: true,
+            with_data: true,
+        }),
+        ExtendedRead::ListRecursive(Subtree {
+            path: path(),
+            limit,
+        }),
+        ExtendedRead::GetChildrenPaginated(GetChildrenPaginated {
+            path: path(),
+            limit,
+            from: (Zxid(1), 0),
+            watch,
+        }),
+        ExtendedRead::GetChildrenAfter(GetChildrenAfter {
+            path: path(),
+            after: "a".to_owned(),
+            limit,
+            watch,
+        }),
+        ExtendedRead::GetChanges(GetChanges {
+            path: path(),
+            since: Zxid(1),
+            recursive: true,
+            with_data: true,
+        }),
+    ];
+    writes
+        .map(Request::ExtendedWrite)
+        .into_iter()
+        .chain(reads.map(Request::ExtendedRead))
 }
 
 /// Header and body of a request, to be spoilt.

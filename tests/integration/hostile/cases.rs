@@ -145,7 +145,7 @@ fn header_cases() -> Vec<Case> {
         frame,
         expected,
     };
-    let known: Vec<i32> = OpCode::ALL.iter().map(|op| op.code()).collect();
+    let known: Vec<i32> = OpCode::every().map(OpCode::code).collect();
     let unknown = (-20..130).filter(|code| !known.contains(code));
     let unknown = unknown.chain([999, i32::MAX, i32::MIN, OpCode::Check.code()]);
     let unknown = unknown.map(|code| {

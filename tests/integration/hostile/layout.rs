@@ -24,6 +24,7 @@ pub(super) struct Field {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Bool,
+    Byte,
     Int,
     Long,
     /// A length and so many bytes of text.
@@ -63,6 +64,7 @@ pub(super) fn layout(request: &Request) -> Vec<Field> {
                     MultiOp::Delete(r) => recorder.add(r),
                     MultiOp::SetData(r) => recorder.add(r),
                     MultiOp::Check(r) => recorder.add(r),
+                    MultiOp::Extended(r) => recorder.add(r),
                 }
             }
             recorder.add_multi_header();
@@ -71,7 +73,11 @@ pub(super) fn layout(request: &Request) -> Vec<Field> {
             for op in ops {
                 recorder.add_multi_header();
                 match op {
-                    ReadOp::GetData(r) | ReadOp::GetChildren(r) => recorder.add(r),
+                    ReadOp::GetData(r)
+                    | ReadOp::GetChildren(r)
+                    | ReadOp::Exists(r)
+                    | ReadOp::GetChildren2(r) => recorder.add(r),
+                    ReadOp::Extended(r) => recorder.add(r),
                 }
             }
             recorder.add_multi_header();
@@ -91,6 +97,8 @@ pub(super) fn layout(request: &Request) -> Vec<Field> {
         Request::AddWatch(r) => recorder.add(r),
         Request::Auth(r) => recorder.add(r),
         Request::Sasl(r) => recorder.add(r),
+        Request::ExtendedWrite(r) => recorder.add(r),
+        Request::ExtendedRead(r) => recorder.add(r),
         Request::Ping | Request::PingWithQuestion | Request::WhoAmI | Request::CloseSession => {}
     }
     recorder.fields
@@ -155,7 +163,7 @@ pub(super) fn end(fields: &[Field]) -> usize {
     fields.last().map_or(HEADER_BYTES, |last| {
         last.at
             + match last.kind {
-                Kind::Bool => 1,
+                Kind::Bool | Kind::Byte => 1,
                 Kind::Int | Kind::Null | Kind::Count(_) => 4,
                 Kind::Long => 8,
                 Kind::Text { bytes, .. } | Kind::Buffer { bytes, .. } => 4 + bytes,
@@ -180,7 +188,7 @@ impl ser::Serializer for &mut Recorder {
     type Ok = ();
     type Error = Error;
     type SerializeSeq = Self;
-    type SerializeTuple = Impossible<(), Error>;
+    type SerializeTuple = Self;
     type SerializeTupleStruct = Impossible<(), Error>;
     type SerializeTupleVariant = Impossible<(), Error>;
     type SerializeMap = Impossible<(), Error>;
@@ -249,15 +257,24 @@ impl ser::Serializer for &mut Recorder {
         _: &'static str,
         _: u32,
         _: &'static str,
-        _: &T,
+        record: &T,
     ) -> Result<(), Error> {
-        no_jute("an enum")
+        // Which of the extensions it is stands in the header.
+        record.serialize(self)
+    }
+
+    fn serialize_u8(self, _: u8) -> Result<(), Error> {
+        self.note(Kind::Byte, 1);
+        Ok(())
+    }
+
+    fn serialize_tuple(self, _: usize) -> Result<Self, Error> {
+        Ok(self)
     }
 
     unsupported! {
         serialize_i8(i8) -> ();
         serialize_i16(i16) -> ();
-        serialize_u8(u8) -> ();
         serialize_u16(u16) -> ();
         serialize_u32(u32) -> ();
         serialize_u64(u64) -> ();
@@ -268,7 +285,6 @@ impl ser::Serializer for &mut Recorder {
         serialize_unit_struct(&'static str) -> ();
         serialize_unit_variant(&'static str, u32, &'static str) -> ();
         serialize_map(Option<usize>) -> Self::SerializeMap;
-        serialize_tuple(usize) -> Self::SerializeTuple;
         serialize_tuple_struct(&'static str, usize) -> Self::SerializeTupleStruct;
         serialize_tuple_variant(&'static str, u32, &'static str, usize) -> Self::SerializeTupleVariant;
         serialize_struct_variant(&'static str, u32, &'static str, usize) -> Self::SerializeStructVariant;
@@ -288,6 +304,19 @@ impl ser::SerializeStruct for &mut Recorder {
         let result = value.serialize(&mut **self);
         self.path.pop();
         result
+    }
+
+    fn end(self) -> Result<(), Error> {
+        Ok(())
+    }
+}
+
+impl ser::SerializeTuple for &mut Recorder {
+    type Ok = ();
+    type Error = Error;
+
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+        value.serialize(&mut **self)
     }
 
     fn end(self) -> Result<(), Error> {

@@ -113,7 +113,7 @@ impl Spoiler {
 
     fn spoil(&mut self, field: &Field) {
         match field.kind {
-            Kind::Bool => self.spoil_bool(field),
+            Kind::Bool | Kind::Byte => self.spoil_bool(field),
             Kind::Int => self.spoil_int(field),
             Kind::Long => self.spoil_long(field),
             Kind::Text { bytes, nullable } => {

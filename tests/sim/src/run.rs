@@ -97,7 +97,8 @@ async fn live(plan: Plan, trace: Trace) -> Seen {
     }
     let faulty = Duration::from_millis(plan.faulty_ms);
     // There is something to do for as long as there are faults.
-    let workload = Workload::draw(plan.seed, &servers).lasting(faulty);
+    let mut workload = Workload::draw(plan.seed, &servers).lasting(faulty);
+    workload.extensions = if plan.seed % 4 == 2 { 400 } else { 0 };
     let mut running = workload.start(of_client, &recorder);
     if !running.begun(START).await {
         broken("the clients could not begin");

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use quorate_checker::history::{CreateKind, Data, Operation, Path, Reply, Request, WatchList};
 use quorate_protocol::{AclEntry, ErrorCode, Perms, Stat};
 
+mod extended;
+
 use crate::dice::Dice;
 use crate::places::{ACLS, NODES, Places, REGISTERS, SECRETS, acl};
 use crate::raw::Raw;
@@ -68,6 +70,10 @@ pub(crate) struct Deeds {
     /// How many reads in a thousand leave a watch.
     pub(crate) watches: u64,
     pub(crate) follows: bool,
+    /// How many turns in a thousand are for what ZooKeeper does not have.
+    pub(crate) extensions: u64,
+    /// Zxids of its last answers.
+    zxids: VecDeque<i64>,
     dice: Dice,
     recorder: Recorder,
     values: u64,
@@ -86,6 +92,8 @@ impl Deeds {
             weights: Vec::new(),
             watches: 0,
             follows: true,
+            extensions: 0,
+            zxids: VecDeque::new(),
             dice,
             recorder,
             values: 0,
@@ -108,6 +116,9 @@ impl Deeds {
 
     /// What to do in a subtree: mostly one request, sometimes several that belong together.
     pub(crate) fn next(&mut self, subtree: u64, raw: &Raw) -> Vec<Request> {
+        if self.extensions > 0 && self.dice.permille(self.extensions) {
+            return self.extended(subtree);
+        }
         let deed = self.dice.weighted(&self.weights);
         let deed = deed.map_or(Deed::Read, |index| Deed::ALL[index]);
         let register = Places::register(subtree, self.dice.below(REGISTERS));
@@ -367,6 +378,10 @@ impl Deeds {
     }
 
     pub(crate) fn on_answer(&mut self, answer: &Operation) {
+        if let Some(zxid) = answer.outcome.zxid().filter(|zxid| *zxid >= 0) {
+            self.zxids.push_front(zxid);
+            self.zxids.truncate(REMEMBERED_MAX);
+        }
         if matches!(answer.request, Request::Multi(_)) && answer.outcome.is_done() {
             // What was rolled back has the code 0.
             let mut parts = answer.answers();
@@ -391,6 +406,13 @@ impl Deeds {
             self.seen.insert(Path::clone(path), stat);
         }
         match (request, reply) {
+            (Request::ExtendedWrite(write), _) => {
+                self.recorder.mark(&format!("{:?} done", write.op()))
+            }
+            (_, Reply::Changes(told)) if told.changes.is_empty() => {}
+            (Request::ExtendedRead(read), _) => {
+                self.recorder.mark(&format!("{:?} done", read.op()))
+            }
             (Request::SetData { version: 0.., .. }, _) => self.recorder.mark("compare-and-set won"),
             (Request::Create { path, kind, .. }, _) if kind.is_sequential() => {
                 let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);

@@ -75,6 +75,8 @@ pub struct Workload {
     pub operations_per_subtree: u64,
     /// In the order of [`Deed::ALL`].
     pub deeds: Vec<u64>,
+    /// How many turns in a thousand are for what ZooKeeper does not have: none, unless a log will judge them.
+    pub extensions: u64,
     /// In the order of [`Whim::ALL`].
     pub whims: Vec<u64>,
     pub clients: Vec<Habits>,
@@ -140,6 +142,7 @@ impl Workload {
             operations_per_subtree: (operations * 13 / 10 / subtrees)
                 .min(OPERATIONS_PER_SUBTREE_MAX),
             deeds,
+            extensions: 0,
             whims,
             clients,
             probers,

@@ -92,6 +92,7 @@ impl Workload {
             let mut deeds = Deeds::new(habits.client, dice.fork(), recorder.clone());
             deeds.weights.clone_from(&self.deeds);
             deeds.watches = habits.watches;
+            deeds.extensions = self.extensions;
             deeds.follows = habits.follows;
             let client = Client {
                 raw: raw(habits.client, habits.manners.clone()),

@@ -39,6 +39,8 @@ impl Watches {
 
     /// A watch is left by an answer, not by the question.
     pub(crate) fn on_answer(&mut self, request: &Request, outcome: &Outcome) {
+        let extended = request.extended_watch(outcome);
+        self.0.extend(extended.map(|path| (List::Child, path)));
         let is_missing = outcome.error() == Some(ErrorCode::NoNode);
         let (list, path) = match request {
             Request::Exists { path, watch: true } if is_missing => (List::Exist, path),

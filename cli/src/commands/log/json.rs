@@ -5,6 +5,7 @@
 
 use std::io::{self, Write};
 
+use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::{AclEntry, CreateMode, Id, Zxid, request};
 use quorate_server::offline::ZxidBase;
@@ -116,6 +117,7 @@ enum Change<'a> {
         version: i32,
     },
     Multi(Vec<Change<'a>>),
+    ExtendedWrite(&'a ExtendedWrite),
     /// Refused whatever the state: flags that mean nothing, a reconfiguration.
     Other {
         name: &'static str,
@@ -275,6 +277,7 @@ fn change(write: &Request) -> Option<Change<'_>> {
             version: it.version,
         },
         Request::Multi(ops) => Change::Multi(ops.iter().map(part).collect::<Option<_>>()?),
+        Request::Extended(it) => Change::ExtendedWrite(it),
         Request::Reconfig(_) => return None,
     })
 }
@@ -289,6 +292,7 @@ fn part(op: &MultiOp) -> Option<Change<'_>> {
         MultiOp::Create2(it) => created(it, kind(it.flags, None)?, true),
         MultiOp::CreateContainer(it) => container(it)?,
         MultiOp::CreateTtl(it) => created_with_ttl(it)?,
+        MultiOp::Extended(it) => Change::ExtendedWrite(it),
         MultiOp::Delete(it) => deleted(it),
         MultiOp::SetData(it) => data_set(it),
         MultiOp::Check(it) => Change::Check {

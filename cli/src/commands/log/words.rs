@@ -2,6 +2,7 @@
 //!
 //! Data and passwords are not shown. Neither are the hashes in ACLs.
 
+use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::{CreateMode, request};
 use quorate_server::offline::ZxidBase;
@@ -89,6 +90,7 @@ fn written(write: &Write) -> String {
             let parts: Vec<String> = ops.iter().map(|op| format!(" {}", part(op))).collect();
             format!("multi of {}:{}", ops.len(), parts.join(";"))
         }
+        Write::Extended(it) => extended(it),
         Write::Reconfig(_) => "reconfigure".to_owned(),
     }
 }
@@ -101,6 +103,23 @@ fn part(op: &MultiOp) -> String {
         MultiOp::Delete(it) => deleted(it),
         MultiOp::SetData(it) => data_set(it),
         MultiOp::Check(it) => format!("check {}{}", it.path.escape_debug(), at(it.version)),
+        MultiOp::Extended(it) => extended(it),
+    }
+}
+
+fn extended(write: &ExtendedWrite) -> String {
+    let path = write.path().escape_debug();
+    match write {
+        ExtendedWrite::CheckNotExists(it) => {
+            format!("check that there is no {path}{}", at(it.version))
+        }
+        ExtendedWrite::CreateIfNotExists(it) => format!("{} if it is missing", created(it)),
+        ExtendedWrite::RemoveRecursive(it) => format!(
+            "delete {path} and all below it, up to {} znodes",
+            it.limit()
+        ),
+        ExtendedWrite::CheckStat(it) => format!("check the stat of {path}{}", at(it.version)),
+        ExtendedWrite::TryRemove(it) => format!("{} if that can be done", deleted(it)),
     }
 }
 

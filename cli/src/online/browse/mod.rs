@@ -19,6 +19,6 @@ mod walk;
 pub(super) mod watch;
 mod words;
 
-pub(super) use self::walk::{Walk, in_order, name};
+pub(super) use self::walk::{Walk, name};
 pub(crate) use self::walk::{below, relative};
 pub(super) use self::words::parse_size;

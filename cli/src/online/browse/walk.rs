@@ -1,13 +1,13 @@
 //! A subtree, znode by znode in the order of the paths, with many reads under way.
 //!
 //! A client's answers come in the order of its requests, so the next answer is always that of the oldest one. What is
-//! read ahead is bounded; of what is still to be read there are only the paths.
+//! read ahead is bounded; of what is still to be read there are only the paths, a page of them for each parent.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use quorate_client::operation::Sent;
+use quorate_client::operation::{Page, Sent};
 use quorate_client::{Stat, Zxid};
 
 use crate::online::verb::*;
@@ -18,6 +18,10 @@ const UNDER_WAY: usize = 512;
 const AHEAD: usize = 4 * UNDER_WAY;
 /// The ensemble's own, at the root of the tree.
 const SYSTEM: &str = "/zookeeper";
+
+/// Behind a child's path it stands for the children after that one: it sorts after all below the child, and before
+/// its next sibling, as no name has it.
+const REST: char = '\u{1}';
 
 /// A znode, as it was when it was read.
 #[derive(Clone, Debug)]
@@ -92,6 +96,8 @@ struct Place {
     key: Arc<str>,
     depth: usize,
     is_last: bool,
+    /// If it stands for the rest of a znode's children: how many are before them.
+    listed: usize,
 }
 
 impl Place {
@@ -100,15 +106,28 @@ impl Place {
             key: path.replace('/', "\0").into(),
             depth,
             is_last,
+            listed: 0,
         }
     }
 
-    fn path(&self) -> String {
-        self.key.replace('\0', "/")
+    /// The znode, and the child after which its list goes on.
+    fn path_and_after(&self) -> (String, String) {
+        let path = self.key.replace('\0', "/");
+        match path
+            .strip_suffix(REST)
+            .filter(|_| self.listed > 0)
+            .and_then(|last| last.rsplit_once('/'))
+        {
+            Some(("", after)) => ("/".to_owned(), after.to_owned()),
+            Some((parent, after)) => (parent.to_owned(), after.to_owned()),
+            None => (path, String::new()),
+        }
     }
 }
 
 enum Request {
+    Page(Sent<Page>),
+    /// All at once, from servers that have no pages.
     Children(Sent<(Vec<String>, Stat)>),
     /// Only the stat.
     Exists(Sent<Option<Stat>>),
@@ -121,6 +140,7 @@ pub(in super::super) struct Walk {
     children_max: usize,
     born_by: Option<Zxid>,
     leaves_system_out: bool,
+    has_pages: bool,
     unsent: BTreeSet<Place>,
     sent: VecDeque<(Place, Request)>,
     /// In the order of their paths; `None` until it is read.
@@ -135,6 +155,7 @@ impl Walk {
             children_max: usize::MAX,
             born_by: None,
             leaves_system_out: false,
+            has_pages: true,
             unsent: BTreeSet::from([Place::new(top, 0, true)]),
             sent: VecDeque::new(),
             waiting: BTreeMap::new(),
@@ -203,64 +224,95 @@ impl Walk {
     }
 
     fn send(&mut self, place: Place) {
+        let (path, after) = place.path_and_after();
         // That there is nothing at the top has to be noticed.
-        let request = match place.depth == 0 || place.depth < self.depth_max {
-            true => Request::Children(self.client.children(&place.path()).send()),
-            false => Request::Exists(self.client.exists(&place.path()).send()),
+        let request = if place.depth > 0 && place.depth >= self.depth_max {
+            Request::Exists(self.client.exists(&path).send())
+        } else if self.has_pages {
+            Request::Page(self.client.children_after(&path, &after).send())
+        } else {
+            Request::Children(self.client.children(&path).send())
         };
         self.waiting.insert(place.clone(), None);
         self.sent.push_back((place, request));
     }
 
     async fn settle(&mut self, place: Place, request: Request) -> Result<(), Error> {
+        let asked_for_page = matches!(request, Request::Page(_));
         let found = match request {
-            Request::Children(sent) => sent.await.map(Some),
-            Request::Exists(sent) => sent.await.map(|stat| stat.map(|stat| (Vec::new(), stat))),
+            Request::Page(sent) => sent
+                .await
+                .map(|page| Some((page.names, page.stat, page.more))),
+            Request::Children(sent) => sent.await.map(|(names, stat)| Some((names, stat, false))),
+            Request::Exists(sent) => sent
+                .await
+                .map(|stat| stat.map(|stat| (Vec::new(), stat, false))),
         };
+        self.waiting.remove(&place);
+        let is_rest = place.listed > 0;
         let (found, denied) = match found {
             Ok(found) => (found, false),
-            Err(error) if error.is(Reason::NoNode) && place.depth > 0 => (None, false),
+            Err(error) if error.is(Reason::Unimplemented) && asked_for_page => {
+                self.has_pages = false;
+                self.unsent.insert(place);
+                return Ok(());
+            }
+            Err(error) if error.is(Reason::NoNode) && (place.depth > 0 || is_rest) => (None, false),
             // Its parent has named it: it is there.
-            Err(error) if error.is(Reason::NoAuth) => (Some(Default::default()), true),
+            Err(error) if error.is(Reason::NoAuth) && !is_rest => (Some(Default::default()), true),
             Err(error) => return Err(error),
         };
-        let Some((names, stat)) = found else {
-            self.waiting.remove(&place);
+        let Some((names, stat, more)) = found else {
             return Ok(());
         };
         if self.born_by.is_some_and(|by| stat.czxid > by) {
-            self.waiting.remove(&place);
             return Ok(());
         }
-        let left_out = self.add_children(&place, names);
-        let znode = Znode {
-            path: place.path().into(),
-            depth: place.depth,
-            stat,
-            denied,
-            is_last: place.is_last,
-            left_out,
-        };
-        self.waiting.insert(place, Some(znode));
+        let left_out = self.add_children(&place, names, &stat, more);
+        if !is_rest {
+            let znode = Znode {
+                path: place.path_and_after().0.into(),
+                depth: place.depth,
+                stat,
+                denied,
+                is_last: place.is_last,
+                left_out,
+            };
+            self.waiting.insert(place, Some(znode));
+        }
         Ok(())
     }
 
-    /// Returns how many it leaves out.
-    fn add_children(&mut self, parent: &Place, mut names: Vec<String>) -> usize {
+    /// Returns how many of all the parent's children are left out.
+    fn add_children(
+        &mut self,
+        parent: &Place,
+        mut names: Vec<String>,
+        stat: &Stat,
+        more: bool,
+    ) -> usize {
         if parent.depth >= self.depth_max {
             return 0;
         }
+        let (top, after) = parent.path_and_after();
+        names.retain(|name| *name > after);
         names.sort_unstable();
-        let top = parent.path();
         let mut paths: Vec<String> = names.iter().map(|name| below(&top, name)).collect();
-        if self.leaves_system_out && parent.depth == 0 {
-            paths.retain(|path| path != SYSTEM);
+        let hides_system = self.leaves_system_out && top == "/";
+        paths.retain(|path| !hides_system || path != SYSTEM);
+        let children = usize::try_from(stat.num_children).unwrap_or(0);
+        let left_out = children
+            .saturating_sub(hides_system.into())
+            .saturating_sub(self.children_max);
+        paths.truncate(self.children_max - parent.listed);
+        let listed = parent.listed + paths.len();
+        if let Some(last) = names.last().filter(|_| more && listed < self.children_max) {
+            let rest = Place::new(&format!("{}{REST}", below(&top, last)), parent.depth, false);
+            self.unsent.insert(Place { listed, ..rest });
         }
-        let left_out = paths.len().saturating_sub(self.children_max);
-        paths.truncate(self.children_max);
         let last = paths.len().saturating_sub(1);
         let places = paths.iter().enumerate().map(|(index, path)| {
-            let is_last = index == last && left_out == 0;
+            let is_last = index == last && left_out == 0 && !more;
             Place::new(path, parent.depth + 1, is_last)
         });
         self.unsent.extend(places);

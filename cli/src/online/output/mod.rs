@@ -3,6 +3,7 @@
 //! People get tables, programs values. Nothing that a znode holds can move a cursor or set a colour: see
 //! [`escaped`].
 
+mod list;
 mod reader;
 mod table;
 mod text;
@@ -14,6 +15,7 @@ use std::io::{self, IsTerminal};
 use serde::Serialize;
 use serde_json::Value;
 
+use self::list::List;
 pub(crate) use self::reader::reader_gone;
 pub(crate) use self::table::{Row, cell, columns};
 pub(crate) use self::text::{data_text, escaped, say};
@@ -102,20 +104,14 @@ impl Output {
 
     /// Names or paths, a line each: as they are for programs, and for people as text.
     pub(crate) fn lines(&self, heading: &str, lines: &[String]) -> Result<(), Failure> {
-        match self.format {
-            Format::Json | Format::Yaml => self.value(&lines),
-            Format::Csv => {
-                let rows = lines.iter().map(|line| vec![line.clone()]);
-                let text = table::csv_lines(&[heading], rows);
-                print::text(&text)
-            }
-            _ => print::out(|out| {
-                for line in lines {
-                    say!(out: "{}", self.plain(line));
-                }
-                Ok(())
-            }),
-        }
+        let mut list = self.list(heading);
+        list.add(lines)?;
+        list.end()
+    }
+
+    /// The same, some at a time.
+    pub(crate) fn list<'a>(&self, heading: &'a str) -> List<'a> {
+        List::new(*self, heading)
     }
 
     /// A script takes the text as it is. On a terminal it stays text.

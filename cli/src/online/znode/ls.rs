@@ -1,7 +1,9 @@
 //! `quorate ls`
 
-use super::super::browse::{Walk, below, in_order, name};
+use super::super::browse::{Walk, below, name};
 use crate::online::verb::*;
+
+const PRINTED_TOGETHER: usize = 1_000;
 
 /// List the children of a znode by name
 #[derive(clap::Args)]
@@ -71,19 +73,26 @@ pub(crate) async fn run(cli: &Cli, given: &Ls) -> Result<(), Failure> {
         }
         return cli.output.rows(&rows);
     }
-    let mut paths = match given.recursive {
-        // Without itself.
-        true => asked(client, client.list_recursive(parent))
-            .await?
-            .split_off(1),
-        false => {
-            let (names, _) = asked(client, client.children(parent)).await?;
-            names.iter().map(|name| below(parent, name)).collect()
+    let mut list = cli.output.list(if with_path { "path" } else { "name" });
+    if given.recursive {
+        let mut walk = Walk::new(client, parent);
+        let mut paths = Vec::new();
+        while let Some(znode) = asked(client, walk.next()).await? {
+            if znode.denied {
+                asked(client, client.children(&znode.path)).await?;
+            }
+            paths.extend((znode.depth > 0).then(|| znode.path.to_string()));
+            if paths.len() == PRINTED_TOGETHER {
+                list.add(&std::mem::take(&mut paths))?;
+            }
         }
-    };
-    // All below a znode before its next sibling.
-    paths.sort_by(|a, b| in_order(a, b));
-    let lines: Vec<String> = paths.iter().map(|path| shown(path)).collect();
-    let heading = if with_path { "path" } else { "name" };
-    cli.output.lines(heading, &lines)
+        list.add(&paths)?;
+    } else {
+        let mut pages = client.children_in_pages(parent);
+        while let Some(names) = asked(client, pages.next()).await? {
+            let paths = names.iter().map(|name| shown(&below(parent, name)));
+            list.add(&paths.collect::<Vec<_>>())?;
+        }
+    }
+    list.end()
 }

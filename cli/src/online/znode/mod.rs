@@ -10,7 +10,6 @@ pub(super) mod quota;
 pub(super) mod rm;
 pub(super) mod set;
 pub(super) mod stat;
-mod subtree;
 pub(super) mod sync;
 pub(super) mod txn;
 

@@ -1,6 +1,5 @@
 //! `quorate rm`
 
-use super::subtree;
 use crate::commands::progress;
 use crate::online::verb::*;
 
@@ -138,11 +137,11 @@ fn ask(cli: &Cli, trees: &[(&str, usize)]) -> Result<(), Failure> {
 
 async fn delete_trees(cli: &Cli, client: &Client, trees: &[(&str, usize)]) -> Vec<Failure> {
     let mut failures = Vec::new();
-    for (path, _) in trees {
+    for (path, below) in trees {
         let mut line = progress::Line::new();
-        let mut so_far = (0, 0);
-        let deleted = subtree::delete(client, path, |done, total| {
-            so_far = (done, total);
+        let (mut done, total) = (0, below + 1);
+        let deleted = client.delete_recursive_with(path, |more| {
+            done = total.min(done + more);
             line.show(|| format!("deleted {done} of {total}"));
         });
         let deleted = tokio::select! {
@@ -155,9 +154,8 @@ async fn delete_trees(cli: &Cli, client: &Client, trees: &[(&str, usize)]) -> Ve
             Ok(Ok(())) => {}
             Ok(Err(error)) => failures.push(error.into()),
             Err(exit) => {
-                let (done, total) = so_far;
                 let path = escaped(path);
-                let message = match total {
+                let message = match done {
                     0 => format!("stopped before much of {path} was deleted"),
                     _ => format!(
                         "stopped: of {total} znodes of {path}, {done} are deleted for certain"

@@ -35,7 +35,7 @@ impl Core {
         }
         match header.xid {
             Xid::NOTIFICATION => return self.notified(header, &body),
-            Xid::PING => return self.ponged(&body),
+            Xid::PING => return self.ponged(header.zxid, &body),
             Xid::AUTH => return self.authenticated(header),
             Xid::SET_WATCHES => return self.watches_set(header),
             _ => {}
@@ -95,18 +95,23 @@ impl Core {
             }
             self.unwatch_stale(&path);
         }
-        let repeated = call.was_sent;
         if header.err == 0 {
-            call.answer(Ok(Answer { body, repeated }));
+            let (zxid, repeated) = (header.zxid, call.was_sent);
+            call.answer(Ok(Answer {
+                body,
+                zxid,
+                repeated,
+            }));
             return Ok(());
         }
-        let reason = Reason::from_code(header.err);
-        let target = call.target.clone();
-        call.answer(Err(Error::Refused {
-            target,
-            reason,
-            repeated,
-        }));
+        let is_quorate = self.up.as_ref().is_some_and(|up| up.proves_pings);
+        let reason = match Reason::from_code(header.err) {
+            Reason::ServerFault if is_quorate && !call.target.is_write() => Reason::AnswerTooLarge,
+            // Earlier releases say so of a multi with parts that they do not know.
+            Reason::Unreadable if call.is_extension => Reason::Unimplemented,
+            reason => reason,
+        };
+        call.answer_refused(reason);
         Ok(())
     }
 
@@ -130,7 +135,7 @@ impl Core {
         Ok(())
     }
 
-    fn ponged(&mut self, body: &[u8]) -> Result<(), Broken> {
+    fn ponged(&mut self, zxid: Zxid, body: &[u8]) -> Result<(), Broken> {
         let Some(up) = &mut self.up else {
             return Ok(());
         };
@@ -147,8 +152,11 @@ impl Core {
                 "a request was left without an answer".to_owned(),
             ));
         }
+        up.has_ponged = true;
         up.proves_pings |= !body.is_empty();
         if up.proves_pings {
+            // All events up to it have come: a watch of which nothing is heard has not missed that much.
+            self.last_zxid.fetch_max(zxid.0, Relaxed);
             self.lease.prove(ping.sent);
         }
         Ok(())

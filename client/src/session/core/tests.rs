@@ -81,6 +81,7 @@ impl Bench {
             wait_limit: Some(TIMEOUT),
             send_by: Some(self.now + TIMEOUT),
             was_sent: false,
+            is_extension: op.is_extension(),
             interest,
             reply: Some(reply),
         });

@@ -267,6 +267,10 @@ impl Core {
             Some(Greeting::Word(word, number)) => Ok(Some(Step::Word(word, number))),
             Some(Greeting::Frame(frame)) => {
                 self.codec = FrameCodec::new(self.settings.frame_bytes_max);
+                // What follows these is framed in another way.
+                if matches!(frame.first_chunk(), Some([0, 0, 0, 11 | 12])) {
+                    return Err(Disconnect::KeeperHandshake);
+                }
                 let connect = ConnectRequest::decode(&frame).map_err(|_| Disconnect::Malformed)?;
                 Ok(Some(Step::Connect(connect, frame.len())))
             }
@@ -355,7 +359,8 @@ impl Core {
             Route::Log(write) if self.names_digest_in_vain(&write) => {
                 self.refuse(received, op, ErrorCode::InvalidAcl);
             }
-            Route::Log(write) => {
+            Route::Log(mut write) => {
+                write.limit_deletes(self.settings.recursive_delete_max);
                 let action = Action::Write {
                     session,
                     identities: Arc::clone(&self.identities),

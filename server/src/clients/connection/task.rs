@@ -269,6 +269,12 @@ impl Connection {
                         self.core.refuse(received, op, ErrorCode::SystemError);
                         continue;
                     }
+                    if matches!(&action, Action::Write { write, .. } if write.is_extended())
+                        && !self.shared.server.replica.extensions().has_writes()
+                    {
+                        self.core.refuse(received, op, ErrorCode::Unimplemented);
+                        continue;
+                    }
                     let pending = PendingReply::Write {
                         xid: received.xid,
                         op,

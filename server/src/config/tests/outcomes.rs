@@ -45,6 +45,7 @@ clientPortAddress=127.0.0.2 => client_address: 127.0.0.2:2181
 clientPortListenBacklog=77 => client_listen_backlog: Some(77)
 nio.sessionlessCnxnTimeout=1234 => client_handshake_timeout_ms: 1234
 maxClientCnxns=7 => connections_per_address_max: Some(7)
+etcdPort=2379 => connections_per_address_max: Some(2000)
 maxCnxns=500 => connections_max: Some(500)
 etcdPort=2380 => address: Some(0.0.0.0:2380)
 etcdPortAddress=127.0.0.2 => address: Some(127.0.0.2:2379)
@@ -163,6 +164,10 @@ globalOutstandingLimit=40 => requests_outstanding_max: 40, requests_per_connecti
 quorate.requestsPerConnectionMax=7 => requests_per_connection_max: 7
 quorate.requestBytesMax=9000000 => request_bytes_outstanding_max: 9000000
 quorate.outboxBytesMax=8000000 => outbox_bytes_max: 8000000
+quorate.answerBytesMax=8000000 => answer_bytes_max: 8000000
+quorate.recursiveDeleteMax=7 => recursive_delete_max: 7
+quorate.historyBytes=0 => history_bytes: 0
+quorate.extendedWrites=false => extended_writes: false
 forceSync=no => UnsafeSync
 quorum.auth.enableSasl=true => NotSupported
 quorum.auth.learnerRequireSasl=true => NotSupported

@@ -393,6 +393,16 @@ fn requests_on_the_control_lane_have_the_bytes_of_version_1_and_no_piece_is_take
 #[test]
 fn what_is_new_in_version_2_has_the_bytes_that_it_first_had() {
     check_bytes(Kind::Request, 48, &PeerRequest::KnowsKv, b"\xa7KnowsKv");
+    let asked = PeerRequest::KnowExtendedWrites;
+    check_bytes(Kind::Request, 48, &asked, b"\xb2KnowExtendedWrites");
+    let servers = vec![(1, true)];
+    let told = PeerResponse::KnowExtendedWrites { servers };
+    check_bytes(
+        Kind::Response,
+        49,
+        &told,
+        b"\x81\xb2KnowExtendedWrites\x91\x91\x92\x01\xc3",
+    );
 }
 
 #[test]

@@ -54,7 +54,8 @@ impl LocalRequest {
                 | Self::Read {
                     query: Query::GetEphemerals { .. }
                         | Query::GetAllChildrenNumber { .. }
-                        | Query::MultiRead(_),
+                        | Query::MultiRead(_)
+                        | Query::Extended(_),
                     ..
                 }
         )
@@ -67,7 +68,8 @@ impl LocalRequest {
             Self::Read {
                 query: Query::GetData { .. }
                     | Query::GetChildren { .. }
-                    | Query::GetChildren2 { .. },
+                    | Query::GetChildren2 { .. }
+                    | Query::Extended(_),
                 ..
             }
         )

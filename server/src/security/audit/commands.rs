@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::{MultiOp, MultiResult};
 use quorate_protocol::{Id, Response, SessionId, Zxid, request};
 use quorate_state::{Action, Applied, ChangeKind, Command, Reply, Write};
@@ -34,6 +35,8 @@ enum Asked {
     Multi(Vec<Option<Change>>),
     /// A session is to end, and its ephemeral znodes with it.
     End,
+    /// A condition alone.
+    Nothing,
 }
 
 #[derive(Debug)]
@@ -84,6 +87,9 @@ impl Change {
                 ..Self::new(SET_ACL, path)
             },
             Write::Reconfig(_) => Self::new(RECONFIG, "/zookeeper/config"),
+            Write::Extended(write) => {
+                return Self::of_extended(write).map_or(Asked::Nothing, Asked::One);
+            }
             Write::Multi(ops) => return Asked::Multi(ops.iter().map(Self::of_op).collect()),
         })
     }
@@ -97,6 +103,19 @@ impl Change {
             MultiOp::Delete(r) => Self::new(DELETE, &r.path),
             MultiOp::SetData(r) => Self::new(SET_DATA, &r.path),
             MultiOp::Check(_) => return None,
+            MultiOp::Extended(write) => return Self::of_extended(write),
+        })
+    }
+
+    fn of_extended(write: &ExtendedWrite) -> Option<Self> {
+        Some(match write {
+            ExtendedWrite::CreateIfNotExists(r) => Self {
+                operation: "createIfNotExists",
+                ..Self::create(&r.path, r.flags)
+            },
+            ExtendedWrite::RemoveRecursive(r) => Self::new("removeRecursive", &r.path),
+            ExtendedWrite::TryRemove(r) => Self::new("tryRemove", &r.path),
+            ExtendedWrite::CheckNotExists(_) | ExtendedWrite::CheckStat(_) => return None,
         })
     }
 }
@@ -193,7 +212,7 @@ impl AuditLog {
                     });
                 }
             }
-            (Asked::End, Err(_)) => {}
+            (Asked::End, Err(_)) | (Asked::Nothing, _) => {}
         }
     }
 

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quorate_protocol::extension::{ExtendedWrite, Subtree};
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request::{Check, Create, CreateTtl, Delete, SetAcl, SetData};
 use quorate_protocol::{AclEntry, Perms};
@@ -57,6 +58,7 @@ fn write() -> BoxedStrategy<Write> {
             MultiOp::Delete(r) => Write::Delete(r),
             MultiOp::SetData(r) => Write::SetData(r),
             MultiOp::Check(r) => Write::Multi(vec![MultiOp::Check(r)]),
+            MultiOp::Extended(r) => Write::Extended(r),
         }),
         1 => (path(), acl(), version())
             .prop_map(|(path, acl, version)| Write::SetAcl(SetAcl { path, acl, version })),
@@ -83,6 +85,14 @@ fn op() -> BoxedStrategy<MultiOp> {
             path,
             version
         })),
+        2 => create(0..5).prop_map(|it| MultiOp::Extended(ExtendedWrite::CreateIfNotExists(it))),
+        2 => ("(/[ab]){1,2}", version(), 0..6, 0..3).prop_map(|(path, version, limit, which)| {
+            MultiOp::Extended(match which {
+                0 => ExtendedWrite::RemoveRecursive(Subtree { path, limit }),
+                1 => ExtendedWrite::TryRemove(Delete { path, version }),
+                _ => ExtendedWrite::CheckNotExists(Check { path, version }),
+            })
+        }),
         3 => (path(), data(), version()).prop_map(|(path, data, version)| {
             MultiOp::SetData(SetData { path, data, version })
         }),

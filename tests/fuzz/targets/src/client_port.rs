@@ -105,7 +105,8 @@ pub fn multi(body: &[u8]) {
 
 fn operation(input: &[u8]) -> Option<(OpCode, &[u8])> {
     let (first, body) = input.split_first()?;
-    Some((OpCode::ALL[usize::from(*first) % OpCode::ALL.len()], body))
+    let place = usize::from(*first) % OpCode::every().count();
+    Some((OpCode::every().nth(place)?, body))
 }
 
 fn check_request(op: OpCode, body: &[u8]) {

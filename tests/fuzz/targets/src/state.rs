@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_protocol::extension::{ExtendedWrite, Subtree};
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request::{self, SetWatches2};
 use quorate_protocol::{
@@ -318,7 +319,8 @@ impl World {
 
     /// A request as bytes, on its way through the server.
     fn request(&mut self, i: usize, input: &mut Cursor<'_>) {
-        let op = OpCode::ALL[input.below(OpCode::ALL.len())];
+        let op = OpCode::every().nth(input.below(OpCode::every().count()));
+        let op = op.expect("it is one of them");
         let Ok(request) = Request::decode(op, input.counted()) else {
             return;
         };
@@ -364,7 +366,10 @@ impl World {
             skip_acl: false,
         };
         let answer = self.state.read(query, &reader);
-        assert_eq!(self.twin.read(query, &reader), answer);
+        // Each keeps a history of its own.
+        if !format!("{query:?}").contains("GetChanges") {
+            assert_eq!(self.twin.read(query, &reader), answer);
+        }
         let exists = answer.is_ok();
         let number = self.clients[i].connection.number;
         let (path, kind) = match query {
@@ -609,12 +614,18 @@ fn write(input: &mut Cursor<'_>) -> Write {
             MultiOp::Delete(r) => Write::Delete(r),
             MultiOp::SetData(r) => Write::SetData(r),
             MultiOp::Check(r) => Write::Multi(vec![MultiOp::Check(r)]),
+            MultiOp::Extended(r) => Write::Extended(r),
         },
     }
 }
 
 fn multi_op(input: &mut Cursor<'_>) -> MultiOp {
-    match input.below(8) {
+    match input.below(10) {
+        8 => MultiOp::Extended(ExtendedWrite::CreateIfNotExists(create(input))),
+        9 => MultiOp::Extended(ExtendedWrite::RemoveRecursive(Subtree {
+            path: path(input),
+            limit: input.u8().into(),
+        })),
         0 => MultiOp::Create(create(input)),
         1 => MultiOp::Create2(create(input)),
         2 => MultiOp::CreateContainer(create(input)),

@@ -43,7 +43,7 @@ impl Identities {
     /// Whether the entry lets us create children. Servers name a user without the proof, so only the name is
     /// compared; where that is too much, the children are refused, and said to be.
     fn grants(&self, entry: &AclEntry) -> bool {
-        let (scheme, id) = parts(entry);
+        let (scheme, id) = entry.grantee();
         let is_us = |(known, user): &(String, String)| {
             known == scheme
                 && (user == id || scheme == "digest" && id.split(':').next() == Some(user))
@@ -56,14 +56,7 @@ impl Identities {
 /// Whether a server has hidden a part of it from us. A copy of that would let nobody in.
 pub(super) fn is_masked(acl: &[AclEntry]) -> bool {
     acl.iter().any(|entry| {
-        let (scheme, id) = parts(entry);
+        let (scheme, id) = entry.grantee();
         scheme == "digest" && id.ends_with(":x")
     })
-}
-
-fn parts(entry: &AclEntry) -> (&str, &str) {
-    (
-        entry.scheme.as_deref().unwrap_or_default(),
-        entry.id.as_deref().unwrap_or_default(),
-    )
 }

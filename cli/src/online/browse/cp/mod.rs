@@ -1,6 +1,7 @@
 //! `quorate cp`
 
 mod acl;
+mod follow;
 mod writes;
 
 use std::pin::{Pin, pin};
@@ -20,14 +21,18 @@ use crate::online::writes::Written;
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate cp /app/config /backup/config\n  \
-    quorate cp /app /app --to-server staging --dry-run\n\n\
+    quorate cp /app /app --to-server staging --dry-run\n  \
+    quorate cp /app /app --to-server standby --follow\n\n\
     Data and ACLs are copied. Ephemeral znodes are left out, as their sessions are not there. Servers do \
     not tell clients which znodes are containers or have a time to live: copies of them are plain ones. \
     'quorate export --format jsonl' and 'quorate import' keep that, too.\n\n\
     Each znode is copied as it was at one moment, with all that was acknowledged before the command began. \
     Znodes written meanwhile may be copied as they were before or after; those created meanwhile are not.\n\n\
     To replace nothing by mistake, it refuses (exit code 7) when TO exists, unless --overwrite or --missing \
-    says what to do.")]
+    says what to do.\n\n\
+    With --follow, TO is a mirror: what FROM does not have is deleted there, also what --overwrite finds at the \
+    start. It shows each change a moment later, a transaction in parts, and a changed ACL with the next change of \
+    that znode. It outlasts lost connections; Ctrl-C ends it with 0.")]
 pub(crate) struct Cp {
     /// The znode to copy
     #[arg(id = "FROM")]
@@ -50,6 +55,9 @@ pub(crate) struct Cp {
     /// Only say what would be done, a line for each znode
     #[arg(long)]
     dry_run: bool,
+    /// Go on: keep TO as FROM is
+    #[arg(long, conflicts_with_all = ["missing", "dry_run"])]
+    follow: bool,
 }
 
 /// What has become of the znodes.
@@ -66,15 +74,43 @@ struct Counts {
 pub(crate) async fn run(cli: &Cli, given: &Cp) -> Result<Exit, Failure> {
     let from = path_of(&given.from)?;
     let to = path_of(&given.to)?;
-    let sessions = Sessions::connect(
-        cli,
-        given.from_server.as_deref(),
-        given.to_server.as_deref(),
-    )
-    .await?;
-    let done = copy(cli, given, &sessions, &from, &to).await;
+    let (from_server, to_server) = (given.from_server.as_deref(), given.to_server.as_deref());
+    let sessions = match given.follow {
+        true => Sessions::lasting(cli, from_server, to_server).await?,
+        false => Sessions::connect(cli, from_server, to_server).await?,
+    };
+    let done = async {
+        refuse(given, &sessions, &from, &to).await?;
+        match given.follow {
+            true => follow::run(cli, given, &sessions, &from, &to).await,
+            false => copy(cli, given, &sessions, &from, &to).await,
+        }
+    };
+    let done = done.await;
     sessions.close().await;
     done
+}
+
+/// What cannot be meant.
+async fn refuse(given: &Cp, sessions: &Sessions, from: &str, to: &str) -> Result<(), Failure> {
+    let (source, target) = (&sessions.from, &sessions.to);
+    if source.session() == target.session() {
+        refuse_nested(from, to)?;
+    }
+    // All that was acknowledged before is in what is read from here on.
+    source.sync("/").await?;
+    let (_, stat) = asked(source, source.get(from)).await?;
+    if stat.ephemeral_owner != 0 {
+        bail!(Usage: "{} is ephemeral: it belongs to its session, and is not copied", escaped(from));
+    }
+    if !given.overwrite && !given.missing {
+        let children = match to {
+            "/" => source.children(from).await?.0,
+            _ => Vec::new(),
+        };
+        refuse_existing(target, to, &children).await?;
+    }
+    Ok(())
 }
 
 async fn copy(
@@ -85,18 +121,6 @@ async fn copy(
     to: &str,
 ) -> Result<Exit, Failure> {
     let (source, target) = (&sessions.from, &sessions.to);
-    if source.session() == target.session() {
-        refuse_nested(from, to)?;
-    }
-    // All that was acknowledged before is in what is read from here on.
-    source.sync("/").await?;
-    let (children, stat) = asked(source, source.children(from)).await?;
-    if stat.ephemeral_owner != 0 {
-        bail!(Usage: "{} is ephemeral: it belongs to its session, and is not copied", escaped(from));
-    }
-    if !given.overwrite && !given.missing {
-        refuse_existing(target, to, &children).await?;
-    }
     let walk = Walk::new(source, from)
         .born_by(source.last_zxid())
         .without_system();
@@ -107,7 +131,8 @@ async fn copy(
     {
         target.ensure_path(parent).await?;
     }
-    let mut copies = Copies::new(target, given.overwrite, is_dry.then_some(cli.output)).await?;
+    let overwrites = given.overwrite || given.follow;
+    let mut copies = Copies::new(target, overwrites, is_dry.then_some(cli.output)).await?;
     let mut counts = Counts::default();
     let mut denied = Denied::default();
     let copying = async {

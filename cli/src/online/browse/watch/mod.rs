@@ -3,8 +3,8 @@
 mod events;
 mod exec;
 
-use quorate_client::OnExpiry;
 use quorate_client::watch::{End, Item, WatchStream};
+use quorate_client::{OnExpiry, Zxid};
 
 use self::events::{Change, Report};
 use self::exec::Program;
@@ -24,8 +24,8 @@ const BUFFER: usize = 65_536;
     COMMAND has the data on its standard input (nothing, if the znode was deleted), the path in QUORATE_PATH, and in QUORATE_EVENT what \
     happened: created, changed, deleted, children, initial or gap. What changes while it runs is folded \
     together: once it has ended it runs once more for each znode that has changed meanwhile.\n\n\
-    After a lost connection the watch goes on. A gap says that changes may have been missed; it counts as \
-    one, so that whoever waits looks again. Ctrl-C ends it with 0.")]
+    After a lost connection the watch goes on with what has happened meanwhile. A gap says that the server \
+    does not have all of that; it counts as a change, so that whoever waits looks again. Ctrl-C ends it with 0.")]
 pub(crate) struct Watch {
     /// The znode; it need not exist yet
     #[arg(id = "PATH")]
@@ -39,6 +39,9 @@ pub(crate) struct Watch {
     /// Begin with the znode as it is
     #[arg(long)]
     initial: bool,
+    /// Begin with the changes after this write: a zxid as --output json or 'quorate stat' has printed it
+    #[arg(long, value_name = "ZXID", value_parser = zxid, conflicts_with = "initial")]
+    since: Option<Zxid>,
     /// End after N changes
     #[arg(long, short = 'n', value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
@@ -51,6 +54,17 @@ pub(crate) struct Watch {
     /// Run this for each change, one at a time
     #[arg(id = "COMMAND", last = true, conflicts_with_all = ["data", "exec"])]
     command: Vec<String>,
+}
+
+fn zxid(text: &str) -> Result<Zxid, &'static str> {
+    let number = match text.trim().to_lowercase().strip_prefix("0x") {
+        Some(digits) => i64::from_str_radix(digits, 16),
+        None => text.trim().parse(),
+    };
+    let number = number.ok().filter(|number| *number >= 0);
+    number
+        .map(Zxid)
+        .ok_or("expected a zxid, such as 0x1f or 31")
 }
 
 pub(crate) async fn run(cli: &Cli, given: &Watch) -> Result<Exit, Failure> {
@@ -74,6 +88,14 @@ async fn watch(cli: &Cli, given: &Watch, client: &Client, path: &str) -> Result<
     let mut watch = client.watch(path).buffer(BUFFER);
     if given.recursive {
         watch = watch.recursive();
+    }
+    if let Some(since) = given.since {
+        client.sync("/").await?;
+        if since > client.last_zxid() {
+            bail!(Usage: "--since {:#x}: there has been no such write, the last is {:#x}. Is it of another ensemble?",
+                since.0, client.last_zxid().0);
+        }
+        watch = watch.since(since);
     }
     // First of all, so that nothing that happens from here on is missed.
     let mut changes = Changes {
@@ -132,7 +154,7 @@ impl Changes {
         if self.gap.is_some() {
             return None;
         }
-        match self.stream.try_next()? {
+        match self.stream.next_at_hand()? {
             Item::Event(event) => Some(Change::event(event)),
             gap => {
                 self.gap = Some(gap);

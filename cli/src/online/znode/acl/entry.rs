@@ -44,6 +44,7 @@ fn parse(text: &str) -> Result<AclEntry, String> {
     let whole = match text.split(':').collect::<Vec<_>>()[..] {
         // `auth` means whoever asks, and needs no id.
         ["auth", perms] => format!("auth::{perms}"),
+        ["inherit", "auth", perms] => format!("inherit:auth::{perms}"),
         _ => text.to_owned(),
     };
     if whole.ends_with(':') {
@@ -53,8 +54,8 @@ fn parse(text: &str) -> Result<AclEntry, String> {
         ));
     }
     let entry = AclEntry::from(parse_acl(&whole)?);
-    match (entry.scheme.as_deref(), entry.id.as_deref()) {
-        (Some("digest"), Some(id)) if !has_digest(id) => {
+    match entry.grantee() {
+        ("digest", id) if !has_digest(id) => {
             let user = id.split(':').next().unwrap_or_default().escape_debug();
             Err(format!(
                 "digest:{user}:..: an ACL has the hash of the password: 'quorate acl digest {user}:PASSWORD' \
@@ -99,6 +100,7 @@ mod tests {
             ("world:anyone:r", &["world:anyone:r"][..]),
             ("world:anyone:r,ip:::1:cdrwa", &["world:anyone:r", "ip:::1:cdrwa"]),
             ("auth:cdrwa", &["auth::cdrwa"]),
+            ("inherit:auth:r,inherit:world:anyone:r", &["inherit:auth::r", "inherit:world:anyone:r"]),
             ("auth:bob:secret:r", &["auth:bob:secret:r"]),
             ("x509:CN=a,O=b:rw,world:anyone:r", &["x509:CN=a,O=b:rw", "world:anyone:r"]),
             ("digest:u:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=:31", &["digest:u:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=:cdrwa"]),
@@ -113,6 +115,10 @@ mod tests {
     fn an_entry_that_would_let_nobody_in_is_refused() {
         for (word, why) in [
             ("digest:bob:secret:cdrwa", "has the hash of the password"),
+            (
+                "inherit:digest:bob:secret:r",
+                "has the hash of the password",
+            ),
             ("world:anyone:", "permits nothing"),
             ("world:anyone", "expected world:anyone:cdrwa"),
             ("world:everyone:r", "an id is not one its scheme accepts"),

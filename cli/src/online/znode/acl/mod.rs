@@ -22,10 +22,12 @@ const ENTRIES: &str = "SCHEME:ID:PERMISSIONS, as zkCli has them. Permissions are
 #[derive(clap::Subcommand)]
 #[command(
     disable_help_subcommand = true,
-    after_help = "A znode's ACL is for itself alone: children have their own.\n\n\
+    after_help = "A znode's ACL is for itself alone: children have their own. An entry that begins with \
+    inherit: is also given to all that is created below from now on; with --recursive to what is there, too.\n\n\
     Examples:\n  \
     quorate acl get /app\n  \
     quorate acl set /app world:anyone:r auth::cdrwa --auth digest:ann:secret\n  \
+    quorate acl set /app inherit:auth::cdrwa --recursive --auth digest:ann:secret\n  \
     quorate acl add /app digest:$(quorate acl digest bob:secret):cdrw"
 )]
 pub(crate) enum Acl {
@@ -203,11 +205,10 @@ fn take_away(mut acl: Vec<AclEntry>, gone: &[(String, Perms)]) -> Result<Vec<Acl
         for entry in &mut acl {
             let scheme = entry.scheme.as_deref().unwrap_or_default();
             let id = entry.id.as_deref().unwrap_or_default();
+            let is_user = entry.grantee().0 == "digest";
             let whole = format!("{scheme}:{id}");
             let rest = whole.strip_prefix(identity.as_str());
-            if rest
-                .is_some_and(|rest| rest.is_empty() || scheme == "digest" && rest.starts_with(':'))
-            {
+            if rest.is_some_and(|rest| rest.is_empty() || is_user && rest.starts_with(':')) {
                 is_there = true;
                 entry.perms = Perms(entry.perms.0 & !perms.0);
             }

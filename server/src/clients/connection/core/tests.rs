@@ -19,6 +19,7 @@ fn session() -> SessionId {
 fn settings() -> Settings {
     Settings {
         frame_bytes_max: 1 << 20,
+        recursive_delete_max: 10_000,
         requests_per_connection_max: 100,
         request_bytes_per_connection_max: 1 << 20,
         outbox_bytes_max: 1 << 20,

@@ -1,0 +1,205 @@
+//! `quorate cp --follow`: a mirror that goes on.
+//!
+//! It watches, compares and copies all, and then does what each event says, with the znode as it is by then. A lost
+//! connection to FROM costs only the changes meanwhile. Whenever it cannot know what it has missed, it begins again.
+
+use std::time::Duration;
+
+use quorate_client::EventType;
+use quorate_client::operation::Sent;
+use quorate_client::watch::{Event, Item};
+use quorate_state::ZnodeKind;
+
+use super::super::servers::Sessions;
+use super::super::walk::{Walk, below, relative};
+use super::{Cp, acl, copy};
+use crate::online::verb::*;
+use crate::online::writes::{UNDER_WAY, Writes};
+
+/// Events that may wait, in memory, while all is copied.
+const BUFFER: usize = 65_536;
+/// Before it begins again.
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(
+    cli: &Cli,
+    given: &Cp,
+    sessions: &Sessions,
+    from: &str,
+    to: &str,
+) -> Result<Exit, Failure> {
+    let mirror = Mirror { sessions, from, to };
+    mirror.refuse_itself().await?;
+    let following = async {
+        loop {
+            match mirror.round(cli, given).await {
+                Ok(()) => say!(err: "quorate: changes may have been missed: all is compared again"),
+                Err(failure) if is_passing(&failure) => {
+                    say!(err: "quorate: {}; all is compared again", failure.message);
+                }
+                Err(failure) => return Err(failure),
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        // A copy that is under way ends by itself, and gives parents their ACLs first.
+        done = following => done,
+        _ = cli.ending.told() => Ok(Exit::Graceful),
+    }
+}
+
+/// Servers were away, or somebody else has written to the mirror.
+fn is_passing(failure: &Failure) -> bool {
+    matches!(
+        failure.exit,
+        Exit::Unavailable | Exit::NotFound | Exit::Conflict
+    )
+}
+
+struct Mirror<'a> {
+    sessions: &'a Sessions,
+    from: &'a str,
+    to: &'a str,
+}
+
+impl Mirror<'_> {
+    /// One that lies in its source grows without end; one that holds its source deletes it. Only a znode can tell
+    /// whether two connect strings are of one ensemble.
+    async fn refuse_itself(&self) -> Result<(), Failure> {
+        let (source, target) = (&self.sessions.from, &self.sessions.to);
+        let (from, to) = (
+            source.chroot().absolute(self.from),
+            target.chroot().absolute(self.to),
+        );
+        // The deeper of the two, as each side calls it.
+        let (ours, theirs) = match (relative(&from, &to), relative(&to, &from)) {
+            (Some(rest), _) => (below(self.from, rest), self.to.to_owned()),
+            (None, Some(rest)) => (self.from.to_owned(), below(self.to, rest)),
+            (None, None) => return Ok(()),
+        };
+        if theirs == self.to {
+            target.ensure_path(self.to).await?;
+        }
+        let name = format!("quorate-cp-{}", target.session().map_or(0, |id| id.get()));
+        let probe = below(&theirs, &name);
+        match target.create(&probe, b"").ephemeral().await {
+            Err(error) if error.is(Reason::NoNode) => return Ok(()),
+            created => created?,
+        };
+        source.sync("/").await?;
+        let seen = source.exists(&below(&ours, &name)).await;
+        target.delete(&probe).idempotent().await?;
+        if seen?.is_some() {
+            bail!(Usage: "{} and {} are on the same servers, and one holds the other: a mirror lies apart",
+                escaped(self.from), escaped(self.to));
+        }
+        Ok(())
+    }
+
+    /// Returns at a gap.
+    async fn round(&self, cli: &Cli, given: &Cp) -> Result<(), Failure> {
+        let source = &self.sessions.from;
+        let mut events = source.watch(self.from).recursive().buffer(BUFFER).await?;
+        source.sync("/").await?;
+        self.prune().await?;
+        if source.exists(self.from).await?.is_some() {
+            copy(cli, given, self.sessions, self.from, self.to).await?;
+        }
+        loop {
+            let first = events.next().await.or_fail(Exit::Denied)?;
+            let more = std::iter::from_fn(|| events.next_at_hand()).take(UNDER_WAY);
+            let together = [first].into_iter().chain(more).map(|item| match item {
+                Item::Event(event) => Some(event),
+                _ => None,
+            });
+            match together.collect() {
+                Some(together) => self.repeat(together).await?,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// Deletes what the source does not have.
+    async fn prune(&self) -> Result<(), Error> {
+        let (source, target) = (&self.sessions.from, &self.sessions.to);
+        target.sync("/").await?;
+        if target.exists(self.to).await?.is_none() {
+            return Ok(());
+        }
+        let mut walk = Walk::new(target, self.to).without_system();
+        loop {
+            let mut looks = Vec::new();
+            while looks.len() < UNDER_WAY
+                && let Some(znode) = walk.next().await?
+            {
+                let original = below(
+                    self.from,
+                    relative(self.to, &znode.path).unwrap_or_default(),
+                );
+                looks.push((znode.path, source.exists(&original).send()));
+            }
+            if looks.is_empty() {
+                return Ok(());
+            }
+            for (path, look) in looks {
+                match look.await {
+                    Ok(Some(stat)) if stat.ephemeral_owner == 0 => {}
+                    Ok(_) if &*path == "/" => {}
+                    Ok(_) => target.delete_recursive(&path).await?,
+                    Err(error) if error.is(Reason::NoAuth) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+    }
+
+    async fn repeat(&self, mut events: Vec<Event>) -> Result<(), Error> {
+        let (source, target) = (&self.sessions.from, &self.sessions.to);
+        events.retain(|event| {
+            relative("/zookeeper", &source.chroot().absolute(&event.path)).is_none()
+        });
+        let reads = events.iter().map(|event| {
+            let read = || {
+                (
+                    source.get(&event.path).send(),
+                    source.acl(&event.path).send(),
+                )
+            };
+            (event.kind != EventType::NodeDeleted).then(read)
+        });
+        let reads: Vec<_> = reads.collect();
+        let mut writes = Writes::new(target, true);
+        let mut deletes: Vec<Sent<()>> = Vec::new();
+        for (event, read) in events.iter().zip(reads) {
+            let path = below(
+                self.to,
+                relative(self.from, &event.path).unwrap_or_default(),
+            );
+            let Some((data, acl)) = read else {
+                writes.settle().await?;
+                deletes.extend((path != "/").then(|| target.delete(&path).idempotent().send()));
+                continue;
+            };
+            let ((data, stat), (acl, _)) = match (data.await, acl.await) {
+                (Ok(data), Ok(acl)) => (data, acl),
+                (Err(error), _) | (_, Err(error)) if error.reason().is_none() => return Err(error),
+                // Gone again, or not for us.
+                _ => continue,
+            };
+            // One that was made anew has an event of its own, after its parent's.
+            let is_later = event.zxid.is_some_and(|zxid| stat.czxid > zxid);
+            if !is_later && stat.ephemeral_owner == 0 && !acl::is_masked(&acl) {
+                writes.add(path, data, acl, ZnodeKind::Persistent).await?;
+            }
+        }
+        for delete in deletes {
+            match delete.await {
+                Err(error) if !error.is(Reason::NoNode) => return Err(error),
+                _ => {}
+            }
+        }
+        writes.settle().await
+    }
+}

@@ -1,0 +1,163 @@
+//! Which operations beyond ZooKeeper's this server offers, and the znodes by which ClickHouse finds that out.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use quorate_protocol::{Response, Stat};
+use quorate_state::{OpError, Query, Reader, State};
+
+use crate::config::Config;
+use crate::system::log_limit::LogLimit;
+
+/// What it takes for a flag to be set.
+#[derive(Clone, Copy)]
+enum Needs {
+    Nothing,
+    /// All members have to be able to apply it.
+    Writes,
+    Ttl,
+    /// It is not offered.
+    More,
+}
+
+/// In the order of their bits, by the names of `ftfl`.
+const FLAGS: [(&str, Needs); 16] = [
+    ("filtered_list", Needs::Nothing),
+    ("multi_read", Needs::Nothing),
+    ("check_not_exists", Needs::Writes),
+    ("create_if_not_exists", Needs::Writes),
+    ("remove_recursive", Needs::Writes),
+    ("multi_watches", Needs::Nothing),
+    ("check_stat", Needs::Writes),
+    ("persistent_watches", Needs::Nothing),
+    ("create_with_stats", Needs::Nothing),
+    ("try_remove", Needs::Writes),
+    ("list_with_stat_and_data", Needs::Nothing),
+    ("get_children_recursive", Needs::Nothing),
+    ("create_ttl", Needs::Ttl),
+    ("create_container", Needs::Nothing),
+    ("max_request_size", Needs::Nothing),
+    ("list_with_options", Needs::More),
+];
+
+#[derive(Debug)]
+pub(crate) struct Extensions {
+    pub(super) history_bytes: usize,
+    pub(super) answer_bytes_max: usize,
+    /// Of the lines about answers beyond that.
+    too_large: LogLimit,
+    frame_bytes_max: u32,
+    has_ttl: bool,
+    has_writes: AtomicBool,
+}
+
+/// No history, and no bound.
+impl Default for Extensions {
+    fn default() -> Self {
+        Self {
+            history_bytes: 0,
+            answer_bytes_max: usize::MAX,
+            too_large: LogLimit::default(),
+            frame_bytes_max: u32::MAX,
+            has_ttl: true,
+            has_writes: AtomicBool::new(false),
+        }
+    }
+}
+
+impl Extensions {
+    pub(crate) fn new(config: &Config) -> Self {
+        let bytes = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
+        Self {
+            history_bytes: bytes(config.history_bytes),
+            answer_bytes_max: bytes(config.answer_bytes_max),
+            frame_bytes_max: config.frame_bytes_max,
+            has_ttl: config.ttl_nodes_enabled,
+            ..Self::default()
+        }
+    }
+
+    /// Whether [extended writes](quorate_state::Write::is_extended) may go into the log.
+    pub(crate) fn has_writes(&self) -> bool {
+        self.has_writes.load(Relaxed)
+    }
+
+    pub(crate) fn set_writes(&self, all_know_them: bool) {
+        self.has_writes.store(all_know_them, Relaxed);
+    }
+
+    /// Each flag, and whether it is set.
+    pub(crate) fn flags(&self) -> [(&'static str, bool); 16] {
+        let has_writes = self.has_writes();
+        FLAGS.map(|(name, needs)| match needs {
+            Needs::Nothing => (name, true),
+            Needs::Writes => (name, has_writes),
+            Needs::Ttl => (name, self.has_ttl),
+            Needs::More => (name, false),
+        })
+    }
+
+    /// Answers a read within the bound.
+    pub(super) fn read<'a>(
+        &self,
+        state: &'a State,
+        query: &Query,
+        reader: &Reader<'_>,
+    ) -> Result<Response<'a>, OpError> {
+        match (
+            state.read_within(query, reader, self.answer_bytes_max),
+            query,
+        ) {
+            (Err(OpError::NoNode), Query::GetData { path }) => {
+                let data = self.data_of(path).ok_or(OpError::NoNode)?;
+                let stat = Stat {
+                    data_length: i32::try_from(data.len()).unwrap_or(0),
+                    ..Stat::default()
+                };
+                let data = Some(data.into());
+                Ok(Response::Data { data, stat })
+            }
+            (Err(OpError::AnswerTooLarge), _) => {
+                if let Some(left_out) = self.too_large.next() {
+                    let path = match query {
+                        Query::GetChildren { path } | Query::GetChildren2 { path } => Some(&**path),
+                        Query::Extended(read) => Some(read.path()),
+                        _ => None,
+                    };
+                    tracing::warn!(
+                        session = %reader.session,
+                        path,
+                        left_out,
+                        "an answer would be too large, and is refused: list in pages, read less at once, or raise quorate.answerBytesMax"
+                    );
+                }
+                Err(OpError::AnswerTooLarge)
+            }
+            (answer, _) => answer,
+        }
+    }
+
+    /// What `getData` is told of a path at which no znode stands. Nothing else sees these.
+    fn data_of(&self, path: &str) -> Option<Vec<u8>> {
+        match path.strip_prefix("/keeper/")? {
+            "feature_flags" => {
+                let bits = self
+                    .flags()
+                    .into_iter()
+                    .map(|(_, is_set)| u16::from(is_set));
+                Some(bits.fold(0, |all, bit| all << 1 | bit).to_be_bytes().into())
+            }
+            "api_version" => Some(b"2".into()),
+            "max_request_size" => {
+                // With its length in front, and within what ClickHouse takes.
+                let bytes = self.frame_bytes_max.saturating_add(4);
+                Some(
+                    bytes
+                        .clamp(1024, i32::MAX.cast_unsigned())
+                        .to_string()
+                        .into(),
+                )
+            }
+            _ => None,
+        }
+    }
+}

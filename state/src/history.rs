@@ -1,0 +1,150 @@
+//! The last changes of the tree, for clients that have been away.
+//!
+//! Each server keeps as many as it is told to, so they are no part of digests or snapshots. Of a write there are all
+//! changes or none.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use quorate_protocol::extension::{Changed, Changes, GetChanges};
+use quorate_protocol::{Acl, EventType, Perms, ZnodePath, Zxid};
+
+use crate::applied::{Change, ChangeKind};
+use crate::error::OpError;
+use crate::read::{PAGE_BYTES_MAX, Reader};
+use crate::state::State;
+use crate::tree::acl::permits;
+
+/// One answer looks at so many changes, and at the rest of the last one's write: half a millisecond's work.
+const LOOKED_AT_MAX: usize = 10_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    changes: VecDeque<(Zxid, Change)>,
+    /// All changes after this write are there.
+    oldest: Zxid,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl History {
+    /// The entry `zxid` has followed `last`, and made these changes.
+    pub(crate) fn note(&mut self, last: Zxid, zxid: Zxid, changes: &[Change]) {
+        if self.bytes_max == 0 {
+            self.oldest = zxid;
+            return;
+        }
+        // After a recovery zxids skip those that clients may have seen in a history that is lost.
+        if zxid.0 != last.0.wrapping_add(1) {
+            (self.oldest, self.bytes) = (Zxid(zxid.0.saturating_sub(1)), 0);
+            self.changes.clear();
+        }
+        for change in changes {
+            self.bytes += bytes_of(change);
+            self.changes.push_back((zxid, change.clone()));
+            while let Some((first, change)) = self.changes.front()
+                && (self.bytes > self.bytes_max || *first <= self.oldest)
+            {
+                (self.oldest, self.bytes) = (*first, self.bytes - bytes_of(change));
+                self.changes.pop_front();
+            }
+        }
+    }
+}
+
+/// What it keeps from being freed, at most.
+fn bytes_of(change: &Change) -> usize {
+    let of_acl = |acl: &[Acl]| match acl {
+        [only] => only.id().id.len(),
+        all => all.iter().map(|entry| 96 + entry.id().id.len()).sum(),
+    };
+    100 + change.path.len() + of_acl(&change.acl) + of_acl(&change.parent_acl)
+}
+
+impl State {
+    /// Keeps changes from now on, in about so many bytes.
+    pub fn keep_history(&mut self, bytes_max: usize) {
+        self.history = History {
+            oldest: self.last_zxid,
+            bytes_max,
+            ..History::default()
+        };
+    }
+
+    /// What a watch of the reader's would have been told.
+    pub(crate) fn changes(
+        &self,
+        asked: &GetChanges,
+        reader: &Reader<'_>,
+        bytes_max: usize,
+    ) -> Result<Changes, OpError> {
+        if ZnodePath::check(&asked.path).is_err() || asked.since > self.last_zxid {
+            return Err(OpError::BadArguments);
+        }
+        let History {
+            changes, oldest, ..
+        } = &self.history;
+        let mut answer = Changes {
+            oldest: *oldest,
+            up_to: asked.since,
+            more: true,
+            changes: Vec::new(),
+        };
+        if asked.since < *oldest {
+            return Ok(answer);
+        }
+        let first = changes.partition_point(|(zxid, _)| *zxid <= asked.since);
+        let mut bytes = 0;
+        for (count, (zxid, change)) in changes.range(first..).enumerate() {
+            let is_full = count >= LOOKED_AT_MAX || bytes >= PAGE_BYTES_MAX.min(bytes_max) / 2;
+            if is_full && *zxid > answer.up_to && count > 0 {
+                return Ok(answer);
+            }
+            answer.up_to = *zxid;
+            let may_read = |acl| reader.skip_acl || permits(acl, Perms::READ, reader.identities);
+            if !deciding_acl(asked, change).is_some_and(may_read) {
+                continue;
+            }
+            let found = asked.with_data.then(|| self.readable(&change.path, reader));
+            let found = found
+                .and_then(Result::ok)
+                .filter(|(_, it)| it.mzxid == zxid.0);
+            let found = found.filter(|_| change.kind != ChangeKind::Deleted);
+            bytes += 20 + change.path.len() + found.map_or(0, |(_, it)| 72 + it.data_len());
+            if bytes > bytes_max {
+                return Err(OpError::AnswerTooLarge);
+            }
+            let znode = found.map(|(id, znode)| {
+                let stat = self.tree.nodes().stat_of(id, &znode);
+                (znode.data.map(Bytes::copy_from_slice), stat)
+            });
+            let event = match change.kind {
+                ChangeKind::Created => EventType::NodeCreated,
+                ChangeKind::Deleted => EventType::NodeDeleted,
+                ChangeKind::DataChanged => EventType::NodeDataChanged,
+            };
+            answer.changes.push(Changed {
+                zxid: *zxid,
+                event_type: event.code(),
+                path: change.path.to_string(),
+                znode: znode.into_iter().collect(),
+            });
+        }
+        (answer.up_to, answer.more) = (self.last_zxid, false);
+        Ok(answer)
+    }
+}
+
+/// The ACL that says who may hear of a change; `None` if it is not asked for.
+fn deciding_acl<'a>(asked: &GetChanges, change: &'a Change) -> Option<&'a [Acl]> {
+    if *change.path == *asked.path {
+        return Some(&change.acl);
+    }
+    let rest = change.path.strip_prefix(asked.path.trim_end_matches('/'))?;
+    let below = rest.strip_prefix('/')?;
+    match asked.recursive {
+        true => Some(&change.acl),
+        false if change.kind == ChangeKind::DataChanged || below.contains('/') => None,
+        false => Some(&change.parent_acl),
+    }
+}

@@ -1,0 +1,139 @@
+//! The writes and conditions of ClickHouse Keeper.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use quorate_protocol::extension::{CheckStat, ExtendedWrite, Subtree};
+use quorate_protocol::request::{Check, Create};
+use quorate_protocol::{Perms, Response, Stat, ZnodePath};
+
+use super::{Author, DataTree, Plan, SYSTEM_PATHS, parent_of};
+use crate::applied::Change;
+use crate::error::OpError;
+
+/// Several recursive deletes of one multi take no more znodes together, unless one's own limit is higher.
+const CHANGES_MAX: usize = 10_000;
+
+impl DataTree {
+    pub(crate) fn extended(
+        &mut self,
+        author: &Author<'_>,
+        write: ExtendedWrite,
+        changes: &mut Vec<Change>,
+    ) -> Result<Response<'static>, OpError> {
+        match write {
+            ExtendedWrite::CreateIfNotExists(create) => {
+                let path = self.create_if_missing(author, create, changes)?;
+                return Ok(Response::Path(Cow::Owned(path)));
+            }
+            ExtendedWrite::CheckNotExists(check) => match self.check(author, &check) {
+                Ok(_) => return Err(OpError::NodeExists),
+                Err(OpError::NoNode | OpError::BadVersion { .. }) => {}
+                Err(error) => return Err(error),
+            },
+            ExtendedWrite::CheckStat(check) => self.check_stat(author, check)?,
+            ExtendedWrite::RemoveRecursive(top) => self.delete_subtree(author, &top, changes)?,
+            ExtendedWrite::TryRemove(it) => {
+                match self.delete(author, &it.path, it.version, changes) {
+                    Err(
+                        OpError::NoNode | OpError::BadVersion { .. } | OpError::NotEmpty { .. },
+                    ) => {}
+                    deleted => deleted?,
+                }
+            }
+        }
+        Ok(Response::Empty)
+    }
+
+    fn create_if_missing(
+        &mut self,
+        author: &Author<'_>,
+        create: Create,
+        changes: &mut Vec<Change>,
+    ) -> Result<String, OpError> {
+        let plan = Plan::of_create_in_multi(create.flags, author.rules)?;
+        if plan.is_sequential() {
+            return Err(OpError::BadArguments);
+        }
+        let Create {
+            path, data, acl, ..
+        } = create;
+        match self.create(author, plan, path.clone(), data.as_ref(), &acl, changes) {
+            Ok(_) | Err(OpError::NodeExists) => Ok(path),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn check_stat(&self, author: &Author<'_>, check: CheckStat) -> Result<(), OpError> {
+        let CheckStat {
+            path,
+            version,
+            stat,
+        } = check;
+        let found = self.check(author, &Check { path, version })?;
+        let actual = self.nodes.stat(found.id);
+        let mut pairs = fields(&stat).into_iter().zip(fields(&actual));
+        match pairs.all(|(wanted, actual)| wanted == -1 || wanted == actual) {
+            true => Ok(()),
+            false => Err(OpError::BadVersion {
+                expected: version,
+                actual: actual.version,
+            }),
+        }
+    }
+
+    /// Children before their parents, by falling paths.
+    fn delete_subtree(
+        &mut self,
+        author: &Author<'_>,
+        top: &Subtree,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), OpError> {
+        if ZnodePath::check(&top.path).is_err() || SYSTEM_PATHS.contains(&&*top.path) {
+            return Err(OpError::BadArguments);
+        }
+        let Some(parent) = self.find(parent_of(&top.path)) else {
+            return Ok(());
+        };
+        let may_delete = |id| self.lets(author, &self.nodes.znode(id), Perms::DELETE);
+        if !may_delete(parent.id) {
+            return Err(OpError::NoAuth);
+        }
+        let Some(found) = self.find(&top.path) else {
+            return Ok(());
+        };
+        let left = CHANGES_MAX.max(top.limit()).saturating_sub(changes.len());
+        let limit = top.limit().min(left).max(1);
+        let all = self.nodes.subtree(found.id).map(|(_, id)| id);
+        let all: Vec<_> = all.take(limit + 1).collect();
+        if all.len() > limit {
+            let children = self.nodes.child_count(found.id) as usize;
+            return Err(OpError::NotEmpty { children });
+        }
+        if !all.iter().all(|id| may_delete(*id)) {
+            return Err(OpError::NoAuth);
+        }
+        let mut all = self.locate(all);
+        all.sort_unstable_by(|(one, _): &(Arc<str>, _), (other, _)| other.cmp(one));
+        for (path, found) in all {
+            self.delete_found(path, found, author.zxid, changes);
+        }
+        Ok(())
+    }
+}
+
+fn fields(stat: &Stat) -> [i64; 11] {
+    [
+        stat.czxid.0,
+        stat.mzxid.0,
+        stat.ctime,
+        stat.mtime,
+        stat.version.into(),
+        stat.cversion.into(),
+        stat.aversion.into(),
+        stat.ephemeral_owner,
+        stat.data_length.into(),
+        stat.num_children.into(),
+        stat.pzxid.0,
+    ]
+}
