@@ -20,6 +20,7 @@ mod session;
 mod stages;
 mod strain;
 mod stream;
+mod subtrees;
 mod table;
 mod tree;
 mod workload;
@@ -80,6 +81,8 @@ enum Command {
     Stages(stages::StagesArgs),
     /// Ask far too much of servers, and report what it costs them and what other clients notice
     Strain(strain::StrainArgs),
+    /// Delete, list and follow large subtrees with quorate-client, at Quorate and at ZooKeeper
+    Subtrees(subtrees::SubtreesArgs),
 }
 
 fn parse_seconds(text: &str) -> Result<f64, String> {
@@ -127,6 +130,7 @@ async fn obey(command: Command) -> Result<()> {
         Command::Compare(args) => print(&compare::compare(&args, 1).await?),
         Command::CompareEnsemble(args) => print(&compare::compare(&args, 3).await?),
         Command::Strain(args) => strain::strain(&args).await,
+        Command::Subtrees(args) => subtrees::subtrees(&args).await,
         Command::Stages(args) => print(&stages::stages(&args).await?),
         Command::Failover(args) => print(&failover::failover(&args).await?),
     }
