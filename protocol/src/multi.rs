@@ -85,6 +85,17 @@ pub enum ReadOp {
 }
 
 impl ReadOp {
+    /// Its code.
+    pub fn op(&self) -> OpCode {
+        match self {
+            Self::GetData(_) => OpCode::GetData,
+            Self::GetChildren(_) => OpCode::GetChildren,
+            Self::Exists(_) => OpCode::Exists,
+            Self::GetChildren2(_) => OpCode::GetChildren2,
+            Self::Extended(read) => read.op(),
+        }
+    }
+
     /// Whether it asks for a watch.
     pub fn wants_watch(&self) -> bool {
         match self {
@@ -133,6 +144,8 @@ pub enum MultiResult<'a> {
     Error(Option<ErrorCode>),
     /// Of an operation that Apache ZooKeeper does not take here: its code, and its answer as if it were alone.
     Extended(OpCode, Response<'a>),
+    /// A read that has failed, as ClickHouse Keeper writes it: under its own code, and without a body.
+    Refused(OpCode, ErrorCode),
 }
 
 /// An operation that may not stand where it stands.
@@ -261,6 +274,10 @@ pub(crate) fn encode_results(
                 header(*op, out)?;
                 response.encode(out)?;
             }
+            MultiResult::Refused(op, error) => {
+                let (op, done, err) = (op.code(), false, error.code());
+                jute::encode(&MultiHeader { op, done, err }, out)?;
+            }
             MultiResult::Error(error) => {
                 let err = error.map_or(0, ErrorCode::code);
                 let header = MultiHeader {
@@ -282,7 +299,12 @@ pub(crate) fn decode_results(body: &mut &[u8]) -> Result<Vec<MultiResult<'static
         if header.done {
             return Ok(results);
         }
-        results.push(decode_result(header.op, body)?);
+        results.push(
+            match ErrorCode::from_code(header.err).zip(OpCode::from_code(header.op)) {
+                Some((error, op)) => MultiResult::Refused(op, error),
+                None => decode_result(header.op, body)?,
+            },
+        );
     }
 }
 

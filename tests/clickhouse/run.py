@@ -18,15 +18,14 @@ CLICKHOUSE = """<clickhouse>
   <keeper_map_path_prefix>/maps</keeper_map_path_prefix>
 </clickhouse>"""
 MAP = "CREATE TABLE {} (k UInt64, v String) ENGINE = KeeperMap('/a/b/c/{}') PRIMARY KEY k"
+REPLICATED = "CREATE TABLE r{} (k UInt64) ENGINE = ReplicatedMergeTree('/a/b/r/{}', 'one') ORDER BY k"
 WORK = [
     ("create 20 tables", [MAP.format(f"t{n}", n) for n in range(20)]),
     ("insert 5,000 rows", ["INSERT INTO t0 SELECT number, toString(number) FROM numbers(5000)"]),
     ("read them", ["SELECT count(), sum(toUInt64(v)) FROM t0"]),
-    (
-        "read system.zookeeper",
-        ["SELECT count(), sum(length(value)) FROM system.zookeeper WHERE path = '/maps/a/b/c/0/data'"],
-    ),
     ("drop the tables", [f"DROP TABLE t{n} SYNC" for n in range(20)]),
+    ("create 20 replicated tables", [REPLICATED.format(n, n) for n in range(20)]),
+    ("drop these", [f"DROP TABLE r{n} SYNC" for n in range(20)]),
 ]
 
 
@@ -50,8 +49,6 @@ def work(folder, port):
         before, begun = requests(port), time.monotonic()
         answers = "".join(str(clickhouse.query(query) or "") for query in queries).strip()
         print(name, requests(port) - before, f"{time.monotonic() - begun:.3f}", answers, sep="\t")
-    flags = clickhouse.query("SELECT length(enabled_feature_flags) FROM system.zookeeper_connection")
-    print(str(flags).strip())
 
 
 def play(has_flags):
@@ -71,14 +68,13 @@ def play(has_flags):
         finally:
             server.terminate()
             server.wait()
-    *rows, flags = said.splitlines()
-    return [row.split("\t") for row in rows], int(flags)
+        log = subprocess.check_output([QUORATE, "log", "dump", f"{folder}/data"], text=True)
+    assert ("and all below it" in log) == has_flags, "recursive deletes are in the log where they are offered"
+    return [row.split("\t") for row in said.splitlines()]
 
 
 def main():
-    (plain, none), (flagged, flags) = play(False), play(True)
-    assert none == 0 < flags, (none, flags)
-    print(f"ClickHouse has found {flags} flags\n")
+    plain, flagged = play(False), play(True)
     print("| | requests without flags | with | seconds without | with |\n|---|---:|---:|---:|---:|")
     for one, other in zip(plain, flagged, strict=True):
         assert one[3] == other[3], (one, other)

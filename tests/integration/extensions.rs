@@ -25,8 +25,8 @@ fn remove_all(path: &str) -> Request {
 
 #[track_caller]
 fn done(client: &mut Connection, requests: &[Request]) {
-    for reply in client.ask_all(requests) {
-        assert_eq!(reply.code(), 0);
+    for request in requests {
+        assert_eq!(client.ask(request).code(), 0);
     }
 }
 
@@ -318,4 +318,32 @@ fn an_inherited_entry_guards_all_that_is_made_below_also_after_a_snapshot() {
         acl,
         [AclEntry::new(Perms::ALL, "digest", &Id::digest(b"ann:secret").id).inherited()]
     );
+}
+
+/// ClickHouse fails with `std::bad_cast` at ZooKeeper's form.
+#[test]
+fn a_client_that_begins_with_the_flags_is_told_of_a_failed_part_as_keeper_does_and_no_other_is() {
+    let node = Node::new().started();
+    let flags = get_data("/keeper/feature_flags", false);
+    for (first, expected) in [
+        (
+            &flags,
+            MultiResult::Refused(quorate_protocol::OpCode::GetData, ErrorCode::NoNode),
+        ),
+        (
+            &exists("/", false),
+            MultiResult::Error(Some(ErrorCode::NoNode)),
+        ),
+    ] {
+        let mut client = node.connect();
+        done(&mut client, &[first.clone(), flags.clone()]);
+        let read = ReadOp::GetData(Watched {
+            path: "/a".to_owned(),
+            watch: false,
+        });
+        assert_eq!(
+            client.ask(&Request::MultiRead(vec![read])).result,
+            Ok(Response::Multi(vec![expected]))
+        );
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use quorate_protocol::multi::MultiResult;
 use quorate_protocol::{Response, Stat};
 use quorate_state::{OpError, Query, Reader, State};
 
@@ -158,6 +159,21 @@ impl Extensions {
                 )
             }
             _ => None,
+        }
+    }
+}
+
+pub(super) fn asks_for_flags(query: &Query) -> bool {
+    matches!(query, Query::GetData { path } if path.starts_with("/keeper/"))
+}
+
+/// Of a part of a multiRead that has failed, ClickHouse takes only Keeper's form, and Java only ZooKeeper's.
+pub(super) fn as_keeper_answers(query: &Query, answer: &mut Response<'_>) {
+    if let (Query::MultiRead(ops), Response::Multi(results)) = (query, answer) {
+        for (op, result) in ops.iter().zip(results) {
+            if let MultiResult::Error(Some(error)) = *result {
+                *result = MultiResult::Refused(op.op(), error);
+            }
         }
     }
 }

@@ -13,6 +13,7 @@ use quorate_state::{
 };
 
 use super::Replica;
+use super::extensions::{as_keeper_answers, asks_for_flags};
 use super::listing::{Listing, names_per_turn};
 use crate::metrics::Tally;
 use crate::replica::outbox::{
@@ -202,11 +203,23 @@ impl Responder<'_> {
                     skip_acl: self.replica.skip_acl,
                 };
                 let result = extensions.read(self.state, &query, &reader);
-                let result = result.as_ref().map_err(|error| error.code());
+                let mut result = result.map_err(|error| error.code());
                 if watch && let Some(watches) = &mut self.watches {
-                    leave_watch(watches, self.number, &query, result.map(Some));
+                    leave_watch(
+                        watches,
+                        self.number,
+                        &query,
+                        result.as_ref().map(Some).map_err(|code| *code),
+                    );
                 }
-                inner.push_reply(xid, zxid, result)
+                if *inner
+                    .has_asked_for_flags
+                    .get_or_insert_with(|| asks_for_flags(&query))
+                    && let Ok(answer) = &mut result
+                {
+                    as_keeper_answers(&query, answer);
+                }
+                inner.push_reply(xid, zxid, result.as_ref().map_err(|code| *code))
             }
             LocalRequest::SetWatchesPart(request) => {
                 self.rearm(&request);

@@ -62,7 +62,9 @@ fn multi_result(result: &MultiResult<'_>) -> String {
         MultiResult::GetChildren { children } => format!("ls {}", names(children)),
         MultiResult::Extended(_, answer) => response(answer).join(" "),
         MultiResult::Error(None) => "0".to_owned(),
-        MultiResult::Error(Some(error)) => format!("{} {error:?}", error.code()),
+        MultiResult::Error(Some(error)) | MultiResult::Refused(_, error) => {
+            format!("{} {error:?}", error.code())
+        }
     }
 }
 

@@ -227,6 +227,7 @@ impl PartResult {
             MultiResult::GetData { data, stat } => Response::Data { data, stat },
             MultiResult::GetChildren { children } => Response::Strings(children),
             MultiResult::Extended(_, answer) => answer,
+            MultiResult::Refused(_, code) => return Self::Failed(code.code()),
             MultiResult::Error(code) => return Self::Failed(code.map_or(0, ErrorCode::code)),
         }))
     }

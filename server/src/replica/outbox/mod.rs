@@ -65,6 +65,8 @@ pub struct Inner {
     pub pending: PendingReplies,
     /// What there is of the first of them, if that is a long list.
     pub(super) listing: Option<Box<Listing>>,
+    /// Whether its first read was below `/keeper`, as that of ClickHouse is; `None` before it.
+    pub(super) has_asked_for_flags: Option<bool>,
     identities: Arc<[Id]>,
     session: Option<OpenSession>,
     /// The session is this server's own, for reading without a majority.
@@ -141,6 +143,7 @@ impl Outbox {
                 frames: BytesMut::new(),
                 pending: PendingReplies::default(),
                 listing: None,
+                has_asked_for_flags: None,
                 identities,
                 session: None,
                 is_read_only: false,
