@@ -225,7 +225,7 @@ impl Client {
                     Ok(_) => {}
                     // All or none: what another client has changed meanwhile stands in the way of the others.
                     Err(Error::Refused { .. } | Error::TooLarge { .. }) => {
-                        self.delete_singly(batch).await?
+                        self.delete_singly(batch).await?;
                     }
                     Err(error) => return Err(error),
                 }

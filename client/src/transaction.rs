@@ -195,7 +195,7 @@ impl Transaction {
     pub fn if_version(mut self, version: i32) -> Self {
         match self.steps.last_mut() {
             Some(step) if matches!(step.what, What::Check | What::Set { .. } | What::Delete) => {
-                step.version = version
+                step.version = version;
             }
             _ => self.misused = Some("if_version follows a check, a set or a delete"),
         }

@@ -93,6 +93,11 @@ impl CatchUp {
                     };
                     return Poll::Ready(Ok(Item::Event(event)));
                 }
+                // The next session may be one of another history, such as a backup that was restored.
+                gap @ Item::Gap(_) if queue.take_lost_session() => {
+                    (self.floor, self.replayed, self.last) = Default::default();
+                    return Poll::Ready(Ok(gap));
+                }
                 Item::Gap(gap) => {
                     let before_last = Zxid(self.last.0.0 - 1);
                     self.ask(

@@ -24,6 +24,7 @@ struct State {
     items: VecDeque<(Item, Zxid)>,
     /// The same, of the last that was read.
     read: Zxid,
+    has_lost_session: bool,
     end: Option<End>,
     reader: Option<Waker>,
 }
@@ -72,6 +73,15 @@ impl Queue {
         if let Some(reader) = reader {
             reader.wake();
         }
+    }
+
+    pub(crate) fn note_lost_session(&self) {
+        self.state.lock().has_lost_session = true;
+    }
+
+    /// Whether a session was lost since this was last asked.
+    pub(super) fn take_lost_session(&self) -> bool {
+        std::mem::take(&mut self.state.lock().has_lost_session)
     }
 
     /// Nothing more will come.

@@ -237,6 +237,12 @@ impl Registry {
             }
         }
         if streams_stay {
+            let streams = self.persistent.values().chain(self.recursive.values());
+            for watcher in streams.flatten() {
+                if let Sink::Stream(queue) = &watcher.sink {
+                    queue.note_lost_session();
+                }
+            }
             return;
         }
         for table in [&mut self.persistent, &mut self.recursive] {
