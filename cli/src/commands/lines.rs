@@ -112,7 +112,7 @@ pub(crate) enum LineError {
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error(
-        "line 1 does not say that this is an export: it begins with {{\"quorate_tree\":{VERSION}"
+        "line 1 does not say that this is an export, which begins with {{\"quorate_tree\":{VERSION}"
     )]
     Foreign,
     #[error(

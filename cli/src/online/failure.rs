@@ -30,6 +30,9 @@ impl From<Error> for Failure {
             _ => Exit::Other,
         };
         let mut message = escaped(&words(&error)).into_owned();
+        if error.is(Reason::Unimplemented) && message.contains("ACL") {
+            message.push_str(": inherit: takes servers of Quorate that are all upgraded, without quorate.extendedWrites=false");
+        }
         if error.outcome() == Outcome::Unknown {
             message.push_str(": it may have been done or not: look before you repeat it");
         }

@@ -7,6 +7,7 @@ use quorate_client::operation::{Created, Sent};
 use quorate_client::{AclEntry, Bytes, Stat};
 use quorate_state::ZnodeKind;
 
+use super::relative;
 use super::verb::*;
 
 /// Requests under way: enough for the disks to be busy, and not for anybody else to wait.
@@ -49,6 +50,8 @@ pub(crate) struct Writes {
     pub(crate) written: Written,
     /// The last znode that was there already, and is left alone.
     pub(super) left_alone: Option<String>,
+    /// Ancestors of the last znode that hand entries of their ACLs down, with these.
+    inheriting: Vec<(String, Vec<AclEntry>)>,
     under_way: VecDeque<Write>,
 }
 
@@ -59,6 +62,7 @@ impl Writes {
             overwrites,
             written: Written::default(),
             left_alone: None,
+            inheriting: Vec::new(),
             under_way: VecDeque::new(),
         }
     }
@@ -74,6 +78,8 @@ impl Writes {
         while self.under_way.len() >= UNDER_WAY {
             self.settle_first().await?;
         }
+        let inherits_more = self.inherits_more(&path, &acl);
+        self.note(&path, &acl);
         // The root is always there.
         if path == "/" {
             self.on_existing(&path, &data, acl);
@@ -85,13 +91,48 @@ impl Writes {
             ZnodeKind::Ttl(ms) => create.ttl(Duration::from_millis(u64::try_from(ms).unwrap_or(0))),
             ZnodeKind::Persistent | ZnodeKind::Ephemeral(_) => create,
         };
+        let own = inherits_more.then(|| self.client.set_acl(&path, acl.clone()));
+        if own.is_some() {
+            self.settle().await?;
+        }
+        let created = self.written.created;
         self.under_way.push_back(Write::Create {
             sent: create.send(),
             path,
             data,
             acl,
         });
+        // Before its children come, which would inherit that as well.
+        if let Some(own) = own {
+            self.settle().await?;
+            if self.written.created > created {
+                own.await?;
+            }
+        }
         Ok(())
+    }
+
+    /// A znode has this ACL, and what is written next may be below it.
+    pub(super) fn note(&mut self, path: &str, acl: &[AclEntry]) {
+        self.inheriting
+            .retain(|(above, _)| relative(above, path).is_some_and(|rest| !rest.is_empty()));
+        let entries: Vec<_> = acl
+            .iter()
+            .filter(|entry| entry.is_inherited())
+            .cloned()
+            .collect();
+        if !entries.is_empty() {
+            self.inheriting.push((path.to_owned(), entries));
+        }
+    }
+
+    /// Whether a create would let in others than this ACL does.
+    fn inherits_more(&self, path: &str, acl: &[AclEntry]) -> bool {
+        let is_parent = |above: &str| {
+            relative(above, path).is_some_and(|name| !name.is_empty() && !name.contains('/'))
+        };
+        let parent = self.inheriting.iter().find(|(above, _)| is_parent(above));
+        parent.is_some_and(|(_, entries)| !entries.iter().all(|entry| acl.contains(entry)))
     }
 
     /// Waits for all, also if one fails.

@@ -90,6 +90,9 @@ impl Consensus {
                     "extended writes are not offered: that server runs an earlier release, or has quorate.extendedWrites=false"
                 );
             }
+            if refusing.is_some() && self.replica.extensions().has_writes() {
+                tracing::info!("extended writes are offered: all servers know them");
+            }
             refusing = now;
             tokio::select! {
                 () = sleep(LOOK) => {}

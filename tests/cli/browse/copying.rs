@@ -129,7 +129,7 @@ fn a_mirror_follows_through_a_restart_of_its_servers_and_mends_what_others_did_t
                 } else {
                     Err(differences.stdout)
                 }
-            })
+            });
         };
         assert_has(
             &refused(&server, &*format!("cp {both} --follow"), 7),
@@ -179,5 +179,24 @@ fn a_mirror_that_holds_its_source_or_lies_in_it_is_refused_under_any_name_of_the
             assert_has(&complaint, "a mirror lies apart");
         }
         assert_eq!(client.children("/nested/a").unwrap().0, ["b"]);
+    });
+}
+
+#[test]
+fn a_copy_lets_in_nobody_whom_the_original_has_taken_an_inherited_right_from() {
+    let server = Server::start(Product::Quorate, &Settings::default()).unwrap();
+    plant(&server, "/app");
+    said(&server, "acl set /app inherit:world:anyone:cdrwa");
+    let mut mirror = Running::start(&server, "cp /app /mirror --follow");
+    assert_eq!(mirror.line(), "1 znode created at /mirror");
+    plant(&server, "/app/own");
+    said(&server, "acl set /app/own ip:127.0.0.0/8:cdrwa");
+    plant(&server, "/app/own/below");
+    said(&server, "cp /app /copy");
+    assert_eq!(said(&server, "diff /app /copy"), "");
+    until(|| {
+        Some(quorate(&server, "diff /app /mirror"))
+            .filter(|it| it.code != Some(0))
+            .map_or(Ok(()), |it| Err(it.stdout))
     });
 }

@@ -3,11 +3,12 @@
 //! It watches, compares and copies all, and then does what each event says, with the znode as it is by then. A lost
 //! connection to FROM costs only the changes meanwhile. Whenever it cannot know what it has missed, it begins again.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_client::EventType;
 use quorate_client::operation::Sent;
 use quorate_client::watch::{Event, Item};
+use quorate_client::{AclEntry, EventType};
 use quorate_state::ZnodeKind;
 
 use super::super::servers::Sessions;
@@ -79,7 +80,8 @@ impl Mirror<'_> {
             (None, Some(rest)) => (self.from.to_owned(), below(self.to, rest)),
             (None, None) => return Ok(()),
         };
-        if theirs == self.to {
+        let is_new = theirs == self.to && target.exists(self.to).await?.is_none();
+        if is_new {
             target.ensure_path(self.to).await?;
         }
         let name = format!("quorate-cp-{}", target.session().map_or(0, |id| id.get()));
@@ -91,6 +93,9 @@ impl Mirror<'_> {
         source.sync("/").await?;
         let seen = source.exists(&below(&ours, &name)).await;
         target.delete(&probe).idempotent().await?;
+        if is_new {
+            target.delete(self.to).idempotent().await?;
+        }
         if seen?.is_some() {
             bail!(Usage: "{} and {} are on the same servers, and one holds the other: a mirror lies apart",
                 escaped(self.from), escaped(self.to));
@@ -155,6 +160,23 @@ impl Mirror<'_> {
         }
     }
 
+    /// Returns the copy's path and ACL, unless one of the two is gone or not for us.
+    async fn copy_acl(&self, path: &str) -> Result<Option<(String, Vec<AclEntry>)>, Error> {
+        let (source, target) = (&self.sessions.from, &self.sessions.to);
+        let path = if path.is_empty() { "/" } else { path };
+        let copy = below(self.to, relative(self.from, path).unwrap_or_default());
+        match tokio::join!(source.acl(path).send(), target.acl(&copy).send()) {
+            (Ok((acl, _)), Ok((old, _))) if !acl::is_masked(&acl) => {
+                if acl != old {
+                    target.set_acl(&copy, acl.clone()).idempotent().await?;
+                }
+                Ok(Some((copy, acl)))
+            }
+            (Err(error), _) | (_, Err(error)) if error.reason().is_none() => Err(error),
+            _ => Ok(None),
+        }
+    }
+
     async fn repeat(&self, mut events: Vec<Event>) -> Result<(), Error> {
         let (source, target) = (&self.sessions.from, &self.sessions.to);
         events.retain(|event| {
@@ -171,6 +193,7 @@ impl Mirror<'_> {
         });
         let reads: Vec<_> = reads.collect();
         let mut writes = Writes::new(target, true);
+        let mut parents = BTreeMap::new();
         let mut deletes: Vec<Sent<()>> = Vec::new();
         for (event, read) in events.iter().zip(reads) {
             let path = below(
@@ -191,6 +214,19 @@ impl Mirror<'_> {
             // One that was made anew has an event of its own, after its parent's.
             let is_later = event.zxid.is_some_and(|zxid| stat.czxid > zxid);
             if !is_later && stat.ephemeral_owner == 0 && !acl::is_masked(&acl) {
+                // No event tells of a new ACL, and a parent's may be what keeps others out.
+                let parent = event.path.rsplit_once('/').map(|(parent, _)| parent);
+                if let Some(parent) = parent
+                    .filter(|_| event.kind == EventType::NodeCreated && event.path != self.from)
+                {
+                    if !parents.contains_key(parent) {
+                        writes.settle().await?;
+                        parents.insert(parent, self.copy_acl(parent).await?);
+                    }
+                    if let Some((copy, acl)) = &parents[parent] {
+                        writes.note(copy, acl);
+                    }
+                }
                 writes.add(path, data, acl, ZnodeKind::Persistent).await?;
             }
         }

@@ -108,7 +108,13 @@ async fn refuse(given: &Cp, sessions: &Sessions, from: &str, to: &str) -> Result
             "/" => source.children(from).await?.0,
             _ => Vec::new(),
         };
-        refuse_existing(target, to, &children).await?;
+        match refuse_existing(target, to, &children).await {
+            Err(failure) if given.follow && failure.exit == Exit::Conflict => {
+                bail!(Conflict: "{} is there already: --overwrite makes it a mirror, and deletes what {} does not have",
+                    escaped(to), escaped(from));
+            }
+            refused => refused?,
+        }
     }
     Ok(())
 }
@@ -200,7 +206,10 @@ async fn write_all(
             continue;
         }
         if content.znode.denied || acl::is_masked(&content.acl) {
-            denied.add(path);
+            match content.znode.denied {
+                true => denied.add(path),
+                false => denied.add(&format!("the hashes in the ACL of {path}")),
+            }
             counts.unreadable += 1;
             without = Some(path.to_string());
             continue;

@@ -207,7 +207,11 @@ fn take_away(mut acl: Vec<AclEntry>, gone: &[(String, Perms)]) -> Result<Vec<Acl
             let id = entry.id.as_deref().unwrap_or_default();
             let is_user = entry.grantee().0 == "digest";
             let whole = format!("{scheme}:{id}");
-            let rest = whole.strip_prefix(identity.as_str());
+            // Who is taken away is so whether the entry is inherited or not.
+            let plain = whole.strip_prefix("inherit:").unwrap_or(&whole);
+            let rest = whole
+                .strip_prefix(identity.as_str())
+                .or(plain.strip_prefix(identity.as_str()));
             if rest.is_some_and(|rest| rest.is_empty() || is_user && rest.starts_with(':')) {
                 is_there = true;
                 entry.perms = Perms(entry.perms.0 & !perms.0);
@@ -250,5 +254,10 @@ mod tests {
         ]);
         let left = take_away(users.clone(), &[identity("digest:bob")]).expect("he is there");
         assert_eq!(left, users[1..]);
+        let both = acl(&["world:anyone:r", "inherit:world:anyone:r"]);
+        assert_eq!(
+            take_away(both, &[identity("world:anyone")]).expect("they are there"),
+            []
+        );
     }
 }
