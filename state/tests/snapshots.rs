@@ -168,8 +168,8 @@ fn a_snapshot_with_something_behind_it_is_refused() {
 #[test]
 fn a_snapshot_of_another_version_is_refused() {
     let mut written = bytes_of(&rich_state().view());
-    written[0] = 3;
-    assert!(matches!(load(&written), Err(SnapshotError::Version(3))));
+    written[0] = 4;
+    assert!(matches!(load(&written), Err(SnapshotError::Version(4))));
 }
 
 #[test]

@@ -28,7 +28,7 @@ struct Scene {
 }
 
 fn name(number: usize) -> String {
-    format!("child-{number}")
+    format!("child-{number:06}")
 }
 
 fn create(path: String) -> Write {

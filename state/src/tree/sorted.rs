@@ -78,7 +78,7 @@ impl Sorted {
         let parent = nodes.slot(id).parent;
         match self.0.get_mut(&parent) {
             Some(_) if nodes.child_count(parent) as usize <= MANY / 2 => {
-                drop(self.0.remove(&parent))
+                drop(self.0.remove(&parent));
             }
             Some(orders) => orders.iter_mut().for_each(|runs| runs.remove(nodes, id)),
             None => {}

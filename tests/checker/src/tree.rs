@@ -284,7 +284,7 @@ impl Tree {
             return Err(ErrorCode::NoChildrenForEphemerals);
         }
         let parent_acl = parent.acl.clone();
-        let acl = extensions::inherit(acl, parent_acl.as_deref());
+        let acl = extensions::inherit(acl.as_deref(), parent_acl.as_deref());
         self.change(&parent_path, |parent| {
             parent.created += 1;
             parent.count_children(1, author.zxid);

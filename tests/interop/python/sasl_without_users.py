@@ -1,11 +1,20 @@
 """A login where nobody can log in: it ends, and others are served."""
 
-from script import close, connect, step
+import threading
+
+from kazoo.client import KazooClient, KazooState
+
+from script import DIRECT, await_event, close, connect, step
 
 
 def log_in():
-    client = connect(sasl_options={"mechanism": "DIGEST-MD5", "username": "alice", "password": "guess"})
+    client = KazooClient(DIRECT, sasl_options={"mechanism": "DIGEST-MD5", "username": "alice", "password": "guess"})
+    ended = threading.Event()
+    client.add_listener(lambda state: ended.set() if state == KazooState.LOST else None)
+    # `start` calls it a timeout if the refusal comes before it has looked.
+    client.start_async()
     try:
+        await_event(ended, "the refusal")
         client.get("/")
     finally:
         close(client)

@@ -114,23 +114,16 @@ fn a_multi_read_answers_each_operation_by_itself() {
         a.quietly(create_acl("/r/shut", &[anyone(ALL - 1)]));
         a.call(multi_read(&[]));
         a.call(multi_read(&[
-            get_data("/r", true),
-            get_children("/r", true),
+            get_data("/r", false),
+            get_children("/r", false),
             get_data("/nop", false),
             get_data("/r/shut", false),
             get_children("/r/shut", false),
             get_data("/r/k", false),
         ]));
-        // No watch was left, neither for data nor for children.
-        a.call(set_data("/r", b"other", -1));
-        a.call(create("/r/more", 0));
+        // Quorate also takes exists, getChildren2 and watches: `tests/integration/extensions.rs` has those.
         let mut b = talk.connect("b");
-        for does_not_belong in [
-            exists("/r", false),
-            get_children2("/r", false),
-            get_acl("/r"),
-            create("/r/new", 0),
-        ] {
+        for does_not_belong in [get_acl("/r"), create("/r/new", 0)] {
             b.call(multi_read(&[get_data("/r", false), does_not_belong]));
         }
         b.call(exists("/r/new", false));

@@ -88,3 +88,16 @@ fn etcds_clients_are_told_what_a_naive_model_says_and_that_again_in_a_replay() {
     assert!(judged.answers > 100 && judged.events > 20, "{judged}");
     assert_eq!((once.hash, once.events), (again.hash, again.events));
 }
+
+#[test]
+fn every_extension_is_used_among_faults_and_answered_as_the_naive_tree_does() {
+    let mut marks = std::collections::BTreeSet::new();
+    for seed in [2, 6] {
+        let verdict = run(seed);
+        assert_eq!(verdict.violations, Vec::<String>::new(), "seed {seed}");
+        marks.extend(verdict.seen.history.marks.into_keys());
+    }
+    for op in quorate_protocol::OpCode::EXTENSIONS {
+        assert!(marks.contains(&format!("{op:?} done")), "{op:?}");
+    }
+}

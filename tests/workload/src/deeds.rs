@@ -407,11 +407,11 @@ impl Deeds {
         }
         match (request, reply) {
             (Request::ExtendedWrite(write), _) => {
-                self.recorder.mark(&format!("{:?} done", write.op()))
+                self.recorder.mark(&format!("{:?} done", write.op()));
             }
             (_, Reply::Changes(told)) if told.changes.is_empty() => {}
             (Request::ExtendedRead(read), _) => {
-                self.recorder.mark(&format!("{:?} done", read.op()))
+                self.recorder.mark(&format!("{:?} done", read.op()));
             }
             (Request::SetData { version: 0.., .. }, _) => self.recorder.mark("compare-and-set won"),
             (Request::Create { path, kind, .. }, _) if kind.is_sequential() => {

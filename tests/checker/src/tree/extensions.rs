@@ -13,8 +13,8 @@ use super::{Author, Change, SYSTEM, Tree, Znode, allow, parent_of, permits};
 use crate::history::{CreateKind, Data, EventKind, Path, Reply, Request};
 
 /// The ACL of a new znode that has asked for `own`.
-pub(super) fn inherit(own: Option<Arc<[Acl]>>, parent: Option<&[Acl]>) -> Option<Arc<[Acl]>> {
-    let mut all = own.as_deref().unwrap_or_default().to_vec();
+pub(super) fn inherit(own: Option<&[Acl]>, parent: Option<&[Acl]>) -> Option<Arc<[Acl]>> {
+    let mut all = own.unwrap_or_default().to_vec();
     for entry in parent.into_iter().flatten() {
         if entry.id().scheme == "inherit" && !all.contains(entry) {
             all.push(entry.clone());

@@ -248,17 +248,10 @@ impl World {
             else {
                 panic!("{path} has children, or none");
             };
-            // The oldest first.
-            let born = names.iter().map(|name| {
-                let child = format!("{}/{name}", path.trim_end_matches('/'));
-                state.stat(&child).map(|stat| stat.czxid)
-            });
-            assert!(born.is_sorted(), "{path}: {names:?}");
-            let mut names: Vec<history::Path> = names
+            let names: Vec<history::Path> = names
                 .iter()
                 .map(|name| history::Path::from(&**name))
                 .collect();
-            names.sort_unstable();
             assert_eq!(names, tree.children(&path));
             let read = state.read(&Query::GetData { path }, &reader);
             let shown = history::Reply::Data {

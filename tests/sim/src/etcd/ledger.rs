@@ -336,7 +336,7 @@ impl Ledger {
         counts
     }
 
-    fn violation(&self, what: String) {
+    fn violation(&self, what: impl fmt::Display) {
         self.trace.violation(format!("etcd's API: {what}"));
     }
 }
