@@ -1,4 +1,4 @@
-//! Status for administrators, and what they may do: never a path to the tree.
+//! Status for administrators, and what they may do.
 
 pub mod four_letter;
 mod keeper;
@@ -6,6 +6,7 @@ mod listings;
 pub mod metrics;
 mod monitor;
 mod peers;
+pub mod samples;
 mod status;
 
 #[cfg(feature = "http")]
@@ -14,6 +15,8 @@ pub mod access;
 mod answers;
 #[cfg(feature = "http")]
 mod commands;
+#[cfg(feature = "http")]
+pub mod handle;
 #[cfg(feature = "http")]
 pub mod http;
 #[cfg(feature = "http")]

@@ -21,6 +21,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::access::{self, LocalKey};
+use super::handle::AdminHandle;
 use super::json::Json;
 use super::status;
 use crate::admin::http::{self, Peer};
@@ -75,6 +76,11 @@ impl std::fmt::Debug for AdminPort {
 impl AdminPort {
     /// Begins to answer for a server that is about to start, unless the configuration wants no such port.
     pub fn open(config: &Config) -> Self {
+        Self::open_with(config, |_| Router::new())
+    }
+
+    /// The same, with further pages.
+    pub fn open_with(config: &Config, pages: impl FnOnce(AdminHandle) -> Router) -> Self {
         let shared = Arc::new(Shared {
             config: config.admin.clone(),
             data_dir: config.data_dir.clone(),
@@ -87,7 +93,8 @@ impl AdminPort {
         });
         let stop = CancellationToken::new();
         let task = config.admin.address.map(|address| {
-            let serving = serve(Arc::clone(&shared), address, stop.clone());
+            let pages = pages(AdminHandle(Arc::clone(&shared)));
+            let serving = serve(Arc::clone(&shared), pages, address, stop.clone());
             tasks::spawn(serving)
         });
         Self { shared, stop, task }
@@ -133,7 +140,7 @@ impl Drop for AdminPort {
     }
 }
 
-async fn serve(shared: Arc<Shared>, address: SocketAddr, stop: CancellationToken) {
+async fn serve(shared: Arc<Shared>, pages: Router, address: SocketAddr, stop: CancellationToken) {
     let listener = tokio::select! {
         listener = listen(address) => listener,
         () = stop.cancelled() => return,
@@ -144,7 +151,7 @@ async fn serve(shared: Arc<Shared>, address: SocketAddr, stop: CancellationToken
         shared.leave_key();
     }
     let idle = Duration::from_millis(shared.config.idle_timeout_ms.into());
-    http::serve(listener, router(shared), idle, stop).await;
+    http::serve(listener, router(shared).merge(pages), idle, stop).await;
 }
 
 /// Waits for the port to be free, if it is not.
@@ -346,7 +353,7 @@ async fn other(
         }
         None => {
             let text = format!(
-                "nothing is here: try {}, /livez, /readyz or /metrics\n",
+                "nothing is here: try /console/, {}, /livez, /readyz or /metrics\n",
                 shared.config.command_url
             );
             (StatusCode::NOT_FOUND, Body::from(text)).into_response()

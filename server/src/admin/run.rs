@@ -39,7 +39,7 @@ const NO_RESTORE: &str = "A running ensemble is not replaced: its zxids would go
      `quorate import`.";
 
 /// What becomes of a command.
-enum Outcome {
+pub(super) enum Outcome {
     Said(Data),
     /// With a status that scripts look at.
     Failed(StatusCode, String),
@@ -121,7 +121,7 @@ fn json(status: StatusCode, text: String) -> Response {
     (status, kind, text).into_response()
 }
 
-async fn run(
+pub(super) async fn run(
     shared: &Arc<Shared>,
     peer: &Peer,
     command: &'static Command,
@@ -189,7 +189,7 @@ fn disabled(by: &str) -> Outcome {
 }
 
 /// Writes down who has asked for what. After wrong passwords the answer waits, the good one too.
-async fn note(
+pub(super) async fn note(
     shared: &Shared,
     server: &Services,
     peer: &Peer,

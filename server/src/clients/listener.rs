@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use quorate_protocol::Id;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -60,14 +61,17 @@ impl ClientPort {
         server.trace_mask.store(handover.trace_mask, Relaxed);
         let connections = handover.answers;
         for connection in handover.undecided {
-            self.admit(connection, &connections, &stop);
+            self.admit(connection, None, &connections, &stop);
         }
         let mut sockets = handover.sockets;
         let relocation = Relocation::new(Arc::clone(&self.shared), network).next();
         tokio::pin!(relocation);
         loop {
             tokio::select! {
-                connection = sockets.accept() => self.admit(connection, &connections, &stop),
+                connection = sockets.accept() => self.admit(connection, None, &connections, &stop),
+                Some((socket, peer, identities)) = server.inside.accept() => {
+                    self.admit(NewConnection::new(socket, peer), Some(identities), &connections, &stop);
+                }
                 (next, opened) = &mut relocation => {
                     if let Ok(address) = opened.local_addr() {
                         *server.client_address.lock() = address;
@@ -83,7 +87,14 @@ impl ClientPort {
         connections.wait().await;
     }
 
-    fn admit(&self, new: NewConnection, connections: &TaskTracker, stop: &CancellationToken) {
+    /// `proved` is who the client is, if that is known already.
+    fn admit(
+        &self,
+        new: NewConnection,
+        proved: Option<Vec<Id>>,
+        connections: &TaskTracker,
+        stop: &CancellationToken,
+    ) {
         let NewConnection {
             mut reader,
             mut writer,
@@ -103,6 +114,9 @@ impl ClientPort {
             Arc::clone(&shared.send_budget),
             server.clock.wall_ms(),
         ));
+        if let Some(identities) = proved {
+            outbox.lock().set_identities(identities.into());
+        }
         server.replica.register(Arc::clone(&outbox));
         let mut connection = Connection::new(Arc::clone(&shared), outbox, input);
         let (stop, ends) = (stop.clone(), Arc::clone(&self.ends));

@@ -174,7 +174,7 @@ pub(super) struct NewConnection {
 }
 
 impl NewConnection {
-    fn new(socket: Stream, peer: SocketAddr) -> Self {
+    pub(super) fn new(socket: Stream, peer: SocketAddr) -> Self {
         if let Err(error) = socket.prepare_for_client() {
             tracing::debug!(%peer, %error, "a client's socket has not all the options it should");
         }

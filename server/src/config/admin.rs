@@ -26,6 +26,8 @@ pub struct AdminConfig {
     pub restore_enabled: bool,
     /// `admin.rateLimiterIntervalInMS`, default 300000: one snapshot in so long.
     pub rate_limit_ms: u32,
+    /// `quorate.console`, default true.
+    pub console_enabled: bool,
 }
 
 impl AdminConfig {
@@ -41,6 +43,7 @@ impl AdminConfig {
             snapshot_enabled: set.is("admin.snapshot.enabled"),
             restore_enabled: set.is("admin.restore.enabled"),
             rate_limit_ms: set.number("admin.rateLimiterIntervalInMS"),
+            console_enabled: set.is("quorate.console"),
         })
     }
 }

@@ -229,6 +229,7 @@ pub(super) const TABLES: &[&[Key]] = &[
             "milliseconds that a connection may say nothing, or take nothing"),
         key("admin.snapshot.enabled admin.restore.enabled", Switch, "true", "`false` turns the command off"),
         key("admin.rateLimiterIntervalInMS", Number(0, I32_MAX), "300000", "one snapshot in so many milliseconds"),
+        key("quorate.console", Switch, "true", "[the console](console.md), at `/console/`, unless that is `admin.commandURL`"),
         key("admin.forceHttps",
             Off("TLS on the admin port is", "remove the line, and leave admin.serverAddress on loopback"), "false",
             "`true` is refused: there is no TLS on this port yet"),

@@ -34,6 +34,7 @@ pub mod read_index;
 mod registration;
 mod replay;
 mod replication;
+pub mod reports;
 mod rival_ensemble;
 pub mod runtime;
 pub mod server_lines;
@@ -75,9 +76,12 @@ use self::rival_ensemble::Rivals;
 pub use self::start::Parts;
 use self::types::Proposal;
 use crate::metrics::Metrics;
+use crate::metrics::recent::Recent;
 use crate::peers::{PeerRequest, PeerResponse, Peers};
 use crate::replica::Replica;
+use crate::replica::session_tracker::SessionTracker;
 use crate::storage::StorageError;
+use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotStore;
 use crate::system::clock::Clock;
 
@@ -188,6 +192,10 @@ pub struct Consensus {
     /// One snapshot is received at a time.
     snapshot_room: Arc<Semaphore>,
     knowing: extended_writes::Knowing,
+    /// These three for reports.
+    log: Arc<Log>,
+    sessions: Arc<SessionTracker>,
+    recent: Recent,
     compaction_failed: watch::Receiver<Option<String>>,
     cluster: u64,
     /// The incarnation of this server's data.
@@ -303,6 +311,9 @@ impl Consensus {
             PeerRequest::Members => self.tell_member_states(),
             PeerRequest::KnowsKv => PeerResponse::Done,
             PeerRequest::KnowExtendedWrites => self.knowing.tell(),
+            PeerRequest::Report { sessions, path } => {
+                PeerResponse::Report(self.report(&sessions, path.as_deref()).into())
+            }
         }
     }
 

@@ -33,6 +33,7 @@ use super::timings::{LEASE_HEARTBEATS, START_REPORT};
 use super::types::{LogId, PeerNode, StoredMembership};
 use super::{Author, Consensus, ConsensusError, ServerRun};
 use crate::metrics::Metrics;
+use crate::metrics::recent::Recent;
 use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::replica::budget::ProposalBudget;
@@ -99,7 +100,8 @@ impl Consensus {
         );
         let forwarders = network.forwarders.clone();
         let raft = start_library(applier, network, &parts).await?;
-        let last = parts.log.log().state().last;
+        let (log, sessions) = (Arc::clone(parts.log.log()), Arc::clone(&parts.sessions));
+        let last = log.state().last;
         let last = shared.zxids.zxid(last.map_or(0, |last| last.index));
         let begun = begin(&raft, &parts, last).await;
         if !matches!(begun, Ok(Ok(_))) {
@@ -152,6 +154,9 @@ impl Consensus {
             snapshots: parts.snapshots,
             snapshot_room: Arc::new(Semaphore::new(1)),
             knowing: Knowing::default(),
+            log,
+            sessions,
+            recent: Recent::default(),
             compaction_failed,
             cluster: parts.cluster,
             data: parts.data,

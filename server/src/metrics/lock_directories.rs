@@ -249,6 +249,12 @@ impl LockDirectories {
         (directories, inner.unfollowed)
     }
 
+    /// The directories that are followed, each with how often it has changed hands.
+    pub fn handovers(&self, now_ms: i64) -> BTreeMap<Box<str>, u64> {
+        let directories = self.read(now_ms).0.into_iter();
+        directories.map(|(path, it)| (path, it.handovers)).collect()
+    }
+
     pub(crate) fn numbers(&self) -> &SequenceNumbers {
         &self.numbers
     }
@@ -325,7 +331,8 @@ fn line_of(path: &str, state: &State) -> BTreeMap<Place, Contender> {
     contenders.collect()
 }
 
-fn name_and_lease(key: &[u8]) -> Option<(&str, i64)> {
+/// Of a key that may stand in line for a lock of etcd's.
+pub fn name_and_lease(key: &[u8]) -> Option<(&str, i64)> {
     let (name, lease) = str::from_utf8(key).ok()?.rsplit_once('/')?;
     Some((name, i64::from_str_radix(lease, 16).ok()?))
 }
@@ -340,6 +347,16 @@ fn contender_of(pair: &Pair, since_ms: Option<i64>) -> Option<(Place, Contender)
     };
     let place = (pair.create_revision.unsigned_abs(), Zxid::ZERO);
     (lease != 0 && lease == pair.lease).then_some((place, contender))
+}
+
+/// The lock, election or semaphore for which a znode stands in line, if it is named like one that does.
+pub fn directory_of(contender: &str) -> Option<&str> {
+    let (directory, name) = place(contender)?;
+    let (prefix, _) = split(name)?;
+    match directory.strip_suffix("/leases") {
+        Some(semaphore) if prefix.ends_with("lease-") => Some(semaphore),
+        _ => access_of(prefix).map(|_| directory),
+    }
 }
 
 /// What a contender of this name wants; `None` if it is none of a known recipe: see `recipes/src/lock/naming.rs`

@@ -187,6 +187,48 @@ pub enum PeerRequest {
     KnowsKv,
     /// Who can apply extended writes, and is to? Servers that cannot do not know this.
     KnowExtendedWrites,
+    /// How are you, what do you know of these sessions, and who watches this znode? Earlier releases do not know this.
+    Report {
+        sessions: Vec<i64>,
+        path: Option<String>,
+    },
+}
+
+/// What only one server knows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerReport {
+    pub version: String,
+    pub role: String,
+    pub term: u64,
+    /// The zxid of the last entry that it has applied.
+    pub applied: i64,
+    /// What 99 of a hundred writes of its clients have taken at most, in the last minutes.
+    pub write_us: Option<u64>,
+    /// The same of the syncs of its log.
+    pub sync_us: Option<u64>,
+    pub disk_free: Option<u64>,
+    pub connections: u64,
+    /// Of the sessions that were asked for, those that are connected to it.
+    pub clients: Vec<ClientReport>,
+    /// From the leader: how long each of them lives without another word.
+    pub left_ms: Vec<(i64, u64)>,
+    /// Some sessions that watch the znode, each with the type by which it would remove its watch.
+    pub watchers: Vec<(i64, i32)>,
+}
+
+/// A session's connection.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientReport {
+    pub session: i64,
+    pub address: String,
+    /// Who it has proved to be, without the proofs.
+    pub identities: String,
+    /// Milliseconds since 1970.
+    pub connected_ms: i64,
+    /// Since its last answer, if it has had one.
+    pub silent_ms: Option<u64>,
+    pub requests: u64,
+    pub watches: u64,
 }
 
 /// How a member is, as its leader sees it.
@@ -247,6 +289,7 @@ pub enum PeerResponse {
     KnowExtendedWrites {
         servers: Vec<(u64, bool)>,
     },
+    Report(Box<ServerReport>),
     /// Done.
     Done,
     /// Ask the leader.

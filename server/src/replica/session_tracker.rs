@@ -225,6 +225,12 @@ impl SessionTracker {
         overdue
     }
 
+    /// When a session ends unless it is heard of.
+    pub(crate) fn deadline_ms(&self, session: SessionId) -> Option<u64> {
+        let timer = self.timers.get(&session)?;
+        Some(timer.heartbeat.last_ms() + timer.timeout_ms)
+    }
+
     /// Every session's deadline, as far as known, for the `dump` command.
     pub fn deadlines(&self) -> Vec<(u64, SessionId)> {
         let mut deadlines: Vec<_> = self

@@ -38,6 +38,7 @@ use crate::security::audit::{Outcome, Record};
 use crate::security::authentication::Authentication;
 use crate::security::tls::{ServerTls, TlsError};
 use crate::serving::drain::Drain;
+use crate::serving::inside::Inside;
 use crate::serving::kv::KvRequests;
 use crate::serving::room::Others;
 use crate::serving::services::{Services, TRACE_MASK_DEFAULT};
@@ -232,6 +233,7 @@ impl Server {
             ),
             connections: Arc::new(ConnectionSlots::new(config)),
             kv: KvRequests::new(Arc::clone(randomness)),
+            inside: Inside::default(),
             drain: Drain::default(),
             others: Others::default(),
             authentication: Arc::new(Authentication::new(config, &random(&**randomness))),

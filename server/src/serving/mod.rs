@@ -2,6 +2,7 @@
 
 pub mod drain;
 pub mod health;
+pub mod inside;
 pub mod kv;
 pub mod room;
 pub mod services;

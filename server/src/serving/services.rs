@@ -18,6 +18,7 @@ use crate::security::authentication::Authentication;
 use crate::security::authentication::failures::Failures;
 use crate::security::tls::ServerTls;
 use crate::serving::drain::Drain;
+use crate::serving::inside::Inside;
 use crate::serving::kv::KvRequests;
 use crate::serving::room::Others;
 use crate::serving::session_throttle::SessionThrottle;
@@ -54,6 +55,7 @@ pub struct Services {
     /// Of all ports for clients.
     pub connections: Arc<ConnectionSlots>,
     pub kv: KvRequests,
+    pub inside: Inside,
 }
 
 impl fmt::Debug for Services {

@@ -45,7 +45,6 @@ clientPortAddress=127.0.0.2 => client_address: 127.0.0.2:2181
 clientPortListenBacklog=77 => client_listen_backlog: Some(77)
 nio.sessionlessCnxnTimeout=1234 => client_handshake_timeout_ms: 1234
 maxClientCnxns=7 => connections_per_address_max: Some(7)
-etcdPort=2379 => connections_per_address_max: Some(2000)
 maxCnxns=500 => connections_max: Some(500)
 etcdPort=2380 => address: Some(0.0.0.0:2380)
 etcdPortAddress=127.0.0.2 => address: Some(127.0.0.2:2379)
@@ -106,6 +105,7 @@ admin.idleTimeout=5 => idle_timeout_ms: 5
 admin.snapshot.enabled=false => snapshot_enabled: false
 admin.restore.enabled=false => restore_enabled: false
 admin.rateLimiterIntervalInMS=0 => rate_limit_ms: 0
+quorate.console=false => console_enabled: false
 admin.forceHttps=true => NotSupported
 admin.portUnification=true => NoEffect
 admin.needClientAuth=true => NoEffect

@@ -395,6 +395,24 @@ fn what_is_new_in_version_2_has_the_bytes_that_it_first_had() {
     check_bytes(Kind::Request, 48, &PeerRequest::KnowsKv, b"\xa7KnowsKv");
     let asked = PeerRequest::KnowExtendedWrites;
     check_bytes(Kind::Request, 48, &asked, b"\xb2KnowExtendedWrites");
+    let (sessions, path) = (vec![7], None);
+    check_bytes(
+        Kind::Request,
+        48,
+        &PeerRequest::Report { sessions, path },
+        b"\x81\xa6Report\x92\x91\x07\xc0",
+    );
+    let report = ServerReport {
+        clients: vec![ClientReport::default()],
+        ..ServerReport::default()
+    };
+    let bytes = b"\x81\xa6Report\x9b\xa0\xa0\0\0\xc0\xc0\xc0\0\x91\x97\0\xa0\xa0\0\xc0\0\0\x90\x90";
+    check_bytes(
+        Kind::Response,
+        49,
+        &PeerResponse::Report(report.into()),
+        bytes,
+    );
     let servers = vec![(1, true)];
     let told = PeerResponse::KnowExtendedWrites { servers };
     check_bytes(
