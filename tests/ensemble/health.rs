@@ -30,7 +30,7 @@ pub(crate) fn readiness(ensemble: &Ensemble, id: u64) -> Answer {
     http::get(admin_address(ensemble, id), "/readyz").unwrap()
 }
 
-fn admin_address(ensemble: &Ensemble, id: u64) -> SocketAddr {
+pub(crate) fn admin_address(ensemble: &Ensemble, id: u64) -> SocketAddr {
     (ensemble.address(id).ip(), 8080).into()
 }
 

@@ -9,6 +9,7 @@
 #![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
 
 mod clocks;
+mod console;
 mod disks;
 mod draining;
 mod full_disks;

@@ -18,11 +18,23 @@ pub struct Answer {
 
 /// Asks with GET.
 pub fn get(address: SocketAddr, path: &str) -> io::Result<Answer> {
+    ask(address, path, "", None)
+}
+
+/// With further lines in its head; with a form by POST.
+pub fn ask(address: SocketAddr, path: &str, head: &str, form: Option<&str>) -> io::Result<Answer> {
     let mut stream = TcpStream::connect_timeout(&address, LIMIT)?;
     stream.set_read_timeout(Some(LIMIT))?;
     stream.set_write_timeout(Some(LIMIT))?;
     // In this version an answer comes in one piece, and ends with the connection.
-    write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
+    let request = match form {
+        None => format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n{head}\r\n"),
+        Some(form) => format!(
+            "POST {path} HTTP/1.0\r\nHost: {address}\r\n{head}Content-Length: {}\r\n\r\n{form}",
+            form.len()
+        ),
+    };
+    stream.write_all(request.as_bytes())?;
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes)?;
     let text = String::from_utf8_lossy(&bytes);

@@ -20,6 +20,7 @@ pub(crate) use self::settings::Serve;
 pub(super) use self::settings::{overrides, server_lines};
 pub(crate) use self::signals::Signals;
 use super::descriptors;
+use crate::online::console;
 use crate::{Exit, Failure, OrFail as _, allocator, logging, supervisor};
 
 /// The server stops when its standard input ends: it is to end with whoever holds the other end.
@@ -86,7 +87,7 @@ async fn serve(config: Config, stop_with_stdin: bool) -> Result<Exit, Failure> {
         failure!(Bind: "etcd's clients cannot be served at {address} ({error}): stop what has that port, or name \
             another by etcdPort or --etcd-port")
     })?;
-    let admin = AdminPort::open(&config);
+    let admin = AdminPort::open_with(&config, |handle| console::pages(handle, &config));
     let start = on_its_own_thread(Server::start(config));
     let started = tokio::select! {
         started = start => started,

@@ -96,6 +96,11 @@ impl Options {
         }
     }
 
+    /// As a context has it, whatever flags say.
+    pub(super) fn of_context(name: &str) -> Result<Self, Failure> {
+        Self::new(contexts::named(name)?, Context::default())
+    }
+
     /// For another ensemble: that of a context, or of a connect string. Credentials that this one has from a context stay
     /// behind.
     pub(crate) fn of_others(&self, server: &str) -> Result<Self, Failure> {

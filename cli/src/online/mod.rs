@@ -7,6 +7,7 @@ mod browse;
 mod cli;
 mod cluster;
 mod connection;
+pub(crate) mod console;
 mod contexts;
 mod contexts_command;
 mod ending;

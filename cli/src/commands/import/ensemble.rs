@@ -36,7 +36,7 @@ pub(super) fn import(
         let written = tokio::select! {
             biased;
             exit = cli.ending.told() => Err(Failure::new(exit, "stopped").into()),
-            written = write(&client, lines, given, &mut writes, &mut left_out) => written,
+            written = write(&client, lines, given.path.as_ref(), &mut writes, &mut left_out) => written,
         };
         match written {
             Ok(()) => print(&writes.written, &left_out),
@@ -50,6 +50,25 @@ pub(super) fn import(
             Err(error) => Err(error),
         }
     })
+}
+
+/// The same of lines that are at hand.
+pub(crate) async fn import_text(
+    client: &Client,
+    text: String,
+    target: Option<&String>,
+    overwrites: bool,
+) -> Result<Written, Failure> {
+    let lines = Reader::new(std::io::Cursor::new(text)).or_fail(Exit::Usage)?;
+    let mut writes = Writes::new(client, overwrites);
+    let mut failure = match write(client, lines, target, &mut writes, &mut LeftOut::default()).await
+    {
+        Ok(()) => return Ok(writes.written),
+        Err(ImportError::Line(error)) => Failure::new(Exit::Usage, error),
+        Err(ImportError::Failed(failure)) => failure,
+    };
+    failure.message += ". Lines before that may have been written; it is safe to repeat";
+    Err(failure)
 }
 
 async fn connect(cli: &Cli, given: &Import) -> Result<Client, Failure> {
@@ -98,12 +117,12 @@ fn print(written: &Written, left_out: &LeftOut) -> Result<(), ImportError> {
 async fn write(
     client: &Client,
     lines: Reader<impl BufRead + Send + 'static>,
-    given: &Import,
+    target: Option<&String>,
     writes: &mut Writes,
     left_out: &mut LeftOut,
 ) -> Result<(), ImportError> {
     let top = lines.header().path.clone();
-    let target = given.path.as_ref().unwrap_or(&top).clone();
+    let target = target.unwrap_or(&top).clone();
 
     let mut progress = progress::Line::new();
     let mut lines = read_ahead(lines);

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 
+pub(crate) use self::ensemble::import_text;
 use super::lines::{LineError, Reader};
 use crate::Failure;
 use crate::online::{etcd, names_servers, with_session};

@@ -3,6 +3,7 @@
 mod clients;
 mod connections;
 mod digests;
+pub(super) mod glance;
 pub(super) mod health;
 mod member;
 pub(super) mod membership;

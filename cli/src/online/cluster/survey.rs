@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::member::{self, Member};
 use super::words::{Answer, Said, State};
+use crate::online::connection::Options;
 use crate::online::verb::*;
 
 /// Names are looked up beside the questions, which have their own limit.
@@ -77,20 +78,28 @@ pub(super) struct Asker {
 
 impl Asker {
     pub(super) fn new(cli: &Cli) -> Self {
+        Self::of(&cli.options)
+    }
+
+    pub(super) fn of(options: &Options) -> Self {
         let words = FourLetterWords::new();
-        let words = match &cli.options.tls {
+        let words = match &options.tls {
             Some(tls) => words.tls(tls.clone()),
             None => words,
         };
         Self {
             words: Arc::new(words),
-            limit: cli.options.timeout,
-            with_tls: cli.options.tls.is_some(),
+            limit: options.timeout,
+            with_tls: options.tls.is_some(),
         }
     }
 
     /// Asks one server these words. The reason if it says nothing.
-    async fn ask(&self, host: &Host, words: &[&'static str]) -> Result<(SocketAddr, Said), String> {
+    pub(super) async fn ask(
+        &self,
+        host: &Host,
+        words: &[&'static str],
+    ) -> Result<(SocketAddr, Said), String> {
         let asked = self.words.ask(host, words, self.limit).await;
         let (address, answers) = asked.map_err(|error| reason(&error))?;
         if answers.first().is_some_and(String::is_empty) {

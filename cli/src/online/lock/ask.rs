@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::line::{Line, Recipe, Seat, name};
+use super::line::{Line, Recipe, Seat};
 use super::{escaped, failure};
 use crate::online::verb::*;
 
-const WHO_OBEYS: &str = "\
+pub(crate) const WHO_OBEYS: &str = "\
 What the holder does: quorate and programs on Quorate's recipes stop their work and give it back. Curator's\n\
 InterProcessMutex does if its program has made it revocable. Curator's LeaderLatch and LeaderSelector, kazoo,\n\
 go-zookeeper and ZooKeeper's own recipes do not look.";
@@ -96,7 +96,7 @@ pub(crate) async fn step_down(cli: &Cli, given: &StepDown) -> Result<(), Failure
     let asked = &given.asked;
     let line = Line::read(client, &asked.path).await?;
     let leader = asked.holder(&line, None)?;
-    asked.ask(&line, leader, &given.reason).await?;
+    line.ask(leader, &given.reason).await?;
     asked
         .wait_for_end(cli, client, leader, "has stepped down")
         .await
@@ -112,15 +112,12 @@ pub(crate) async fn revoke(cli: &Cli, given: &Revoke) -> Result<(), Failure> {
         cli.confirm(&format!(
             "Take {path} away from {who}? Its process may go on working, beside the next holder."
         ))?;
-        match client.delete(&holder.znode).await {
-            Err(error) if !error.is(Reason::NoNode) => return Err(error.into()),
-            _ => {}
-        }
+        holder.take_away(client).await?;
         cli.output
             .done(&holder.identity, &format!("{who} has lost {path}"))?;
         return Ok(());
     }
-    asked.ask(&line, holder, &given.reason).await?;
+    line.ask(holder, &given.reason).await?;
     asked
         .wait_for_end(cli, client, holder, "has given it back")
         .await
@@ -186,20 +183,6 @@ impl Asked {
             ([], Some(id)) => bail!(NotFound: "{} does not hold {path}", escaped(id)),
             ([], None) => bail!(NotFound: "nobody holds {path}"),
         }
-    }
-
-    async fn ask(&self, line: &Line, holder: &Seat, reason: &str) -> Result<(), Failure> {
-        let node = name(&holder.znode);
-        let asked = match &line.recipe {
-            Recipe::Lock(lock) => lock.revoke(reason).await,
-            Recipe::ReadWriteLock(lock) => lock.revoke(reason).await,
-            Recipe::Semaphore(semaphore) => semaphore.revoke(node, reason).await,
-            Recipe::Election(election) => election.request_step_down(reason).await,
-            Recipe::Other => {
-                bail!(Conflict: "its holder uses a library that cannot be asked: --force takes it away");
-            }
-        };
-        asked.map(drop).map_err(failure)
     }
 
     /// Waits until the holder's znode has gone.

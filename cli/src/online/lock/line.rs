@@ -26,13 +26,13 @@ struct Record {
 }
 
 /// Who holds it and who waits, in their order.
-pub(super) struct Line {
-    pub(super) recipe: Recipe,
-    pub(super) holders: Vec<Seat>,
-    pub(super) waiting: Vec<Seat>,
+pub(crate) struct Line {
+    pub(crate) recipe: Recipe,
+    pub(crate) holders: Vec<Seat>,
+    pub(crate) waiting: Vec<Seat>,
 }
 
-pub(super) enum Recipe {
+pub(crate) enum Recipe {
     Lock(Mutex),
     ReadWriteLock(ReadWriteLock),
     Semaphore(Semaphore),
@@ -43,35 +43,39 @@ pub(super) enum Recipe {
 
 /// A client that holds it or waits for it.
 #[derive(Clone, Debug)]
-pub(super) struct Seat {
+pub(crate) struct Seat {
     /// Its path.
-    pub(super) znode: String,
-    pub(super) identity: String,
-    pub(super) session: Option<SessionId>,
+    pub(crate) znode: String,
+    pub(crate) identity: String,
+    pub(crate) session: Option<SessionId>,
     /// When it was granted, or, if that is not known, when the client stood in line.
-    pub(super) since: SystemTime,
-    pub(super) token: Option<u64>,
+    pub(crate) since: SystemTime,
+    pub(crate) token: Option<u64>,
     /// The timeout of its session.
-    pub(super) lease: Option<Duration>,
+    pub(crate) lease: Option<Duration>,
 }
 
 impl Line {
     /// # Errors
     ///
     /// There is no such znode, or it is no lock: then the message says what it is.
-    pub(super) async fn read(client: &Client, path: &str) -> Result<Self, Failure> {
-        let (data, _) = match client.get(path).await {
-            Err(error) if error.is(Reason::NoNode) => {
-                bail!(NotFound: "nobody holds {}: there is no such znode", escaped(path));
+    pub(crate) async fn read(client: &Client, path: &str) -> Result<Self, Failure> {
+        let mut path = path.to_owned();
+        let (data, record) = loop {
+            let (data, _) = match client.get(&path).await {
+                Err(error) if error.is(Reason::NoNode) => {
+                    bail!(NotFound: "nobody holds {}: there is no such znode", escaped(&path));
+                }
+                read => read?,
+            };
+            let record: Record = serde_json::from_slice(&data).unwrap_or_default();
+            if record.recipe != Some(Kind::PeriodicJob) {
+                break (data, record);
             }
-            read => read?,
-        };
-        let record: Record = serde_json::from_slice(&data).unwrap_or_default();
-        if record.recipe == Some(Kind::PeriodicJob) {
             // Whoever runs the job holds the lock below it.
-            let lock = format!("{}/lock", path.trim_end_matches('/'));
-            return Box::pin(Self::read(client, &lock)).await;
-        }
+            path = format!("{}/lock", path.trim_end_matches('/'));
+        };
+        let path = &*path;
         let (names, _) = client.children(path).await?;
         let has_leases = names.iter().any(|name| name == "leases");
         let mut kind = match record.recipe {
@@ -97,6 +101,30 @@ impl Line {
                 return Err(no_lock(path, data.len(), &names));
             }
             return Ok(line);
+        }
+    }
+
+    /// Asks a holder to give it back, or a leader to step down.
+    pub(crate) async fn ask(&self, holder: &Seat, reason: &str) -> Result<(), Failure> {
+        let asked = match &self.recipe {
+            Recipe::Lock(lock) => lock.revoke(reason).await,
+            Recipe::ReadWriteLock(lock) => lock.revoke(reason).await,
+            Recipe::Semaphore(semaphore) => semaphore.revoke(name(&holder.znode), reason).await,
+            Recipe::Election(election) => election.request_step_down(reason).await,
+            Recipe::Other => {
+                bail!(Conflict: "its holder uses a library that cannot be asked: --force takes it away");
+            }
+        };
+        asked.map(drop).map_err(failure)
+    }
+}
+
+impl Seat {
+    /// Others have the lock at once, whatever its holder does.
+    pub(crate) async fn take_away(&self, client: &Client) -> Result<(), Failure> {
+        match client.delete(&self.znode).await {
+            Err(error) if !error.is(Reason::NoNode) => Err(error.into()),
+            _ => Ok(()),
         }
     }
 }
@@ -235,6 +263,6 @@ async fn without_line(client: &Client, path: &str, names: &[String]) -> Result<L
     })
 }
 
-pub(super) fn name(znode: &str) -> &str {
+pub(crate) fn name(znode: &str) -> &str {
     znode.rsplit('/').next().unwrap_or_default()
 }

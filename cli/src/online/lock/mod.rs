@@ -7,7 +7,7 @@ pub(super) mod ask;
 pub(super) mod elect;
 mod guard;
 pub(super) mod hold;
-mod line;
+pub(super) mod line;
 mod options;
 mod turn;
 pub(super) mod who;

@@ -85,7 +85,7 @@ fn conclude(mut failures: Vec<Failure>) -> Result<(), Failure> {
     Err(last)
 }
 
-fn refuse_system(client: &Client, path: &str) -> Result<(), Failure> {
+pub(crate) fn refuse_system(client: &Client, path: &str) -> Result<(), Failure> {
     let absolute = client.chroot().absolute(path);
     let why = match path {
         "/" => "all else is below it",

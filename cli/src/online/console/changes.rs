@@ -1,0 +1,114 @@
+//! The last changes below a znode, from the history that the server keeps.
+
+use std::collections::VecDeque;
+
+use maud::{Markup, html};
+use quorate_client::{EventType, Zxid};
+use quorate_protocol::Response;
+use quorate_protocol::extension::{Changed, ExtendedRead, GetChanges};
+use quorate_state::Query;
+
+use super::Shown;
+use super::page::{maybe, moment, said, table, znode_link};
+use super::visit::Visit;
+use crate::online::verb::*;
+
+const SHOWN: usize = 100;
+/// Of the history, 10,000 changes each: what is written faster than it is read has no end.
+const PARTS_MAX: usize = 100;
+const KINDS: [(&str, EventType); 3] = [
+    ("created", EventType::NodeCreated),
+    ("changed", EventType::NodeDataChanged),
+    ("deleted", EventType::NodeDeleted),
+];
+
+pub(super) fn head(visit: &Visit) -> Markup {
+    html! {
+        h1 { "Changes" }
+        form.bar action="changes" {
+            label { "Below" input name="path" value=(visit.value("path").unwrap_or("/")); }
+            label { "Path has" input name="text" value=(visit.text("text")); }
+            label { "Kind" select name="kind" {
+                option value="" { "any" }
+                @for (kind, _) in KINDS { option selected[visit.text("kind") == kind] { (kind) } }
+            } }
+            button { "Filter" }
+        }
+    }
+}
+
+pub(super) async fn last(visit: &Visit) -> Shown {
+    let (kind, text) = (visit.text("kind"), visit.text("text"));
+    let is_wanted =
+        |change: &Changed| change.path.contains(text) && (kind.is_empty() || word(change) == kind);
+    let changes = newest(visit, visit.path()?, SHOWN, is_wanted).await?;
+    let rows = changes.iter().map(|it| {
+        [
+            time(visit, it),
+            said(word(it)),
+            znode_link(&it.path, &it.path),
+            said(format!("{:#x}", it.zxid.0)),
+        ]
+    });
+    Ok(table(
+        ["When", "What", "Znode", "Zxid"],
+        rows,
+        "None among those that this server keeps.",
+    ))
+}
+
+pub(super) fn word(change: &Changed) -> &'static str {
+    KINDS
+        .iter()
+        .find(|(_, kind)| kind.code() == change.event_type)
+        .map_or("", |(word, _)| word)
+}
+
+pub(super) fn time(visit: &Visit, change: &Changed) -> Markup {
+    let now_ms = super::page::ms_of(std::time::SystemTime::now());
+    maybe(
+        visit
+            .console
+            .past
+            .lock()
+            .time_of(change.zxid, now_ms)
+            .map(moment),
+    )
+}
+
+/// So many of them, the newest first.
+pub(super) async fn newest(
+    visit: &Visit,
+    path: &str,
+    count: usize,
+    is_wanted: impl Fn(&Changed) -> bool,
+) -> Result<VecDeque<Changed>, Failure> {
+    let server = visit.may_read()?;
+    let (mut found, mut since) = (VecDeque::new(), Zxid::ZERO);
+    for _ in 0..PARTS_MAX {
+        let asked = GetChanges {
+            path: path.to_owned(),
+            since,
+            recursive: true,
+            with_data: false,
+        };
+        let query = Query::Extended(ExtendedRead::GetChanges(asked));
+        let part = server
+            .replica
+            .inspect(|state| match visit.read(&server, state, &query) {
+                Ok(Response::Changes(part)) => Some(part),
+                _ => None,
+            });
+        let Some(part) = part else { break };
+        for change in part.changes.into_iter().filter(&is_wanted) {
+            found.push_front(change);
+            found.truncate(count);
+        }
+        if !part.more {
+            break;
+        }
+        since = part.up_to.max(part.oldest);
+        tokio::task::yield_now().await;
+    }
+    Ok(found)
+}

@@ -1,0 +1,161 @@
+//! A znode's data for people: as text, as JSON or as hex, and back from a form.
+
+use std::fmt::Write as _;
+
+use maud::{Markup, html};
+
+use super::page::{bytes, link};
+use crate::commands::lines::readable;
+use crate::online::verb::*;
+
+const TEXT_BYTES_MAX: usize = 64 << 10;
+const HEX_BYTES_MAX: usize = 8 << 10;
+
+/// In the form that is `wanted`, or else in the one that suits them.
+pub(super) fn shown(path: &str, data: &[u8], wanted: &str) -> Markup {
+    let is_json = |data: &&[u8]| {
+        data.len() <= TEXT_BYTES_MAX
+            && data
+                .trim_ascii_start()
+                .first()
+                .is_some_and(|it| b"{[".contains(it))
+    };
+    let json = Some(data)
+        .filter(is_json)
+        .and_then(|data| str::from_utf8(data).ok())
+        .and_then(indented);
+    let form = match wanted {
+        "text" | "hex" => wanted,
+        _ if json.is_some() => "json",
+        _ if readable(data).is_some() => "text",
+        _ => "hex",
+    };
+    let part = &data[..data.len().min(if form == "hex" {
+        HEX_BYTES_MAX
+    } else {
+        TEXT_BYTES_MAX
+    })];
+    let text = match (form, &json) {
+        ("json", Some(json)) => data_text(json.as_bytes()),
+        ("hex", _) => dump(part),
+        _ => data_text(String::from_utf8_lossy(part).as_bytes()),
+    };
+    html! {
+        nav.forms aria-label="Form of the data" {
+            @for (name, title) in [("text", "Text"), ("json", "JSON"), ("hex", "Hex")] {
+                @if name != "json" || json.is_some() {
+                    a href=(link("tree", &[("path", path), ("as", name)])) aria-current=[(name == form).then_some("true")] { (title) }
+                }
+            }
+        }
+        pre tabindex="0" { "\n" (text) }
+        @if part.len() < data.len() {
+            p.none { "The first " (bytes(part.len() as u64)) " of " (bytes(data.len() as u64)) ": " code { "quorate get" } " has all." }
+        }
+    }
+}
+
+/// Only the white space differs: keys keep their order, and numbers their digits.
+fn indented(json: &str) -> Option<String> {
+    serde_json::from_str::<serde_json::Value>(json).ok()?;
+    let (mut out, mut depth, mut in_string, mut is_escaped) = (String::new(), 0, false, false);
+    let line = |out: &mut String, depth: usize| write!(out, "\n{:1$}", "", 2 * depth.min(16)).ok();
+    for letter in json.chars() {
+        if in_string || !letter.is_whitespace() {
+            if !in_string && matches!(letter, '}' | ']') {
+                depth -= 1;
+                line(&mut out, depth);
+            }
+            out.push(letter);
+        }
+        match letter {
+            '"' if !is_escaped => in_string = !in_string,
+            '{' | '[' | ',' if !in_string => {
+                depth += usize::from(letter != ',');
+                line(&mut out, depth);
+            }
+            ':' if !in_string => out.push(' '),
+            _ => {}
+        }
+        is_escaped = letter == '\\' && !is_escaped;
+    }
+    Some(out)
+}
+
+fn hex(row: &[u8]) -> String {
+    row.iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+fn dump(data: &[u8]) -> String {
+    let rows = data.chunks(16).enumerate().map(|(number, row)| {
+        let letters: String = row
+            .iter()
+            .map(|byte| {
+                if byte.is_ascii_graphic() {
+                    char::from(*byte)
+                } else {
+                    '.'
+                }
+            })
+            .collect();
+        format!("{:06x}  {:47}  {letters}\n", 16 * number, hex(row))
+    });
+    rows.collect()
+}
+
+/// For a form, and whether that is hex: browsers change the ends of lines, so text with a carriage return is none.
+pub(super) fn editable(data: &[u8]) -> (String, bool) {
+    match readable(data).filter(|text| !text.contains('\r')) {
+        Some(text) => (text.to_owned(), false),
+        None => (data.chunks(16).map(|row| hex(row) + "\n").collect(), true),
+    }
+}
+
+/// From a form.
+pub(super) fn typed(text: &str, is_hex: bool) -> Result<Vec<u8>, Failure> {
+    if !is_hex {
+        return Ok(text.replace("\r\n", "\n").into());
+    }
+    let digits: Vec<_> = text
+        .chars()
+        .filter(|it| !it.is_whitespace())
+        .map(|it| it.to_digit(16))
+        .collect();
+    let bytes = digits
+        .chunks(2)
+        .map(|pair| u8::try_from(pair[0]? * 16 + (*pair.get(1)?)?).ok());
+    bytes
+        .collect::<Option<_>>()
+        .ok_or_else(|| failure!(Usage: "That is no hex: each byte is two of 0 to 9 and a to f"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_data_come_back_from_a_form_as_they_were() {
+        for data in [
+            &b""[..],
+            b"\nline\n",
+            b"dos\r\n",
+            b"\0\xff",
+            "ü <b>".as_bytes(),
+        ] {
+            let (text, is_hex) = editable(data);
+            assert_eq!(typed(&text.replace('\n', "\r\n"), is_hex).unwrap(), data);
+        }
+        assert!(typed("0", true).is_err() && typed("+1", true).is_err());
+    }
+
+    #[test]
+    fn json_is_indented_and_otherwise_as_it_is() {
+        let json = r#"{"z":12345678901234567890123, "a":["{\\", "\","]}"#;
+        let expected = "{\n  \"z\": 12345678901234567890123,\n  \"a\": [\n    \"{\\\\\",\n    \"\\\",\"\n  ]\n}";
+        assert_eq!(indented(json).as_deref(), Some(expected));
+        assert_eq!(indented("{]"), None);
+    }
+}

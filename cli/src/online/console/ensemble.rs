@@ -1,0 +1,159 @@
+//! The servers of this ensemble, and those of all contexts.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use maud::{Markup, html};
+use quorate_server::consensus::leadership::Leadership;
+use quorate_server::peers::wire::ServerReport;
+
+use super::Shown;
+use super::page::{action, badge, bytes, count, maybe, moment, said, table, trouble};
+use super::visit::Visit;
+use crate::online::cluster::glance::{Glance, glance};
+use crate::online::connection::Options;
+use crate::online::contexts;
+use crate::online::verb::*;
+
+/// For a server of a context.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+pub(super) async fn own(visit: &Visit) -> Shown {
+    let server = visit.server()?;
+    let reports = server.consensus.reports(&[], None).await;
+    let own = u64::from(server.config.server_id);
+    let leader = match server.consensus.leadership() {
+        Leadership::Mine { .. } => Some(own),
+        Leadership::Other { leader, .. } => Some(leader),
+        Leadership::Unknown => None,
+    };
+    let newest = reports
+        .values()
+        .flatten()
+        .map(|report| report.applied)
+        .max()
+        .unwrap_or(0);
+    let listed = server.consensus.members().listed();
+    let is_drained = server.drain.is_draining();
+    let ms = |us: Option<u64>| maybe(us.map(|us| format!("{:.1} ms", us as f64 / 1000.0)));
+    let row = |(id, report): (&u64, &Option<ServerReport>)| {
+        let (report, member) = (
+            report.as_ref(),
+            listed.iter().find(|member| member.server == *id),
+        );
+        let may_lead = report.is_some_and(|it| it.role == "follower");
+        [
+            html! { b { (id.max(&1)) } @if *id == own { " (this one)" } },
+            match report.map(|it| &*it.role) {
+                None => badge(false, "no answer"),
+                Some("candidate") => badge(false, "no leader"),
+                Some("leader") => html! { span.badge.first { "leader" } },
+                Some(role) => badge(true, role),
+            },
+            maybe(member.and_then(|it| it.address.as_ref())),
+            maybe(report.map(|it| it.term)),
+            html! { span.path { (maybe(report.map(|it| format!("{:#x}", it.applied)))) } },
+            maybe(report.map(|it| count(newest - it.applied))),
+            ms(report.and_then(|it| it.write_us)),
+            ms(report.and_then(|it| it.sync_us)),
+            maybe(report.and_then(|it| it.disk_free).map(bytes)),
+            maybe(report.map(|it| count(it.connections))),
+            maybe(report.map(|it| &it.version)),
+            html! { @if may_lead { (action("move_leader", "Make leader", &[("to", &id.to_string())])) } },
+        ]
+    };
+    let headings = [
+        "Server",
+        "Role",
+        "Address",
+        "Term",
+        "Applied",
+        "Lag",
+        "Write",
+        "Sync",
+        "Disk free",
+        "Clients",
+        "Version",
+        "",
+    ];
+    let figures = server.replica.inspect(|state| {
+        [
+            ("Znodes", state.node_count() - 1),
+            ("Ephemerals", state.ephemeral_count()),
+            ("Sessions", state.session_count()),
+        ]
+    });
+    let (heard, past) = (
+        reports.values().flatten().count(),
+        visit.console.past.lock(),
+    );
+    let events = past
+        .events
+        .iter()
+        .rev()
+        .map(|(ms, what)| [said(moment(*ms)), said(what)]);
+    Ok(html! {
+        h1 { "Ensemble " @match leader {
+            None => (badge(false, "no leader: nothing is written")),
+            Some(_) if heard < reports.len() => (badge(false, &format!("{heard} of {} servers answer", reports.len()))),
+            Some(_) => (badge(true, "all servers answer")),
+        } }
+        dl.figures { @for (name, number) in figures { div { dt { (name) } dd { (count(number)) } } } }
+        h2 { "Servers" }
+        (table(headings, reports.iter().map(row), ""))
+        p.none { "Lag is in entries. Write and sync are 99th percentiles of the last minutes. A server of an earlier release gives no answer." }
+        p { @if is_drained {
+            (badge(false, "this server is drained")) " " (action("undrain", "Serve clients again", &[]))
+        } @else if server.is_ensemble() { (action("drain", "Drain this server", &[])) } }
+        h2 { "Elections and members" }
+        (table(["Seen by this server", "What"], events, "Nothing yet."))
+    })
+}
+
+pub(super) async fn of_contexts(visit: &Visit) -> Shown {
+    visit.may_read()?;
+    let (path, file) = contexts::read()?;
+    let cards = join_all(file.contexts.keys().cloned().map(card).collect::<Vec<_>>()).await;
+    Ok(html! {
+        h1 { "Contexts" }
+        p.none {
+            "The ensembles that " code { "quorate contexts" } " knows for the user of this server, from " code { (path.display()) } "."
+            @if cards.is_empty() { " There are none." }
+        }
+        div.cards { @for card in cards { (card) } }
+    })
+}
+
+async fn card(name: String) -> Markup {
+    let options = Options::of_context(&name).map(|mut options| {
+        options.timeout = PATIENCE;
+        options
+    });
+    let servers = match async { glance(&options?).await }.await {
+        Ok(servers) => servers,
+        Err(failure) => return html! { section { h2 { (name) } (trouble(&failure)) } },
+    };
+    let serving = servers
+        .iter()
+        .filter(|(_, it)| it.as_ref().is_ok_and(|it| it.takes_writes))
+        .count();
+    let row = |(address, glance): &(String, Result<Glance, String>)| {
+        let it = glance.as_ref().ok();
+        [
+            said(address),
+            glance.as_ref().map_or_else(
+                |why| badge(false, &escaped(why)),
+                |it| badge(it.takes_writes, &it.role),
+            ),
+            maybe(it.and_then(|it| it.zxid).map(|zxid| format!("{zxid:#x}"))),
+            maybe(it.and_then(|it| it.connections).map(count)),
+            maybe(it.and_then(|it| it.version.as_ref())),
+        ]
+    };
+    html! {
+        section {
+            h2 { (name) " " (badge(serving == servers.len(), &format!("{serving} of {} serve", servers.len()))) }
+            (table(["Server", "Role", "Zxid", "Clients", "Version"], servers.iter().map(row), ""))
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! A subtree as the lines of `quorate export --format jsonl`, sent while they are made.
+
+use std::io::{self, BufWriter, Write};
+
+use axum::body::Body;
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use futures_util::stream;
+use tokio::sync::mpsc;
+
+use super::visit::Visit;
+use super::{actions, page};
+use crate::commands::lines;
+use crate::online::verb::*;
+
+const CHUNK_BYTES: usize = 64 << 10;
+
+struct Chunks(mpsc::Sender<io::Result<Vec<u8>>>);
+
+impl Write for Chunks {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0
+            .blocking_send(Ok(bytes.to_vec()))
+            .map_err(io::Error::other)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+pub(super) async fn download(visit: Visit) -> Response {
+    let Some(login) = &visit.login else {
+        return actions::to_login("tree", &[("path", visit.text("path"))]);
+    };
+    lines_of(&visit, &login.authorization)
+        .await
+        .unwrap_or_else(|failure| {
+            (
+                page::status_of(&failure),
+                page::still(&visit, "Export", &page::trouble(&failure)),
+            )
+                .into_response()
+        })
+}
+
+/// It passes over ACLs, as the command `snapshot` does, and is off with that.
+async fn lines_of(visit: &Visit, authorization: &str) -> Result<Response, Failure> {
+    let (server, top) = (visit.server()?, visit.path()?.to_owned());
+    if !server.config.admin.snapshot_enabled {
+        bail!(Conflict: "Exports are turned off by admin.snapshot.enabled=false");
+    }
+    let place = std::sync::Arc::clone(&visit.console.streams).try_acquire_owned();
+    let place = place.map_err(|_| failure!(Unavailable: "Too many pages are open"))?;
+    visit
+        .console
+        .handle
+        .admit(&visit.peer, "console_export", authorization)
+        .await
+        .or_fail(Exit::Denied)?;
+    let taken = server
+        .replica
+        .inspect(|state| state.stat(&top).map(|_| (state.view(), state.last_zxid())));
+    let (view, last) =
+        taken.ok_or_else(|| failure!(NotFound: "There is no znode {}", escaped(&top)))?;
+    let (sender, mut chunks) = mpsc::channel(4);
+    let transfer = visit.peer.begin_transfer();
+    tokio::task::spawn_blocking(move || {
+        let mut out = BufWriter::with_capacity(CHUNK_BYTES, Chunks(sender));
+        // It fails where nobody reads any more.
+        let _ = lines::write(&view, last, &top, &mut out).and_then(|_| out.flush());
+        drop((place, transfer));
+    });
+    let headers = [
+        (header::CONTENT_TYPE, "application/jsonl"),
+        (
+            header::CONTENT_DISPOSITION,
+            "attachment; filename=\"tree.jsonl\"",
+        ),
+    ];
+    Ok((
+        headers,
+        Body::from_stream(stream::poll_fn(move |context| chunks.poll_recv(context))),
+    )
+        .into_response())
+}

@@ -1,0 +1,231 @@
+//! The web console, on a server's port for administrators.
+//!
+//! A [`View`] is a function from a [`Visit`] to markup. A page has it once, and a stream of server-sent events again and
+//! again, at a pace that follows from what it costs. Views read the replica; locks are read, and all is written, by a
+//! session with the visitor's identities, as the command line would. All links are relative, so any prefix will do.
+
+mod actions;
+mod changes;
+mod charts;
+mod data;
+mod ensemble;
+mod export;
+mod graph;
+mod locks;
+mod login;
+mod page;
+mod past;
+mod search;
+mod sessions;
+mod tree;
+mod visit;
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::body::Body;
+use axum::extract::DefaultBodyLimit;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::get;
+use axum::{Router, middleware};
+use futures_util::future::{BoxFuture, FutureExt as _};
+use futures_util::stream;
+use maud::Markup;
+use parking_lot::Mutex;
+use quorate_server::admin::handle::AdminHandle;
+use quorate_server::config::Config;
+use tokio::sync::Semaphore;
+
+use self::login::Logins;
+use self::past::Past;
+use self::visit::Visit;
+use crate::Failure;
+
+/// Of a form: an import is the largest.
+const FORM_BYTES_MAX: usize = 16 << 20;
+/// Anybody may send that one.
+const LOGIN_BYTES_MAX: usize = 16 << 10;
+/// Pages that are kept up to date; further ones stand still, and say so.
+const STREAMS_MAX: usize = 32;
+/// Views that are made at a time; others wait.
+const VIEWS_MAX: usize = 4;
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// Between two updates there is so many times what one has taken. Its session may cost the server as much again.
+const PAUSE_FACTOR: u32 = 150;
+
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+                      form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
+
+const FILES: [(&str, &str, &str); 3] = [
+    ("console.css", "text/css", include_str!("console.css")),
+    ("console.js", "text/javascript", include_str!("console.js")),
+    ("icon.svg", "image/svg+xml", include_str!("icon.svg")),
+];
+
+/// What all visits share.
+struct Console {
+    handle: AdminHandle,
+    /// Browsers keep cookies by host, and one may have several servers.
+    cookie: String,
+    logins: Logins,
+    past: Mutex<Past>,
+    streams: Arc<Semaphore>,
+    views: Semaphore,
+}
+
+type Shown = Result<Markup, Failure>;
+
+struct View {
+    /// Its place below `/console/`.
+    name: &'static str,
+    title: &'static str,
+    /// The entry of the menu that it belongs to.
+    section: &'static str,
+    /// What stands above it and is never replaced, as somebody may be typing there.
+    head: fn(&Visit) -> Markup,
+    body: fn(&Visit) -> BoxFuture<'_, Shown>,
+    is_live: bool,
+}
+
+macro_rules! views {
+    ($($name:literal, $title:literal, $section:literal, $head:path, $body:path, $is_live:literal;)*) => {
+        &[$(View { name: $name, title: $title, section: $section, head: $head, body: |visit| $body(visit).boxed(), is_live: $is_live }),*]
+    };
+}
+
+static VIEWS: &[View] = views! {
+    "", "Ensemble", "", page::no_head, ensemble::own, true;
+    "locks", "Locks", "locks", locks::head, locks::all, true;
+    "lock", "Lock", "locks", page::no_head, locks::one, true;
+    "tree", "Tree", "tree", tree::head, tree::znode, true;
+    "search", "Search", "tree", search::head, search::found, false;
+    "sessions", "Sessions", "sessions", page::no_head, sessions::all, true;
+    "session", "Session", "sessions", page::no_head, sessions::one, true;
+    "live", "Live", "live", page::no_head, charts::all, true;
+    "changes", "Changes", "changes", changes::head, changes::last, true;
+    "ensembles", "Contexts", "ensembles", page::no_head, ensemble::of_contexts, true;
+};
+
+/// For [`AdminPort::open_with`](quorate_server::admin::port::AdminPort::open_with).
+pub(crate) fn pages(handle: AdminHandle, config: &Config) -> Router {
+    if !config.admin.console_enabled || config.admin.command_url == "/console" {
+        return Router::new();
+    }
+    let port = config.admin.address.map_or(0, |address| address.port());
+    let console = Arc::new(Console {
+        handle,
+        cookie: format!("quorate-{}-{port}", config.server_id),
+        logins: Logins::default(),
+        past: Mutex::default(),
+        streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+        views: Semaphore::new(VIEWS_MAX),
+    });
+    tokio::spawn(past::keep(Arc::downgrade(&console)));
+    let mut router = Router::new()
+        .route("/", get(Redirect::to("console/")))
+        .route("/console", get(Redirect::to("console/")))
+        .route(
+            "/console/login",
+            get(login::form)
+                .post(login::log_in)
+                .layer(DefaultBodyLimit::max(LOGIN_BYTES_MAX)),
+        )
+        .route("/console/act", get(actions::confirm).post(actions::act))
+        .route("/console/export", get(export::download));
+    for view in VIEWS {
+        router = router.route(
+            &format!("/console/{}", view.name),
+            get(move |visit| show(view, visit)),
+        );
+    }
+    for (name, kind, text) in FILES {
+        router = router.route(
+            &format!("/console/{name}"),
+            get(([(header::CONTENT_TYPE, kind)], text)),
+        );
+    }
+    let router = router.route_layer(middleware::map_response(guard));
+    router
+        .route_layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
+        .with_state(console)
+}
+
+async fn guard(mut response: Response) -> Response {
+    for (name, value) in [
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "same-origin"),
+        (header::CACHE_CONTROL, "no-store"),
+    ] {
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+async fn show(view: &'static View, visit: Visit) -> Response {
+    if view.is_live && visit.value("stream").is_some() {
+        return follow(view, visit);
+    }
+    let (shown, _) = view.make(&visit).await;
+    let status = shown
+        .as_ref()
+        .map_or_else(page::status_of, |_| StatusCode::OK);
+    let body = shown.unwrap_or_else(|failure| page::trouble(&failure));
+    (status, page::of_view(&visit, view, &body)).into_response()
+}
+
+impl View {
+    /// With the time that it has kept a thread busy.
+    async fn make(&self, visit: &Visit) -> (Shown, Duration) {
+        let _turn = visit.console.views.acquire().await;
+        let (mut making, mut busy) = (pin!((self.body)(visit)), Duration::ZERO);
+        let shown = poll_fn(|context| {
+            let begun = Instant::now();
+            let polled = making.as_mut().poll(context);
+            busy += begun.elapsed();
+            polled
+        });
+        (shown.await, busy)
+    }
+}
+
+/// An event has the view as a string of JSON, or null where the visitor's login has ended.
+fn follow(view: &'static View, visit: Visit) -> Response {
+    let Ok(place) = Arc::clone(&visit.console.streams).try_acquire_owned() else {
+        return StatusCode::SERVICE_UNAVAILABLE.into_response();
+    };
+    let begun = Some((visit, place, Instant::now() + PAUSE_MIN, String::new()));
+    let events = stream::unfold(begun, move |following| async move {
+        let (visit, place, mut due, mut last) = following?;
+        tokio::time::sleep(PAUSE_MIN).await;
+        if visit.has_lost_its_login() {
+            return Some((Ok::<_, Infallible>("data: null\n\n".to_owned()), None));
+        }
+        // Also where nothing is new: a page knows by it that its server is there, and the server that its page is.
+        let mut event = "data: true\n\n".to_owned();
+        if Instant::now() >= due {
+            let (shown, busy) = view.make(&visit).await;
+            due = Instant::now() + busy * PAUSE_FACTOR;
+            let now = shown
+                .unwrap_or_else(|failure| page::trouble(&failure))
+                .into_string();
+            if now != last {
+                event = format!("data: {}\n\n", serde_json::Value::from(&*now));
+                last = now;
+            }
+        }
+        Some((Ok(event), Some((visit, place, due, last))))
+    });
+    // The second has nginx pass events on at once.
+    let headers = [
+        ("content-type", "text/event-stream"),
+        ("x-accel-buffering", "no"),
+    ];
+    (headers, Body::from_stream(events)).into_response()
+}

@@ -1,0 +1,235 @@
+//! What is around each view, and the pieces that several have.
+
+use std::fmt::Display;
+use std::time::SystemTime;
+
+use axum::http::StatusCode;
+use axum::response::Html;
+use maud::{DOCTYPE, Markup, html};
+use quorate_client::SessionId;
+
+use super::visit::Visit;
+use super::{VIEWS, View, actions};
+use crate::online::verb::*;
+
+/// Of a name or an identity.
+const SHOWN_CHARS_MAX: usize = 300;
+
+pub(super) fn no_head(_: &Visit) -> Markup {
+    html! {}
+}
+
+pub(super) fn of_view(visit: &Visit, view: &View, body: &Markup) -> Html<String> {
+    let main = html! {
+        @if let Some(done) = actions::done(visit.text("done")) { p.done role="status" { (done) } }
+        ((view.head)(visit))
+        div #view data-live[view.is_live] { (body) }
+    };
+    whole(visit, view.title, Some(view), &main)
+}
+
+/// A page that is no view.
+pub(super) fn still(visit: &Visit, title: &str, main: &Markup) -> Html<String> {
+    whole(visit, title, None, main)
+}
+
+fn whole(visit: &Visit, title: &str, view: Option<&View>, main: &Markup) -> Html<String> {
+    let server = visit
+        .server()
+        .map(|server| format!("server {}", server.config.server_id.max(1)));
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (title) " · Quorate" }
+                link rel="stylesheet" href="console.css";
+                link rel="icon" href="icon.svg";
+                script src="console.js" {}
+            }
+            body {
+                a.skip href="#main" { "Skip the menu" }
+                header {
+                    span.name { b { "Quorate" } " " (server.unwrap_or_default()) }
+                    nav aria-label="Views" {
+                        @for entry in VIEWS.iter().filter(|it| it.name == it.section) {
+                            a href={ "./" (entry.name) } aria-current=[view.filter(|it| it.section == entry.name).map(|_| "page")] { (entry.title) }
+                        }
+                    }
+                    span.tools {
+                        @if view.is_some_and(|view| view.is_live) { button #pause hidden type="button" aria-pressed="false" { "Pause" } }
+                        button #theme hidden type="button" { "Theme" }
+                        @match &visit.login {
+                            Some(login) => form method="post" action="act?do=log_out" {
+                                input type="hidden" name="token" value=(login.token);
+                                button title={ "Logged in: " (login.user) } { "Log out" }
+                            },
+                            None => a.button.login href="login" { "Log in" },
+                        }
+                    }
+                }
+                main #main {
+                    p #notice .trouble role="status" hidden {}
+                    @if visit.cookie.is_some() && visit.login.is_none() {
+                        p.trouble { "Your login has ended. " a.login href="login" { "Log in again" } }
+                    }
+                    (main)
+                }
+            }
+        }
+    };
+    Html(page.into_string())
+}
+
+pub(super) fn status_of(failure: &Failure) -> StatusCode {
+    match failure.exit {
+        Exit::Usage => StatusCode::BAD_REQUEST,
+        Exit::NotFound => StatusCode::NOT_FOUND,
+        Exit::Conflict => StatusCode::CONFLICT,
+        Exit::Denied => StatusCode::FORBIDDEN,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
+    }
+}
+
+pub(super) fn trouble(failure: &Failure) -> Markup {
+    html! {
+        p.trouble role="alert" {
+            (failure.message.trim_end_matches('.')) "."
+            @if failure.exit == Exit::Denied { " " a.login href="login" { "Log in" } }
+        }
+    }
+}
+
+/// The address of a view, without the values that are empty.
+pub(super) fn link(view: &str, values: &[(&str, &str)]) -> String {
+    let mut query = form_urlencoded::Serializer::new(String::new());
+    query.extend_pairs(values.iter().filter(|(_, value)| !value.is_empty()));
+    format!("{view}?{}", query.finish().replace("%2F", "/"))
+}
+
+/// Text that clients have chosen: it can neither turn its neighbours round nor fill the page.
+pub(super) fn foreign(text: &str) -> Markup {
+    let shown: String = text.chars().take(SHOWN_CHARS_MAX).collect();
+    html! { bdi { (escaped(&shown)) @if shown.len() < text.len() { "…" } } }
+}
+
+pub(super) fn znode_link(path: &str, text: &str) -> Markup {
+    html! { a.path href=(link("tree", &[("path", path)])) { (foreign(text)) } }
+}
+
+pub(super) fn session_link(session: SessionId) -> Markup {
+    html! { a.path href=(link("session", &[("id", &session.to_string())])) { (session) } }
+}
+
+/// Leads to the page that asks whether an action is meant.
+pub(super) fn action(name: &str, text: &str, values: &[(&str, &str)]) -> Markup {
+    html! { a.button href=(link("act", &[&[("do", name)], values].concat())) { (text) } }
+}
+
+/// On a narrow screen each row becomes a list, for which the cells have their headings.
+pub(super) fn table<const N: usize>(
+    headings: [&str; N],
+    rows: impl IntoIterator<Item = [Markup; N]>,
+    if_none: &str,
+) -> Markup {
+    let mut rows = rows.into_iter().peekable();
+    html! {
+        @if rows.peek().is_none() { p.none { (if_none) } } @else {
+            table {
+                thead { tr { @for heading in headings { th scope="col" { (heading) } } } }
+                tbody { @for row in rows { tr { @for (cell, heading) in row.iter().zip(headings) { td data-h=(heading) { (cell) } } } } }
+            }
+        }
+    }
+}
+
+/// Text in a cell.
+pub(super) fn said(value: impl Display) -> Markup {
+    html! { (value.to_string()) }
+}
+
+/// A dash where it is not known.
+pub(super) fn maybe(value: Option<impl Display>) -> Markup {
+    value.map_or_else(|| said("–"), said)
+}
+
+/// A state, by a sign as well as by a colour.
+pub(super) fn badge(is_good: bool, text: &str) -> Markup {
+    html! { span class=(if is_good { "badge good" } else { "badge bad" }) { (text) } }
+}
+
+/// `1,234,567`
+pub(super) fn count(number: impl Display) -> String {
+    let mut text = number.to_string();
+    for at in (1..text.len()).rev().skip(2).step_by(3) {
+        text.insert(at, ',');
+    }
+    text
+}
+
+pub(super) fn bytes(bytes: u64) -> String {
+    let mut units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)].into_iter();
+    match units.find(|(_, bits)| bytes >> bits > 0) {
+        Some((unit, bits)) => format!("{:.1} {unit}", bytes as f64 / (1u64 << bits) as f64),
+        None => format!("{bytes} B"),
+    }
+}
+
+/// In the two largest units.
+pub(super) fn span(ms: u64) -> String {
+    match ms / 1000 {
+        0..10 => format!("{:.1} s", ms as f64 / 1000.0),
+        s @ 10..60 => format!("{s} s"),
+        s @ 60..3600 => format!("{} min {} s", s / 60, s % 60),
+        s @ 3600..86_400 => format!("{} h {} min", s / 3600, s / 60 % 60),
+        s => format!("{} d {} h", s / 86_400, s / 3600 % 24),
+    }
+}
+
+pub(super) fn ms_of(time: SystemTime) -> i64 {
+    let since = time
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}
+
+/// How long ago a time was, in milliseconds since 1970; 0 is never.
+pub(super) fn age(ms: i64) -> Markup {
+    let age = u64::try_from(ms_of(SystemTime::now()).saturating_sub(ms)).unwrap_or(0);
+    html! { @if ms > 0 { time title=(time_text(ms)) { (span(age)) } } @else { "–" } }
+}
+
+/// `2026-01-31 23:59:59 UTC`
+pub(super) fn moment(ms: i64) -> String {
+    format!(
+        "{} UTC",
+        time_text(ms)
+            .split('.')
+            .next()
+            .unwrap_or_default()
+            .replace('T', " ")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn figures_and_links_are_as_people_read_them() {
+        assert_eq!(
+            [0, 999, 1000, 100_000, 1_234_567].map(count),
+            ["0", "999", "1,000", "100,000", "1,234,567"]
+        );
+        assert_eq!([1023, 1536].map(bytes), ["1023 B", "1.5 KiB"]);
+        assert_eq!(
+            [1250, 61_000, 90_000_000].map(span),
+            ["1.2 s", "1 min 1 s", "1 d 1 h"]
+        );
+        assert_eq!(
+            link("tree", &[("path", "/a b&c%2F#"), ("after", "")]),
+            "tree?path=/a+b%26c%252F%23"
+        );
+    }
+}

@@ -1,0 +1,98 @@
+//! The last hour of this server, kept whether somebody looks or not.
+
+use std::collections::VecDeque;
+use std::sync::Weak;
+use std::time::Duration;
+
+use quorate_client::Zxid;
+use quorate_server::admin::samples::{Sample, Sampler};
+use quorate_server::consensus::leadership::Leadership;
+use quorate_server::serving::services::Services;
+
+use super::Console;
+
+const LOOK: Duration = Duration::from_secs(1);
+const LOOKS_KEPT: usize = 3600;
+const LOOKS_PER_SAMPLE: usize = 5;
+const EVENTS_KEPT: usize = 50;
+
+/// Each the newest last, with milliseconds since 1970.
+#[derive(Default)]
+pub(super) struct Past {
+    pub(super) samples: VecDeque<(i64, Sample)>,
+    /// Elections and changes of the members.
+    pub(super) events: VecDeque<(i64, String)>,
+    zxids: VecDeque<(i64, Zxid)>,
+    /// What the last events have said.
+    leader: String,
+    members: String,
+}
+
+fn push<T>(all: &mut VecDeque<T>, kept: usize, one: T) {
+    all.push_back(one);
+    all.drain(..all.len().saturating_sub(kept));
+}
+
+impl Past {
+    /// When a write was applied here, to a second, if that was within the hour.
+    pub(super) fn time_of(&self, zxid: Zxid, now_ms: i64) -> Option<i64> {
+        let at = self.zxids.partition_point(|(_, applied)| *applied < zxid);
+        (at > 0).then(|| self.zxids.get(at).map_or(now_ms, |(ms, _)| *ms))
+    }
+
+    fn look(&mut self, server: &Services) {
+        let now_ms = server.clock.wall_ms();
+        push(
+            &mut self.zxids,
+            LOOKS_KEPT,
+            (now_ms, server.replica.last_zxid()),
+        );
+        let leader = match server.consensus.leadership() {
+            Leadership::Mine { term } => format!(
+                "Server {} leads, in term {term}",
+                server.config.server_id.max(1)
+            ),
+            Leadership::Other { leader, term } => format!("Server {leader} leads, in term {term}"),
+            Leadership::Unknown => "No leader".to_owned(),
+        };
+        let listed = server.consensus.members().listed().into_iter();
+        let listed: Vec<_> = listed
+            .map(|it| format!("{}{}", it.server, if it.votes { "" } else { " (no vote)" }))
+            .collect();
+        let members = match server.is_ensemble() {
+            true => format!("Members: {}", listed.join(", ")),
+            false => String::new(),
+        };
+        for (known, now) in [(&mut self.members, members), (&mut self.leader, leader)] {
+            if *known != now {
+                known.clone_from(&now);
+                push(&mut self.events, EVENTS_KEPT, (now_ms, now));
+            }
+        }
+    }
+}
+
+/// Ends with the console.
+pub(super) async fn keep(console: Weak<Console>) {
+    let mut sampler = Sampler::default();
+    for look in (0..LOOKS_PER_SAMPLE).cycle() {
+        tokio::time::sleep(LOOK).await;
+        let Some(console) = console.upgrade() else {
+            return;
+        };
+        let Ok(server) = console.handle.services() else {
+            continue;
+        };
+        let mut past = console.past.lock();
+        past.look(&server);
+        if look == 0
+            && let Some(sample) = sampler.look(&server)
+        {
+            push(
+                &mut past.samples,
+                LOOKS_KEPT / LOOKS_PER_SAMPLE,
+                (server.clock.wall_ms(), sample),
+            );
+        }
+    }
+}

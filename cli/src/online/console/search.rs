@@ -1,0 +1,101 @@
+//! Znodes whose names or data have some text.
+
+use std::time::{Duration, Instant};
+
+use maud::{Markup, html};
+use regex::bytes::RegexBuilder;
+
+use super::page::{count, said, table, znode_link};
+use super::visit::Visit;
+use super::{Shown, tree};
+use crate::online::below;
+use crate::online::verb::*;
+
+const FOUND_MAX: usize = 200;
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Children that are listed at a time.
+const STEP: i32 = 200;
+/// After so long others have their turn.
+const TURN: Duration = Duration::from_micros(500);
+
+pub(super) fn head(visit: &Visit) -> Markup {
+    html! {
+        h1 { "Search" }
+        form.bar action="search" role="search" {
+            label { "For" input name="text" type="search" value=(visit.text("text")) required; }
+            label { "Below" input name="path" value=(visit.path().unwrap_or("/")); }
+            label.check { input type="checkbox" name="data" checked[visit.value("data").is_some()]; "In the data, too" }
+            button { "Search" }
+        }
+    }
+}
+
+pub(super) async fn found(visit: &Visit) -> Shown {
+    let (server, top) = (visit.may_read()?, visit.path()?);
+    let wanted = RegexBuilder::new(&regex::escape(visit.text("text")))
+        .case_insensitive(true)
+        .build();
+    let wanted = wanted.or_fail(Exit::Usage)?;
+    let looks_at_data = visit.value("data").is_some();
+    let (mut found, mut seen, mut closed) = (Vec::new(), 0u64, 0u64);
+    let (begun, mut turn) = (Instant::now(), Instant::now());
+    // Lists that are to be read: a parent, and the child after which to go on.
+    let mut lists = vec![(top.to_owned(), String::new())];
+    while found.len() < FOUND_MAX
+        && begun.elapsed() < PATIENCE
+        && let Some((parent, after)) = lists.pop()
+    {
+        let page = match server
+            .replica
+            .inspect(|state| tree::children(visit, &server, state, (&parent, &after), STEP))
+        {
+            Ok(page) => page,
+            Err(error) if parent == top => return Err(tree::refusal(top, &error)),
+            Err(_) => {
+                closed += 1;
+                continue;
+            }
+        };
+        lists.extend(
+            page.names
+                .last()
+                .filter(|_| page.more)
+                .map(|last| (parent.clone(), last.clone())),
+        );
+        for name in &page.names {
+            let path = below(&parent, name);
+            let (has_children, data) = server.replica.inspect(|state| {
+                let data = looks_at_data.then(|| tree::contents(visit, &server, state, &path).ok());
+                (
+                    state.stat(&path).is_some_and(|stat| stat.num_children > 0),
+                    data.flatten(),
+                )
+            });
+            if wanted.is_match(name.as_bytes()) {
+                found.push((path.clone(), "name"));
+            } else if data.is_some_and(|(data, _)| wanted.is_match(&data)) {
+                found.push((path.clone(), "data"));
+            }
+            lists.extend(has_children.then(|| (path, String::new())));
+            seen += 1;
+            if turn.elapsed() > TURN {
+                tokio::task::yield_now().await;
+                turn = Instant::now();
+            }
+        }
+    }
+    let is_all = lists.is_empty() && found.len() <= FOUND_MAX;
+    found.sort();
+    found.truncate(FOUND_MAX);
+    let rows = found
+        .iter()
+        .map(|(path, place)| [znode_link(path, path), said(place)]);
+    Ok(html! {
+        p.none {
+            (count(found.len())) " found among " (count(seen)) " znodes."
+            @if !is_all { " That is not all: search for more text, or below a longer path." }
+            @if closed > 0 { " Below " (count(closed)) " of them you may not look." }
+        }
+        (table(["Znode", "In its"], rows, ""))
+    })
+}

@@ -1,0 +1,174 @@
+//! The sessions of the whole ensemble, each as its server and the leader know it.
+
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+use quorate_client::SessionId;
+use quorate_protocol::Response;
+use quorate_server::consensus::reports::REPORTED_MAX;
+use quorate_server::metrics::directory_of;
+use quorate_server::peers::wire::ClientReport;
+use quorate_server::serving::services::Services;
+use quorate_state::Query;
+
+use super::Shown;
+use super::page::{
+    action, age, count, foreign, link, maybe, said, session_link, span, table, znode_link,
+};
+use super::visit::Visit;
+use crate::online::cluster::hexadecimal;
+use crate::online::verb::*;
+
+const EPHEMERALS_SHOWN: usize = 100;
+/// To list more would hold up writes.
+pub(super) const EPHEMERALS_LISTED_MAX: usize = 20_000;
+
+/// What servers say of some sessions.
+#[derive(Default)]
+pub(super) struct Contacts {
+    clients: BTreeMap<i64, ClientReport>,
+    left_ms: BTreeMap<i64, u64>,
+}
+
+impl Contacts {
+    pub(super) async fn of(server: &Services, sessions: &[SessionId]) -> Self {
+        let mut all = Self::default();
+        for report in server
+            .consensus
+            .reports(sessions, None)
+            .await
+            .into_values()
+            .flatten()
+        {
+            all.clients
+                .extend(report.clients.into_iter().map(|it| (it.session, it)));
+            all.left_ms.extend(report.left_ms);
+        }
+        all
+    }
+
+    pub(super) fn client(&self, session: SessionId) -> Option<&ClientReport> {
+        self.clients.get(&session.get())
+    }
+
+    /// How long it lives if it is not heard of again.
+    pub(super) fn left_ms(&self, session: SessionId) -> Option<u64> {
+        self.left_ms.get(&session.get()).copied()
+    }
+}
+
+pub(super) fn id_of(text: &str) -> Result<SessionId, Failure> {
+    let id = hexadecimal(text.trim()).and_then(SessionId::new);
+    id.ok_or_else(
+        || failure!(Usage: "{} is no id of a session, such as 0x100000000001f", escaped(text)),
+    )
+}
+
+async fn listed(visit: &Visit, server: &Services, ids: &[SessionId]) -> Markup {
+    let contacts = Contacts::of(server, ids).await;
+    let shows_users = visit.may_read().is_ok();
+    let rows = ids.iter().filter_map(|id| {
+        let (timeout_ms, at, ephemerals) = server.replica.inspect(|state| {
+            let session = state.session(*id)?;
+            Some((
+                session.timeout_ms,
+                session.connection().server,
+                state.ephemeral_count_of(*id),
+            ))
+        })?;
+        let client = contacts.client(*id);
+        let users = client
+            .map(|it| &it.identities)
+            .filter(|users| shows_users && !users.is_empty());
+        Some([
+            session_link(*id),
+            said(client.map_or("not connected", |it| &it.address)),
+            users.map_or_else(|| said("–"), |users| foreign(users)),
+            said(at.max(1)),
+            age(client.map_or(0, |it| it.connected_ms)),
+            said(span(timeout_ms.unsigned_abs().into())),
+            maybe(client.and_then(|it| it.silent_ms).map(span)),
+            maybe(contacts.left_ms(*id).map(span)),
+            said(count(ephemerals)),
+            maybe(client.map(|it| count(it.watches))),
+            maybe(client.map(|it| count(it.requests))),
+        ])
+    });
+    let headings = [
+        "Session",
+        "Address",
+        "Identity",
+        "Server",
+        "Connected for",
+        "Timeout",
+        "Silent for",
+        "Left",
+        "Ephemerals",
+        "Watches",
+        "Requests",
+    ];
+    table(headings, rows, "None.")
+}
+
+pub(super) async fn all(visit: &Visit) -> Shown {
+    let server = visit.server()?;
+    let after = visit.value("after").map(id_of).transpose()?;
+    let mut ids: Vec<_> = server
+        .replica
+        .inspect(|state| state.sessions().map(|(id, _)| id).collect());
+    let total = ids.len();
+    ids.retain(|id| Some(*id) > after);
+    ids.sort_unstable();
+    let has_more = ids.len() > REPORTED_MAX;
+    ids.truncate(REPORTED_MAX);
+    let table = listed(visit, &server, &ids).await;
+    Ok(html! {
+        h1 { "Sessions (" (count(total)) ")" }
+        (table)
+        p.actions {
+            @if after.is_some() { a.button href="sessions" { "First" } }
+            @if let Some(last) = ids.last().filter(|_| has_more) {
+                a.button href=(link("sessions", &[("after", &last.to_string())])) { "Next " (REPORTED_MAX) }
+            }
+        }
+    })
+}
+
+pub(super) async fn one(visit: &Visit) -> Shown {
+    let (server, id) = (visit.server()?, id_of(visit.text("id"))?);
+    let owned = server
+        .replica
+        .inspect(|state| state.session(id).map(|_| state.ephemeral_count_of(id)));
+    let owned = owned.ok_or_else(
+        || failure!(NotFound: "There is no session {id}: it has ended, or never was"),
+    )?;
+    let facts = listed(visit, &server, &[id]).await;
+    let paths: Vec<String> = match visit.may_read().is_ok() && owned <= EPHEMERALS_LISTED_MAX {
+        true => server.replica.inspect(|state| {
+            let may_see = |path: &String| {
+                matches!(
+                    visit.read(&server, state, &Query::Exists { path: path.clone() }),
+                    Ok(Response::Stat(_))
+                )
+            };
+            state
+                .ephemerals(id)
+                .take(EPHEMERALS_SHOWN)
+                .filter(may_see)
+                .collect()
+        }),
+        false => Vec::new(),
+    };
+    let rows = paths.iter().map(|path| {
+        let lock = html! { @if let Some(lock) = directory_of(path) { a.path href=(link("lock", &[("path", lock)])) { (foreign(lock)) } } };
+        [znode_link(path, path), lock]
+    });
+    Ok(html! {
+        h1 { "Session " span.path { (id) } }
+        (facts)
+        p.actions { (action("end_session", "End this session", &[("session", &id.to_string())])) }
+        h2 { "Ephemerals (" (count(owned)) ")" }
+        (table(["Znode", "In line for"], rows, ""))
+        @if paths.len() < owned { p.none { (count(owned - paths.len())) " are not shown: they are too many, or you may not read them." } }
+    })
+}

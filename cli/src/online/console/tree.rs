@@ -1,0 +1,242 @@
+//! One znode, and a page of its children.
+
+use maud::{Markup, html};
+use quorate_client::{AclEntry, Perms, SessionId, Stat};
+use quorate_protocol::Response;
+use quorate_protocol::extension::{ExtendedRead, GetChildrenAfter, Page};
+use quorate_server::metrics::directory_of;
+use quorate_server::serving::services::Services;
+use quorate_state::{OpError, Query, State};
+
+use super::page::{
+    action, bytes, count, foreign, link, maybe, moment, said, session_link, table, znode_link,
+};
+use super::visit::Visit;
+use super::{Shown, data};
+use crate::online::below;
+use crate::online::verb::*;
+
+const CHILDREN_SHOWN: i32 = 100;
+
+pub(super) fn head(visit: &Visit) -> Markup {
+    html! {
+        div.bar {
+            form action="tree" { label { "Path" input name="path" value=(visit.value("path").unwrap_or("/")); } button { "Go" } }
+            form action="search" role="search" {
+                input type="hidden" name="path" value=(visit.text("path"));
+                label { "Search below" input name="text" type="search" required; } button { "Search" }
+            }
+        }
+    }
+}
+
+/// Why the visitor cannot read a znode.
+pub(super) fn refusal(path: &str, error: &OpError) -> Failure {
+    match error {
+        OpError::NoNode => failure!(NotFound: "There is no znode {}", escaped(path)),
+        OpError::NoAuth => {
+            failure!(Denied: "The ACL of {} does not let you read it", escaped(path))
+        }
+        error => failure!(Other: "{}: {error}", escaped(path)),
+    }
+}
+
+pub(super) fn children(
+    visit: &Visit,
+    server: &Services,
+    state: &State,
+    (path, after): (&str, &str),
+    limit: i32,
+) -> Result<Page, OpError> {
+    let page = GetChildrenAfter {
+        path: path.to_owned(),
+        after: after.to_owned(),
+        limit,
+        watch: false,
+    };
+    match visit.read(
+        server,
+        state,
+        &Query::Extended(ExtendedRead::GetChildrenAfter(page)),
+    )? {
+        Response::Page(page) => Ok(*page),
+        _ => Err(OpError::BadArguments),
+    }
+}
+
+/// The data and the stat of a znode.
+pub(super) fn contents(
+    visit: &Visit,
+    server: &Services,
+    state: &State,
+    path: &str,
+) -> Result<(Vec<u8>, Stat), OpError> {
+    match visit.read(
+        server,
+        state,
+        &Query::GetData {
+            path: path.to_owned(),
+        },
+    )? {
+        Response::Data { data, stat } => Ok((data.unwrap_or_default().into_owned(), stat)),
+        _ => Err(OpError::BadArguments),
+    }
+}
+
+pub(super) async fn znode(visit: &Visit) -> Shown {
+    let (server, path, after) = (visit.may_read()?, visit.path()?, visit.text("after"));
+    let read = server.replica.inspect(|state| {
+        let (data, _) = contents(visit, &server, state, path)?;
+        let page = children(visit, &server, state, (path, after), CHILDREN_SHOWN)?;
+        let stat_of = |name: &String| match visit.read(
+            &server,
+            state,
+            &Query::Exists {
+                path: below(path, name),
+            },
+        ) {
+            Ok(Response::Stat(stat)) => Some(stat),
+            _ => None,
+        };
+        let stats: Vec<_> = page.names.iter().map(stat_of).collect();
+        let acl = match visit.read(
+            &server,
+            state,
+            &Query::GetAcl {
+                path: path.to_owned(),
+            },
+        )? {
+            Response::Acl { acl, .. } => acl,
+            _ => Vec::new(),
+        };
+        Ok((data, page, stats, acl))
+    });
+    let (data, page, stats, acl) = read.map_err(|error| refusal(path, &error))?;
+    let reports = server.consensus.reports(&[], Some(path)).await;
+    let watchers = reports.iter().flat_map(|(id, report)| {
+        report
+            .iter()
+            .flat_map(|it| &it.watchers)
+            .map(move |it| (id, it))
+    });
+    let watchers = watchers.filter_map(|(id, (session, kind))| {
+        let kind = [
+            "children, once",
+            "data, once",
+            "",
+            "persistent",
+            "recursive",
+        ]
+        .get(usize::try_from(kind - 1).ok()?)?;
+        Some([
+            session_link(SessionId::new(*session)?),
+            said(kind),
+            said(id.max(&1)),
+        ])
+    });
+    let rows = page.names.iter().zip(&stats).map(|(name, stat)| {
+        [
+            znode_link(&below(path, name), name),
+            said(stat.map_or("not readable", |it| {
+                if it.ephemeral_owner == 0 {
+                    "persistent"
+                } else {
+                    "ephemeral"
+                }
+            })),
+            maybe(stat.map(|it| count(it.num_children))),
+            maybe(stat.map(|it| bytes(it.data_length.unsigned_abs().into()))),
+            maybe(stat.filter(|it| it.mtime > 0).map(|it| moment(it.mtime))),
+        ]
+    });
+    let (here, stat) = ([("path", path)], page.stat);
+    let lock = page.names.first().map(|name| below(path, name));
+    Ok(html! {
+        h1.path { (crumbs(path)) }
+        p.actions {
+            (action("create", "New child", &here)) (action("edit", "Edit", &here))
+            @if path != "/" { (action("delete", "Delete", &here)) }
+            a.button href=(link("export", &here)) { "Export" } (action("import", "Import", &here))
+            a.button href=(link("changes", &here)) { "Changes" }
+            @if let Some(lock) = lock.as_deref().and_then(directory_of) { a.button href=(link("lock", &[("path", lock)])) { "Who holds it" } }
+        }
+        div.halves {
+            section {
+                h2 { "Children (" (count(stat.num_children)) ")" }
+                (table(["Name", "Kind", "Children", "Data", "Written"], rows, "None."))
+                p.actions {
+                    @if !after.is_empty() { a.button href=(link("tree", &here)) { "First" } }
+                    @if let Some(last) = page.names.last().filter(|_| page.more) {
+                        a.button href=(link("tree", &[("path", path), ("after", last)])) { "Next " (CHILDREN_SHOWN) }
+                    }
+                }
+            }
+            section {
+                h2 { "Data (" (bytes(data.len() as u64)) ")" }
+                @if data.is_empty() { p.none { "None." } } @else { (data::shown(path, &data, visit.text("as"))) }
+                h2 { "Stat" }
+                (in_words(&stat))
+                h2 { "Who may" }
+                (table(["Who", "May"], acl.iter().take(100).map(entry), "Everybody."))
+                h2 { "Watches" }
+                (table(["Session", "Of", "Server"], watchers, "None on this very path."))
+            }
+        }
+    })
+}
+
+fn crumbs(path: &str) -> Markup {
+    let ends = path
+        .match_indices('/')
+        .map(|(at, _)| at)
+        .skip(1)
+        .chain([path.len()]);
+    html! {
+        (znode_link("/", "/"))
+        @for (number, end) in ends.filter(|_| path != "/").enumerate().take(64) {
+            @if number > 0 { "/" }
+            (znode_link(&path[..end], path[..end].rsplit('/').next().unwrap_or_default()))
+        }
+    }
+}
+
+fn in_words(stat: &Stat) -> Markup {
+    html! {
+        dl.facts {
+            dt { "Lives" }
+            dd { @match SessionId::new(stat.ephemeral_owner) {
+                Some(owner) => { "as long as session " (session_link(owner)) },
+                None => "beyond any session",
+            } }
+            @if stat.ctime > 0 { dt { "Created" } dd { (moment(stat.ctime)) ", zxid " (format!("{:#x}", stat.czxid.0)) } }
+            @if stat.mtime > 0 { dt { "Written" } dd { (moment(stat.mtime)) ", zxid " (format!("{:#x}", stat.mzxid.0)) } }
+            dt { "Version" } dd { (stat.version) " of the data, " (stat.aversion) " of the ACL" }
+            @if stat.cversion > 0 { dt { "Children" } dd { "came or went " (count(stat.cversion)) " times, last at zxid " (format!("{:#x}", stat.pzxid.0)) } }
+        }
+    }
+}
+
+fn entry(entry: &AclEntry) -> [Markup; 2] {
+    let perms = [
+        (Perms::READ, "read"),
+        (Perms::WRITE, "write"),
+        (Perms::CREATE, "create"),
+        (Perms::DELETE, "delete"),
+        (Perms::ADMIN, "administer"),
+    ];
+    let perms: Vec<_> = perms
+        .iter()
+        .filter(|(perm, _)| entry.perms.intersects(*perm))
+        .map(|(_, word)| *word)
+        .collect();
+    let who = match entry.grantee() {
+        ("world", _) => "everybody".to_owned(),
+        // A hash is nothing for a screen.
+        ("digest", id) => format!("digest:{}", id.split(':').next().unwrap_or_default()),
+        (scheme, id) => format!("{scheme}:{id}"),
+    };
+    [
+        html! { (foreign(&who)) @if entry.is_inherited() { " (inherited below)" } },
+        said(perms.join(", ")),
+    ]
+}

@@ -1,0 +1,249 @@
+//! One request of a browser: who asks, for what, and what that one may see.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode, header};
+use quorate_client::environment::{Connection, Connector, Pending};
+use quorate_client::{Host, OnExpiry, SessionId};
+use quorate_protocol::{Id, Response, ZnodePath};
+use quorate_server::admin::handle::AdminHandle;
+use quorate_server::admin::http::Peer;
+use quorate_server::serving::services::Services;
+use quorate_state::{OpError, Query, Reader, State};
+use tokio::sync::OnceCell;
+
+use super::Console;
+use super::login::Login;
+use crate::online::verb::*;
+
+/// How long a view waits for its session.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+pub(super) struct Visit {
+    pub(super) console: Arc<Console>,
+    pub(super) peer: Peer,
+    /// Of the query, and of the form that is sent.
+    values: BTreeMap<String, String>,
+    /// As the browser has sent it, whether it counts or not.
+    pub(super) cookie: Option<String>,
+    pub(super) login: Option<Login>,
+    pub(super) is_from_another_site: bool,
+    is_nearby: bool,
+    identities: Vec<Id>,
+    client: OnceCell<Client>,
+}
+
+impl FromRequestParts<Arc<Console>> for Visit {
+    type Rejection = StatusCode;
+
+    async fn from_request_parts(
+        parts: &mut Parts,
+        console: &Arc<Console>,
+    ) -> Result<Self, StatusCode> {
+        let peer: &Peer = parts
+            .extensions
+            .get()
+            .ok_or(StatusCode::INTERNAL_SERVER_ERROR)?;
+        let cookies = parts
+            .headers
+            .get_all(header::COOKIE)
+            .iter()
+            .filter_map(|it| it.to_str().ok());
+        let mut cookies = cookies
+            .flat_map(|it| it.split(';'))
+            .filter_map(|it| it.trim().split_once('='));
+        let cookie = cookies.find(|(name, value)| *name == console.cookie && !value.is_empty());
+        let cookie = cookie.map(|(_, value)| value.to_owned());
+        let login = cookie
+            .as_ref()
+            .and_then(|cookie| console.logins.find(cookie));
+        let proved = login
+            .as_ref()
+            .and_then(|it| console.handle.identities(peer, &it.authorization));
+        let site = parts.headers.get("sec-fetch-site");
+        let mut visit = Self {
+            console: Arc::clone(console),
+            peer: peer.clone(),
+            values: BTreeMap::new(),
+            cookie,
+            login: login.filter(|_| proved.is_some()),
+            is_from_another_site: site.is_some_and(|site| site != "same-origin" && site != "none"),
+            is_nearby: is_nearby(peer.address, &parts.headers),
+            identities: proved
+                .into_iter()
+                .flatten()
+                .chain([Id::ip(peer.address.ip())])
+                .collect(),
+            client: OnceCell::new(),
+        };
+        visit.add_values(parts.uri.query().unwrap_or_default().as_bytes());
+        Ok(visit)
+    }
+}
+
+/// A proxy on this machine speaks for others, and so does a page whose name has been made to lead here.
+fn is_nearby(peer: SocketAddr, headers: &HeaderMap) -> bool {
+    let host = headers
+        .get(header::HOST)
+        .and_then(|host| host.to_str().ok())
+        .unwrap_or_default();
+    let name = host
+        .rsplit_once(':')
+        .filter(|(_, port)| !port.ends_with(']'))
+        .map_or(host, |(name, _)| name);
+    let address = name.trim_matches(['[', ']']).parse::<IpAddr>();
+    let is_passed_on = ["forwarded", "x-forwarded-for", "x-real-ip", "via"]
+        .iter()
+        .any(|it| headers.contains_key(*it));
+    peer.ip().is_loopback()
+        && !is_passed_on
+        && (name == "localhost" || address.is_ok_and(|it| it.is_loopback()))
+}
+
+impl Visit {
+    pub(super) fn add_values(&mut self, encoded: &[u8]) {
+        self.values
+            .extend(form_urlencoded::parse(encoded).into_owned());
+    }
+
+    pub(super) fn value(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(String::as_str)
+    }
+
+    /// Empty if there is none.
+    pub(super) fn text(&self, name: &str) -> &str {
+        self.value(name).unwrap_or_default()
+    }
+
+    /// The znode that it is about, as people type it; the root by default.
+    pub(super) fn path(&self) -> Result<&str, Failure> {
+        let path = match self.text("path").trim_end_matches('/') {
+            "" => "/",
+            path => path,
+        };
+        ZnodePath::check(path)
+            .map_err(|error| failure!(Usage: "{} is no path: {error}", escaped(path)))?;
+        Ok(path)
+    }
+
+    pub(super) fn server(&self) -> Result<Arc<Services>, Failure> {
+        let server = self.console.handle.services();
+        server.map_err(|why| failure!(Unavailable: "This server has nothing to show: {why}"))
+    }
+
+    pub(super) fn has_lost_its_login(&self) -> bool {
+        let is_valid = |cookie: &String| {
+            let login = self.console.logins.find(cookie);
+            login.is_some_and(|it| {
+                self.console
+                    .handle
+                    .identities(&self.peer, &it.authorization)
+                    .is_some()
+            })
+        };
+        self.login.is_some() && !self.cookie.as_ref().is_some_and(is_valid)
+    }
+
+    /// Without a login the tree is only for who could read it at the client port as well.
+    pub(super) fn may_read(&self) -> Result<Arc<Services>, Failure> {
+        let server = self.server()?;
+        let is_open = !server.config.tls.secure_clients_only && server.authentication.lets_in(&[]);
+        match self.login.is_some() || self.is_nearby && is_open {
+            true => Ok(server),
+            false => Err(failure!(Denied: "This takes a login")),
+        }
+    }
+
+    /// Answers a read as for a client with the visitor's identities. Only after [`Self::may_read`].
+    pub(super) fn read<'a>(
+        &self,
+        server: &Services,
+        state: &'a State,
+        query: &Query,
+    ) -> Result<Response<'a>, OpError> {
+        let reader = Reader {
+            identities: &self.identities,
+            session: SessionId::new(-1).expect("it is not 0"),
+            skip_acl: server.config.skip_acl,
+        };
+        state.read(query, &reader)
+    }
+
+    /// A session with the visitor's identities, which ends with the visit.
+    pub(super) async fn client(&self) -> Result<&Client, Failure> {
+        let server = self.may_read()?;
+        let mut identities = self.identities.clone();
+        // An administrator is let in whatever is asked of clients, as one whom no ACL can name.
+        let required = server.config.authentication.required_schemes.first();
+        identities.extend(required.map(|scheme| Id::new(&**scheme, "")));
+        let (handle, peer) = (self.console.handle.clone(), self.peer.address);
+        let builder = Client::builder("127.0.0.1:2181").connector(Inside {
+            handle,
+            peer,
+            identities,
+        });
+        let builder = builder
+            .connect_timeout(PATIENCE)
+            .on_expiry(OnExpiry::NewSession);
+        let client = match self.client.get_or_try_init(|| builder.connect()).await {
+            Ok(client) => Some(client).filter(|client| client.states().current().is_connected()),
+            Err(_) => None,
+        };
+        client.ok_or_else(|| {
+            failure!(Unavailable: "This takes a session, and this server gives none just now: it has no majority, is \
+                drained, or has too many connections")
+        })
+    }
+}
+
+/// Connects to the server that this is a part of.
+#[derive(Debug)]
+struct Inside {
+    handle: AdminHandle,
+    peer: SocketAddr,
+    identities: Vec<Id>,
+}
+
+impl Connector for Inside {
+    fn connect<'a>(&'a self, _: &'a Host, _: SocketAddr) -> Pending<'a, Box<dyn Connection>> {
+        Box::pin(async {
+            let server = self.handle.services().map_err(io::Error::other)?;
+            Ok(
+                Box::new(server.inside.connect(self.peer, self.identities.clone())?)
+                    as Box<dyn Connection>,
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nearby_is_who_is_on_this_machine_and_speaks_for_nobody_else() {
+        for (peer, host, more, expected) in [
+            ("127.0.0.1:1", "localhost:8080", "accept", true),
+            ("[::1]:1", "[::1]:8080", "accept", true),
+            ("[::1]:1", "[::1]", "accept", true),
+            ("127.0.0.1:1", "127.0.0.1:8080", "x-forwarded-for", false),
+            ("127.0.0.1:1", "localhost.example:8080", "accept", false),
+            ("192.0.2.1:1", "localhost:8080", "accept", false),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert("host", host.parse().unwrap());
+            headers.insert(more, "x".parse().unwrap());
+            assert_eq!(
+                is_nearby(peer.parse().unwrap(), &headers),
+                expected,
+                "{peer} {host} {more}"
+            );
+        }
+    }
+}
