@@ -78,7 +78,7 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
         create("/lock", b"", 0),
         create("/lock/a__lock__", b"first", 3),
         create("/lock/b__lock__", b"second", 3),
-        create("/closed", b"hidden", 0),
+        create("/closed", b"confidential", 0),
         set_acl("/closed", vec![anns.clone()]),
         set_acl(
             "/",
@@ -96,8 +96,16 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
     assert_has(&markup.head, "default-src 'none'");
     assert!(!markup.body.contains("<i>"), "{}", markup.body);
     assert_eq!(browser.get("tree?path=/closed").status, 403);
-    assert_has(&browser.get("search?text=hidden&data").body, "0 found");
-    assert!(!browser.get("changes?kind=changed").body.contains("hidden"));
+    assert_has(
+        &browser.get("search?text=confidential&data").body,
+        "0 found",
+    );
+    assert!(
+        !browser
+            .get("changes?kind=changed")
+            .body
+            .contains("confidential")
+    );
     for action in ["act?do=delete&path=/lock", "export"] {
         assert_has(&browser.get(action).head, "location: login?next=");
     }
@@ -121,7 +129,7 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
     assert!(!browser.get("sessions").body.contains("digest:ann"));
     assert_eq!(browser.post("login", "user=bob&password=any").status, 403);
     browser.log_in("user=ann&password=secret");
-    assert_has(&browser.get("tree?path=/closed").body, "hidden");
+    assert_has(&browser.get("tree?path=/closed").body, "confidential");
     assert_eq!(
         browser
             .post("act?do=edit&path=/closed", "token=&version=0&data=x")

@@ -1,21 +1,21 @@
 """A login where nobody can log in: it ends, and others are served."""
 
-import threading
+import queue
 
 from kazoo.client import KazooClient, KazooState
 
-from script import DIRECT, await_event, close, connect, step
+from script import DIRECT, LIMIT, close, connect, step
 
 
 def log_in():
     client = KazooClient(DIRECT, sasl_options={"mechanism": "DIGEST-MD5", "username": "alice", "password": "guess"})
-    ended = threading.Event()
-    client.add_listener(lambda state: ended.set() if state == KazooState.LOST else None)
+    asked = queue.Queue()
+    # A moment later kazoo has forgotten why its connection is closed.
+    client.add_listener(lambda state: asked.put(client.get_async("/")) if state == KazooState.LOST else None)
     # `start` calls it a timeout if the refusal comes before it has looked.
     client.start_async()
     try:
-        await_event(ended, "the refusal")
-        client.get("/")
+        asked.get(timeout=LIMIT).get()
     finally:
         close(client)
 
