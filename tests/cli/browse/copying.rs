@@ -200,3 +200,28 @@ fn a_copy_lets_in_nobody_whom_the_original_has_taken_an_inherited_right_from() {
             .map_or(Ok(()), |it| Err(it.stdout))
     });
 }
+
+#[test]
+fn a_mirror_deletes_neither_what_it_was_not_told_to_nor_all_for_a_source_that_has_vanished() {
+    let forgetful = Settings::default().with("quorate.historyBytes", "0");
+    let source = Server::start(Product::Quorate, &forgetful).unwrap();
+    let standby = Server::start(Product::Quorate, &Settings::default()).unwrap();
+    plant(&source, "/app/a");
+    let target = plant(&standby, "/theirs");
+    let to = format!("--to-server {} --follow", standby.address());
+    assert_has(
+        &refused(&source, &*format!("cp /app / {to}"), 7),
+        "--overwrite",
+    );
+
+    let proxy = quorate_tests::proxy::Proxy::start(source.address()).unwrap();
+    let line = format!("cp /app /app {to} --from-server {}", proxy.address());
+    let mut mirror = Running::start(&source, &*line);
+    assert_begins(&mirror.line(), "2 znodes created");
+    proxy.hold();
+    said(&source, "rm -r --yes /app");
+    proxy.release();
+    let (code, complaint) = mirror.end();
+    assert_eq!(code, Some(1), "{complaint}");
+    assert_eq!(target.children("/app").unwrap().0, ["a"]);
+}

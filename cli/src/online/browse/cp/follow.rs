@@ -108,9 +108,13 @@ impl Mirror<'_> {
         let source = &self.sessions.from;
         let mut events = source.watch(self.from).recursive().buffer(BUFFER).await?;
         source.sync("/").await?;
-        self.prune().await?;
         if source.exists(self.from).await?.is_some() {
+            self.prune().await?;
             copy(cli, given, self.sessions, self.from, self.to).await?;
+        } else if self.sessions.to.exists(self.to).await?.is_some() {
+            // Its servers may have lost their data, and then the mirror is all that is left.
+            bail!(Other: "{} is gone, and nobody saw it deleted: {} is left as it is",
+                escaped(self.from), escaped(self.to));
         }
         loop {
             let first = events.next().await.or_fail(Exit::Denied)?;

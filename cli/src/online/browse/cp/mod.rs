@@ -105,6 +105,8 @@ async fn refuse(given: &Cp, sessions: &Sessions, from: &str, to: &str) -> Result
     }
     if !given.overwrite && !given.missing {
         let children = match to {
+            // A mirror deletes whatever else is there.
+            "/" if given.follow => target.children(to).await?.0,
             "/" => source.children(from).await?.0,
             _ => Vec::new(),
         };
