@@ -90,7 +90,7 @@ fn reachable(address: SocketAddr) -> SocketAddr {
 }
 
 /// In a time that does not tell how much of it is right.
-fn is_same(known: &[u8], shown: &[u8]) -> bool {
+pub fn is_same(known: &[u8], shown: &[u8]) -> bool {
     let differences = known.iter().zip(shown).fold(0, |all, (a, b)| all | (a ^ b));
     known.len() == shown.len() && differences == 0
 }

@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 
 use quorate_protocol::ZnodePath;
+use quorate_server::admin::access::is_same;
 
 use super::login::{self, Login};
 use super::page::{self, count, foreign, link};
@@ -235,7 +236,9 @@ pub(super) async fn act(mut visit: Visit, request: Request) -> Response {
         .await;
     };
     visit.add_values(&sent);
-    if visit.is_from_another_site || !login::is_same(&login.token, visit.text("token")) {
+    if visit.is_from_another_site
+        || !is_same(login.token.as_bytes(), visit.text("token").as_bytes())
+    {
         return (
             StatusCode::FORBIDDEN,
             "The form is of another site, or of an earlier login: open it again.",

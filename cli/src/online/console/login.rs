@@ -8,7 +8,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use parking_lot::Mutex;
-use quorate_server::admin::access::{ACCESS_FILE, LOCAL_SCHEME};
+use quorate_server::admin::access::{ACCESS_FILE, LOCAL_SCHEME, is_same};
 use quorate_server::system::random::{Randomness as _, SystemRandomness};
 
 use super::page;
@@ -36,22 +36,13 @@ impl Logins {
         let mut all = self.0.lock();
         all.retain(|login| login.begun.elapsed() < LIFETIME);
         all.iter()
-            .find(|login| is_same(&login.cookie, cookie))
+            .find(|login| is_same(login.cookie.as_bytes(), cookie.as_bytes()))
             .cloned()
     }
 
     pub(super) fn end(&self, login: &Login) {
         self.0.lock().retain(|other| other.cookie != login.cookie);
     }
-}
-
-/// In a time that does not tell how much of it is right.
-pub(super) fn is_same(known: &str, shown: &str) -> bool {
-    let differences = known
-        .bytes()
-        .zip(shown.bytes())
-        .fold(0, |all, (a, b)| all | (a ^ b));
-    known.len() == shown.len() && differences == 0
 }
 
 fn secret() -> String {
