@@ -1,8 +1,8 @@
 //! Tells systemd how the server is: ready, reloading, stopping, and that it moves (`sd_notify(3)`).
 //!
-//! Where nobody has asked for it, by `NOTIFY_SOCKET` and `WATCHDOG_USEC`, nothing happens. The server never waits for
-//! systemd: a thread sends, and waits while systemd's queue is full. What has changed meanwhile is told instead of what
-//! was, so systemd ends with how the server is.
+//! Where nobody has asked for it, by `NOTIFY_SOCKET` and `WATCHDOG_USEC`, nothing happens. A server that runs never
+//! waits for systemd: a thread sends, and waits while systemd's queue is full. What has changed meanwhile is told
+//! instead of what was, so systemd ends with how the server is.
 
 use std::convert::Infallible;
 use std::ffi::OsStr;
@@ -29,7 +29,11 @@ const WATCHDOG_PROCESS_VARIABLE: &str = "WATCHDOG_PID";
 const SIGNS_PER_INTERVAL: u32 = 3;
 /// How long to wait for a socket that is not there: systemd may just be replaced by a newer one.
 const RETRY: Duration = Duration::from_secs(1);
+/// How long a process that ends waits for its last message to be sent.
+const PATIENCE: Duration = Duration::from_secs(5);
 
+/// `None` where nobody wants to know.
+static OUTBOX: OnceLock<Option<&'static Outbox>> = OnceLock::new();
 /// Before that, a reload must not be taken for the end of the start.
 static IS_READY: AtomicBool = AtomicBool::new(false);
 
@@ -65,9 +69,21 @@ pub(crate) fn stopping() {
         *unsent = Unsent {
             state: Some("STOPPING=1"),
             status: Some("stopping".to_owned()),
+            is_sending: unsent.is_sending,
             ..Unsent::default()
         };
     });
+}
+
+/// Waits until all is told: the thread that sends ends with the process.
+pub(crate) fn flush() {
+    if let Some(Some(outbox)) = OUTBOX.get() {
+        let is_left = |unsent: &mut Unsent| *unsent != Unsent::default();
+        let mut unsent = outbox.unsent.lock();
+        outbox
+            .changed
+            .wait_while_for(&mut unsent, is_left, PATIENCE);
+    }
 }
 
 /// Speaks for a server that is not there yet. A new one may have to wait for others that systemd, or
@@ -123,6 +139,8 @@ struct Unsent {
     /// What people read beside the state.
     status: Option<String>,
     moves: bool,
+    /// The thread has taken a message out, and not come back for the next.
+    is_sending: bool,
 }
 
 impl Unsent {
@@ -149,7 +167,6 @@ struct Outbox {
 
 /// Has the thread tell what `change` adds, if anybody wants to know.
 fn tell(change: impl FnOnce(&mut Unsent)) {
-    static OUTBOX: OnceLock<Option<&'static Outbox>> = OnceLock::new();
     let outbox = OUTBOX.get_or_init(|| {
         let address = std::env::var_os(SOCKET_VARIABLE)?;
         let begun = begin(address.as_bytes());
@@ -161,7 +178,7 @@ fn tell(change: impl FnOnce(&mut Unsent)) {
     });
     if let Some(outbox) = outbox {
         change(&mut outbox.unsent.lock());
-        outbox.changed.notify_one();
+        outbox.changed.notify_all();
     }
 }
 
@@ -196,9 +213,12 @@ impl Outbox {
     fn wait(&self) -> String {
         let mut unsent = self.unsent.lock();
         loop {
-            if let Some(message) = unsent.next() {
+            let message = unsent.next();
+            unsent.is_sending = message.is_some();
+            if let Some(message) = message {
                 return message;
             }
+            self.changed.notify_all();
             self.changed.wait(&mut unsent);
         }
     }

@@ -57,6 +57,7 @@ pub(super) fn run_with(
     // A start that was stopped may be reading a long log, or wait for others. It ends with the process: in a
     // runtime that has ended, its timers would panic.
     std::mem::forget(runtime);
+    supervisor::flush();
     ended
 }
 

@@ -11,6 +11,7 @@ use crate::serve::Server;
 
 /// Far longer than anything here takes.
 const PATIENCE: Duration = Duration::from_secs(60);
+const OF_OTHERS: &str = "of other services";
 
 struct Systemd {
     folder: TempDir,
@@ -34,11 +35,18 @@ impl Systemd {
         Server::start_with(&self.folder.path().join("data"), flags, &environment)
     }
 
-    /// The next message that is no sign of life.
+    fn fill_queue(&self) {
+        let others = UnixDatagram::unbound().expect("a socket");
+        others.set_nonblocking(true).expect("a mode");
+        let notify = self.folder.path().join("notify");
+        while others.send_to(OF_OTHERS.as_bytes(), &notify).is_ok() {}
+    }
+
+    /// The server's next message that is no sign of life.
     fn hears(&self) -> String {
         loop {
             let message = self.next();
-            if message != "WATCHDOG=1" {
+            if message != "WATCHDOG=1" && message != OF_OTHERS {
                 return message;
             }
         }
@@ -90,21 +98,15 @@ fn a_server_gives_signs_of_life_for_as_long_as_it_moves() {
 #[test]
 fn systemd_learns_the_state_once_its_queue_has_room_again() {
     let systemd = Systemd::new();
-    let others = UnixDatagram::unbound().expect("a socket");
-    others.set_nonblocking(true).expect("a mode");
-    let notify = systemd.folder.path().join("notify");
-    while others.send_to(b"of other services", &notify).is_ok() {}
+    systemd.fill_queue();
     let mut server = systemd.start(&[]);
     server.says("serving clients");
-    let heard = || loop {
-        let message = systemd.hears();
-        if message != "of other services" {
-            return message;
-        }
-    };
-    assert_eq!(heard(), "READY=1\nSTATUS=serving clients");
+    assert_eq!(systemd.hears(), "READY=1\nSTATUS=serving clients");
+    // Also the last one, which the end of the process must not cut off.
+    systemd.fill_queue();
     server.signal("TERM");
-    assert_eq!(heard(), "STOPPING=1\nSTATUS=stopping");
+    server.says("stopped");
+    assert_eq!(systemd.hears(), "STOPPING=1\nSTATUS=stopping");
     assert_eq!(server.end().code(), Some(0));
 }
 
