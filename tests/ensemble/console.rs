@@ -96,6 +96,9 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
     assert_has(&markup.head, "default-src 'none'");
     assert!(!markup.body.contains("<i>"), "{}", markup.body);
     assert_eq!(browser.get("tree?path=/closed").status, 403);
+    let unknown = browser.get("lokcs");
+    assert_eq!(unknown.status, 404);
+    assert_has(&unknown.body, "<nav");
     assert_has(
         &browser.get("search?text=confidential&data").body,
         "0 found",
@@ -149,7 +152,9 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
         409
     );
     assert_eq!(browser.act("delete&path=/lock", "znodes=2").status, 409);
-    assert_has(&browser.get("export?path=/closed").body, r#""text":"new""#);
+    let exported = browser.get("export?path=/closed");
+    assert_has(&exported.body, r#""text":"new""#);
+    assert_has(&exported.head, "tree-closed.jsonl");
     assert_eq!(
         browser
             .act(&format!("move_leader&to={}", others[1]), "")

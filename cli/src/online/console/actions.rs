@@ -77,12 +77,11 @@ async fn form(visit: &Visit, failure: Option<Failure>) -> Response {
         return to_login("act", &subjects);
     };
     let Some((name, title, _)) = ACTIONS.iter().find(|action| action.0 == visit.text("do")) else {
-        let trouble = page::trouble(&failure!(NotFound: "There is no such action"));
-        return (
-            StatusCode::NOT_FOUND,
-            page::still(visit, "No such action", &trouble),
-        )
-            .into_response();
+        return page::failed(
+            visit,
+            "No such action",
+            &failure!(NotFound: "There is no such action"),
+        );
     };
     let fields = fields(visit, name).await;
     let failure = failure.as_ref().or(fields.as_ref().err());

@@ -36,13 +36,19 @@ pub(super) async fn download(visit: Visit) -> Response {
     };
     lines_of(&visit, &login.authorization)
         .await
-        .unwrap_or_else(|failure| {
-            (
-                page::status_of(&failure),
-                page::still(&visit, "Export", &page::trouble(&failure)),
-            )
-                .into_response()
-        })
+        .unwrap_or_else(|failure| page::failed(&visit, "Export", &failure))
+}
+
+/// Of characters that a header and any file system take.
+fn file_name(top: &str) -> String {
+    let plain = |it: char| if it.is_ascii_alphanumeric() { it } else { '-' };
+    let name: String = top
+        .trim_end_matches('/')
+        .chars()
+        .take(100)
+        .map(plain)
+        .collect();
+    format!("tree{name}.jsonl")
 }
 
 /// It passes over ACLs, as the command `snapshot` does, and is off with that.
@@ -64,6 +70,7 @@ async fn lines_of(visit: &Visit, authorization: &str) -> Result<Response, Failur
         .inspect(|state| state.stat(&top).map(|_| (state.view(), state.last_zxid())));
     let (view, last) =
         taken.ok_or_else(|| failure!(NotFound: "There is no znode {}", escaped(&top)))?;
+    let attachment = format!("attachment; filename=\"{}\"", file_name(&top));
     let (sender, mut chunks) = mpsc::channel(4);
     let transfer = visit.peer.begin_transfer();
     tokio::task::spawn_blocking(move || {
@@ -74,10 +81,7 @@ async fn lines_of(visit: &Visit, authorization: &str) -> Result<Response, Failur
     });
     let headers = [
         (header::CONTENT_TYPE, "application/jsonl"),
-        (
-            header::CONTENT_DISPOSITION,
-            "attachment; filename=\"tree.jsonl\"",
-        ),
+        (header::CONTENT_DISPOSITION, attachment.as_str()),
     ];
     Ok((
         headers,

@@ -135,7 +135,8 @@ pub(crate) fn pages(handle: AdminHandle, config: &Config) -> Router {
                 .layer(DefaultBodyLimit::max(LOGIN_BYTES_MAX)),
         )
         .route("/console/act", get(actions::confirm).post(actions::act))
-        .route("/console/export", get(export::download));
+        .route("/console/export", get(export::download))
+        .route("/console/{unknown}", get(no_such_page));
     for view in VIEWS {
         router = router.route(
             &format!("/console/{}", view.name),
@@ -166,6 +167,14 @@ async fn guard(mut response: Response) -> Response {
             .insert(name, HeaderValue::from_static(value));
     }
     response
+}
+
+async fn no_such_page(visit: Visit) -> Response {
+    page::failed(
+        &visit,
+        "No such page",
+        &failure!(NotFound: "There is no such page: the menu has all views"),
+    )
 }
 
 async fn show(view: &'static View, visit: Visit) -> Response {

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::time::SystemTime;
 
 use axum::http::StatusCode;
-use axum::response::Html;
+use axum::response::{Html, IntoResponse as _, Response};
 use maud::{DOCTYPE, Markup, html};
 use quorate_client::SessionId;
 
@@ -31,6 +31,11 @@ pub(super) fn of_view(visit: &Visit, view: &View, body: &Markup) -> Html<String>
 /// A page that is no view.
 pub(super) fn still(visit: &Visit, title: &str, main: &Markup) -> Html<String> {
     whole(visit, title, None, main)
+}
+
+/// A page that says what went wrong.
+pub(super) fn failed(visit: &Visit, title: &str, failure: &Failure) -> Response {
+    (status_of(failure), still(visit, title, &trouble(failure))).into_response()
 }
 
 fn whole(visit: &Visit, title: &str, view: Option<&View>, main: &Markup) -> Html<String> {
