@@ -158,8 +158,9 @@ pub(super) fn acl(entries: &[AclEntry]) -> String {
     let entry = |entry: &AclEntry| {
         let scheme = entry.scheme.as_deref().unwrap_or_default();
         let id = entry.id.as_deref().unwrap_or_default();
-        let id = match (scheme, id.split_once(':')) {
-            ("digest", Some((user, _))) => format!("{user}:x"),
+        let (kind, whom) = entry.grantee();
+        let id = match (kind, whom.split_once(':')) {
+            ("digest", Some((_, hash))) => format!("{}x", &id[..id.len() - hash.len()]),
             _ => id.to_owned(),
         };
         let perms = LETTERS.iter().filter(|(bit, _)| entry.perms.0 & bit != 0);

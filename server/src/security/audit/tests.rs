@@ -54,6 +54,7 @@ fn a_record_is_one_line_with_zookeepers_fields_and_no_secret() {
         znode: Some("/a\n\"b\"".to_owned()),
         acl: Some(record::acl(&[
             AclEntry::new(Perms::ALL, "digest", "eve:HASH"),
+            AclEntry::new(Perms::READ, "digest", "ann:HASH").inherited(),
             AclEntry::new(Perms::READ, "world", "anyone"),
         ])),
         result: Outcome::Failure,
@@ -67,7 +68,7 @@ fn a_record_is_one_line_with_zookeepers_fields_and_no_secret() {
         String::from_utf8(line).unwrap(),
         "{\"time\":\"2026-12-20T10:08:38.123Z\",\"session\":\"0x100000000\",\"user\":\"10.0.0.7,bob\",\
          \"ip\":\"10.0.0.7\",\"operation\":\"setAcl\",\"znode\":\"/a\\n\\\"b\\\"\",\
-         \"acl\":\"digest:eve:x:cdrwa,world:anyone:r\",\"result\":\"failure\",\"error\":\"NoAuth\",\
+         \"acl\":\"digest:eve:x:cdrwa,inherit:digest:ann:x:r,world:anyone:r\",\"result\":\"failure\",\"error\":\"NoAuth\",\
          \"zxid\":\"0x20000000a\"}\n"
     );
 }
