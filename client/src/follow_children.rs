@@ -42,11 +42,19 @@ pub struct FollowedChildren {
     path: String,
     names: BTreeSet<String>,
     /// Of many names: the changes after this write are read, instead of all of them again.
-    since: Option<Zxid>,
+    since: Option<Since>,
     /// Fires when the names have to be read again; `None`: now.
     watcher: Option<Watcher>,
     /// The session of the last read is over: the next read is for the one after it, if there is one.
     is_lost: bool,
+}
+
+/// The history leaves out what its reader was not to hear of, so it is only of use while the ACL stays.
+#[derive(Clone, Copy, Debug)]
+struct Since {
+    zxid: Zxid,
+    /// `czxid` and `aversion` of the parent.
+    acl: (Zxid, i32),
 }
 
 /// Begins to follow. See [`Client::follow_children`].
@@ -132,8 +140,9 @@ impl FollowedChildren {
     async fn refresh(&mut self) -> Result<ChildrenChange, Error> {
         if let Some(since) = self.since {
             match self.catch_up(since).await {
-                Err(Error::Refused { .. }) => {}
-                caught_up => return caught_up,
+                Ok(None) | Err(Error::Refused { .. }) => {}
+                Ok(Some(change)) => return Ok(change),
+                Err(error) => return Err(error),
             }
         }
         let (names, watcher, since) = read(&self.client, &self.path).await?;
@@ -145,14 +154,17 @@ impl FollowedChildren {
         Ok(change)
     }
 
-    /// Reads only who has come and gone.
-    async fn catch_up(&mut self, mut since: Zxid) -> Result<ChildrenChange, Error> {
+    /// Reads only who has come and gone, if the history tells.
+    async fn catch_up(&mut self, mut since: Since) -> Result<Option<ChildrenChange>, Error> {
         let watch = self.client.children_after(&self.path, "").limit(0).watch();
-        let (_, watcher) = watch.await?;
+        let (page, watcher) = watch.await?;
+        if (page.stat.czxid, page.stat.aversion) != since.acl {
+            return Ok(None);
+        }
         let (mut is_there, mut more) = (BTreeMap::new(), true);
         while more {
-            let history = self.client.changes(&self.path, since).await?;
-            (since, more) = (history.up_to, history.more);
+            let history = self.client.changes(&self.path, since.zxid).await?;
+            (since.zxid, more) = (history.up_to, history.more);
             for (event, _) in history.changes {
                 if let Some((_, name)) = event
                     .path
@@ -172,12 +184,12 @@ impl FollowedChildren {
             }
         }
         (self.watcher, self.since) = (Some(watcher), Some(since));
-        Ok(change)
+        Ok(Some(change))
     }
 }
 
 /// The names, a watch for their changes, and where they are many the write to ask for those from.
-type Read = (BTreeSet<String>, Watcher, Option<Zxid>);
+type Read = (BTreeSet<String>, Watcher, Option<Since>);
 
 async fn read(client: &Client, path: &str) -> Result<Read, Error> {
     loop {
@@ -195,8 +207,11 @@ async fn list(client: &Client, path: &str) -> Result<Read, Error> {
     match client.children_after(path, "").watch().await {
         Ok((page, watcher)) if !page.more => Ok((page.names.into_iter().collect(), watcher, None)),
         // What changes while the pages are read fires the watch, and is put right then.
-        Ok((_, watcher)) => {
-            let since = client.last_zxid();
+        Ok((page, watcher)) => {
+            let since = Since {
+                zxid: client.last_zxid(),
+                acl: (page.stat.czxid, page.stat.aversion),
+            };
             let names = client.children_in_pages(path).rest().await?;
             Ok((names.into_iter().collect(), watcher, Some(since)))
         }

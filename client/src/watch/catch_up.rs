@@ -31,6 +31,8 @@ pub(crate) struct CatchUp {
     pub(crate) floor: Zxid,
     /// All events up to this write have come from the history.
     replayed: Zxid,
+    /// Whether the last gap was filled. What one-shot watches have missed comes without a zxid, and was told then.
+    has_filled: bool,
     /// The write of the last event, and how many of its events were told.
     last: (Zxid, usize),
     ready: VecDeque<Event>,
@@ -56,6 +58,7 @@ impl CatchUp {
             wait_limit,
             floor: Zxid::ZERO,
             replayed: Zxid::ZERO,
+            has_filled: false,
             last: (Zxid::ZERO, 0),
             ready: VecDeque::new(),
             asking: None,
@@ -85,7 +88,10 @@ impl CatchUp {
                 continue;
             }
             match ready!(queue.poll(context))? {
-                Item::Event(event) if event.zxid.is_some_and(|zxid| zxid <= self.replayed) => {}
+                Item::Event(event)
+                    if event
+                        .zxid
+                        .map_or(self.has_filled, |zxid| zxid <= self.replayed) => {}
                 Item::Event(event) => {
                     self.last = match event.zxid {
                         Some(zxid) if zxid == self.last.0 => (zxid, self.last.1 + 1),
@@ -96,6 +102,7 @@ impl CatchUp {
                 // The next session may be one of another history, such as a backup that was restored.
                 gap @ Item::Gap(_) if queue.take_lost_session() => {
                     (self.floor, self.replayed, self.last) = Default::default();
+                    self.has_filled = false;
                     return Poll::Ready(Ok(gap));
                 }
                 Item::Gap(gap) => {
@@ -121,6 +128,7 @@ impl CatchUp {
     }
 
     fn ask(&mut self, since: Zxid) {
+        self.has_filled = false;
         let request = Request::ExtendedRead(ExtendedRead::GetChanges(GetChanges {
             path: self.watcher.path.to_string(),
             since,
@@ -158,7 +166,7 @@ impl CatchUp {
             .filter_map(|(_, change)| self.event_of(change))
             .collect();
         self.ready.extend(events);
-        self.replayed = answer.up_to;
+        (self.replayed, self.has_filled) = (answer.up_to, true);
         if answer.more {
             self.ask(answer.up_to);
         }
