@@ -237,6 +237,14 @@ impl Consensus {
         self.proposals.push(connection, sequence, command);
     }
 
+    /// The same for a command of the key-value store, which is not sent, or sent again, once `caller` is dropped.
+    pub(crate) fn propose_for(&self, caller: &Arc<()>, sequence: u64, command: Bytes) {
+        self.metrics.proposals.fetch_add(1, Relaxed);
+        let (caller, connection) = (Arc::downgrade(caller), self.run().kv_connection());
+        self.proposals
+            .push_for(Some(caller), connection, sequence, command);
+    }
+
     /// Proposes a decision that this server made as the leader of `term`. It gets into the log in
     /// that term or never, and `on_rejection` is told if never.
     ///

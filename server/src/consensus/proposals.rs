@@ -13,11 +13,14 @@
 //! Then the rest is sent again, in order, and clients notice only a pause. As a second line of
 //! defence the state ignores a command that is not the next one of its connection.
 //!
+//! A write of etcd's API has no session that would end. It is sent only while its caller waits: one who was told of a
+//! timeout goes on at another server, and the old write would undo what it has done since, such as taking a lock.
+//!
 //! The number and size of the writes are bounded by [`ProposalBudget`]. Room is given back here,
 //! when a write is applied.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -59,6 +62,8 @@ struct Pending {
     connection: u64,
     sequence: u64,
     command: Bytes,
+    /// Lives while the caller waits, if the write is for no longer.
+    caller: Option<Weak<()>>,
 }
 
 /// The next step of the forwarding task.
@@ -83,11 +88,23 @@ impl Proposals {
 
     /// Adds a command that has been admitted. Those of one connection must come in their order.
     pub fn push(&self, connection: u64, sequence: u64, command: Bytes) {
+        self.push_for(None, connection, sequence, command);
+    }
+
+    /// The same, of one that is not to be sent once its `caller` is gone.
+    pub(crate) fn push_for(
+        &self,
+        caller: Option<Weak<()>>,
+        connection: u64,
+        sequence: u64,
+        command: Bytes,
+    ) {
         let mut inner = self.inner.lock();
         inner.pending.push_back(Pending {
             connection,
             sequence,
             command,
+            caller,
         });
         // If others wait before it, the task knows already.
         let is_first = inner.pending.len() == inner.sent + 1;
@@ -191,16 +208,29 @@ impl Proposals {
         if !inner.settled {
             return Next::Wait;
         }
-        let mut batch = Vec::new();
-        let mut bytes = 0;
-        for pending in inner.pending.range(inner.sent..) {
+        let (mut batch, mut given_up) = (Vec::new(), Vec::new());
+        let (mut next, mut bytes) = (inner.sent, 0);
+        while let Some(pending) = inner.pending.get(next) {
+            if pending
+                .caller
+                .as_ref()
+                .is_some_and(|caller| caller.strong_count() == 0)
+            {
+                given_up.extend(inner.pending.remove(next));
+                continue;
+            }
             bytes += pending.command.len();
             if bytes > BATCH_BYTES_MAX && !batch.is_empty() {
                 break;
             }
             batch.push(pending.command.clone());
+            next += 1;
         }
-        inner.sent += batch.len();
+        inner.sent = next;
+        drop(inner);
+        if !given_up.is_empty() {
+            self.release(given_up);
+        }
         if batch.is_empty() {
             Next::Wait
         } else {
@@ -340,6 +370,30 @@ mod tests {
         proposals.on_marker(2);
         let expected = vec![command(1, 0), command(2, 0)];
         assert_eq!(proposals.next(), Next::Send(expected));
+    }
+
+    #[test]
+    fn a_write_whose_caller_has_gone_is_not_sent_again() {
+        let (proposals, budget) = proposals();
+        let [gone, waiting] = [0, 1].map(|sequence| {
+            let caller = Arc::new(());
+            assert!(Admission::default().take(&budget, 2));
+            proposals.push_for(
+                Some(Arc::downgrade(&caller)),
+                1,
+                sequence,
+                command(1, sequence),
+            );
+            caller
+        });
+        proposals.begin_epoch();
+        assert!(matches!(proposals.next(), Next::Send(batch) if batch.len() == 2));
+        drop(gone);
+        proposals.begin_epoch();
+        proposals.on_marker(2);
+        assert_eq!(proposals.next(), Next::Send(vec![command(1, 1)]));
+        assert_eq!(budget.outstanding(), 1);
+        drop(waiting);
     }
 
     #[test]

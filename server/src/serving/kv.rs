@@ -93,7 +93,7 @@ impl Services {
     /// [`KvError`].
     pub async fn write_kv(&self, caller: Caller, request: Request) -> Result<Answer, KvError> {
         let write = async {
-            self.until_kv_is_served().await?;
+            self.inspect_kv(|_| ())?;
             self.propose_kv(caller, request).await
         };
         let written = timeout(PATIENCE, write)
@@ -112,7 +112,8 @@ impl Services {
     /// [`KvError`].
     pub async fn catch_up_kv(&self) -> Result<(), KvError> {
         let caught_up = async {
-            self.until_kv_is_served().await?;
+            self.inspect_kv(|_| ())?;
+            self.until_it_serves().await;
             self.replica.reach(self.read_index().await).await;
             Ok(())
         };
@@ -135,13 +136,10 @@ impl Services {
         confirmed.1
     }
 
-    /// A write that is proposed without a leader would be applied when there is one, long after it has timed out.
-    async fn until_kv_is_served(&self) -> Result<(), KvError> {
-        self.inspect_kv(|_| ())?;
+    async fn until_it_serves(&self) {
         while !self.has_leader_and_serves() {
             sleep(LOOK).await;
         }
-        Ok(())
     }
 
     fn has_leader_and_serves(&self) -> bool {
@@ -173,12 +171,14 @@ impl Services {
             .units
             .try_acquire_many(units)
             .map_err(|_| KvError::Busy)?;
+        self.until_it_serves().await;
         let mut admission = Admission::default();
         while !admission.take(&self.proposal_budget, encoded.len()) {
             admission.turn().await;
         }
         admission.pass();
-        self.consensus.propose(connection, waiter.sequence, encoded);
+        let waits = Arc::new(());
+        self.consensus.propose_for(&waits, waiter.sequence, encoded);
         waiter
             .outcome()
             .await
@@ -198,7 +198,8 @@ impl Services {
                     server,
                     url: url.clone(),
                 }),
-                Err(_) => self.opening().await,
+                Err(KvError::NotOpen(_)) => self.opening().await,
+                Err(_) => None,
             };
             let is_done = match request {
                 Some(request) => matches!(
