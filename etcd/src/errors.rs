@@ -29,6 +29,7 @@ pub(crate) fn refused(error: Error) -> Status {
         InvalidToken => Code::Unauthenticated,
         NoSpace => Code::ResourceExhausted,
         NotOpen => Code::Unavailable,
+        AnswerTooLarge => return Status::resource_exhausted(format!("quorate: {error}")),
         Importing => return Status::unavailable(format!("quorate: {error}")),
         NotEmpty | ImportReplaced | ImportOutOfOrder => {
             return Status::failed_precondition(error.to_string());

@@ -3,7 +3,7 @@
 //! Each server keeps as many as it is told to, so they are no part of digests or snapshots. Of a write there are all
 //! changes or none.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use quorate_protocol::extension::{Changed, Changes, GetChanges};
@@ -16,7 +16,10 @@ use crate::state::State;
 use crate::tree::acl::permits;
 
 /// One answer looks at so many changes, and at the rest of the last one's write: half a millisecond's work.
-const LOOKED_AT_MAX: usize = 10_000;
+pub(crate) const LOOKED_AT_MAX: usize = 10_000;
+/// An answer does not end within a write. One whose paths alone are more than this is refused: a client that takes
+/// no frame of that size would lose its connection at each try.
+const PATH_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
@@ -94,7 +97,9 @@ impl State {
             return Ok(answer);
         }
         let first = changes.partition_point(|(zxid, _)| *zxid <= asked.since);
-        let mut bytes = 0;
+        let (mut bytes, mut path_bytes) = (0, 0);
+        // Which change has the data of a path.
+        let mut with_data = BTreeMap::new();
         for (count, (zxid, change)) in changes.range(first..).enumerate() {
             let is_full = count >= LOOKED_AT_MAX || bytes >= PAGE_BYTES_MAX.min(bytes_max) / 2;
             if is_full && *zxid > answer.up_to && count > 0 {
@@ -110,14 +115,22 @@ impl State {
                 .and_then(Result::ok)
                 .filter(|(_, it)| it.mzxid == zxid.0);
             let found = found.filter(|_| change.kind != ChangeKind::Deleted);
-            bytes += 20 + change.path.len() + found.map_or(0, |(_, it)| 72 + it.data_len());
-            if bytes > bytes_max {
+            let mut znode = Vec::new();
+            if let Some((id, found)) = found {
+                znode = match with_data.insert(&*change.path, answer.changes.len()) {
+                    Some(earlier) => std::mem::take(&mut answer.changes[earlier].znode),
+                    None => {
+                        bytes += 72 + found.data_len();
+                        let stat = self.tree.nodes().stat_of(id, &found);
+                        vec![(found.data.map(Bytes::copy_from_slice), stat)]
+                    }
+                };
+            }
+            bytes += 20 + change.path.len();
+            path_bytes += 20 + change.path.len();
+            if bytes > bytes_max || path_bytes > PATH_BYTES_MAX {
                 return Err(OpError::AnswerTooLarge);
             }
-            let znode = found.map(|(id, znode)| {
-                let stat = self.tree.nodes().stat_of(id, &znode);
-                (znode.data.map(Bytes::copy_from_slice), stat)
-            });
             let event = match change.kind {
                 ChangeKind::Created => EventType::NodeCreated,
                 ChangeKind::Deleted => EventType::NodeDeleted,
@@ -127,7 +140,7 @@ impl State {
                 zxid: *zxid,
                 event_type: event.code(),
                 path: change.path.to_string(),
-                znode: znode.into_iter().collect(),
+                znode,
             });
         }
         (answer.up_to, answer.more) = (self.last_zxid, false);

@@ -22,6 +22,7 @@ pub mod kv;
 mod lists;
 mod pages;
 mod read;
+mod runs;
 mod sessions;
 mod snapshot;
 mod state;

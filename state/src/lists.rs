@@ -10,10 +10,11 @@ use quorate_protocol::extension::{
 use quorate_protocol::{Perms, Response, Stat, Zxid};
 
 use crate::error::OpError;
+use crate::history::LOOKED_AT_MAX;
 use crate::read::{PAGE_BYTES_MAX, Reader};
 use crate::state::State;
 use crate::tree::nodes::NodeId;
-use crate::tree::sorted::Order;
+use crate::tree::sorted::{MANY, Order};
 use crate::tree::znode::Kind;
 
 /// A subtree's list ends here, whatever limit is asked for.
@@ -77,6 +78,23 @@ impl State {
                 Response::Changes(self.changes(asked, reader, bytes_max)?.into())
             }
         })
+    }
+
+    /// At how many znodes or changes a read may look without having them in its answer.
+    pub(crate) fn looks_of(&self, read: &ExtendedRead, reader: &Reader<'_>) -> usize {
+        let nodes = self.tree.nodes();
+        let find = |path: &str| self.readable(path, reader).ok().map(|(id, _)| id);
+        let children = |path: &str| find(path).map_or(0, |id| nodes.child_count(id) as usize);
+        match read {
+            ExtendedRead::FilteredList(list) => children(&list.path),
+            ExtendedRead::FilteredListWithStatsAndData(list) => children(&list.path),
+            ExtendedRead::GetChildrenPaginated(asked) => children(&asked.path),
+            ExtendedRead::GetChildrenAfter(asked) => children(&asked.path).min(MANY),
+            ExtendedRead::ListRecursive(top) => {
+                find(&top.path).map_or(0, |id| nodes.subtree(id).count())
+            }
+            ExtendedRead::GetChanges(_) => LOOKED_AT_MAX,
+        }
     }
 
     fn filtered(

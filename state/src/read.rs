@@ -20,6 +20,10 @@ use crate::tree::znode::Znode;
 /// anyway.
 const MULTI_READ_BYTES_MAX: usize = 16 << 20;
 
+/// Its parts have looked at no more znodes and changes than this when another begins: they may answer with next to nothing,
+/// and no write is applied meanwhile.
+const MULTI_READ_LOOKS_MAX: usize = 2_000_000;
+
 /// A page fits what every client takes.
 pub(crate) const PAGE_BYTES_MAX: usize = 1_000_000;
 
@@ -171,8 +175,14 @@ impl State {
         reader: &Reader<'_>,
         mut room: usize,
     ) -> Result<Response<'_>, OpError> {
-        let mut results = Vec::new();
+        let (mut results, mut looks) = (Vec::new(), 0);
         for op in ops {
+            if looks > MULTI_READ_LOOKS_MAX {
+                return Err(OpError::AnswerTooLarge);
+            }
+            if let ReadOp::Extended(read) = op {
+                looks += self.looks_of(read, reader);
+            }
             let answer = self.read_within(&Query::of_part(op), reader, room);
             // A header, a stat, and what a name costs until it is sent.
             let bytes = 80 + answer.as_ref().map_or(0, |answer| answer_bytes(answer, 24));

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate_client::watch::{Item, WatchStream};
-use quorate_client::{Client, EventType, Reason};
+use quorate_client::{Client, Error, EventType, Reason};
+use quorate_protocol::{AclEntry, Perms};
 use quorate_tests::client_scene::{Scene, against_both, against_both_alone};
 use quorate_tests::server::Product;
 use quorate_tests::subjects::Settings;
@@ -124,7 +125,8 @@ fn changes_come_in_their_order_with_the_data_that_are_still_there() {
         client.set("/app/a", b"1").await.unwrap();
         client.create("/apple", b"").await.unwrap();
         client.create("/app/b", b"").await.unwrap();
-        client.set("/app/a", b"2").await.unwrap();
+        let twice = client.transaction().set("/app/a", b"0").set("/app/a", b"2");
+        twice.await.unwrap();
         client.delete("/app/b").await.unwrap();
         let history = client.changes("/app", since).recursive().with_data().await;
         if !is_ours(&scene) {
@@ -140,6 +142,7 @@ fn changes_come_in_their_order_with_the_data_that_are_still_there() {
             [
                 (EventType::NodeDataChanged, "/app/a", None),
                 (EventType::NodeCreated, "/app/b", None),
+                (EventType::NodeDataChanged, "/app/a", None),
                 (EventType::NodeDataChanged, "/app/a", Some(&b"2"[..])),
                 (EventType::NodeDeleted, "/app/b", None),
             ]
@@ -183,6 +186,89 @@ fn a_slow_reader_and_one_that_is_cut_off_again_and_again_get_each_event_once() {
             children.next().await.unwrap().unwrap();
         }
     });
+}
+
+#[test]
+fn what_a_one_shot_watch_has_missed_is_not_told_again_to_a_stream_that_has_caught_up() {
+    against_both(|scene| async move {
+        if !is_ours(&scene) {
+            return;
+        }
+        let ((client, proxy), writer) = (scene.client_behind_proxy().await, scene.client().await);
+        client.ensure_path("/a/x").await.unwrap();
+        let mut stream = client.watch("/a").recursive().await.unwrap();
+        let (_, once) = client.get("/a/x").watch().await.unwrap();
+        proxy.hold();
+        until_lost(client.states()).await;
+        writer.delete("/a/x").await.unwrap();
+        proxy.release();
+        once.await.unwrap();
+        writer.create("/a/y", b"").await.unwrap();
+        assert_eq!(next_path(&mut stream).await, "/a/x");
+        assert_eq!(next_path(&mut stream).await, "/a/y");
+    });
+}
+
+#[test]
+fn many_children_are_read_anew_after_a_time_in_which_they_were_not_to_be_heard_of() {
+    against_both(|scene| async move {
+        let client = scene.client().await;
+        plant(&client, "/p", 0..1_100).await;
+        let mut children = client.follow_children("/p").await.unwrap();
+        client.create("/p/heard", b"").await.unwrap();
+        let only = |perms| vec![AclEntry::new(perms, "world", "anyone")];
+        client
+            .set_acl("/p", only(Perms::CREATE.union(Perms::ADMIN)))
+            .await
+            .unwrap();
+        client.create("/p/unheard", b"").await.unwrap();
+        client.set_acl("/p", only(Perms::ALL)).await.unwrap();
+        assert_eq!(
+            children.next().await.unwrap().unwrap().came,
+            ["heard", "unheard"]
+        );
+    });
+}
+
+#[test]
+fn long_paths_are_deleted_in_steps_and_a_write_with_megabytes_of_them_is_a_gap_that_costs_no_connection()
+ {
+    against_both_alone(
+        &Settings::default().with("quorate.historyBytes", "100000000"),
+        |scene| async move {
+            if !is_ours(&scene) {
+                return;
+            }
+            let (client, owner) = (scene.client().await, scene.client().await);
+            let long = format!("/t/{}", "n".repeat(100_000));
+            client.ensure_path(&long).await.unwrap();
+            for number in 0..90 {
+                owner
+                    .create(&child(&long, number), b"")
+                    .ephemeral()
+                    .await
+                    .unwrap();
+            }
+            assert!(
+                client
+                    .transaction()
+                    .delete_recursive("/t")
+                    .await
+                    .unwrap_err()
+                    .is(Reason::NotEmpty)
+            );
+            let since = owner.last_zxid();
+            owner.close().await;
+            client.sync("/").await.unwrap();
+            let changes = client.changes("/t", since).recursive().await;
+            assert!(matches!(changes, Err(Error::Refused { .. })));
+            let mut stream = client.watch("/t").recursive().since(since).await.unwrap();
+            assert!(matches!(stream.next().await.unwrap(), Item::Gap(_)));
+            client.ensure_path(&child(&long, 0)).await.unwrap();
+            client.delete_recursive("/t").await.unwrap();
+            assert_eq!(client.exists("/t").await.unwrap(), None);
+        },
+    );
 }
 
 #[test]

@@ -133,6 +133,23 @@ fn a_recursive_delete_takes_ten_thousand_znodes_or_none() {
 }
 
 #[test]
+fn a_multi_read_that_would_look_at_millions_of_children_to_name_none_is_refused() {
+    let (_node, mut client) = Node::new().connected();
+    plant(&mut client, "/p", 10_000);
+    let ephemerals = ReadOp::Extended(ExtendedRead::FilteredList(FilteredList {
+        path: "/p".to_owned(),
+        watch: false,
+        kind: 2,
+    }));
+    let mut ask = |parts| {
+        client
+            .ask(&Request::MultiRead(vec![ephemerals.clone(); parts]))
+            .code()
+    };
+    assert_eq!([ask(10), ask(30_000)], [0, SYSTEM_ERROR]);
+}
+
+#[test]
 fn a_recursive_delete_is_as_single_ones_to_rights_quotas_watches_sessions_and_restarts() {
     let (mut node, mut client) = Node::new().with("extendedTypesEnabled", "true").connected();
     let mut owner = node.connect();

@@ -61,7 +61,7 @@ pub struct Found {
     pub count: i64,
 }
 
-/// A refusal. Clients know them by their texts, so these are etcd's, but for those of an import.
+/// A refusal. Clients know them by their texts, so these are etcd's, but for the last ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("not capable")]
@@ -124,4 +124,8 @@ pub enum Error {
     ImportReplaced,
     #[error("the revisions of the import are out of order")]
     ImportOutOfOrder,
+    #[error(
+        "the ranges of this transaction return the same keys too often: ask for them one after the other"
+    )]
+    AnswerTooLarge,
 }

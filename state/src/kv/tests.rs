@@ -738,3 +738,49 @@ fn an_import_keeps_revisions_and_leases_and_nobody_else_gets_at_the_store_until_
         Err(Error::NotEmpty)
     );
 }
+
+#[test]
+fn a_key_that_is_imported_twice_in_the_compacted_revision_keeps_both_events() {
+    let events = [1, 2].map(|version| Pair {
+        key: "a".into(),
+        create_revision: 2,
+        mod_revision: 2,
+        version,
+        ..Pair::default()
+    });
+    let mut state = open();
+    for step in [
+        Step::Begin { revision: 1 },
+        Step::Events(events.to_vec()),
+        Step::Finish { revision: 3 },
+    ] {
+        run(&mut state, import(1, step)).unwrap();
+    }
+    run(&mut state, Request::Sweep).unwrap();
+    state = reloaded(&state);
+    assert!(
+        store(&state)
+            .events_from(2)
+            .unwrap()
+            .map(Event::pair)
+            .eq(events)
+    );
+    run(&mut state, Request::Compact { revision: 3 }).unwrap();
+    run(&mut state, Request::Sweep).unwrap();
+    assert_eq!(store(&state).bytes(), 1 + versions::VERSION_BYTES);
+}
+
+#[test]
+fn a_transaction_whose_ranges_would_fill_the_memory_is_refused_and_writes_nothing() {
+    let mut state = open();
+    run(&mut state, Request::Op(put("a", vec![0; 500_000], 0))).unwrap();
+    let lists = |nested| vec![txn(vec![get(keys("\0", "\0"), 0); 64], vec![]); nested];
+    let with_put =
+        |nested| Request::Op(txn([lists(nested), vec![put("b", "", 0)]].concat(), vec![]));
+    assert_eq!(
+        store(&state).read(&Caller::Server, &txn(lists(9), vec![])),
+        Err(Error::AnswerTooLarge)
+    );
+    assert_eq!(run(&mut state, with_put(9)), Err(Error::AnswerTooLarge));
+    assert_eq!(run(&mut state, with_put(8)).unwrap().revision, 3);
+}

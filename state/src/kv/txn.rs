@@ -11,12 +11,33 @@ use super::{
     Relation, Sort, SortBy, Store, Target, Txn,
 };
 
+/// How much more than the store holds the ranges of one transaction may return. Every replica makes the answer to a
+/// write, and again at each start, so all have to agree on this.
+const REPEATED_BYTES_MAX: u64 = 256 << 20;
+
 /// An operation with its comparisons made.
 enum Chosen<'a> {
     Range(&'a Range),
     Put(&'a Put),
     Delete(&'a Delete),
     Txn(bool, Vec<Chosen<'a>>),
+}
+
+impl<'a> Chosen<'a> {
+    /// Those that return keys.
+    fn add_ranges(&self, ranges: &mut Vec<&'a Range>) {
+        match self {
+            Self::Txn(_, ops) => {
+                for op in ops {
+                    match op {
+                        Self::Range(range) if !range.count_only => ranges.push(range),
+                        other => other.add_ranges(ranges),
+                    }
+                }
+            }
+            Self::Range(_) | Self::Put(_) | Self::Delete(_) => {}
+        }
+    }
 }
 
 impl Store {
@@ -50,12 +71,39 @@ impl Store {
     }
 
     pub(super) fn look(&self, op: &Op) -> Result<Done, Error> {
-        Ok(self.run_reads(&self.choose(op)?))
+        let chosen = self.choose(op)?;
+        self.check_answer(op, &chosen)?;
+        Ok(self.run_reads(&chosen))
     }
 
     pub(super) fn write(&mut self, op: &Op) -> Result<Done, Error> {
         let chosen = self.choose(op)?;
+        self.check_answer(op, &chosen)?;
         Ok(self.run(&chosen, self.revision() + 1))
+    }
+
+    fn check_answer(&self, op: &Op, chosen: &Chosen<'_>) -> Result<(), Error> {
+        let mut ranges = Vec::new();
+        chosen.add_ranges(&mut ranges);
+        if ranges.len() < 2 {
+            return Ok(());
+        }
+        // Each may find all that is put before it.
+        let put_bytes = op.bytes_put() * ranges.len() as u64;
+        let found = ranges.iter().flat_map(|range| {
+            let at_most = usize::try_from(range.limit).ok().filter(|limit| *limit > 0);
+            let revision = if range.revision > 0 {
+                range.revision
+            } else {
+                self.revision()
+            };
+            let all = self.versions.at(&range.keys, revision);
+            all.take(at_most.unwrap_or(usize::MAX))
+                .map(|version| version().bytes())
+        });
+        let room = self.versions.bytes() + REPEATED_BYTES_MAX;
+        let left = found.chain([put_bytes]).try_fold(room, u64::checked_sub);
+        left.map(drop).ok_or(Error::AnswerTooLarge)
     }
 
     fn choose<'a>(&self, op: &'a Op) -> Result<Chosen<'a>, Error> {

@@ -2,7 +2,7 @@
 //!
 //! Each version names the one before it. Only the slots are in a view; index and history follow from them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{Error, Keys, Pair};
 use crate::digest::{Fact, Fingerprint};
 use crate::pages::{Indexes, Pages};
+use crate::runs::{Place, Runs};
 
 /// About what a version takes in memory beside key and value.
 pub(super) const VERSION_BYTES: u64 = 128;
@@ -57,7 +58,8 @@ pub(super) struct Counters {
 pub(super) struct Versions {
     pub(super) slots: Pages<Option<Version>>,
     indexes: Indexes,
-    index: BTreeMap<Box<[u8]>, Newest>,
+    /// By key, which is in the slot.
+    index: Runs<Newest>,
     /// The slots of the events, in order.
     history: VecDeque<u32>,
     pub(super) counters: Counters,
@@ -108,7 +110,7 @@ impl Version {
             .finish()
     }
 
-    fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         self.data.len() as u64 + VERSION_BYTES
     }
 }
@@ -142,7 +144,7 @@ impl Versions {
         Self {
             slots: Pages::new(),
             indexes: Indexes::default(),
-            index: BTreeMap::new(),
+            index: Runs::of(&[]),
             history: VecDeque::new(),
             counters: Counters {
                 revision: 1,
@@ -227,9 +229,19 @@ impl Versions {
         version.expect("a version lives as long as its slot is named")
     }
 
+    /// Where a key is in the index, or would be, and what is there of it.
+    fn find(&self, key: &[u8]) -> (Place, Option<Newest>) {
+        let place = self.index.seek(|newest| self.slot(newest.slot).key() < key);
+        let found = self.index.get(place);
+        (
+            place,
+            found.filter(|newest| self.slot(newest.slot).key() == key),
+        )
+    }
+
     /// The key as it is now.
     pub(super) fn get(&self, key: &[u8]) -> Option<&Version> {
-        let newest = self.index.get(key).filter(|newest| newest.is_live)?;
+        let newest = self.find(key).1.filter(|newest| newest.is_live)?;
         Some(self.slot(newest.slot))
     }
 
@@ -239,8 +251,17 @@ impl Versions {
         keys: &Keys,
         revision: i64,
     ) -> impl Iterator<Item = impl FnOnce() -> &'a Version + use<'a>> + use<'a> {
-        let all = self.index.range::<[u8], _>(keys.bounds());
-        let slots = all.filter_map(move |(_, newest)| {
+        let (from, found) = self.find(&keys.key);
+        let (to, at_most) = match keys.end.is_empty() {
+            true => (self.index.end(), usize::from(found.is_some())),
+            false => (
+                self.index
+                    .seek(|newest| !keys.ends_before(self.slot(newest.slot).key())),
+                usize::MAX,
+            ),
+        };
+        let all = self.index.between(from, to).take(at_most);
+        let slots = all.filter_map(move |newest| {
             if newest.revision <= revision {
                 return newest.is_live.then_some(newest.slot);
             }
@@ -255,9 +276,12 @@ impl Versions {
 
     pub(super) fn events_from(&self, revision: i64) -> Option<impl Iterator<Item = Event<'_>>> {
         let is_before = |slot: &u32| self.slot(*slot).mod_revision < revision;
-        let events = self
-            .history
-            .range(self.history.partition_point(is_before)..);
+        // Most ask for the last few.
+        let first = match self.history.iter().rev().take(8).position(is_before) {
+            Some(newer) => self.history.len() - newer,
+            None => self.history.partition_point(is_before),
+        };
+        let events = self.history.range(first..);
         (revision > self.counters.forgotten).then_some(events.map(|slot| Event {
             versions: self,
             version: self.slot(*slot),
@@ -266,15 +290,22 @@ impl Versions {
 
     /// Puts a key at `revision`, which is the newest or the next.
     pub(super) fn put(&mut self, key: &[u8], value: &[u8], lease: i64, revision: i64) {
-        let (create_revision, version) = self
-            .get(key)
-            .map_or((revision, 0), |old| (old.create_revision, old.version));
-        self.add(Version {
-            create_revision,
-            version: version + 1,
-            lease,
-            ..self.next(key, value, revision)
-        });
+        let (place, before) = self.find(key);
+        let old = before
+            .filter(|before| before.is_live)
+            .map(|before| self.slot(before.slot));
+        let (create_revision, version) =
+            old.map_or((revision, 0), |old| (old.create_revision, old.version));
+        self.add_at(
+            place,
+            before,
+            Version {
+                create_revision,
+                version: version + 1,
+                lease,
+                ..self.next(key, value, revision)
+            },
+        );
     }
 
     /// Deletes a key that exists.
@@ -298,17 +329,22 @@ impl Versions {
     }
 
     /// Adds the newest version of all.
-    fn add(&mut self, mut version: Version) {
+    fn add(&mut self, version: Version) {
+        let (place, before) = self.find(version.key());
+        self.add_at(place, before, version);
+    }
+
+    fn add_at(&mut self, place: Place, before: Option<Newest>, mut version: Version) {
         let slot = self.indexes.take();
         let newest = Newest {
             slot,
             is_live: version.is_live(),
             revision: version.mod_revision,
         };
-        let before = match self.index.get_mut(version.key()) {
-            Some(known) => Some(std::mem::replace(known, newest)),
-            None => self.index.insert(version.key().into(), newest),
-        };
+        match before {
+            Some(_) => self.index.replace(place, newest),
+            None => self.index.insert(place, newest),
+        }
         version.previous = before.map(|before| before.slot);
         self.live += u64::from(newest.is_live);
         self.live -= u64::from(before.is_some_and(|before| before.is_live));
@@ -369,8 +405,13 @@ impl Versions {
             let Some(slot) = self.unswept() else {
                 return;
             };
-            let version = self.slots.get_mut(slot).as_mut();
-            if let Some(previous) = version.and_then(|version| version.previous.take()) {
+            // An import may have a key twice in one revision: then the first is an event, too.
+            let is_replaced =
+                |previous: &u32| self.slot(*previous).mod_revision < self.counters.compacted;
+            if self.slot(slot).previous.as_ref().is_some_and(is_replaced)
+                && let Some(version) = self.slots.get_mut(slot)
+                && let Some(previous) = version.previous.take()
+            {
                 self.free(previous);
             }
             let version = self.slot(slot);
@@ -380,27 +421,23 @@ impl Versions {
                 continue;
             }
             // A deletion that a later version names goes when that is swept.
-            let key = version.key();
             if !is_live
-                && self
-                    .index
-                    .get(key)
-                    .is_some_and(|newest| newest.slot == slot)
+                && let (place, Some(newest)) = self.find(version.key())
+                && newest.slot == slot
             {
-                let gone = self.free(slot);
-                self.index.remove(gone.key());
+                self.index.remove(place);
+                self.free(slot);
             }
             self.history.pop_front();
             self.counters.forgotten = revision;
         }
     }
 
-    fn free(&mut self, slot: u32) -> Version {
+    fn free(&mut self, slot: u32) {
         let version = self.slots.get_mut(slot).take();
         let version = version.expect("a version is freed once");
         self.indexes.give_back(slot);
         self.bytes -= version.bytes();
         self.digest = self.digest.wrapping_sub(version.fingerprint());
-        version
     }
 }

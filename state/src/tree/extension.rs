@@ -13,6 +13,9 @@ use crate::error::OpError;
 
 /// Several recursive deletes of one multi take no more znodes together, unless one's own limit is higher.
 const CHANGES_MAX: usize = 10_000;
+/// The mean length that the paths of a recursive delete may have: they are all in memory at once, on every server, and
+/// the tree has a long name only once.
+const PATH_BYTES_MEAN_MAX: usize = 4_096;
 
 impl DataTree {
     pub(crate) fn extended(
@@ -104,9 +107,15 @@ impl DataTree {
         };
         let left = CHANGES_MAX.max(top.limit()).saturating_sub(changes.len());
         let limit = top.limit().min(left).max(1);
-        let all = self.nodes.subtree(found.id).map(|(_, id)| id);
-        let all: Vec<_> = all.take(limit + 1).collect();
-        if all.len() > limit {
+        let (mut all, mut lengths, mut path_bytes) = (vec![found.id], vec![top.path.len()], 0);
+        for (depth, id) in self.nodes.subtree(found.id).skip(1).take(limit) {
+            lengths.truncate(depth as usize);
+            let length = lengths[lengths.len() - 1] + 1 + self.nodes.name(id).len();
+            lengths.push(length);
+            path_bytes += length;
+            all.push(id);
+        }
+        if all.len() > limit || path_bytes > all.len() * PATH_BYTES_MEAN_MAX {
             let children = self.nodes.child_count(found.id) as usize;
             return Err(OpError::NotEmpty { children });
         }

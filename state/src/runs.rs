@@ -1,0 +1,123 @@
+//! A sorted list in pieces: an insertion moves one piece, and an item takes little more memory than its own size.
+//!
+//! What the items are sorted by is the caller's to know, so keys that stand elsewhere need no copy here.
+
+/// The most that a run holds: what an insertion has to move. Few where assertions are on, so that tests see many runs.
+const RUN_MAX: usize = if cfg!(debug_assertions) { 32 } else { 512 };
+
+/// No run is empty.
+#[derive(Debug)]
+pub(crate) struct Runs<T>(Vec<Vec<T>>);
+
+/// Of an item, or behind the last one. It holds until the next insertion or removal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Place {
+    run: usize,
+    at: usize,
+}
+
+impl<T: Copy> Runs<T> {
+    pub(crate) fn of(sorted: &[T]) -> Self {
+        Self(sorted.chunks(RUN_MAX).map(<[_]>::to_vec).collect())
+    }
+
+    /// The place of the first item that is not below.
+    pub(crate) fn seek(&self, is_below: impl Fn(&T) -> bool) -> Place {
+        let ends_below = |run: &Vec<T>| run.last().is_some_and(&is_below);
+        // Queues grow at their end, and shrink at their beginning.
+        if self.0.last().is_none_or(ends_below) {
+            return self.end();
+        }
+        if !is_below(&self.0[0][0]) {
+            return Place::default();
+        }
+        let run = self.0.partition_point(ends_below);
+        let at = self.0[run].partition_point(&is_below);
+        Place { run, at }
+    }
+
+    pub(crate) fn end(&self) -> Place {
+        let run = self.0.len().saturating_sub(1);
+        let at = self.0.last().map_or(0, Vec::len);
+        Place { run, at }
+    }
+
+    pub(crate) fn get(&self, place: Place) -> Option<T> {
+        self.0.get(place.run)?.get(place.at).copied()
+    }
+
+    /// Without the item at `to`.
+    pub(crate) fn between(&self, from: Place, to: Place) -> impl Iterator<Item = T> + use<'_, T> {
+        let to = to.max(from);
+        let runs = self.0.get(from.run..=to.run).unwrap_or_default();
+        runs.iter().zip(from.run..).flat_map(move |(items, run)| {
+            let begin = if run == from.run { from.at } else { 0 };
+            let end = if run == to.run { to.at } else { items.len() };
+            items[begin..end].iter().copied()
+        })
+    }
+
+    pub(crate) fn replace(&mut self, place: Place, item: T) {
+        self.0[place.run][place.at] = item;
+    }
+
+    pub(crate) fn insert(&mut self, Place { mut run, mut at }: Place, item: T) {
+        if self.0.is_empty() {
+            self.0.push(Vec::new());
+        }
+        if self.0[run].len() == RUN_MAX {
+            // What grows at its end leaves full runs behind.
+            let kept = if at == RUN_MAX { at } else { RUN_MAX / 2 };
+            let rest = self.0[run].split_off(kept);
+            self.0.insert(run + 1, rest);
+            if at >= kept {
+                (run, at) = (run + 1, at - kept);
+            }
+        }
+        self.0[run].insert(at, item);
+    }
+
+    pub(crate) fn remove(&mut self, place: Place) -> T {
+        let items = &mut self.0[place.run];
+        let item = items.remove(place.at);
+        if items.is_empty() {
+            self.0.remove(place.run);
+        } else if items.len() < items.capacity() / 4 {
+            items.shrink_to_fit();
+        }
+        item
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn any_range_has_what_a_set_has(
+            toggled in proptest::collection::vec(any::<u8>(), 0..400),
+            from: u8,
+            to: u8,
+        ) {
+            let (mut runs, mut set) = (Runs::of(&[]), BTreeSet::new());
+            let seek = |runs: &Runs<u8>, item| runs.seek(|other| *other < item);
+            for item in toggled {
+                let place = seek(&runs, item);
+                prop_assert_eq!(runs.get(place), set.range(item..).next().copied());
+                if set.insert(item) {
+                    runs.insert(place, item);
+                } else {
+                    prop_assert_eq!(set.take(&item), Some(runs.remove(place)));
+                }
+            }
+            let found = runs.between(seek(&runs, from), seek(&runs, to));
+            prop_assert!(found.eq(set.range(from..to.max(from)).copied()));
+            prop_assert!(runs.between(Place::default(), runs.end()).eq(set));
+        }
+    }
+}
