@@ -12,13 +12,17 @@ use futures_util::stream::{self, BoxStream, StreamExt as _};
 use http::HeaderMap;
 use quorate_server::consensus::leadership::Leadership;
 use quorate_server::services::Services;
+use quorate_server::serving::kv::KvError;
+use quorate_server::tasks;
 use quorate_state::kv::{self, Answer, Caller, Op, Request, Store};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status};
 
 use crate::errors::{self, failed, refused};
 use crate::tokens::Tokens;
+use crate::turns::Turns;
 use crate::watches::Watches;
 use crate::wire::{Acknowledgement, Format, Message, ResponseHeader};
 
@@ -38,7 +42,7 @@ pub(crate) struct Api {
     pub(crate) watches: Watches,
     pub(crate) tokens: Tokens,
     /// One page of metrics, or one hash of all keys, is made at a time.
-    pub(crate) scans: Semaphore,
+    pub(crate) scans: Turns,
     /// Whether there has been no leader for a while.
     is_leaderless: watch::Sender<bool>,
 }
@@ -59,6 +63,7 @@ pub(crate) struct Call {
     pub(crate) caller: Caller,
     pub(crate) format: Format,
     needs_leader: bool,
+    streams: bool,
 }
 
 /// The encoded messages of one direction. An error is the last.
@@ -177,6 +182,10 @@ impl Method {
                 Ok(stream::iter([response]).boxed())
             }
             Handler::Streaming(answer) => {
+                let call = Call {
+                    streams: true,
+                    ..call
+                };
                 let (responses, unsent) = mpsc::channel(1);
                 let answering = answer(call.clone(), requests.fuse().boxed(), responses);
                 let answering = async move { count(call.while_served(answering).await) };
@@ -224,7 +233,7 @@ impl Api {
         Self {
             watches: Watches::new(Arc::clone(&server.replica)),
             tokens: Tokens::default(),
-            scans: Semaphore::new(1),
+            scans: Turns::new(1),
             is_leaderless: watch::Sender::new(false),
             server,
         }
@@ -270,6 +279,7 @@ impl Call {
             caller,
             format,
             needs_leader,
+            streams: false,
         }
     }
 
@@ -303,14 +313,38 @@ impl Call {
         }
     }
 
+    /// A stream stands still while its client does not read. What it asks of the server has a place in lines that others
+    /// wait in, so that goes on as a task.
+    async fn ask<T: Send + 'static, F>(
+        &self,
+        ask: impl FnOnce(Arc<Services>) -> F,
+    ) -> Result<T, KvError>
+    where
+        F: Future<Output = Result<T, KvError>> + Send + 'static,
+    {
+        let server = Arc::clone(&self.api().server);
+        if !self.streams {
+            return ask(server).await;
+        }
+        let asking = AbortOnDropHandle::new(tasks::spawn(ask(server)));
+        asking.await.unwrap_or(Err(KvError::Unknown))
+    }
+
     pub(crate) async fn write(&self, request: Request) -> Result<Answer, Status> {
-        let written = self.server().write_kv(self.caller.clone(), request);
-        written.await.map_err(failed)
+        self.try_write(request).await.map_err(failed)
+    }
+
+    /// With the error as the server has it.
+    pub(crate) async fn try_write(&self, request: Request) -> Result<Answer, KvError> {
+        let caller = self.caller.clone();
+        self.ask(|server| async move { server.write_kv(caller, request).await })
+            .await
     }
 
     /// Waits until this server has all that was acknowledged before, anywhere.
     pub(crate) async fn catch_up(&self) -> Result<(), Status> {
-        self.server().catch_up_kv().await.map_err(failed)
+        let caught_up = self.ask(|server| async move { server.catch_up_kv().await });
+        caught_up.await.map_err(failed)
     }
 
     /// Looks at this server's store, which stands still for as long.

@@ -18,6 +18,7 @@ mod pages;
 pub mod port;
 mod services;
 mod tokens;
+mod turns;
 mod watches;
 pub mod wire;
 

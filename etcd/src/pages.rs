@@ -55,8 +55,11 @@ pub(crate) async fn answer(api: &Api, uri: &Uri) -> Response<Body> {
         }
         "/metrics" => {
             let (server, wanted) = (Arc::clone(&api.server), prometheus::Wanted::by(uri.query()));
-            let _turn = api.scans.acquire().await;
-            match tokio::task::spawn_blocking(move || prometheus::render(&server, &wanted)).await {
+            match api
+                .scans
+                .run(move || prometheus::render(&server, &wanted))
+                .await
+            {
                 Ok(page) => response(StatusCode::OK, prometheus::CONTENT_TYPE, page),
                 Err(error) => response(StatusCode::INTERNAL_SERVER_ERROR, TEXT, error.to_string()),
             }

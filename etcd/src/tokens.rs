@@ -12,10 +12,10 @@ use parking_lot::Mutex;
 use quorate_server::services::Services;
 use quorate_state::kv::{Caller, Secret};
 use ring::hmac;
-use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 
 use crate::errors;
+use crate::turns::Turns;
 
 const LIFE_MS: i64 = 5 * 60 * 1000;
 /// Tokens whose last use is remembered. Others last from when they were made.
@@ -29,7 +29,7 @@ pub(crate) struct Tokens {
     /// With the time of their last use.
     used: Mutex<Used>,
     /// A hash takes a core for some 50 ms. However many log in, the others stay for all else.
-    hashing: Semaphore,
+    hashing: Turns,
 }
 
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ impl Default for Tokens {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             used: Mutex::default(),
-            hashing: Semaphore::new(cores.div_ceil(4)),
+            hashing: Turns::new(cores.div_ceil(4)),
         }
     }
 }
@@ -92,8 +92,10 @@ impl Tokens {
                 hash.filter(|hash| cost(hash).is_some_and(|cost| cost <= COST_MAX))
             }
             false => self
-                .in_turn(move || bcrypt::hash(password, COST).ok())
+                .hashing
+                .run(move || bcrypt::hash(password, COST).ok())
                 .await
+                .ok()
                 .flatten(),
         };
         let unusable = || {
@@ -111,15 +113,7 @@ impl Tokens {
             Some(hash) => bcrypt::verify(password, &String::from_utf8_lossy(&hash.0)),
             None => bcrypt::hash(password, COST).map(|_| false),
         };
-        matches!(self.in_turn(compare).await, Some(Ok(true)))
-    }
-
-    async fn in_turn<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Option<T> {
-        let _turn = self.hashing.acquire().await;
-        tokio::task::spawn_blocking(work).await.ok()
+        matches!(self.hashing.run(compare).await, Ok(Ok(true)))
     }
 }
 

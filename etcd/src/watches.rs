@@ -16,10 +16,15 @@ use quorate_server::replica::Replica;
 use quorate_state::kv::{Event, Keys, Store};
 use tokio::sync::Notify;
 
-/// On one server, at about 300 bytes each.
+/// On one server. One takes about so many bytes, and counts once more for as many of its keys.
 const WATCHES_MAX: usize = 1_000_000;
+const WATCH_BYTES: usize = 300;
 /// After so many events the reader, or a watch, stops at the next revision, and others have their turn.
 const EVENTS_AT_ONCE: usize = 2_000;
+
+fn weight(keys: &Keys) -> usize {
+    1 + (keys.key.len() + keys.end.len()) / WATCH_BYTES
+}
 
 pub(crate) struct Watches {
     replica: Arc<Replica>,
@@ -219,10 +224,10 @@ impl Table {
         start: i64,
     ) -> Option<i64> {
         while self.note_some(store) {}
-        if self.count >= WATCHES_MAX {
+        if self.count + weight(&keys) > WATCHES_MAX {
             return None;
         }
-        self.count += 1;
+        self.count += weight(&keys);
         // Not with the whole request that they came in.
         keys = Keys {
             key: Bytes::copy_from_slice(&keys.key),
@@ -256,7 +261,7 @@ impl Table {
         if noted.is_some() {
             owned.due.retain(|due| *due != id);
         }
-        self.count -= 1;
+        self.count -= weight(&keys);
         let is_last = |same: &mut BTreeSet<_>| same.remove(&(watcher, id)) && same.is_empty();
         if keys.end.is_empty() && self.of_key.get_mut(&keys.key).is_some_and(is_last) {
             self.of_key.remove(&keys.key);

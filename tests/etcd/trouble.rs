@@ -56,6 +56,44 @@ fn a_client_that_does_not_read_holds_up_nobody_and_later_gets_all_or_is_told_wha
     assert_eq!(one.watch(&from_there).events_up_to(last).len(), 1);
 }
 
+/// A watch that is refused has the server catch up first, in one line with all reads.
+#[test]
+fn a_stream_that_stands_still_in_the_middle_of_a_request_holds_up_no_read() {
+    let ensemble = started(ensemble(1));
+    let one = Gateway::of(&ensemble, 1);
+    let root = json!({ "name": "root", "password": "secret" });
+    one.succeed("auth/user/add", &root);
+    one.succeed(
+        "auth/user/grant",
+        &json!({ "user": "root", "role": "root" }),
+    );
+    one.succeed("auth/enable", &json!({}));
+    let token = one.succeed("auth/authenticate", &root)["token"].take();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let _unread = runtime.block_on(async {
+        let socket = tokio::net::TcpStream::connect(one.address).await.unwrap();
+        let mut builder = h2::client::Builder::new();
+        let (mut calls, connection) = builder
+            .initial_window_size(0)
+            .handshake(socket)
+            .await
+            .unwrap();
+        tokio::spawn(connection);
+        let call = ::http::Request::post("http://etcd/etcdserverpb.Watch/Watch")
+            .header("content-type", "application/grpc");
+        let (response, mut requests) = calls.send_request(call.body(()).unwrap(), false).unwrap();
+        let watch_a = b"\0\0\0\0\x05\x0a\x03\x0a\x01a";
+        requests
+            .send_data(bytes::Bytes::from(watch_a.repeat(10)), false)
+            .unwrap();
+        (calls, requests, response.await.unwrap())
+    });
+    let root = one.with("Authorization", token.as_str().unwrap());
+    for _ in 0..50 {
+        assert_eq!(root.get("a"), None);
+    }
+}
+
 #[test]
 fn ten_thousand_watches_on_one_stream_get_their_events_before_progress_is_told() {
     const WATCHES: usize = 10_000;

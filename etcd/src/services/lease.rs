@@ -45,11 +45,7 @@ pub(super) async fn keep_alive(
 }
 
 async fn renew(call: &Call, id: i64) -> Result<LeaseResponse, Status> {
-    match call
-        .server()
-        .write_kv(call.caller.clone(), Request::Renew { id })
-        .await
-    {
+    match call.try_write(Request::Renew { id }).await {
         Ok(answer) => Ok(renewed(call, &answer)),
         Err(KvError::Refused(Error::LeaseNotFound)) => {
             let header = call.header(call.look(|store| Ok(store.revision()))?);

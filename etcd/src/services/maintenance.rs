@@ -1,5 +1,7 @@
 //! The services Cluster, Maintenance and Health: what operators and their tools ask.
 
+use std::sync::Arc;
+
 use quorate_server::consensus::Role;
 use quorate_server::consensus::hand_over::HandOverError;
 use quorate_server::consensus::leadership::Leadership;
@@ -125,18 +127,19 @@ pub(super) async fn defragment(call: Call, _: Empty) -> Result<Acknowledgement, 
 
 pub(super) async fn hash_kv(call: Call, request: HashKvRequest) -> Result<HashKvResponse, Status> {
     as_root(&call)?;
-    let _turn = call.api().scans.acquire().await;
+    let api = Arc::clone(&call.peer.api);
+    let hashed = api
+        .scans
+        .run(move || hash_up_to(&call, request.revision))
+        .await;
+    hashed.map_err(|error| Status::internal(error.to_string()))?
+}
+
+fn hash_up_to(call: &Call, asked: i64) -> Result<HashKvResponse, Status> {
     let (view, revision, compacted) =
         call.look(|store| Ok((store.view(), store.revision(), store.compacted())))?;
-    let hash_revision = if request.revision > 0 {
-        request.revision
-    } else {
-        revision
-    };
-    let hash = tokio::task::spawn_blocking(move || view.hash_up_to(hash_revision)).await;
-    let hash = hash
-        .map_err(|error| Status::internal(error.to_string()))?
-        .map_err(refused)?;
+    let hash_revision = if asked > 0 { asked } else { revision };
+    let hash = view.hash_up_to(hash_revision).map_err(refused)?;
     Ok(HashKvResponse {
         header: call.header(revision),
         hash: u32::try_from(hash >> 32).unwrap_or_default(),
