@@ -908,6 +908,37 @@ fn what_another_leader_puts_in_the_place_of_lost_entries_is_not_taken_for_commit
 }
 
 #[test]
+fn entries_that_are_about_to_be_truncated_are_not_noted_as_committed() {
+    let (disk, log) = start(&small());
+    // The writer stands still after each of two batches.
+    let ((stands, has_stopped), (go_on, may_go_on)) = (mpsc::channel(), mpsc::channel());
+    let may_go_on = Arc::new(Mutex::new(may_go_on));
+    let stopping = || -> Box<dyn Completion> {
+        let (stands, may_go_on) = (stands.clone(), Arc::clone(&may_go_on));
+        Box::new(move |result: Outcome| {
+            stands.send(result).unwrap();
+            may_go_on
+                .lock()
+                .recv_timeout(Duration::from_secs(20))
+                .unwrap_or(());
+        })
+    };
+    log.append([entry(1, 0, 10)], stopping()).unwrap();
+    wait(&has_stopped).unwrap();
+    log.append([entry(1, 1, 10)], stopping()).unwrap();
+    log.truncate_after(Some(id(1, 0))).unwrap();
+    log.append([entry(2, 1, 10), entry(2, 2, 10)], waiter().0)
+        .unwrap();
+    log.save_committed(Some(id(2, 2))).unwrap();
+    go_on.send(()).unwrap();
+    wait(&has_stopped).unwrap();
+    let found = after_a_power_cut(&disk);
+    drop(go_on);
+    assert_eq!(all(&found), [entry(1, 0, 10), entry(1, 1, 10)]);
+    assert_eq!(found.state().committed, None);
+}
+
+#[test]
 fn reads_stop_near_the_byte_limit_and_give_at_least_one_entry() {
     for cache_bytes_max in [0, 1 << 20] {
         let (_, log) = start(&LogOptions {

@@ -473,7 +473,11 @@ impl Writer {
         let committed = {
             let mut inner = self.shared.inner.lock();
             inner.writing_since = Some(started);
-            inner.view.committed
+            // Before a truncation this log has other entries than those that are committed.
+            match inner.truncations.len() > self.current.truncations {
+                true => self.current.state.committed,
+                false => inner.view.committed,
+            }
         };
         let committed = so_far(committed, self.current.state.last);
         if committed != self.current.state.committed
