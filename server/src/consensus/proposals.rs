@@ -187,6 +187,8 @@ impl Proposals {
         let freed = std::mem::take(&mut inner.pending);
         inner.sent = 0;
         inner.doubtful = 0;
+        // The marker may be in that state, and is not waited for.
+        inner.settled = true;
         drop(inner);
         self.release(freed);
         self.work.notify_one();
@@ -394,6 +396,18 @@ mod tests {
         assert_eq!(proposals.next(), Next::Send(vec![command(1, 1)]));
         assert_eq!(budget.outstanding(), 1);
         drop(waiting);
+    }
+
+    #[test]
+    fn a_marker_is_not_waited_for_once_the_state_was_replaced() {
+        let (proposals, budget) = proposals();
+        push(&proposals, &budget, 1, 0);
+        proposals.begin_epoch();
+        proposals.next();
+        assert_eq!(proposals.begin_epoch(), (2, true));
+        proposals.clear();
+        push(&proposals, &budget, 2, 0);
+        assert_eq!(proposals.next(), Next::Send(vec![command(2, 0)]));
     }
 
     #[test]
