@@ -56,7 +56,11 @@ impl Consensus {
         let own = self.author.server;
         let mut refusing = None;
         for look in (0..LOOKS_PER_ROUND).cycle() {
-            let others = self.raft.view().others();
+            let (others, is_member) = {
+                let now = self.raft.view();
+                // A server that joins does not know yet who the others are.
+                (now.others(), now.members().get_node(&own).is_some())
+            };
             {
                 let mut known = self.knowing.0.lock();
                 known.retain(|server, _| others.contains(server));
@@ -64,7 +68,9 @@ impl Consensus {
             }
             let said = |server: &u64| self.knowing.0.lock().get(server).copied();
             let conclude = || {
-                let all_do = is_enabled && others.iter().all(|server| said(server) == Some(true));
+                let all_do = is_enabled
+                    && is_member
+                    && others.iter().all(|server| said(server) == Some(true));
                 self.replica.extensions().set_writes(all_do);
             };
             conclude();
