@@ -24,8 +24,9 @@ use self::file::LogFile;
 use crate::Failure;
 
 /// What is logged unless told otherwise. The Raft library narrates every step at its own info level, and
-/// at its warn level every attempt to reach a server that is down.
-const FILTER_DEFAULT: &str = "info,openraft=error";
+/// at its warn level every attempt to reach a server that is down. The recipes would speak of a lock's strange children
+/// each time that the console looks at it.
+const FILTER_DEFAULT: &str = "info,openraft=error,quorate_recipes=error";
 
 pub(crate) const FILE_VARIABLE: &str = "QUORATE_LOG_FILE";
 

@@ -163,6 +163,7 @@ pub use lock::mutex::Mutex;
 pub use lock::naming::Naming;
 pub use lock::options::{OnSessionLoss, Overrun};
 pub use lock::read_write_lock::ReadWriteLock;
+pub use lock::revocation::revoke_holder;
 pub use lock::semaphore::Semaphore;
 pub use lock::timing::{Timing, TimingError};
 pub use lock::view::{Contender, Holder};

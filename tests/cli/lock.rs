@@ -287,6 +287,46 @@ fn holders_of_other_libraries_are_shown_and_waited_for() {
 }
 
 #[test]
+fn of_several_readers_only_the_one_that_is_named_is_asked_to_give_back() {
+    each_product_shared(|server| {
+        let client = Client::connect(&server.address().to_string()).unwrap();
+        client.create("/readers", "").unwrap();
+        let seats = ["ann", "bob"].map(|who| {
+            let seat =
+                client.wait(|c| c.create("/readers/a__READ__", who).ephemeral().sequential());
+            seat.unwrap().path
+        });
+        said(&server, "revoke /readers --id bob --wait 0");
+        assert_eq!(
+            seats.map(|seat| client.get(&seat).unwrap().0),
+            ["ann", "__REVOKE__"]
+        );
+    });
+}
+
+#[test]
+fn who_tells_holder_from_waiter_in_a_directory_with_data_and_ends_where_two_recipes_share_one() {
+    each_product_shared(|server| {
+        let client = Client::connect(&server.address().to_string()).unwrap();
+        let stand = |seat: &str, who: &'static str| {
+            client
+                .wait(|c| c.create(seat, who).ephemeral().sequential())
+                .unwrap()
+        };
+        client.create("/noted", "hello").unwrap();
+        stand("/noted/a__lock__", "ann");
+        stand("/noted/b__lock__", "bob");
+        let seen = said(&server, "who /noted -o raw");
+        assert_begins(&seen, "holds\tann\t");
+        assert_has(&seen, "waits\tbob\t");
+        client.create("/mixed", "").unwrap();
+        stand("/mixed/latch-", "ann");
+        stand("/mixed/a__READ__", "bob");
+        assert_has(&refused(&server, "who /mixed", 7), "/mixed");
+    });
+}
+
+#[test]
 fn who_says_what_is_there_instead_of_a_lock() {
     each_product_shared(|server| {
         let complaint = refused(&server, "who /nowhere", 6);

@@ -80,6 +80,9 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
         create("/lock/b__lock__", b"second", 3),
         create("/closed", b"confidential", 0),
         set_acl("/closed", vec![anns.clone()]),
+        create("/hidden", b"", 0),
+        create("/hidden/a__lock__", b"", 3),
+        set_acl("/hidden", vec![anns.clone()]),
         set_acl(
             "/",
             vec![anns, AclEntry::new(Perms::READ, "world", "anyone")],
@@ -91,6 +94,10 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
     browser.sees("", "all servers answer");
     browser.sees("sessions", "digest:ann<");
     browser.sees("locks", "<b><bdi>first</bdi></b>");
+    // Whether a guess is right or not.
+    for guess in ["hid", "hit"] {
+        browser.sees(&format!("locks?text={guess}"), "You may not read 1 more");
+    }
     let markup = browser.get("tree?path=/%3Ci%3E");
     assert_has(&markup.body, "&lt;/pre&gt;&lt;script&gt;");
     assert_has(&markup.head, "default-src 'none'");

@@ -3,11 +3,29 @@
 //! As Curator does it: the data of the holder's znode becomes `__REVOKE__`. With us a reason may
 //! follow, after a space. Transfers of leadership are requested in the same way.
 
+use quorate_client::{Client, Reason};
+
+use crate::Error;
 use crate::lock::lease::StopReason;
 
 const REVOKE: &str = "__REVOKE__";
 const TRANSFER: &str = "__TRANSFER__";
 const TAKE_OVER: &str = "__TAKE_OVER__";
+
+/// Asks one holder to give back its lock or permit, or one leader to step down, whoever else holds it or comes to.
+/// `znode` is the whole path of its [`Holder::node`](crate::Holder::node). `false` if that has gone.
+///
+/// # Errors
+///
+/// Those of any write.
+pub async fn revoke_holder(client: &Client, znode: &str, reason: &str) -> Result<bool, Error> {
+    let name = znode.rsplit('/').next().unwrap_or_default();
+    match client.set(znode, revoke(name, reason)).idempotent().await {
+        Ok(_) => Ok(true),
+        Err(error) if error.is(Reason::NoNode) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
 
 /// The reason with which a holder's data asks it to give back, if it does.
 pub(crate) fn revoked(data: &[u8]) -> Option<StopReason> {

@@ -142,7 +142,7 @@ pub(super) async fn run(
     };
     if !is_open {
         let shown = request.headers.get(header::AUTHORIZATION);
-        let shown = shown.and_then(|value| value.to_str().ok());
+        let shown = shown.and_then(|value| str::from_utf8(value.as_bytes()).ok());
         let verdict = authorize(&server, &shared.key, peer.address, shown);
         let asked = (
             command.names[0],

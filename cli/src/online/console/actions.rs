@@ -48,7 +48,7 @@ const ACTIONS: [(&str, &str, &str); 10] = [
     (
         "import",
         "Import",
-        "Imported, but for ephemerals and /zookeeper.",
+        "Imported, but for ephemerals, /zookeeper, and znodes that were there and were not to be written over.",
     ),
 ];
 /// What says which znode, server or session is meant.
@@ -217,7 +217,7 @@ async fn fields(visit: &Visit, name: &str) -> Shown {
             label hidden { "File of an export" input type="file" data-into="lines"; }
             label { "Or its lines, up to 5 MiB" textarea #lines name="lines" rows="8" spellcheck="false" required { (visit.text("lines")) } }
             label { "Path that its top is to have; empty for the one that it had" input name="target" value=(visit.text("target")); }
-            (check(visit, "overwrite", "Write over znodes that are there"))
+            (check(visit, "overwrite", "Write over the data and ACLs of znodes that are there"))
         },
     })
 }
@@ -274,7 +274,10 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
         }
         "step_down" | "revoke" => match (holder(visit).await?, visit.value("force")) {
             ((_, holder), Some(_)) => holder.take_away(visit.client().await?).await?,
-            ((line, holder), None) => line.ask(&holder, visit.text("reason")).await?,
+            ((line, holder), None) => {
+                line.ask(visit.client().await?, &holder, visit.text("reason"))
+                    .await?
+            }
         },
         "create" => {
             let child = below(path, visit.text("name").trim_matches('/'));

@@ -7,7 +7,8 @@ use maud::{Markup, html};
 use quorate_client::{EventType, SessionId};
 use quorate_server::metrics::{directory_of, name_and_lease};
 use quorate_server::serving::services::Services;
-use quorate_state::kv::Keys;
+use quorate_state::kv::{Keys, Store};
+use quorate_state::{OpError, Query, State};
 
 use super::page::{
     action, age, count, foreign, link, maybe, ms_of, said, session_link, span, table, znode_link,
@@ -60,9 +61,9 @@ impl Lock {
         } = Line::read(visit.client().await?, &path).await?;
         let kind = match recipe {
             Recipe::Election(_) => "election",
-            Recipe::ReadWriteLock(_) => "read-write lock",
-            Recipe::Semaphore(_) => "semaphore",
-            Recipe::Lock(_) | Recipe::Other => "lock",
+            Recipe::ReadWriteLock => "read-write lock",
+            Recipe::Semaphore => "semaphore",
+            Recipe::Lock | Recipe::Other => "lock",
         };
         Ok(Self {
             path,
@@ -95,11 +96,34 @@ pub(super) fn who(seat: &Seat) -> String {
     }
 }
 
+/// Without a login it is only for who could read it at etcd's port as well.
+fn readable_store<'a>(visit: &Visit, server: &Services, state: &'a State) -> Option<&'a Store> {
+    let is_open = |store: &Store| !store.auth().is_enabled() && !server.config.etcd.tls;
+    state
+        .kv()
+        .filter(|store| visit.login.is_some() || is_open(store))
+}
+
+fn is_closed(visit: &Visit, server: &Services, path: &str) -> bool {
+    server
+        .replica
+        .inspect(|state| match path.starts_with(ETCD) {
+            true => readable_store(visit, server, state).is_none(),
+            false => {
+                visit.read(
+                    server,
+                    state,
+                    &Query::Exists {
+                        path: path.to_owned(),
+                    },
+                ) == Err(OpError::NoAuth)
+            }
+        })
+}
+
 fn etcd_seats(visit: &Visit, server: &Services, name: &str) -> Result<Vec<Seat>, Failure> {
     let pairs = server.replica.inspect(|state| {
-        let store = state
-            .kv()
-            .filter(|store| visit.login.is_some() || !store.auth().is_enabled())?;
+        let store = readable_store(visit, server, state)?;
         Some(
             store
                 .pairs(&Keys::with_prefix(format!("{name}/").into()))
@@ -190,6 +214,10 @@ pub(super) async fn all(visit: &Visit) -> Shown {
     for path in handovers.keys() {
         found.entry(path.to_string()).or_default();
     }
+    // Before the filter and the pages, which would give their names away.
+    let all = found.len();
+    found.retain(|path, _| !is_closed(visit, &server, path));
+    let mut closed = all - found.len();
     let (text, after) = (visit.text("text"), visit.text("after"));
     let mut listed: Vec<_> = found
         .keys()
@@ -206,7 +234,7 @@ pub(super) async fn all(visit: &Visit) -> Shown {
         .take(CONTESTED_MAX)
         .chain(listed.iter().copied())
         .collect();
-    let (mut locks, mut closed) = (Vec::new(), 0);
+    let mut locks = Vec::new();
     for path in wanted {
         match Lock::read(visit, &server, path).await {
             Ok(lock) => locks.push(lock),

@@ -53,6 +53,8 @@ const LOGIN_BYTES_MAX: usize = 16 << 10;
 const STREAMS_MAX: usize = 32;
 /// Views that are made at a time; others wait.
 const VIEWS_MAX: usize = 4;
+/// A view that takes longer is given up, so that it keeps no other waiting.
+const VIEW_TIME_MAX: Duration = Duration::from_secs(30);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Between two updates there is so many times what one has taken. Its session may cost the server as much again.
 const PAUSE_FACTOR: u32 = 150;
@@ -200,7 +202,9 @@ impl View {
             busy += begun.elapsed();
             polled
         });
-        (shown.await, busy)
+        let shown = tokio::time::timeout(VIEW_TIME_MAX, shown).await;
+        let late = |_| Err(failure!(Unavailable: "This view has taken too long: try again"));
+        (shown.unwrap_or_else(late), busy)
     }
 }
 

@@ -96,7 +96,7 @@ pub(crate) async fn step_down(cli: &Cli, given: &StepDown) -> Result<(), Failure
     let asked = &given.asked;
     let line = Line::read(client, &asked.path).await?;
     let leader = asked.holder(&line, None)?;
-    line.ask(leader, &given.reason).await?;
+    line.ask(client, leader, &given.reason).await?;
     asked
         .wait_for_end(cli, client, leader, "has stepped down")
         .await
@@ -117,7 +117,7 @@ pub(crate) async fn revoke(cli: &Cli, given: &Revoke) -> Result<(), Failure> {
             .done(&holder.identity, &format!("{who} has lost {path}"))?;
         return Ok(());
     }
-    line.ask(holder, &given.reason).await?;
+    line.ask(client, holder, &given.reason).await?;
     asked
         .wait_for_end(cli, client, holder, "has given it back")
         .await

@@ -5,7 +5,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate_client::SessionId;
 use quorate_recipes::election::Compat;
-use quorate_recipes::{Contender, Election, Error, Holder, Kind, Mutex, ReadWriteLock, Semaphore};
+use quorate_recipes::{
+    Contender, Election, Error, Holder, Kind, Mutex, ReadWriteLock, Semaphore, revoke_holder,
+};
 use serde::Deserialize;
 
 use super::{escaped, failure};
@@ -33,9 +35,9 @@ pub(crate) struct Line {
 }
 
 pub(crate) enum Recipe {
-    Lock(Mutex),
-    ReadWriteLock(ReadWriteLock),
-    Semaphore(Semaphore),
+    Lock,
+    ReadWriteLock,
+    Semaphore,
     Election(Election),
     /// Holders without a line, as those of kazoo's `Semaphore`.
     Other,
@@ -83,11 +85,13 @@ impl Line {
             None if has_leases => Kind::Semaphore,
             None => Kind::Lock,
         };
+        let mut tried = Vec::new();
         loop {
+            tried.push(kind);
             let read = read_as(client, path, kind, &record).await;
             let line = match read {
                 Err(Error::OtherRecipe { found, .. })
-                    if found != kind && record.recipe.is_none() =>
+                    if !tried.contains(&found) && record.recipe.is_none() =>
                 {
                     kind = found;
                     continue;
@@ -105,16 +109,16 @@ impl Line {
     }
 
     /// Asks a holder to give it back, or a leader to step down.
-    pub(crate) async fn ask(&self, holder: &Seat, reason: &str) -> Result<(), Failure> {
-        let asked = match &self.recipe {
-            Recipe::Lock(lock) => lock.revoke(reason).await,
-            Recipe::ReadWriteLock(lock) => lock.revoke(reason).await,
-            Recipe::Semaphore(semaphore) => semaphore.revoke(name(&holder.znode), reason).await,
-            Recipe::Election(election) => election.request_step_down(reason).await,
-            Recipe::Other => {
-                bail!(Conflict: "its holder uses a library that cannot be asked: --force takes it away");
-            }
-        };
+    pub(crate) async fn ask(
+        &self,
+        client: &Client,
+        holder: &Seat,
+        reason: &str,
+    ) -> Result<(), Failure> {
+        if let Recipe::Other = self.recipe {
+            bail!(Conflict: "its holder uses a library that cannot be asked: --force takes it away");
+        }
+        let asked = revoke_holder(client, &holder.znode, reason).await;
         asked.map(drop).map_err(failure)
     }
 }
@@ -145,41 +149,30 @@ async fn read_as(client: &Client, path: &str, kind: Kind, record: &Record) -> Re
     let (recipe, contenders, holders) = match kind {
         Kind::Lock => {
             let lock = Mutex::new(client, path);
-            let (contenders, holder) = (lock.contenders().await?, lock.holder().await?);
-            (Recipe::Lock(lock), contenders, Vec::from_iter(holder))
+            let (contenders, holder) = (lock.contenders().await?, lock.holder().await);
+            (Recipe::Lock, contenders, holder.map(tokens))
         }
         Kind::ReadWriteLock => {
             let lock = ReadWriteLock::new(client, path);
-            let (contenders, holders) = (lock.contenders().await?, lock.holders().await?);
-            (Recipe::ReadWriteLock(lock), contenders, holders)
+            let (contenders, holders) = (lock.contenders().await?, lock.holders().await);
+            (Recipe::ReadWriteLock, contenders, holders.map(tokens))
         }
         Kind::Semaphore => {
             // Curator's does not say how many there are.
             let semaphore = Semaphore::new(client, path, record.limit.unwrap_or(u32::MAX));
             let (contenders, holders) = (semaphore.contenders().await?, semaphore.holders().await?);
-            (Recipe::Semaphore(semaphore), contenders, holders)
+            (Recipe::Semaphore, contenders, Ok(tokens(holders)))
         }
         Kind::Election => {
             let election = Election::new(client, path).compat(Compat::Latch);
             let contenders = election.candidates().await?;
-            let leader = election.leader().await?;
-            let mut line = line_of(
-                path,
-                Recipe::Election(election),
-                contenders,
-                Vec::new(),
-                record,
-            );
-            let leads = |seat: &Seat| {
-                leader
-                    .as_ref()
-                    .is_some_and(|it| name(&seat.znode) == it.node)
-            };
-            (line.holders, line.waiting) = line.waiting.into_iter().partition(leads);
-            for holder in &mut line.holders {
-                holder.token = leader.as_ref().and_then(|it| it.token).map(u64::from);
-            }
-            return Ok(line);
+            let leader = election.leader().await;
+            let leader = leader.map(|it| {
+                it.into_iter()
+                    .map(|it| (it.node, it.token.map(u64::from)))
+                    .collect()
+            });
+            (Recipe::Election(election), contenders, leader)
         }
         found => {
             return Err(Error::OtherRecipe {
@@ -189,22 +182,33 @@ async fn read_as(client: &Client, path: &str, kind: Kind, record: &Record) -> Re
             });
         }
     };
-    Ok(line_of(path, recipe, contenders, holders, record))
+    let holders = match (holders, contenders.first()) {
+        // Other libraries do not mind data in the directory.
+        (Err(Error::Foreign { .. }), Some(first)) => Tokens::from([(first.node.clone(), None)]),
+        (holders, _) => holders?,
+    };
+    Ok(line_of(path, recipe, contenders, &holders, record))
+}
+
+/// Of holders, by the names of their znodes.
+type Tokens = HashMap<String, Option<u64>>;
+
+fn tokens(holders: impl IntoIterator<Item = Holder>) -> Tokens {
+    holders
+        .into_iter()
+        .map(|it| (it.node, it.token.map(u64::from)))
+        .collect()
 }
 
 fn line_of(
     path: &str,
     recipe: Recipe,
     contenders: Vec<Contender>,
-    holders: Vec<Holder>,
+    tokens: &Tokens,
     record: &Record,
 ) -> Line {
-    let tokens: HashMap<_, _> = holders
-        .into_iter()
-        .map(|holder| (holder.node, holder.token))
-        .collect();
     let below = match recipe {
-        Recipe::Semaphore(_) => "leases/",
+        Recipe::Semaphore => "leases/",
         _ => "",
     };
     let seat = |contender: Contender| {
@@ -216,11 +220,7 @@ fn line_of(
             identity: contender.identity,
             session: contender.session,
             since: granted.unwrap_or(contender.since),
-            token: tokens
-                .get(&contender.node)
-                .copied()
-                .flatten()
-                .map(u64::from),
+            token: tokens.get(&contender.node).copied().flatten(),
             lease: record
                 .lease_duration_seconds
                 .filter(|_| is_recorded)
