@@ -100,11 +100,11 @@ impl State {
         self.kv.as_deref()
     }
 
-    /// For a new history that begins with this state: the store's revision goes past those that may have been given
-    /// out since, and all before is compacted. So no revision names two things, and whoever watches reads anew.
-    pub fn skip_revisions(&mut self, count: i64) {
+    /// For a new history that begins with this state: the store goes on from a revision past those that may have been
+    /// given out since, and all before is compacted. So no revision names two things, and whoever watches reads anew.
+    pub fn renew_kv(&mut self, revision: i64, secret: crate::kv::Secret) {
         if let Some(kv) = &mut self.kv {
-            kv.skip_revisions(count);
+            kv.renew_history(revision, secret);
         }
     }
 

@@ -278,7 +278,12 @@ fn a_restored_backup_has_the_keys_no_leases_and_no_revision_that_was_given_out_b
     let seen = one.put("lost", "2");
     ensemble.kill(1);
     ensemble.lose_data(1).unwrap();
-    quorate(&ensemble, "snapshot restore backup.tar zoo.cfg");
+    let restored = quorate(&ensemble, "snapshot restore backup.tar zoo.cfg");
+    assert_has(
+        &restored,
+        "2 keys of etcd's clients at revision 3, leases: 1",
+    );
+    assert_has(&restored, "those leases have ended");
     ensemble.start().unwrap();
     one.until_healthy();
 
@@ -295,6 +300,68 @@ fn a_restored_backup_has_the_keys_no_leases_and_no_revision_that_was_given_out_b
         .watch(&json!({ "key": base64("lost"), "start_revision": seen + 1 }))
         .next();
     assert_eq!(number(&ended["compact_revision"]), revision(&all));
+}
+
+#[test]
+fn servers_with_keys_alone_keep_them_beside_one_that_went_on_and_no_recovery_repeats_revisions_or_tokens()
+ {
+    let mut ensemble = started(ensemble(3));
+    let one = Gateway::of(&ensemble, 1);
+    one.put("a", "1");
+    let root = json!({ "name": "root", "password": "secret" });
+    one.succeed("auth/user/add", &root);
+    one.succeed(
+        "auth/user/grant",
+        &json!({ "user": "root", "role": "root" }),
+    );
+    one.succeed("auth/enable", &json!({}));
+    let log_in = |at: &Gateway| {
+        at.succeed("auth/authenticate", &root)["token"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
+    for id in [2, 3] {
+        log_in(&Gateway::of(&ensemble, id));
+    }
+    let go_on_alone = |ensemble: &mut quorate_tests::ensemble::Ensemble, id| {
+        let done = ensemble.quorate(id, "recover", &["--yes"]).unwrap();
+        assert_has(&done.stdout, "1 keys of etcd's clients");
+        ensemble.set_lines(id, Some(ensemble.member_lines(&[id])));
+        ensemble.spawn(id).unwrap();
+        let alone = Gateway::of(ensemble, id);
+        alone.until_healthy();
+        let token = log_in(&alone);
+        (alone.with("Authorization", &token).put("b", "2"), token)
+    };
+    for id in 1..=3 {
+        ensemble.stop(id).unwrap();
+    }
+    let (seen, token) = go_on_alone(&mut ensemble, 1);
+
+    ensemble.stop(1).unwrap();
+    ensemble.spawn(2).unwrap();
+    ensemble.spawn(3).unwrap();
+    ensemble.wait_for_leader(&[2, 3]).unwrap();
+    ensemble.spawn(1).unwrap();
+    until(|| {
+        let log = ensemble.log(2);
+        let (_, since) = log.split_once("no longer serving").ok_or(&log)?;
+        since
+            .contains("went on without it")
+            .then_some(())
+            .ok_or(log.clone())
+    });
+    for id in [2, 3, 1] {
+        ensemble.stop(id).unwrap();
+    }
+    let (later, _) = go_on_alone(&mut ensemble, 2);
+    assert!(later > seen);
+    let two = Gateway::of(&ensemble, 2).with("Authorization", &token);
+    assert_eq!(
+        two.call("kv/range", &json!({ "key": base64("a") }))["message"],
+        "etcdserver: invalid auth token"
+    );
 }
 
 /// `just upgrade COMMIT` names its binary.

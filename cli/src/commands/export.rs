@@ -61,7 +61,10 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
     let legacy = Legacy::read(&folders).map_err(|error| unusable(&error))?;
     files::refuse_old(&places, Some(Zxid(legacy.holdings().zxid)))?;
     let state = legacy.into_zookeeper_state();
-    let keys = state.kv().map_or(0, quorate_state::kv::Store::key_count);
+    let keys = state
+        .kv()
+        .filter(|store| !store.is_unused())
+        .map(quorate_state::kv::Store::key_count);
     let state = { state }.view();
     let (exported, replaced) = match &given.to {
         Some(to) => {
@@ -87,9 +90,9 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
             (Exported { file, ..exported }, replaced)
         }
     };
-    if keys > 0 {
-        say!(err: "quorate: {keys} keys of etcd's clients are not exported, and not taken over again once ZooKeeper has \
-            written: 'quorate snapshot save' keeps them");
+    if let Some(keys) = keys {
+        say!(err: "quorate: {keys} keys of etcd's clients are not exported, nor their users and roles. Once ZooKeeper has \
+            written, etcd's API would open empty, at revision 1, and to everybody: 'quorate snapshot save' keeps them");
     }
     print::out(|out| print(&exported, &replaced, out))
 }

@@ -21,6 +21,9 @@ pub(crate) fn print_contents(holdings: &Holdings, out: &mut dyn Write) -> io::Re
     say!(out: "last zxid: {:#x}, written {}", holdings.zxid, When(holdings.written_ms));
     say!(out: "{} znodes ({} ephemeral), open sessions: {}", holdings.znodes, holdings.ephemerals,
         holdings.sessions);
+    if let Some(store) = holdings.store {
+        say!(out: "{} keys of etcd's clients at revision {}, leases: {}", store.keys, store.revision, store.leases);
+    }
     say!(out: "members of that ensemble:");
     for member in &holdings.members {
         let role = if member.votes {

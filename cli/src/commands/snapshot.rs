@@ -316,6 +316,9 @@ fn print_restored(
     if sessions == Sessions::End && found.sessions > 0 {
         say!(out: "those sessions have ended, with their ephemerals");
     }
+    if sessions == Sessions::End && found.store.is_some_and(|store| store.leases > 0) {
+        say!(out: "those leases have ended, with their keys");
+    }
     holdings::print_begun(restored.identity, restored.first_zxid, out)?;
     holdings::print_next(restored.identity, places, out)
 }

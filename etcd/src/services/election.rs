@@ -2,6 +2,8 @@
 //!
 //! Most clients make the same keys by themselves, and both kinds exclude each other.
 
+use std::sync::{Arc, Weak};
+
 use bytes::Bytes;
 use quorate_server::tasks;
 use quorate_state::kv::{
@@ -12,7 +14,7 @@ use tonic::{Code, Status};
 
 use super::kv::key_value;
 use crate::call::{Call, Streams};
-use crate::errors::refused;
+use crate::errors::{failed, refused};
 use crate::watches::{Turn, Watcher};
 use crate::wire::{
     Acknowledgement, CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse,
@@ -155,7 +157,14 @@ async fn win(
         .concat(),
     );
     // In a task, so that a key which is made after the caller has gone is deleted as well.
-    let entering = tasks::spawn(Place::take(call.clone(), key.clone(), value, lease));
+    let waits = Arc::new(());
+    let entering = tasks::spawn(Place::take(
+        call.clone(),
+        Arc::downgrade(&waits),
+        key.clone(),
+        value,
+        lease,
+    ));
     let mut place = entering
         .await
         .map_err(|error| Status::internal(error.to_string()))??;
@@ -211,10 +220,18 @@ struct Place {
 impl Place {
     /// A second call with the same lease takes the place over by its put: the first may not delete what the second is
     /// told that it holds.
-    async fn take(call: Call, key: Bytes, value: Bytes, lease: i64) -> Result<Self, Status> {
-        let answer = call
-            .write(Request::Op(put(key.clone(), value, lease)))
-            .await?;
+    async fn take(
+        call: Call,
+        waits: Weak<()>,
+        key: Bytes,
+        value: Bytes,
+        lease: i64,
+    ) -> Result<Self, Status> {
+        let put = Request::Op(put(key.clone(), value, lease));
+        let written = call
+            .server()
+            .write_kv_while(waits, call.caller.clone(), put);
+        let answer = written.await.map_err(failed)?;
         let (created_at, is_left) = match answer.done {
             Done::Put {
                 previous: Some(previous),

@@ -461,9 +461,9 @@ pub(crate) fn describe_server(status: &ServerStatus) -> String {
     } = status;
     match status.history {
         Some(history) => format!(
-            "server {server} has data of ensemble {cluster:016x} (members {:?}, {} znodes, last zxid \
-             {:#x})",
-            status.voters, history.znodes, history.last_zxid
+            "server {server} has data of ensemble {cluster:016x} (members {:?}, {})",
+            status.voters,
+            history.describe()
         ),
         None => format!("server {server} has data"),
     }

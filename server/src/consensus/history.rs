@@ -27,6 +27,17 @@ impl KnownHistory {
     }
 }
 
+impl History {
+    pub(super) fn of(state: &quorate_state::State) -> Self {
+        Self {
+            last_zxid: state.last_zxid().0,
+            znodes: state.node_count(),
+            keys: state.kv().map(quorate_state::kv::Store::key_count),
+            unused: state.is_unused(),
+        }
+    }
+}
+
 /// The kept answer, or a new one.
 fn known(kept: &Mutex<Option<(Zxid, bool)>>, at: Zxid, look: impl FnOnce() -> bool) -> bool {
     let mut kept = kept.lock();
@@ -40,11 +51,10 @@ fn known(kept: &Mutex<Option<(Zxid, bool)>>, at: Zxid, look: impl FnOnce() -> bo
 impl Consensus {
     pub(super) fn summarize_history(&self) -> History {
         let unused = self.is_unused();
-        self.replica.inspect(|state| History {
-            last_zxid: state.last_zxid().0,
-            znodes: state.node_count(),
+        History {
             unused,
-        })
+            ..self.replica.inspect(History::of)
+        }
     }
 
     /// Whether nothing would be lost with this server's data: no client has ever written, or not since they

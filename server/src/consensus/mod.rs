@@ -238,9 +238,9 @@ impl Consensus {
     }
 
     /// The same for a command of the key-value store, which is not sent, or sent again, once `caller` is dropped.
-    pub(crate) fn propose_for(&self, caller: &Arc<()>, sequence: u64, command: Bytes) {
+    pub(crate) fn propose_for(&self, caller: std::sync::Weak<()>, sequence: u64, command: Bytes) {
         self.metrics.proposals.fetch_add(1, Relaxed);
-        let (caller, connection) = (Arc::downgrade(caller), self.run().kv_connection());
+        let connection = self.run().kv_connection();
         self.proposals
             .push_for(Some(caller), connection, sequence, command);
     }

@@ -287,6 +287,23 @@ pub struct History {
     pub znodes: u64,
     /// Clients have never written, so nothing would be lost.
     pub unused: bool,
+    /// Of etcd's clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keys: Option<u64>,
+}
+
+impl History {
+    /// `5 znodes, 20 keys, last zxid 0x1f`.
+    pub(crate) fn describe(&self) -> String {
+        let keys = self
+            .keys
+            .map(|keys| format!(", {keys} keys"))
+            .unwrap_or_default();
+        format!(
+            "{} znodes{keys}, last zxid {:#x}",
+            self.znodes, self.last_zxid
+        )
+    }
 }
 
 /// How far the data go that ZooKeeper has left a server. The greatest wins, as in ZooKeeper's election.

@@ -23,23 +23,17 @@ type Outcome = Result<Answer, Error>;
 
 #[derive(Debug)]
 pub(super) struct Kv {
-    waiters: Mutex<Waiters>,
+    waiters: Mutex<BTreeMap<u64, oneshot::Sender<Outcome>>>,
     deadlines: Mutex<Deadlines>,
     /// The store's; 0 until it is open.
     revision: watch::Sender<i64>,
-}
-
-#[derive(Debug, Default)]
-struct Waiters {
-    next_sequence: u64,
-    waiting: BTreeMap<u64, oneshot::Sender<Outcome>>,
 }
 
 /// Waits for the outcome of a command.
 #[derive(Debug)]
 pub(crate) struct Waiter<'a> {
     kv: &'a Kv,
-    pub(crate) sequence: u64,
+    sequence: u64,
     outcome: oneshot::Receiver<Outcome>,
 }
 
@@ -70,7 +64,7 @@ impl Kv {
 
     /// With a state that has not come about here: nobody can tell which commands are in it.
     pub(super) fn restart(&self, state: &State, now_ms: u64) {
-        self.waiters.lock().waiting.clear();
+        self.waiters.lock().clear();
         self.restart_leases(state, now_ms);
         self.publish(state);
     }
@@ -97,9 +91,7 @@ impl Kv {
             Ok(Done::Imported) => self.restart_leases(state, now_ms),
             _ => {}
         }
-        if let Some(waiter) =
-            sequence.and_then(|sequence| self.waiters.lock().waiting.remove(&sequence))
-        {
+        if let Some(waiter) = sequence.and_then(|sequence| self.waiters.lock().remove(&sequence)) {
             waiter.send(outcome).ok();
         }
     }
@@ -121,7 +113,7 @@ impl Waiter<'_> {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        self.kv.waiters.lock().waiting.remove(&self.sequence);
+        self.kv.waiters.lock().remove(&self.sequence);
     }
 }
 
@@ -191,13 +183,10 @@ impl Replica {
         Some(ends_ms.saturating_sub(self.clock.monotonic_ms() + 1))
     }
 
-    /// Gives the number for a command that is about to be proposed.
-    pub(crate) fn kv_waiter(&self) -> Waiter<'_> {
+    /// For a command that is about to be proposed.
+    pub(crate) fn kv_waiter(&self, sequence: u64) -> Waiter<'_> {
         let (send, outcome) = oneshot::channel();
-        let mut waiters = self.kv.waiters.lock();
-        let sequence = waiters.next_sequence;
-        waiters.next_sequence += 1;
-        waiters.waiting.insert(sequence, send);
+        self.kv.waiters.lock().insert(sequence, send);
         Waiter {
             kv: &self.kv,
             sequence,

@@ -7,8 +7,6 @@ mod peer_port;
 mod peer_side;
 pub(crate) mod step;
 
-use quorate_state::State;
-
 pub use self::error::StartError;
 pub(crate) use self::peer_side::PeerSide;
 
@@ -321,8 +319,7 @@ pub(crate) fn set_aside_unused(
     // Includes the last entries: they may have been acknowledged without being known as committed
     // here.
     let legacy = founding::Legacy::of(&dir)?;
-    let holdings = legacy.holdings();
-    let is_new = holdings.sessions == 0 && holdings.znodes == State::new().node_count();
+    let is_new = legacy.is_unused();
     let continued = dir.continued();
     let is_unused = is_new || (continued.is_some() && !legacy.was_written_after(continued.since));
     if is_unused {

@@ -2,9 +2,9 @@
 //!
 //! Commands take the same way to the log as those of ZooKeeper's clients, within the same bounds, and get there once.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -53,6 +53,8 @@ pub enum KvError {
 #[derive(Debug)]
 pub struct KvRequests {
     units: Semaphore,
+    /// Commands so far.
+    sequence: AtomicU64,
     /// How many read indexes have been requested; and the last that was confirmed, by its number.
     read_indexes: AtomicU64,
     confirmed: tokio::sync::Mutex<(u64, Zxid)>,
@@ -65,6 +67,7 @@ impl KvRequests {
         Self {
             randomness,
             units: Semaphore::new(UNITS_MAX),
+            sequence: AtomicU64::new(0),
             read_indexes: AtomicU64::new(0),
             confirmed: tokio::sync::Mutex::new((0, Zxid::ZERO)),
             why_not_open: Mutex::new("this server waits for a majority of its ensemble".to_owned()),
@@ -92,9 +95,25 @@ impl Services {
     ///
     /// [`KvError`].
     pub async fn write_kv(&self, caller: Caller, request: Request) -> Result<Answer, KvError> {
+        let waits = Arc::new(());
+        self.write_kv_while(Arc::downgrade(&waits), caller, request)
+            .await
+    }
+
+    /// The same for a caller who may go away before: from then on the command is not sent.
+    ///
+    /// # Errors
+    ///
+    /// [`KvError`].
+    pub async fn write_kv_while(
+        &self,
+        waits: Weak<()>,
+        caller: Caller,
+        request: Request,
+    ) -> Result<Answer, KvError> {
         let write = async {
             self.inspect_kv(|_| ())?;
-            self.propose_kv(caller, request).await
+            self.propose_kv(waits, caller, request).await
         };
         let written = timeout(PATIENCE, write)
             .await
@@ -146,7 +165,12 @@ impl Services {
         self.consensus.leadership() != Leadership::Unknown && self.consensus.may_serve()
     }
 
-    async fn propose_kv(&self, caller: Caller, request: Request) -> Result<Answer, KvError> {
+    async fn propose_kv(
+        &self,
+        waits: Weak<()>,
+        caller: Caller,
+        request: Request,
+    ) -> Result<Answer, KvError> {
         if self.writes() == Writes::Refused {
             return Err(KvError::DiskFull);
         }
@@ -157,11 +181,9 @@ impl Services {
             quota_bytes,
             request,
         }));
-        let (waiter, connection) = (
-            self.replica.kv_waiter(),
-            self.consensus.run().kv_connection(),
-        );
-        let command = self.consensus.command(connection, waiter.sequence, action);
+        let sequence = self.kv.sequence.fetch_add(1, Relaxed);
+        let connection = self.consensus.run().kv_connection();
+        let command = self.consensus.command(connection, sequence, action);
         let encoded = command.encode(usize::try_from(payload_bytes).unwrap_or(0));
         let encoded = encoded.expect("texts, bytes and numbers can be encoded");
         drop(command);
@@ -177,8 +199,9 @@ impl Services {
             admission.turn().await;
         }
         admission.pass();
-        let waits = Arc::new(());
-        self.consensus.propose_for(&waits, waiter.sequence, encoded);
+        // Not before: a snapshot that comes meanwhile ends the wait of all.
+        let waiter = self.replica.kv_waiter(sequence);
+        self.consensus.propose_for(waits, sequence, encoded);
         waiter
             .outcome()
             .await
@@ -201,9 +224,14 @@ impl Services {
                 Err(KvError::NotOpen(_)) => self.opening().await,
                 Err(_) => None,
             };
+            let waits = Arc::new(());
             let is_done = match request {
                 Some(request) => matches!(
-                    timeout(PATIENCE, self.propose_kv(Caller::Server, request)).await,
+                    timeout(
+                        PATIENCE,
+                        self.propose_kv(Arc::downgrade(&waits), Caller::Server, request)
+                    )
+                    .await,
                     Ok(Ok(_))
                 ),
                 None => false,
@@ -216,11 +244,8 @@ impl Services {
 
     async fn opening(&self) -> Option<Request> {
         let Err(why) = self.consensus.all_know_kv().await else {
-            let mut secret = vec![0; 32];
-            self.kv.randomness.fill(&mut secret);
-            return Some(Request::Open {
-                secret: Secret(secret.into()),
-            });
+            let secret = Secret::drawn(|bytes| self.kv.randomness.fill(bytes));
+            return Some(Request::Open { secret });
         };
         if std::mem::replace(&mut *self.kv.why_not_open.lock(), why.clone()) != why {
             tracing::warn!("etcd's API is not open yet: {why}");

@@ -18,6 +18,15 @@ pub const ROOT: &str = "root";
 #[serde(transparent)]
 pub struct Secret(pub Bytes);
 
+impl Secret {
+    /// For signing tokens, of bytes that `fill` draws by chance.
+    pub fn drawn(fill: impl FnOnce(&mut [u8])) -> Self {
+        let mut secret = vec![0; 32];
+        fill(&mut secret);
+        Self(secret.into())
+    }
+}
+
 impl fmt::Debug for Secret {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Secret(..)")

@@ -228,13 +228,16 @@ impl Store {
         self.written_at
     }
 
-    /// See [`State::skip_revisions`](crate::State::skip_revisions).
-    pub(crate) fn skip_revisions(&mut self, count: i64) {
-        let revision = self.revision().saturating_add(count).min(REVISION_MAX);
+    /// See [`State::renew_kv`](crate::State::renew_kv).
+    pub(crate) fn renew_history(&mut self, revision: i64, secret: Secret) {
+        let revision = revision.min(REVISION_MAX).max(self.revision());
         self.versions.counters.revision = revision;
         // It is refused only where there is nothing to compact.
         self.versions.compact(revision).ok();
-        self.change_settings(|settings| settings.urls.clear());
+        self.change_settings(|settings| {
+            settings.urls.clear();
+            settings.secret = secret;
+        });
     }
 
     pub(crate) fn digest(&self) -> u64 {

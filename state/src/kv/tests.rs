@@ -547,7 +547,7 @@ fn at_the_quota_puts_are_refused_until_room_is_made_and_the_alarm_disarmed() {
 fn skipped_revisions_are_compacted_and_keys_keep_theirs() {
     let mut state = open();
     run(&mut state, Request::Op(put("a", "", 0))).unwrap();
-    state.skip_revisions(100);
+    state.renew_kv(102, Secret("another".into()));
     let mut state = reloaded(&state);
     assert_eq!(all_at(&state, 101), Err(Error::Compacted));
     assert_eq!(all_at(&state, 102).unwrap()[0].mod_revision, 2);

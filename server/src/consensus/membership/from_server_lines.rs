@@ -18,7 +18,7 @@ use crate::consensus::formation::{TWO_ENSEMBLES, ask_status, describe_server, is
 use crate::consensus::server_lines::{ServerLines, says_this_machine};
 use crate::consensus::timings::{CATCH_UP, LINES_INTERVAL, NAMES_INTERVAL, REPORT_INTERVAL};
 use crate::consensus::types::{LogId, Membership, PeerNode, Stage};
-use crate::peers::wire::{self, ServerStatus, StatusAsked};
+use crate::peers::wire::{self, History, ServerStatus, StatusAsked};
 use crate::system::tasks::on_this_host;
 
 /// How the lines and the members differ.
@@ -252,9 +252,9 @@ impl Members {
             .filter(|status| status.cluster != 0 && status.cluster != self.cluster)
             .map(describe_server)
             .collect();
-        let (znodes, last) = self
+        let (last, own) = self
             .replica
-            .inspect(|state| (state.node_count(), state.last_zxid()));
+            .inspect(|state| (state.last_zxid(), History::of(state)));
         let statuses = answers.values().filter_map(|answer| answer.as_ref().ok());
         let mut ahead =
             statuses.filter(|status| is_ahead(status, self.cluster, last, |id| self.has(id)));
@@ -268,8 +268,9 @@ impl Members {
             return Ok(());
         }
         Err(format!(
-            "this server has data of ensemble {:016x} ({znodes} znodes, last zxid {last}), but {}; {TWO_ENSEMBLES}",
+            "this server has data of ensemble {:016x} ({}), but {}; {TWO_ENSEMBLES}",
             self.cluster,
+            own.describe(),
             theirs.join("; ")
         ))
     }

@@ -444,6 +444,7 @@ fn the_fields_of_a_status_keep_their_names() {
         lines: Some(vec!["line".to_owned()]),
         voters: vec![6],
         history: Some(History {
+            keys: None,
             last_zxid: 7,
             znodes: 8,
             unused: true,

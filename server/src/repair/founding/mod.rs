@@ -17,7 +17,9 @@ use quorate_protocol::Zxid;
 pub(crate) use self::beginning::continue_state;
 pub use self::beginning::{begin, first_state};
 pub(crate) use self::renewal::begin_with;
-pub use self::renewal::{End, Holdings, Legacy, MemberSummary, RenewError, Renewed, Terms, renew};
+pub use self::renewal::{
+    End, Holdings, Legacy, MemberSummary, RenewError, Renewed, StoreSummary, Terms, renew,
+};
 
 /// 2025-01-01T00:00:00Z, in milliseconds since 1970.
 const EPOCH_MS: i64 = 1_735_689_600_000;

@@ -71,10 +71,21 @@ pub struct Holdings {
     pub ephemerals: u64,
     /// Open sessions.
     pub sessions: u64,
+    /// What etcd's clients have, if their API was opened.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub store: Option<StoreSummary>,
     /// Entries at the end that may not be committed. The new ensemble keeps them.
     pub uncertain_entries: u64,
     /// How the log ends.
     pub end: End,
+}
+
+/// Of the key-value store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct StoreSummary {
+    pub keys: u64,
+    pub revision: i64,
+    pub leases: usize,
 }
 
 /// A server of the old ensemble.
@@ -242,6 +253,11 @@ impl Legacy {
             znodes: state.node_count(),
             ephemerals: state.ephemeral_count(),
             sessions: state.session_count(),
+            store: state.kv().map(|store| StoreSummary {
+                keys: store.key_count(),
+                revision: store.revision(),
+                leases: store.leases().len(),
+            }),
             uncertain_entries: uncertain.count() as u64,
             end: match (&damage, torn) {
                 (Some(damage), _) => End::Damaged {
@@ -263,6 +279,11 @@ impl Legacy {
             last_change,
             damage,
         })
+    }
+
+    /// Whether clients have left nothing in them.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.state.is_unused()
     }
 
     /// Whether clients have written anything after that zxid.
@@ -446,11 +467,21 @@ impl Successor {
             _ => Zxid(last.0.saturating_add(ZXIDS_LEFT_OUT)),
         };
         let missed_ms = wall_ms.saturating_sub(copied_ms).max(0);
-        state.skip_revisions(
-            missed_ms
-                .saturating_mul(REVISIONS_PER_MS)
-                .saturating_add(REVISIONS_LEFT_OUT),
-        );
+        if let Some(store) = state.kv() {
+            let last = store
+                .revision()
+                .saturating_add(missed_ms.saturating_mul(REVISIONS_PER_MS));
+            // As with zxids: other data of the same ensemble may have been gone on from before.
+            let revision = match wall_ms.saturating_mul(REVISIONS_PER_MS) {
+                by_clock if by_clock > last => by_clock,
+                _ => last.saturating_add(REVISIONS_LEFT_OUT),
+            };
+            // The original of a copy is not to take its tokens.
+            state.renew_kv(
+                revision,
+                kv::Secret::drawn(|bytes| terms.randomness.fill(bytes)),
+            );
+        }
 
         let node = node_of(members, server).or_else(|| terms.member.map(PeerNode::of));
         // A server listens where a `reconfig` has put it. These data may be a copy, beside the server that was
