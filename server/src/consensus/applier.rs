@@ -78,7 +78,10 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 
     async fn get_snapshot_builder(&mut self) -> NewestSnapshot {
-        NewestSnapshot(self.snapshots.clone())
+        NewestSnapshot(
+            self.snapshots.clone(),
+            self.last_applied.map_or(0, |id| id.index),
+        )
     }
 
     async fn install_snapshot(
@@ -100,7 +103,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        snapshot_io::newest(&self.snapshots)
+        snapshot_io::newest_up_to(&self.snapshots, u64::MAX).await
     }
 }
 
@@ -276,13 +279,17 @@ impl Applier {
 
 /// Gives the library the newest snapshot on this disk, which `compaction` has written. The library
 /// does not write snapshots itself, as any error would stop it, even a full disk.
-pub struct NewestSnapshot(SnapshotStore);
+///
+/// It is none beyond the last entry applied, such as one that has just come from the leader: the library would take that
+/// for installed, and never install it.
+pub struct NewestSnapshot(SnapshotStore, u64);
 
 impl RaftSnapshotBuilder<TypeConfig> for NewestSnapshot {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        snapshot_io::newest(&self.0)?
+        snapshot_io::newest_up_to(&self.0, self.1)
+            .await?
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no snapshot was taken yet"))
     }
 }

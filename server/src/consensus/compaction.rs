@@ -239,9 +239,12 @@ impl Compaction {
             return Ok(());
         };
         let store = self.snapshots.clone();
-        let oldest = crate::system::tasks::blocking(move || store.purge(kept))
-            .await
-            .map_err(|_| CompactError::Stopping)??;
+        let purged = crate::system::tasks::blocking(move || store.purge(kept)).await;
+        let oldest = match purged.map_err(|_| CompactError::Stopping)? {
+            // The next one makes up for it.
+            Err(error) if error.is_out_of_descriptors() => None,
+            purged => purged?,
+        };
         if let Some(oldest) = oldest
             && covered.is_none_or(|covered| oldest.index < covered.index)
         {

@@ -118,6 +118,22 @@ pub fn newest(snapshots: &SnapshotStore) -> Result<Option<Snapshot>, io::Error> 
     snapshots.newest_verified()?.map(describe).transpose()
 }
 
+/// The same up to an entry. It waits while no file can be opened: any error would stop the library.
+pub(super) async fn newest_up_to(
+    snapshots: &SnapshotStore,
+    index: u64,
+) -> Result<Option<Snapshot>, io::Error> {
+    loop {
+        match snapshots.newest_verified_up_to(index) {
+            Err(error) if error.is_out_of_descriptors() => {
+                tracing::warn!(%error, "a snapshot is waited for");
+                tokio::time::sleep(super::timings::NO_SPACE_PAUSE).await;
+            }
+            newest => return newest?.map(describe).transpose(),
+        }
+    }
+}
+
 /// Why no snapshot was written.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {

@@ -233,8 +233,9 @@ impl Replica {
                 .map(|(id, session)| (id, session.timeout_ms, session.attached_at));
             self.sessions.restart(open, now_ms);
             self.kv.restart(&current, now_ms);
+            // Before anybody reads: a client that is told the new zxid would set its watches again as of that.
+            self.cut_all(Disconnect::StateReplaced);
         }
-        self.cut_all(Disconnect::StateReplaced);
         self.applied.notify_waiters();
     }
 

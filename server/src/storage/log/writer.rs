@@ -473,8 +473,10 @@ impl Writer {
         let committed = {
             let mut inner = self.shared.inner.lock();
             inner.writing_since = Some(started);
-            // Before a truncation this log has other entries than those that are committed.
-            match inner.truncations.len() > self.current.truncations {
+            // Before a truncation, or the purge for a snapshot, this log may have other entries than the committed ones.
+            match inner.truncations.len() > self.current.truncations
+                || inner.purges > self.current.purges
+            {
                 true => self.current.state.committed,
                 false => inner.view.committed,
             }

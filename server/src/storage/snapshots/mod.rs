@@ -119,10 +119,12 @@ impl SnapshotStore {
         let mut names = names.map_err(StorageError::during("list", &self.folder))?;
         names.retain(|name| is_snapshot(name));
         names.sort_unstable_by(|first, second| second.cmp(first));
-        Ok(names
-            .iter()
-            .map(|name| self.open_file(self.folder.join(name)))
-            .collect())
+        let open = |name| match self.open_file(self.folder.join(name)) {
+            // That says nothing of the file.
+            Err(error) if error.is_out_of_descriptors() => Err(error),
+            opened => Ok(opened),
+        };
+        names.iter().map(open).collect()
     }
 
     /// The newest snapshot, after a complete check. If it is damaged, an older one is used only if
@@ -158,8 +160,18 @@ impl SnapshotStore {
 
     /// The newest snapshot that this process has written or read completely.
     pub fn newest_verified(&self) -> Result<Option<SnapshotFile>, StorageError> {
+        self.newest_verified_up_to(u64::MAX)
+    }
+
+    /// The same among those that cover no entry beyond `index`.
+    pub(crate) fn newest_verified_up_to(
+        &self,
+        index: u64,
+    ) -> Result<Option<SnapshotFile>, StorageError> {
         for snapshot in self.list()?.into_iter().filter_map(Result::ok) {
-            if self.verified.lock().contains(&snapshot.path) {
+            if snapshot.info.last.is_none_or(|last| last.index <= index)
+                && self.verified.lock().contains(&snapshot.path)
+            {
                 return Ok(Some(snapshot));
             }
         }

@@ -63,6 +63,21 @@ fn latest_index(store: &SnapshotStore) -> Option<u64> {
 }
 
 #[test]
+fn one_that_is_ahead_of_what_was_applied_is_passed_over() {
+    let store = open(&MemoryDisk::new());
+    for index in [5, 9] {
+        write(&store, index, b"").unwrap();
+    }
+    let up_to = |index| {
+        store
+            .newest_verified_up_to(index)
+            .unwrap()
+            .map(|it| it.info().clone())
+    };
+    assert_eq!([4, 8, 9].map(up_to), [None, Some(info(5)), Some(info(9))]);
+}
+
+#[test]
 fn a_snapshot_reads_back_as_it_was_written_also_after_a_power_cut() {
     for length in [0, 1, 100_000, 3 << 20] {
         let disk = MemoryDisk::new();
