@@ -276,7 +276,7 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
             ((_, holder), Some(_)) => holder.take_away(visit.client().await?).await?,
             ((line, holder), None) => {
                 line.ask(visit.client().await?, &holder, visit.text("reason"))
-                    .await?
+                    .await?;
             }
         },
         "create" => {

@@ -38,7 +38,7 @@ pub(crate) enum Recipe {
     Lock,
     ReadWriteLock,
     Semaphore,
-    Election(Election),
+    Election(Box<Election>),
     /// Holders without a line, as those of kazoo's `Semaphore`.
     Other,
 }
@@ -172,7 +172,7 @@ async fn read_as(client: &Client, path: &str, kind: Kind, record: &Record) -> Re
                     .map(|it| (it.node, it.token.map(u64::from)))
                     .collect()
             });
-            (Recipe::Election(election), contenders, leader)
+            (Recipe::Election(election.into()), contenders, leader)
         }
         found => {
             return Err(Error::OtherRecipe {
