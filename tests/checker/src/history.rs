@@ -577,6 +577,18 @@ impl Request {
         )
     }
 
+    /// Whether it is a write that the first releases cannot apply.
+    pub(crate) fn is_extended(&self) -> bool {
+        match self {
+            Self::ExtendedWrite(_) => true,
+            Self::Multi(parts) => parts.iter().any(Self::is_extended),
+            Self::Create { acl: Some(acl), .. } | Self::SetAcl { acl, .. } => {
+                acl.iter().any(AclEntry::is_inherited)
+            }
+            _ => false,
+        }
+    }
+
     /// Whether a server answers it from its own state.
     #[must_use]
     pub fn is_read(&self) -> bool {

@@ -157,7 +157,11 @@ pub(crate) fn judge_first_parts(
             continue;
         }
         match (is_done(*index, operation), skipped) {
-            (Some(false), None) if !judge.may_have_met_a_full_disk(operation) => {
+            // A server refuses extended writes until it has heard that all others know them.
+            (Some(false), None)
+                if !judge.may_have_met_a_full_disk(operation)
+                    && !operation.request.is_extended() =>
+            {
                 skipped = Some(operation);
             }
             (Some(true), Some(before)) => {

@@ -28,6 +28,8 @@ const SET_UP_MAX: Duration = Duration::from_secs(120);
 const SET_UP_WINDOW: usize = 20;
 /// How long the last request of a session may take.
 const FAREWELL: Duration = Duration::from_secs(2);
+/// How often all trees are read where they change meanwhile.
+const WALKS_MAX: u32 = 3;
 /// A client that is told to stop does so within one handshake.
 const STOP: Duration = Duration::from_secs(15);
 const NANOS_PER_MILLI: u64 = 1_000_000;
@@ -249,9 +251,23 @@ impl Running {
             }
             walkers.push((*server, raw));
         }
+        let mut walked = Vec::new();
+        // A new leader gives sessions more time, so one may end only now. Servers that differ go on doing so.
+        for _ in 0..WALKS_MAX {
+            walked.clear();
+            for (server, raw) in &mut walkers {
+                walked.push(walk(raw, *server, deadline).await);
+            }
+            let trees: Vec<_> = walked.iter().flatten().collect();
+            if trees.iter().all(|tree| {
+                tree.exact || Some(&tree.znodes) == trees.last().map(|last| &last.znodes)
+            }) {
+                break;
+            }
+        }
         let mut failed = Vec::new();
-        for (server, raw) in &mut walkers {
-            match walk(raw, *server, deadline).await {
+        for walked in walked {
+            match walked {
                 Ok(tree) => self.recorder.update(|history| {
                     history.mark(match tree.exact {
                         true => "tree read at one zxid",

@@ -408,6 +408,21 @@ fn a_later_write_done_without_an_earlier_one_is_noticed() {
 }
 
 #[test]
+fn an_extended_write_without_an_answer_may_have_been_refused_before_one_that_was_done() {
+    let (mut world, one) = one_client();
+    world.ask(one, create("/a"));
+    let inherited = Request::SetAcl {
+        path: "/a".into(),
+        acl: vec![AclEntry::open().inherited()],
+        version: -1,
+    };
+    world.ask_in_vain(one, inherited, false);
+    world.ask_in_vain(one, set("/a", "second"), true);
+    world.resume(one, 2).unwrap();
+    assert_clean(&world.finish());
+}
+
+#[test]
 fn the_same_request_on_two_connections_is_one_entry_of_the_connection_that_proposed_it() {
     let (mut world, one) = one_client();
     world.ask(one, create("/a"));

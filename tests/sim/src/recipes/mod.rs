@@ -227,8 +227,13 @@ impl Recipes {
         self.judge.sync(ROOT).await?;
         let queue = Queue::new(&self.judge, QUEUE);
         let mut left = Vec::new();
-        while let Some(job) = queue.try_take().await? {
-            left.push(String::from_utf8_lossy(&job).into_owned());
+        loop {
+            match queue.try_take().await? {
+                Some(job) => left.push(String::from_utf8_lossy(&job).into_owned()),
+                None if queue.count().await? == 0 && queue.taken().await?.is_empty() => break,
+                // A worker that has ended gives its claim back as soon as it has a server.
+                None => tokio::time::sleep(LOOK).await,
+            }
         }
         self.ledger.judge_jobs(&left);
         Ok(())
