@@ -162,13 +162,13 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
     let exported = browser.get("export?path=/closed");
     assert_has(&exported.body, r#""text":"new""#);
     assert_has(&exported.head, "tree-closed.jsonl");
-    assert_eq!(
-        browser
-            .act(&format!("move_leader&to={}", others[1]), "")
-            .status,
-        303
-    );
-    browser.sees("", &format!("Server {} leads", others[1]));
+    // A server that stands still for a moment misses its turn.
+    until(|| {
+        let moved = browser.act(&format!("move_leader&to={}", others[1]), "");
+        let page = browser.get("").body;
+        let is_so = moved.status == 303 && page.contains(&format!("Server {} leads", others[1]));
+        is_so.then_some(()).ok_or(moved.body + &page)
+    });
 
     // The login ends with the right that it rested on.
     assert_eq!(ann.ask(&set_acl("/", vec![AclEntry::open()])).code(), 0);

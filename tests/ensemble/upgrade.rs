@@ -120,10 +120,7 @@ fn a_server_of_this_version_without_its_data_is_taken_in_by_released_ones() {
 
 /// Whether a server has the flag of the recursive delete, and what it answers one with.
 fn recursive_delete(ensemble: &Ensemble, id: u64) -> (bool, i32) {
-    let is_offered = ensemble
-        .word(id, "ftfl")
-        .unwrap()
-        .contains("remove_recursive\t1");
+    let is_offered = until(|| ensemble.word(id, "ftfl")).contains("remove_recursive\t1");
     let top = Subtree {
         path: "/gone".to_owned(),
         limit: 10,

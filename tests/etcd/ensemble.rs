@@ -216,11 +216,15 @@ fn members_are_listed_where_clients_reach_them_and_a_token_of_one_counts_at_anot
             (1..=3).map(|id| Value::from(format!("http://{}", Gateway::of(&ensemble, id).address)));
         urls.eq(expected).then_some(()).ok_or(members.to_string())
     });
-    let (leader, follower) = (ensemble.leader().unwrap(), ensemble.follower().unwrap());
-    let to = json!({ "targetID": follower });
-    let ask = |id| Gateway::of(&ensemble, id).call("maintenance/transfer-leadership", &to);
-    assert_eq!(ask(follower)["message"], "etcdserver: not leader");
-    assert!(ask(leader)["error"].is_null());
+    // A server that stands still for a moment loses its leadership, or misses its turn.
+    until(|| {
+        let (leader, follower) = (ensemble.leader().unwrap(), ensemble.follower().unwrap());
+        let to = json!({ "targetID": follower });
+        let ask = |id| Gateway::of(&ensemble, id).call("maintenance/transfer-leadership", &to);
+        let (refused, done) = (ask(follower), ask(leader));
+        let is_so = refused["message"] == "etcdserver: not leader" && done["error"].is_null();
+        is_so.then_some(()).ok_or(format!("{refused}, {done}"))
+    });
 
     let root = json!({ "name": "root", "password": "secret" });
     one.succeed("auth/user/add", &root);

@@ -76,6 +76,18 @@ impl Server {
         assert!(sent.expect("there is kill").success());
     }
 
+    /// Returns when all its threads stand still.
+    pub(super) fn freeze(&self) {
+        self.signal("STOP");
+        until("it stands still", || {
+            let threads = fs::read_dir(format!("/proc/{}/task", self.child.id())).expect("it runs");
+            let mut states = threads
+                .flatten()
+                .map(|thread| fs::read_to_string(thread.path().join("stat")));
+            states.all(|state| state.is_ok_and(|state| state.contains(") T ")))
+        });
+    }
+
     pub(super) fn end(mut self) -> ExitStatus {
         self.signal("TERM");
         let _rest: Vec<_> = self.log.by_ref().collect();

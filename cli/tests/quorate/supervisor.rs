@@ -80,7 +80,7 @@ fn a_server_gives_signs_of_life_for_as_long_as_it_moves() {
     for _ in 0..3 {
         assert_eq!(systemd.next(), "WATCHDOG=1");
     }
-    server.signal("STOP");
+    server.freeze();
     // What it has said before.
     systemd.socket.set_nonblocking(true).expect("a mode");
     while systemd.socket.recv(&mut [0; 100]).is_ok() {}

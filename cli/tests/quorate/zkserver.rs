@@ -8,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 
 use tempfile::TempDir;
 
-use crate::run::{quorate, said, text, until};
+use crate::run::{free_port, quorate, said, text, until};
 
 /// A folder with the script and a configuration.
 struct Installed {
@@ -135,11 +135,6 @@ fn start_with_tls_alone(installed: &Installed, more: &str) -> PathBuf {
     assert!(said(&installed.run(&["start"]), 0).contains("STARTED"));
     until("it serves", || installed.run(&["status"]).status.success());
     made
-}
-
-fn free_port() -> u16 {
-    let free = TcpListener::bind("127.0.0.1:0").expect("a port");
-    free.local_addr().expect("an address").port()
 }
 
 #[test]

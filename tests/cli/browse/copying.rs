@@ -153,13 +153,16 @@ fn a_mirror_follows_through_a_restart_of_its_servers_and_mends_what_others_did_t
         assert_eq!(target.exists("/mirror/held").unwrap(), None);
         target.delete("/mirror/a").unwrap();
         standby.restart().unwrap();
-        source.create("/mirror/a/c", "3").unwrap();
-        until(|| {
-            said(&standby, "ls -R /mirror")
-                .contains("/a/c")
-                .then_some(())
-                .ok_or("not yet")
-        });
+        // The first has it copy all again, and the second shows that it is done with that.
+        for path in ["/mirror/a/c", "/mirror/z"] {
+            source.create(path, "3").unwrap();
+            until(|| {
+                said(&standby, "ls -R /mirror")
+                    .contains(path)
+                    .then_some(())
+                    .ok_or("not yet")
+            });
+        }
         mirror.signal(Signal::INT);
         assert_eq!(mirror.end().0, Some(0));
     });
