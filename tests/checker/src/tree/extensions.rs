@@ -1,6 +1,7 @@
 //! The operations that ZooKeeper does not have, as `docs/extensions.md` describes them. Answers are small here: the
 //! bounds on their bytes are not known.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_protocol::extension::{
@@ -211,12 +212,20 @@ impl Tree {
                     .filter(|(zxid, _)| is_kept && *zxid > asked.since.0);
                 let changes = later
                     .filter_map(|(zxid, change)| self.told(asked, identities, Zxid(*zxid), change));
+                let mut changes: Vec<Changed> = changes.collect();
+                // Only a znode's last change has its data, also within one write.
+                let mut seen = BTreeSet::new();
+                for change in changes.iter_mut().rev() {
+                    if !seen.insert(change.path.clone()) {
+                        change.znode.clear();
+                    }
+                }
                 let up_to = if is_kept { now } else { asked.since };
                 Reply::Changes(Box::new(Changes {
                     oldest,
                     up_to,
                     more: !is_kept,
-                    changes: changes.collect(),
+                    changes,
                 }))
             }
         })
