@@ -226,16 +226,9 @@ fn members_are_listed_where_clients_reach_them_and_a_token_of_one_counts_at_anot
         is_so.then_some(()).ok_or(format!("{refused}, {done}"))
     });
 
-    let root = json!({ "name": "root", "password": "secret" });
-    one.succeed("auth/user/add", &root);
-    one.succeed(
-        "auth/user/grant",
-        &json!({ "user": "root", "role": "root" }),
-    );
-    one.succeed("auth/enable", &json!({}));
-    let token = one.succeed("auth/authenticate", &root)["token"].take();
-    two.with("Authorization", token.as_str().unwrap())
-        .put("a", "1");
+    one.enable_auth();
+    let token = one.log_in();
+    two.with("Authorization", &token).put("a", "1");
     let key = json!({ "key": base64("a") });
     assert_eq!(
         two.with("Authorization", "forged").call("kv/range", &key)["message"],
@@ -312,21 +305,9 @@ fn servers_with_keys_alone_keep_them_beside_one_that_went_on_and_no_recovery_rep
     let mut ensemble = started(ensemble(3));
     let one = Gateway::of(&ensemble, 1);
     one.put("a", "1");
-    let root = json!({ "name": "root", "password": "secret" });
-    one.succeed("auth/user/add", &root);
-    one.succeed(
-        "auth/user/grant",
-        &json!({ "user": "root", "role": "root" }),
-    );
-    one.succeed("auth/enable", &json!({}));
-    let log_in = |at: &Gateway| {
-        at.succeed("auth/authenticate", &root)["token"]
-            .as_str()
-            .unwrap()
-            .to_owned()
-    };
+    one.enable_auth();
     for id in [2, 3] {
-        log_in(&Gateway::of(&ensemble, id));
+        Gateway::of(&ensemble, id).log_in();
     }
     let go_on_alone = |ensemble: &mut quorate_tests::ensemble::Ensemble, id| {
         let done = ensemble.quorate(id, "recover", &["--yes"]).unwrap();
@@ -335,7 +316,7 @@ fn servers_with_keys_alone_keep_them_beside_one_that_went_on_and_no_recovery_rep
         ensemble.spawn(id).unwrap();
         let alone = Gateway::of(ensemble, id);
         alone.until_healthy();
-        let token = log_in(&alone);
+        let token = alone.log_in();
         (alone.with("Authorization", &token).put("b", "2"), token)
     };
     for id in 1..=3 {

@@ -31,6 +31,10 @@ pub(crate) fn started(mut ensemble: Ensemble) -> Ensemble {
     ensemble
 }
 
+fn root() -> Value {
+    json!({ "name": "root", "password": "secret" })
+}
+
 pub(crate) fn base64(bytes: impl AsRef<[u8]>) -> String {
     BASE64_STANDARD.encode(bytes)
 }
@@ -114,6 +118,22 @@ impl Gateway {
         let response = self.call(call, body);
         assert!(response.get("error").is_none(), "{call}: {response}");
         response
+    }
+
+    /// With root as the only user.
+    pub(crate) fn enable_auth(&self) {
+        self.succeed("auth/user/add", &root());
+        self.succeed(
+            "auth/user/grant",
+            &json!({ "user": "root", "role": "root" }),
+        );
+        self.succeed("auth/enable", &json!({}));
+    }
+
+    /// Returns a token of root's.
+    pub(crate) fn log_in(&self) -> String {
+        let answer = self.succeed("auth/authenticate", &root());
+        answer["token"].as_str().expect("a token").to_owned()
     }
 
     /// Returns its revision.

@@ -61,14 +61,8 @@ fn a_client_that_does_not_read_holds_up_nobody_and_later_gets_all_or_is_told_wha
 fn a_stream_that_stands_still_in_the_middle_of_a_request_holds_up_no_read() {
     let ensemble = started(ensemble(1));
     let one = Gateway::of(&ensemble, 1);
-    let root = json!({ "name": "root", "password": "secret" });
-    one.succeed("auth/user/add", &root);
-    one.succeed(
-        "auth/user/grant",
-        &json!({ "user": "root", "role": "root" }),
-    );
-    one.succeed("auth/enable", &json!({}));
-    let token = one.succeed("auth/authenticate", &root)["token"].take();
+    one.enable_auth();
+    let token = one.log_in();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let _unread = runtime.block_on(async {
         let socket = tokio::net::TcpStream::connect(one.address).await.unwrap();
@@ -88,7 +82,7 @@ fn a_stream_that_stands_still_in_the_middle_of_a_request_holds_up_no_read() {
             .unwrap();
         (calls, requests, response.await.unwrap())
     });
-    let root = one.with("Authorization", token.as_str().unwrap());
+    let root = one.with("Authorization", &token);
     for _ in 0..50 {
         assert_eq!(root.get("a"), None);
     }
