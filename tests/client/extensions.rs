@@ -206,6 +206,9 @@ fn what_a_one_shot_watch_has_missed_is_not_told_again_to_a_stream_that_has_caugh
         writer.create("/a/y", b"").await.unwrap();
         assert_eq!(next_path(&mut stream).await, "/a/x");
         assert_eq!(next_path(&mut stream).await, "/a/y");
+        // Those two have come from the history. The stale event would follow them.
+        writer.create("/a/z", b"").await.unwrap();
+        assert_eq!(next_path(&mut stream).await, "/a/z");
     });
 }
 
