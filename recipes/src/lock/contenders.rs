@@ -536,11 +536,7 @@ impl Contenders {
 
     /// Sets the data of a contender's znode. `false` if it has gone.
     pub(crate) async fn tell(&self, name: &str, data: String) -> Result<bool, Error> {
-        match self.client.set(&self.child(name), data).idempotent().await {
-            Ok(_) => Ok(true),
-            Err(error) if error.is(Reason::NoNode) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
+        super::revocation::tell(&self.client, &self.child(name), data).await
     }
 
     pub(crate) fn displaced(&self) -> Error {

@@ -20,7 +20,12 @@ const TAKE_OVER: &str = "__TAKE_OVER__";
 /// Those of any write.
 pub async fn revoke_holder(client: &Client, znode: &str, reason: &str) -> Result<bool, Error> {
     let name = znode.rsplit('/').next().unwrap_or_default();
-    match client.set(znode, revoke(name, reason)).idempotent().await {
+    tell(client, znode, revoke(name, reason)).await
+}
+
+/// Sets the data of a contender's znode. `false` if it has gone.
+pub(crate) async fn tell(client: &Client, znode: &str, data: String) -> Result<bool, Error> {
+    match client.set(znode, data).idempotent().await {
         Ok(_) => Ok(true),
         Err(error) if error.is(Reason::NoNode) => Ok(false),
         Err(error) => Err(error.into()),
