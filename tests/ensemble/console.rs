@@ -71,9 +71,13 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
         head: String::new(),
     };
     let mut ann = Connection::open(ensemble.address(others[1]), 30_000).unwrap();
-    let anns = AclEntry::new(Perms::ALL, "digest", &Id::digest(b"ann:secret").id);
+    let anns = AclEntry::new(
+        Perms::ALL,
+        "digest",
+        &Id::digest("ann:sécret".as_bytes()).id,
+    );
     for request in [
-        authenticate("ann:secret"),
+        authenticate("ann:sécret"),
         create("/<i>", b"</pre><script>", 0),
         create("/lock", b"", 0),
         create("/lock/a__lock__", b"first", 3),
@@ -138,7 +142,7 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
     }
     assert!(!browser.get("sessions").body.contains("digest:ann"));
     assert_eq!(browser.post("login", "user=bob&password=any").status, 403);
-    browser.log_in("user=ann&password=secret");
+    browser.log_in("user=ann&password=s%C3%A9cret");
     assert_has(&browser.get("tree?path=/closed").body, "confidential");
     assert_eq!(
         browser
