@@ -10,6 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 use quorate_client::{Client, Reason};
 use quorate_recipes::{HeldBy, Lease, Mutex, Overrun, StopReason};
 use quorate_tests::client_scene::{Scene, against_both_alone};
+use quorate_tests::process::{Signal, send_signal};
 use quorate_tests::shim;
 use quorate_tests::subjects::Settings;
 
@@ -137,10 +138,8 @@ impl Holder {
         }
     }
 
-    fn signal(&self, name: &str) {
-        let kill = format!("kill -{name} {}", self.child.id());
-        let done = Command::new("sh").args(["-c", &kill]).status().unwrap();
-        assert!(done.success(), "{kill}");
+    fn signal(&self, signal: Signal) {
+        send_signal(self.child.id(), signal).unwrap();
     }
 
     fn wait(&mut self) -> ExitStatus {
@@ -195,13 +194,13 @@ fn no_step_is_done_by_a_process_whose_lock_may_be_anothers() {
 async fn stopped_and_continued(scene: &Scene) {
     let holder = Holder::start(scene, &[]);
     let waiting = next_in_line(scene).await;
-    holder.signal("STOP");
+    holder.signal(Signal::STOP);
     let (let_in, guard) = soon("the next", waiting).await.unwrap();
     assert!(guard.token().get() > holder.token);
     // It has stood still since; all that it had said is here.
     let said: Vec<_> = holder.lines.try_iter().collect();
     assert!(last_step(&said).is_some_and(|at| at < let_in));
-    holder.signal("CONT");
+    holder.signal(Signal::CONT);
     let mut rest: Vec<(Instant, String)> = Vec::new();
     while rest
         .last()
@@ -220,7 +219,7 @@ async fn killed(scene: &Scene) {
     let mut holder = Holder::start(scene, &[]);
     let waiting = next_in_line(scene).await;
     let since = Instant::now();
-    holder.signal("KILL");
+    holder.signal(Signal::KILL);
     holder.wait();
     let (let_in, guard) = soon("the next", waiting).await.unwrap();
     let took = let_in - since;

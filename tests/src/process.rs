@@ -101,10 +101,29 @@ impl Drop for Process {
     }
 }
 
-/// Sends a signal to any process.
+/// Sends a signal to any process. After SIGSTOP it waits until the process stands still: one thread takes
+/// the signal, and the others go on until that one has had the processor.
 pub fn send_signal(id: u32, signal: Signal) -> io::Result<()> {
-    let id = i32::try_from(id).ok().and_then(Pid::from_raw);
-    Ok(kill_process(id.ok_or(io::ErrorKind::NotFound)?, signal)?)
+    let pid = i32::try_from(id).ok().and_then(Pid::from_raw);
+    kill_process(pid.ok_or(io::ErrorKind::NotFound)?, signal)?;
+    let deadline = Instant::now() + SOON;
+    while signal == Signal::STOP && !stands_still(id) {
+        if Instant::now() >= deadline {
+            return Err(io::Error::other(format!("process {id} does not stop")));
+        }
+        thread::sleep(Duration::from_millis(1));
+    }
+    Ok(())
+}
+
+/// Whether each of its threads is stopped or has ended.
+fn stands_still(id: u32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{id}/task")).into_iter();
+    threads.flatten().flatten().all(|thread| {
+        let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+        let state = stat.rsplit_once(") ");
+        state.is_none_or(|(_, state)| state.starts_with(['T', 't', 'Z', 'X']))
+    })
 }
 
 /// What a program that ended by itself has left behind.

@@ -8,6 +8,8 @@ use std::process::{Child, Command, Stdio};
 use quorate_client::{AclEntry, Client, Stat};
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::run::until;
+
 /// Whose znodes nobody else may read.
 pub(crate) const CREDENTIALS: &[u8] = b"keeper:of-secrets";
 
@@ -71,8 +73,7 @@ impl Lone {
 
     /// From here on it answers nobody, and closes nothing.
     pub(crate) fn freeze(&self) {
-        let child = self.child.as_ref().expect("it runs");
-        signal(child, Signal::STOP);
+        freeze(self.child.as_ref().expect("it runs"));
     }
 
     pub(crate) fn thaw(&self) {
@@ -93,6 +94,18 @@ impl Lone {
 pub(crate) fn signal(child: &Child, signal: Signal) {
     let id = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
     kill_process(id.expect("an id"), signal).expect("it is our child");
+}
+
+/// Returns when all its threads stand still.
+pub(crate) fn freeze(child: &Child) {
+    signal(child, Signal::STOP);
+    until("it stands still", || {
+        let threads = fs::read_dir(format!("/proc/{}/task", child.id())).expect("it runs");
+        let mut states = threads
+            .flatten()
+            .map(|thread| fs::read_to_string(thread.path().join("stat")));
+        states.all(|state| state.is_ok_and(|state| state.contains(") T ")))
+    });
 }
 
 impl Drop for Lone {

@@ -7,6 +7,7 @@ use std::process::{Child, ChildStderr, Command, ExitStatus, Stdio};
 
 use tempfile::TempDir;
 
+use crate::lone::freeze;
 use crate::run::{free_port, quorate, quorate_with, said, text, until};
 
 /// A server on a free port of this machine, and its log.
@@ -76,16 +77,8 @@ impl Server {
         assert!(sent.expect("there is kill").success());
     }
 
-    /// Returns when all its threads stand still.
     pub(super) fn freeze(&self) {
-        self.signal("STOP");
-        until("it stands still", || {
-            let threads = fs::read_dir(format!("/proc/{}/task", self.child.id())).expect("it runs");
-            let mut states = threads
-                .flatten()
-                .map(|thread| fs::read_to_string(thread.path().join("stat")));
-            states.all(|state| state.is_ok_and(|state| state.contains(") T ")))
-        });
+        freeze(&self.child);
     }
 
     pub(super) fn end(mut self) -> ExitStatus {
