@@ -325,17 +325,23 @@ impl Acquire {
         let Some(seen) = line.read_record().await? else {
             return Ok(());
         };
-        let last = seen.record;
+        let last = &seen.record;
         if !last.is_taken() || last.node == place.name() {
             return Ok(());
         }
         if line.client.exists(&line.child(&last.node)).await?.is_some() {
             return Ok(());
         }
-        if self.wait_limit == WaitLimit::DoNotWait {
+        let delay = match self.wait_limit {
+            // By a clock that never jumps.
+            WaitLimit::Forever => delay,
+            // Those who give up before it is over would never get the lock.
+            _ => delay.saturating_sub(line.lost_for(place, &seen).await?),
+        };
+        if self.wait_limit == WaitLimit::DoNotWait && !delay.is_zero() {
             return Err(Error::WouldBlock {
                 path: line.path.clone(),
-                holder: last.holder_identity,
+                holder: last.holder_identity.clone(),
             });
         }
         tracing::info!(path = %line.path, ?delay, holder = %last.holder_identity,

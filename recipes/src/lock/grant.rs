@@ -26,6 +26,9 @@ const ATTEMPTS_MAX: u32 = 64;
 /// The pause after a failure that may pass.
 const PAUSE: Duration = Duration::from_millis(50);
 
+/// The reason in the record of a holder that has not given it back.
+const LOST: &str = "it was lost";
+
 /// A record as it was read or written.
 #[derive(Clone, Debug)]
 pub(crate) struct StoredRecord {
@@ -123,13 +126,37 @@ impl Contenders {
         Err(self.contended(place.path()))
     }
 
+    /// For how long the holder in `seen` was known to be lost when `place` was taken, by the servers' clocks. The
+    /// first to see the loss writes it into the record.
+    pub(crate) async fn lost_for(
+        &self,
+        place: &Place,
+        seen: &StoredRecord,
+    ) -> Result<Duration, Error> {
+        let node = &seen.record.node;
+        let is_noted = |record: &Record| record.node != *node || record.reason.is_some();
+        if !is_noted(&seen.record) {
+            let note = |record: &mut Record| {
+                if !is_noted(record) {
+                    record.reason = Some(LOST.to_owned());
+                }
+            };
+            self.write_record(place.path(), is_noted, note).await?;
+            return Ok(Duration::ZERO);
+        }
+        let own = self.client.exists(place.path()).await?;
+        let own = own.ok_or_else(|| self.displaced())?;
+        let ms = own.ctime.saturating_sub(seen.stat.mtime);
+        Ok(Duration::from_millis(u64::try_from(ms).unwrap_or(0)))
+    }
+
     /// Records that the holder with this znode was lost, and that the lock delay is over.
     pub(crate) async fn note_loss(&self, place: &Place, node: &str) -> Result<(), Error> {
         let is_noted = |record: &Record| record.node != node || record.released;
         self.write_record(place.path(), is_noted, |record| {
             if record.node == node {
                 record.released = true;
-                record.reason = Some("it was lost".to_owned());
+                record.reason = Some(LOST.to_owned());
             }
         })
         .await?;

@@ -369,9 +369,11 @@ impl Watch {
                 order
             };
             let give_back = async {
-                // The session may live on after all; then others should not have to wait for its end.
+                // The session may live on after all; then others should not have to wait for its end. The
+                // record stays as of a holder that was lost, for the lock delay.
                 if ended == StopReason::SessionOver {
-                    self.release(None, &ended).await.ok();
+                    let (node, session) = (lease.node(), lease.session());
+                    self.line.release_shared(node, session).await.ok();
                 }
             };
             tokio::join!(answer, give_back);

@@ -48,7 +48,7 @@ pub(crate) struct Record {
     /// The holder has given it back; otherwise, if its znode is gone, it was lost.
     #[serde(default)]
     pub(crate) released: bool,
-    /// Why it was given back.
+    /// Why it was given back, or that somebody has seen it lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
     /// Fields of later versions are kept.
@@ -99,7 +99,7 @@ impl Record {
     pub(crate) fn grant(&mut self, node: &str, identity: &str, value: Option<&str>, now: String) {
         // The first holder is no change of holders.
         if !self.node.is_empty() && self.holder_identity != identity {
-            self.leader_transitions += 1;
+            self.leader_transitions = self.leader_transitions.saturating_add(1);
         }
         identity.clone_into(&mut self.holder_identity);
         self.acquire_time = Some(now.clone());
@@ -144,6 +144,15 @@ mod tests {
         assert_eq!(value["zone"], "eu");
         assert_eq!(Record::parse(Kind::Election, &bytes), record);
         assert!(record.is_taken());
+    }
+
+    #[test]
+    fn a_count_of_transitions_that_somebody_has_set_to_the_largest_stays_there() {
+        let mut record = Record::new(Kind::Lock);
+        record.grant("lock-1", "one", None, String::new());
+        record.leader_transitions = u64::MAX;
+        record.grant("lock-2", "two", None, String::new());
+        assert_eq!(record.leader_transitions, u64::MAX);
     }
 
     #[test]

@@ -389,6 +389,39 @@ async fn a_loss_delays_the_next_where_that_was_asked_for_and_a_release_does_not(
     }
 }
 
+/// As a job does that cron starts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lock_delay_ends_for_those_who_never_wait_as_long() {
+    const DELAY: Duration = Duration::from_millis(600);
+    let (server, next) = start().await;
+    for limit in [Duration::ZERO, DELAY / 2] {
+        let lost = connect(&server).await;
+        let first = Mutex::new(&lost, "/lock").acquire().await.unwrap();
+        server.expire(lost.session().unwrap()).await.unwrap();
+        children(&next, "/lock", 0).await;
+        let lock = Mutex::new(&next, "/lock").lock_delay(DELAY);
+        let since = Instant::now();
+        let asked = async {
+            loop {
+                let tried = match limit {
+                    Duration::ZERO => lock.acquire().try_now().await,
+                    _ => lock.acquire().wait_at_most(limit).await,
+                };
+                match tried {
+                    Ok(guard) => break guard,
+                    Err(_) => tokio::time::sleep(DELAY / 10).await,
+                }
+            }
+        };
+        let second = soon("the next", asked).await;
+        // The servers count in whole milliseconds.
+        let took = since.elapsed() + Duration::from_millis(1);
+        assert!(took >= DELAY, "{took:?}");
+        assert!(second.token() > first.token());
+        second.release().await.unwrap();
+    }
+}
+
 /// As a program does that is asked to end: it drops the work, and closes the client.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn closing_the_client_waits_until_what_was_dropped_is_given_back_in_order() {
