@@ -289,9 +289,10 @@ fn another_recipes_directory_and_foreign_data_are_refused_and_left_alone() {
         client.create("/lock", b"").await.unwrap();
         client.create("/lock/notes", b"").await.unwrap();
         client.create("/lock/job-0000000000", b"").await.unwrap();
+        client.create("/lock/block-0000000000", b"").await.unwrap();
         let lock = Mutex::new(&client, "/lock");
         is_free(lock.acquire()).await;
-        assert_eq!(client.children("/lock").await.unwrap().0.len(), 2);
+        assert_eq!(client.children("/lock").await.unwrap().0.len(), 3);
 
         // It may vanish, and comes back with the next one.
         client.delete_recursive("/lock").await.unwrap();

@@ -132,6 +132,10 @@ impl Parsed {
         let found = PATTERNS.iter().find(|(pattern, _)| match *pattern {
             "x-" => is_zookeepers(head),
             "n_" => head == "n_",
+            // `block-7` is none, unless it is ephemeral.
+            "latch-" | "lock-" | "lease-" => head
+                .strip_suffix(pattern)
+                .is_some_and(|mark| !mark.ends_with(char::is_alphabetic)),
             _ => head.ends_with(pattern),
         });
         found.map(|&(pattern, role)| Self {

@@ -35,8 +35,8 @@ const ATTEMPTS_MAX: u32 = 16;
 /// second where a request takes 10 ms.
 const AHEAD_MAX: usize = 16;
 
-/// A semaphore: at most so many clients hold a permit at a time, in the order of arrival; some that arrive in the
-/// same moment may change places. Cheap to clone.
+/// A semaphore: at most so many clients hold a permit at a time, in the order of arrival. Some that arrive in the
+/// same moment may change places, and a later one may pass when several in front have given up. Cheap to clone.
 ///
 /// ```no_run
 /// # use quorate_client::Client;
