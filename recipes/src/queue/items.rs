@@ -13,7 +13,7 @@ use bytes::Bytes;
 use quorate_client::operation::Sent;
 use quorate_client::watch::{Item as WatchItem, WatchStream};
 use quorate_client::{
-    AclEntry, Client, Error as ClientError, EventType, Outcome, Read, Reason, SessionId,
+    AclEntry, Client, Error as ClientError, EventType, Outcome, Read, Reason, SessionId, Unfinished,
 };
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, oneshot};
@@ -494,13 +494,13 @@ impl Items {
     /// back, behind the others. `None`: the session has ended, and the item is free again.
     async fn finish(&self, item: Item) -> Result<Option<Bytes>, Error> {
         let (sender, receiver) = oneshot::channel();
-        let items = self.clone();
+        let (items, unfinished) = (self.clone(), self.client.unfinished());
         self.client.process().spawn(async move {
             let data = item.data.clone();
             let prefix = prefix_of(&item.path).to_owned();
             let result = item.done().await;
             let answer = result.map(|()| Unclaimed {
-                claim: Some((items, prefix, data)),
+                claim: Some((items, prefix, data, unfinished)),
                 runtime: Handle::current(),
             });
             // If the caller has gone, the item is dropped here, and so put back.
@@ -572,19 +572,20 @@ pub struct Taken {
 
 /// An item that was taken off the queue: put back if this is dropped before it was claimed.
 struct Unclaimed {
-    claim: Option<(Items, String, Bytes)>,
+    /// The client is not closed while the item is nowhere else.
+    claim: Option<(Items, String, Bytes, Unfinished)>,
     runtime: Handle,
 }
 
 impl Unclaimed {
     fn claim(mut self) -> Option<Bytes> {
-        self.claim.take().map(|(_, _, data)| data)
+        self.claim.take().map(|(_, _, data, _)| data)
     }
 }
 
 impl Drop for Unclaimed {
     fn drop(&mut self) {
-        if let Some((mut items, prefix, data)) = self.claim.take() {
+        if let Some((mut items, prefix, data, unfinished)) = self.claim.take() {
             // It had its place before.
             items.bound = None;
             // It may be dropped outside of the runtime.
@@ -594,6 +595,7 @@ impl Drop for Unclaimed {
                 if let Err(error) = items.put_again(&prefix, data).await {
                     tracing::warn!(path = items.path, %error, "an item could not be put back");
                 }
+                drop(unfinished);
             });
         }
     }
