@@ -139,6 +139,29 @@ async fn a_member_that_is_cut_off_stops_before_another_begins() {
     .await;
 }
 
+/// Answers come so late that they prove nothing, and often enough for the connection to stay.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_whose_session_is_not_proven_stops_though_it_is_connected() {
+    within(async {
+        let ensemble = Ensemble::start(1).await.unwrap();
+        let server = ensemble.server(1);
+        let book = Arc::new(watch::Sender::new(Ledger::default()));
+        let client = client_of(server).await;
+        let a = partitioner(&client, "a", 2).join().await.unwrap();
+        let a = tokio::spawn(work(a, "a", Arc::clone(&book)));
+        until(&book, "it has all", |ledger| count(ledger, "a") == 2).await;
+        for eighths in 1..=4 {
+            server.delay(SESSION_TIMEOUT * eighths / 8);
+            tokio::time::sleep(SESSION_TIMEOUT / 2).await;
+        }
+        until(&book, "it has lost them", |ledger| count(ledger, "a") == 0).await;
+        server.delay(Duration::ZERO);
+        until(&book, "it has all again", |ledger| count(ledger, "a") == 2).await;
+        a.abort();
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_owned_twice_while_connections_break_and_members_come_and_go() {
     within(async {
@@ -184,7 +207,8 @@ async fn nothing_is_owned_twice_while_connections_break_and_members_come_and_go(
 }
 
 /// Whoever leaves takes along what it does not know to be its own, too.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// On one thread, so that its task writes nothing before the fault is armed.
+#[tokio::test]
 async fn who_leaves_leaves_no_znode_of_a_create_whose_answer_was_lost_or_of_what_was_lost() {
     within(async {
         let ensemble = Ensemble::start(1).await.unwrap();
@@ -195,10 +219,11 @@ async fn who_leaves_leaves_no_znode_of_a_create_whose_answer_was_lost_or_of_what
         let left = async || names(&observer, "/parts/owners").await;
 
         let slow = partitioner(&client, "a", 3).hold_off(Duration::from_millis(100));
+        // The connections that are there stay.
+        server.refuse_connections(true).await;
         let partitions = slow.join().await.unwrap();
         // The next that is written are the owners' znodes.
         let fault = server.cut_after_commit(quorate_testing::Which::Write);
-        server.refuse_connections(true).await;
         fault.happened().await.unwrap();
         let leaving = tokio::spawn(partitions.leave());
         server.refuse_connections(false).await;

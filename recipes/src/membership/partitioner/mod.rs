@@ -201,8 +201,8 @@ pub enum PartitionerState {
 ///
 /// No partition has two owners: each [`Partition`] has an ephemeral znode, and it is given back
 /// only when its guard has been dropped. A member that can reach no server any more is told that it
-/// has *lost* its partitions before its session can have ended: at [`Client::lease_deadline`], or a
-/// quarter of the session's timeout after the connection was lost, whichever is later. That depends
+/// has *lost* its partitions before its session can have ended: a twelfth of the session's timeout
+/// before [`Client::lease_deadline`], also while it is connected to a server that is cut off. That depends
 /// on a clock, and on a process that runs. Work that must never be done twice, even by a process
 /// that stood still, has to check the [token](Partition::token), which grows with each owner.
 ///

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use quorate_client::tree::Tree;
 use quorate_client::watch::WatchStream;
-use quorate_client::{AclEntry, Client, Outcome, Reason, SessionId, SessionState, Stat, Zxid};
+use quorate_client::{AclEntry, Client, Outcome, Reason, SessionId, Stat, Zxid};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -32,10 +32,6 @@ pub(super) type Assign = dyn Fn(&View<'_>) -> BTreeMap<String, String> + Send + 
 const PIPELINED: usize = 256;
 /// If members keep changing, partitions move after so many times the hold-off.
 const HOLD_OFFS_MAX: u32 = 10;
-/// The part of the session's timeout for which it is alive after the loss of a connection is
-/// noticed: a client notices silence after two thirds of it, and pings each third. Less, for the
-/// time that the report takes.
-const VOUCHED_PART: u32 = 4;
 
 /// The data of an owner's znode.
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -523,6 +519,13 @@ impl Task {
 
     /// Takes free partitions.
     async fn acquire(&self, free: &[String], losses: u64) -> Result<(), quorate_client::Error> {
+        // Or they would be lost at once.
+        while !free.is_empty()
+            && vouched(&self.client, self.client.session()) < margin(&self.client)
+        {
+            self.client.sync(&self.owners).await?;
+            tokio::time::sleep(margin(&self.client) / 4).await;
+        }
         for batch in free.chunks(PIPELINED) {
             let creates: Vec<_> = batch
                 .iter()
@@ -537,7 +540,7 @@ impl Task {
                     Ok(created) => {
                         let owner = SessionId::new(created.stat.ephemeral_owner);
                         // Otherwise it is left over by now; so is one whose answer was lost.
-                        if owner == self.client.session() {
+                        if !vouched(&self.client, owner).is_zero() {
                             self.shared.acquire(name, created.stat.czxid, losses);
                         }
                     }
@@ -573,44 +576,21 @@ impl Task {
     }
 }
 
-/// Reports all partitions as lost when the session is over, or may be.
+/// Reports all partitions as lost when the session is over, or may be. A connection proves nothing: its server may be
+/// cut off from the others.
 async fn vouch(client: &Client, shared: &Shared) -> std::convert::Infallible {
+    let _keeper = client.keep_lease();
     let mut states = client.states();
     let mut session = client.session();
-    let mut until: Option<Instant> = None;
     loop {
-        match states.current() {
-            SessionState::Connected { session: now }
-            | SessionState::Reconnected { session: now } => {
-                until = None;
-                if session.is_some_and(|session| session != now) {
-                    shared.lose_all();
-                }
-                session = Some(now);
-            }
-            SessionState::Expired | SessionState::AuthFailed | SessionState::Closed => {
-                until = None;
-                shared.lose_all();
-            }
-            // A server without a majority proves nothing.
-            _ => {
-                until.get_or_insert_with(|| Instant::now() + vouched(client));
-            }
+        let before = std::mem::replace(&mut session, client.session());
+        let is_unproven = vouched(client, session).is_zero() && !shared.held().is_empty();
+        if is_unproven || (before.is_some() && before != session) {
+            shared.lose_all();
         }
-        let doubtful = async {
-            match until {
-                Some(until) => tokio::time::sleep_until(until).await,
-                None => std::future::pending().await,
-            }
-        };
         tokio::select! {
-            () = doubtful => {
-                shared.lose_all();
-                // Once is enough, until there is a connection again.
-                if states.next().await.is_none() {
-                    std::future::pending::<()>().await;
-                }
-            }
+            // No timer for the lease's end: it would stand still while the machine sleeps.
+            () = tokio::time::sleep(margin(client) / 4) => {}
             state = states.next() => if state.is_none() {
                 shared.lose_all();
                 std::future::pending::<()>().await;
@@ -619,12 +599,16 @@ async fn vouch(client: &Client, shared: &Shared) -> std::convert::Infallible {
     }
 }
 
-/// For how long the session lives on for certain.
-fn vouched(client: &Client) -> Duration {
-    let lease = client
-        .lease_deadline()
-        .map_or(Duration::ZERO, |deadline| deadline.remaining());
-    lease.max(client.session_timeout() / VOUCHED_PART)
+/// For how long partitions of `session` may be held, unless it is proven again.
+fn vouched(client: &Client, session: Option<SessionId>) -> Duration {
+    let end = session.and_then(|session| client.lease_of(session));
+    let left = end.map(|end| end.since(client.clock().lease_now()));
+    left.unwrap_or_default().saturating_sub(margin(client))
+}
+
+/// Partitions are lost so long before the lease ends, as locks are: the report takes time.
+fn margin(client: &Client) -> Duration {
+    client.session_timeout() / 12
 }
 
 #[cfg(test)]
