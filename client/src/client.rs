@@ -431,7 +431,7 @@ impl Client {
         ChildrenCount::new(self, path)
     }
 
-    /// Lists the session's own ephemeral znodes below a path.
+    /// Lists the session's own ephemeral znodes whose paths begin like this one: `/lock` finds `/locks/a` too.
     ///
     /// Takes its place when it is sent or awaited. Cancel safe.
     ///

@@ -62,6 +62,15 @@ impl Client {
     ///
     /// [`Reason::NoNode`] if the znode itself does not exist, and those of any read.
     pub async fn list_recursive(&self, path: &str) -> Result<Vec<String>, Error> {
+        self.list_but(path, &[Reason::NoNode]).await
+    }
+
+    /// The same, without the children of znodes below `path` whose list is refused for one of these reasons.
+    pub(crate) async fn list_but(
+        &self,
+        path: &str,
+        reasons: &[Reason],
+    ) -> Result<Vec<String>, Error> {
         let mut all = vec![path.to_owned()];
         let (mut next, mut has_pages) = (0, true);
         while next < all.len() {
@@ -79,8 +88,7 @@ impl Client {
                         has_pages = false;
                         break;
                     }
-                    // Gone meanwhile.
-                    Err(error) if error.is(Reason::NoNode) && next > 0 => {}
+                    Err(error) if next > 0 && reasons.iter().any(|it| error.is(*it)) => {}
                     Err(error) => return Err(error),
                 }
                 next += 1;

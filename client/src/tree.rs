@@ -265,7 +265,8 @@ impl Tree {
     }
 
     async fn read_all(&self) -> Result<BTreeMap<String, Node>, Error> {
-        let paths = match self.client.list_recursive(&self.root).await {
+        let unseen = [Reason::NoNode, Reason::NoAuth];
+        let paths = match self.client.list_but(&self.root, &unseen).await {
             Ok(paths) => paths,
             Err(error) if error.is(Reason::NoNode) => return Ok(BTreeMap::new()),
             Err(error) => return Err(error),

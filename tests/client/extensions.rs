@@ -11,7 +11,7 @@ use quorate_tests::subjects::Settings;
 
 use crate::until_lost;
 
-fn is_ours(scene: &Scene) -> bool {
+pub(crate) fn is_ours(scene: &Scene) -> bool {
     scene.server.product() == Product::Quorate
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_client::tree::{Change, Tree};
 use quorate_client::watch::Item;
-use quorate_client::{Client, Error, EventType};
+use quorate_client::{AclEntry, Client, Error, EventType, Perms};
 use quorate_tests::client_scene::against_both;
 
 use crate::until_lost;
@@ -150,5 +150,17 @@ fn a_tree_misses_nothing_when_the_same_client_watches_its_root_in_another_way() 
         writer.set("/t", b"last").await.unwrap();
         let event = data.changed().await.unwrap();
         assert_eq!(event.kind, EventType::NodeDataChanged);
+    });
+}
+
+#[test]
+fn a_tree_is_without_the_znodes_that_may_not_be_read() {
+    against_both(|scene| async move {
+        let client = scene.client().await;
+        client.ensure_path("/t/open").await.unwrap();
+        let closed = vec![AclEntry::new(Perms::ADMIN, "world", "anyone")];
+        client.create("/t/closed", b"").acl(closed).await.unwrap();
+        let tree = client.tree("/t").await.unwrap();
+        assert_eq!(Vec::from_iter(tree.nodes().keys()), ["/t", "/t/open"]);
     });
 }

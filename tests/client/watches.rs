@@ -1,9 +1,10 @@
 //! Watches: once, for good, for a whole subtree.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use quorate_client::EventType;
 use quorate_client::watch::Item;
+use quorate_client::{AclEntry, EventType, Perms};
 use quorate_tests::client_scene::{against_both, against_both_alone};
 use quorate_tests::server::Product;
 use quorate_tests::subjects::Settings;
@@ -159,5 +160,22 @@ fn children_are_followed_from_before_their_parent_is_there_to_after_it_has_gone(
         }
         client.close().await;
         assert!(children.next().await.is_none());
+    });
+}
+
+#[test]
+fn a_watch_of_children_tells_of_one_that_may_not_be_read_beside_a_recursive_watch() {
+    against_both(|scene| async move {
+        if !crate::extensions::is_ours(&scene) {
+            return;
+        }
+        let client = scene.client().await;
+        client.create("/p", b"").await.unwrap();
+        let _all = client.watch("/p").recursive().await.unwrap();
+        let (_, children) = client.children("/p").watch().await.unwrap();
+        let closed = vec![AclEntry::new(Perms::ADMIN, "world", "anyone")];
+        client.create("/p/c", b"").acl(closed).await.unwrap();
+        let told = tokio::time::timeout(Duration::from_secs(30), children).await;
+        assert_eq!(told.unwrap().unwrap().kind, EventType::NodeChildrenChanged);
     });
 }

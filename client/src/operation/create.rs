@@ -231,8 +231,8 @@ impl Create {
     ///
     /// # Errors
     ///
-    /// Its outcome is never unknown but for a session that ends meanwhile: then an ephemeral znode
-    /// is gone, and another kind may be there.
+    /// Its outcome is never unknown but for a parent that may not be read, and for a session that ends
+    /// meanwhile: then an ephemeral znode is gone, and another kind may be there.
     pub fn protected(mut self) -> Self {
         self.protection.get_or_insert_with(|| Protection {
             mark: new_mark(&self.client).into(),
@@ -357,8 +357,19 @@ impl Create {
         let parent = if parent.is_empty() { "/" } else { parent };
         // The server may be behind the one that was lost.
         self.client.sync(parent).await?;
-        let names = match self.client.children(parent).await {
-            Ok((names, _)) => names,
+        // All of them may be more than an answer holds.
+        let page = self
+            .client
+            .children_after(parent, &protection.mark)
+            .limit(1);
+        let names = match page.await {
+            Err(error) if error.is(Reason::Unimplemented) => {
+                self.client.children(parent).await.map(|(names, _)| names)
+            }
+            page => page.map(|page| page.names),
+        };
+        let names = match names {
+            Ok(names) => names,
             Err(error) if error.is(Reason::NoNode) => return Ok(None),
             Err(error) => return Err(error),
         };

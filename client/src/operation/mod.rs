@@ -52,6 +52,7 @@ pub use self::write::{Delete, Set, SetAcl};
 use crate::client::Client;
 use crate::environment::Randomness;
 use crate::error::{Error, Outcome, Target};
+use crate::session::lease::FAR;
 use crate::session::request_queue::{Answer, Call, Parked};
 use crate::watch::registry::Interest;
 
@@ -421,7 +422,8 @@ pub(crate) fn send_once<T>(
     let wait_limit = match policy.wait {
         Wait::SessionTimeout => Some(client.session_timeout()),
         Wait::FailFast => None,
-        Wait::For(limit) => Some(limit),
+        // No clock has room for `Duration::MAX`.
+        Wait::For(limit) => Some(limit.min(FAR)),
     };
     let span = span(&target);
     let (reply, receiver) = oneshot::channel();

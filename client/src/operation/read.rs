@@ -372,10 +372,8 @@ impl Watch {
             path: path.as_str().into(),
             number: client.next_number(),
         };
-        let queue = Arc::new(Queue::new(
-            self.buffer,
-            self.since.unwrap_or(client.last_zxid()),
-        ));
+        let seen = self.since.unwrap_or(client.last_zxid());
+        let queue = Arc::new(Queue::new(self.buffer, seen));
         if let Some(since) = self.since {
             queue.push_gap(since);
         }
@@ -388,7 +386,9 @@ impl Watch {
             path,
             mode: i32::from(self.recursive),
         });
-        let decode: super::Decode<Zxid> = |answer, _| Ok(answer.zxid);
+        // Of a request that was sent twice the first may have come through.
+        let decode: super::Decode<Option<Zxid>> =
+            |answer, _| Ok((!answer.repeated).then_some(answer.zxid));
         let sent = super::send_once(
             &client,
             target,
@@ -407,7 +407,7 @@ impl Watch {
         let mut stream = WatchStream::new(queue, catch_up, watcher, chroot, requests);
         super::Sent::driven(async move {
             let set_at = sent.await?;
-            stream.catch_up.floor = self.since.unwrap_or(set_at);
+            stream.catch_up.floor = self.since.or(set_at).unwrap_or(seen);
             Ok(stream)
         })
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_protocol::request::{
     Delete as DeleteRequest, SetAcl as SetAclRequest, SetData as SetDataRequest,
 };
-use quorate_protocol::{AclEntry, Request, Stat};
+use quorate_protocol::{AclEntry, Request, SessionId, Stat};
 
 use super::{Backoff, Policy, Prepare, Prepared, Sent, absolute, decoded, operation, retried};
 use crate::client::Client;
@@ -165,13 +165,14 @@ impl Delete {
             return super::send(&self, &self.client, self.policy);
         }
         let target = Target::write("delete", &self.path);
+        let session = self.client.session();
         // Its place is taken now, by the first attempt.
         let first = super::send(&self, &self.client, self.policy);
         let (done, answer) = tokio::sync::oneshot::channel();
         let process = self.client.process().clone();
         process.spawn(async move {
             // The caller may have gone.
-            done.send(self.insist(first).await).ok();
+            done.send(self.insist(first, session).await).ok();
         });
         Sent::driven(async move {
             answer
@@ -180,7 +181,7 @@ impl Delete {
         })
     }
 
-    async fn insist(&self, first: Sent<()>) -> Result<(), Error> {
+    async fn insist(&self, first: Sent<()>, session: Option<SessionId>) -> Result<(), Error> {
         let mut result = first.await;
         let mut is_unknown = false;
         let mut backoff = Backoff::new(&self.client, PAUSE_MAX);
@@ -194,6 +195,13 @@ impl Delete {
                 {
                     is_unknown |= super::is_unknown_of(&result);
                     backoff.wait().await;
+                    // The path may be another's by now.
+                    if session.is_some() && self.client.session() != session {
+                        return Err(Error::SessionExpired {
+                            target: error.target().clone(),
+                            sent: is_unknown,
+                        });
+                    }
                     result = super::send(self, &self.client, self.policy).await;
                     if is_unknown {
                         result = result.map_err(Error::after_unknown);

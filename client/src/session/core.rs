@@ -30,7 +30,7 @@ use super::window::Window;
 use crate::error::{Error, Reason, Target};
 use crate::sasl::LoginFault;
 use crate::watch::End;
-use crate::watch::registry::{Interest, Registry, WatcherId};
+use crate::watch::registry::{Interest, Registry, Sink, WatcherId};
 
 /// Bytes put into one write. More is sent when these are gone.
 const WRITE_BYTES: usize = 64 << 10;
@@ -414,7 +414,8 @@ impl Core {
             let first = self.in_flight.front();
             let is_under_way = first.is_some_and(|first| first.number <= up.last_lasting);
             let asked_for = is_under_way.then_some(&self.in_flight);
-            let watching = Watching::of(&call, &self.registry, asked_for);
+            let keeps_both = up.has_ponged.then_some(up.proves_pings);
+            let watching = Watching::of(&call, &self.registry, asked_for, keeps_both);
             if watching == Watching::Later {
                 self.waiting.push_front(call);
                 break;
@@ -431,8 +432,8 @@ impl Core {
                 self.waiting.push_front(again);
             }
             self.in_flight.push_back(up.sends(xid, call, now, sent));
+            self.lease.sent(sent);
         }
-        self.lease.sent(sent);
         self.queue.release(released);
         for path in unwanted {
             self.unwatch_stale(&path);
@@ -586,6 +587,7 @@ impl Core {
             return;
         }
         self.stale.clear();
+        let last_zxid = self.last_zxid();
         let mut again = VecDeque::new();
         let mut released = Released::default();
         for flight in self.in_flight.drain(..) {
@@ -600,6 +602,10 @@ impl Core {
                     call.send_by = Some(now + wait_limit);
                 }
                 call.was_sent = true;
+                // The server may have had the watch, and later writes with it.
+                if let Some(Sink::Stream(queue)) = call.interest.as_ref().map(|it| &it.sink) {
+                    queue.push_gap(last_zxid);
+                }
                 again.push_back(call);
                 continue;
             }
@@ -690,6 +696,8 @@ impl Core {
             let xid = Xid(up.next_xid);
             put_request(out, xid, OpCode::CloseSession, &[]);
             self.close_xid = Some(xid);
+            // Others have its locks before the answer is here.
+            self.lease.end();
         }
     }
 }

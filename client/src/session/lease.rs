@@ -41,7 +41,7 @@ enum Moment {
 }
 
 /// Added to a moment where no clock has room for more.
-const FAR: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
+pub(crate) const FAR: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
 
 impl LeaseInstant {
     /// The present, on the machine's clock: that of every client that was not given another.

@@ -462,6 +462,7 @@ impl Task {
                 }
                 Some(Closing::Session) if !close_sent && self.core.is_idle() => {
                     self.core.write_close(&mut out);
+                    self.publish_lease();
                     close_sent = true;
                 }
                 _ => {}

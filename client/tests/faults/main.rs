@@ -7,6 +7,7 @@ mod kills;
 mod login;
 mod outcomes;
 mod peer;
+mod repeats;
 mod traces;
 
 use std::time::Duration;

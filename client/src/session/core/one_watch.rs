@@ -32,11 +32,12 @@ pub(super) enum Watching {
 
 impl Watching {
     /// Of the next request. `in_flight` are those that are not answered yet, if there may be any for a
-    /// lasting watch.
+    /// lasting watch. `keeps_both`: whether the server is known to keep each kind; `None` until it has shown.
     pub(super) fn of(
         call: &Call,
         registry: &Registry,
         in_flight: Option<&VecDeque<InFlight>>,
+        keeps_both: Option<bool>,
     ) -> Self {
         let Some(interest) = &call.interest else {
             return Self::AsAsked;
@@ -55,6 +56,12 @@ impl Watching {
                 Self::OverRecursive
             }
             Kind::Recursive | Kind::Persistent => Self::AsAsked,
+            // A recursive watch says nothing of a child that may not be read.
+            Kind::Children if has(Kind::Recursive) && !has(Kind::Persistent) => match keeps_both {
+                Some(true) => Self::AsAsked,
+                Some(false) => Self::Already,
+                None => Self::Later,
+            },
             _ if has(Kind::Persistent) || has(Kind::Recursive) => Self::Already,
             _ if is_under_way(Kind::Persistent) || is_under_way(Kind::Recursive) => Self::Later,
             _ => Self::AsAsked,

@@ -527,3 +527,11 @@ fn what_waits_for_room_has_all_its_time_when_the_connection_is_lost() {
     bench.core.fail_late(bench.now + TIMEOUT);
     assert_eq!(failed(parked).outcome(), Outcome::NotApplied);
 }
+
+#[test]
+fn the_lease_ends_when_the_end_of_the_session_is_sent() {
+    let mut bench = Bench::connected();
+    assert!(bench.core.lease.deadline().is_some());
+    bench.core.write_close(&mut bench.out);
+    assert_eq!(bench.core.lease.deadline(), None);
+}
