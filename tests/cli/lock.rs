@@ -4,13 +4,28 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
 use quorate_client::blocking::Client;
-use quorate_tests::process::{Signal, run};
+use quorate_tests::process::{Finished, Signal, run};
 use quorate_tests::server::quorate_binary;
 use quorate_tests::subjects::{Server, each_product_shared};
 use quorate_tests::this_test::{assert_begins, assert_has, until};
 use rustix::process::{Pid, test_kill_process};
 
 use crate::run::{LIMIT, Running, Words, program, quorate, quorate_fed, refused, said};
+
+/// With a short `--wait` a session has only a second to be opened: again, if the machine was too busy for that.
+fn impatient(server: &Server, line: &str) -> Finished {
+    until(|| match quorate(server, line) {
+        done if done.stderr.contains("does a server run there") => Err(done.stderr),
+        done => Ok(done),
+    })
+}
+
+/// The complaint of one that has given up.
+fn not_obtained(server: &Server, line: &str) -> String {
+    let done = impatient(server, line);
+    assert_eq!((done.code, &*done.stdout), (Some(124), ""), "{done:?}");
+    done.stderr
+}
 
 /// One whose command says that it is held.
 fn holding(server: &Server, arguments: impl Into<Words>) -> Running {
@@ -78,19 +93,25 @@ fn who_waits_is_seen_and_gives_its_place_up_when_told() {
         let path = "/lock/wait";
         let script = "'echo held; read line; sleep 60'";
         let holder = holding(&server, format!("lock {path} --id one -- sh -c {script}"));
-        let complaint = refused(&server, "lock /lock/wait --wait 0 -- true", 124);
+        let complaint = not_obtained(&server, "lock /lock/wait --wait 0 -- true");
         assert_eq!(complaint, "quorate: /lock/wait is held by one\n");
-        let complaint = refused(&server, "lock /lock/wait --wait 200ms -- true", 124);
         let expected = "quorate: /lock/wait was not obtained within 200ms: one holds it\n";
-        assert_eq!(complaint, expected);
+        // Where the session takes all of that time, it is as above.
+        until(|| {
+            let complaint = not_obtained(&server, "lock /lock/wait --wait 200ms -- true");
+            (complaint == expected).then_some(()).ok_or(complaint)
+        });
         let waiting = Running::start(&server, "lock /lock/wait --id two -- true");
         wait_for_queue(&server, path, &["one", "two"]);
         waiting.signal(Signal::TERM);
         assert_eq!(waiting.end(), (Some(143), String::new()));
         wait_for_queue(&server, path, &["one"]);
         terminate(holder);
-        let free = said(&server, "lock /lock/wait --wait 0 -- echo free");
-        assert_eq!(free, "free\n");
+        let free = impatient(&server, "lock /lock/wait --wait 0 -- echo free");
+        assert_eq!(
+            (free.code, &*free.stdout, &*free.stderr),
+            (Some(0), "free\n", "")
+        );
     });
 }
 
@@ -112,8 +133,9 @@ fn who_runs_a_periodic_job_is_seen_by_the_path_of_the_job() {
 fn what_a_command_leaves_behind_ends_before_the_next_has_the_lock() {
     each_product_shared(|server| {
         // In a session of its own, and deaf: no signal to a process group gets there.
-        let daemon = "trap '' TERM HUP; echo $$; exec sleep 60";
-        let script = format!("(setsid sh -c \"{daemon}\" &) ; sleep 0.1; exit 3");
+        let daemon = "trap \"\" TERM HUP; echo $$; exec sleep 60 >/dev/null 2>&1";
+        // The substitution ends when the daemon is deaf, and has said who it is.
+        let script = format!("id=$(setsid sh -c '{daemon}' &); echo $id; exit 3");
         let done = quorate(
             &server,
             ("lock /lock/left --grace 200ms -- sh -c", &*script),
@@ -190,7 +212,7 @@ fn so_many_hold_a_semaphore() {
         };
         let (one, two) = (start("one"), start("two"));
         wait_for_queue(&server, "/lock/many", &["one", "two"]);
-        refused(&server, "lock /lock/many --limit 2 --wait 0 -- true", 124);
+        not_obtained(&server, "lock /lock/many --limit 2 --wait 0 -- true");
         let complaint = refused(&server, "lock /lock/many --limit 3 -- true", 125);
         assert_has(&complaint, "/lock/many has 2 permits, not 3");
         let complaint = refused(&server, "revoke /lock/many", 2);
@@ -248,6 +270,24 @@ fn a_leader_hands_over_steps_down_and_stands_again() {
 }
 
 #[test]
+fn a_leader_that_is_told_to_end_while_it_steps_down_does_not_stand_again() {
+    each_product_shared(|server| {
+        // It ends at the second SIGTERM.
+        let script = "trap \"trap - TERM; echo told\" TERM; echo leads; while :; do sleep 0.05; done 2>/dev/null";
+        let elect = format!("elect /elect/told --grace 60s -- sh -c '{script}'");
+        let mut leader = Running::start(&server, elect);
+        assert_eq!(leader.line(), "leads");
+        let asks = Running::start(&server, "step-down /elect/told");
+        assert_eq!(leader.line(), "told");
+        leader.signal(Signal::TERM);
+        let (code, said) = leader.end();
+        assert_eq!(code, Some(128 + 15), "{said}");
+        assert!(!said.contains("stands again"), "{said}");
+        assert_eq!(asks.end().0, Some(0));
+    });
+}
+
+#[test]
 fn a_leader_whose_command_ends_by_itself_ends_with_its_code() {
     each_product_shared(|server| {
         for code in [0, 4] {
@@ -279,7 +319,7 @@ fn holders_of_other_libraries_are_shown_and_waited_for() {
             let data = if data.is_empty() { "-" } else { data };
             assert_begins(&seen, &format!("holds\t{data}\t-\t"));
             if !name.contains("latch") {
-                refused(&server, format!("lock {path} --wait 0 -- true"), 124);
+                not_obtained(&server, &format!("lock {path} --wait 0 -- true"));
             }
             client.delete(&seat.unwrap().path).unwrap();
         }

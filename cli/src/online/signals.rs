@@ -30,6 +30,8 @@ pub(super) struct Signals {
     caught: Vec<(Signal, Stream)>,
     /// One that has come has told this process to end.
     pub(super) is_told: bool,
+    /// The same without SIGHUP, which has many a command read its configuration and go on.
+    pub(super) ended_by: Option<Signal>,
 }
 
 impl Signals {
@@ -56,6 +58,7 @@ impl Signals {
         Ok(Self {
             caught: caught.collect::<io::Result<_>>()?,
             is_told: false,
+            ended_by: None,
         })
     }
 
@@ -71,6 +74,9 @@ impl Signals {
         });
         let signal = signal.await;
         self.is_told |= ENDS.contains(&signal);
+        if [Signal::INT, Signal::TERM].contains(&signal) {
+            self.ended_by = Some(signal);
+        }
         signal
     }
 }

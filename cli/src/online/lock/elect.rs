@@ -70,7 +70,13 @@ pub(crate) async fn run(cli: &Cli, given: &Elect) -> Result<Exit, Failure> {
         let done = loop {
             match term(&cli, &election, &value, &mut turns).await {
                 Ok(Ended::ByItself(exit)) => break Ok(exit),
-                Ok(Ended::Stopped(why)) => say(&format!("{why}; it stands again")),
+                Ok(Ended::Stopped(why)) => match turns.told_to_end() {
+                    Some(exit) => {
+                        say(&why);
+                        break Ok(exit);
+                    }
+                    None => say(&format!("{why}; it stands again")),
+                },
                 Err(failure) => break Err(failure),
             }
         };

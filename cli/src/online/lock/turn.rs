@@ -94,6 +94,11 @@ impl Turns {
         }
     }
 
+    /// The exit code, if a signal has told this process to end.
+    pub(super) fn told_to_end(&self) -> Option<Exit> {
+        self.signals.ended_by.map(ended_by)
+    }
+
     /// Gives something back. `None` if this process was told to end, and no server has answered for that long.
     pub(super) async fn give_back<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let Self {

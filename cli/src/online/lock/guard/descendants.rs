@@ -97,7 +97,11 @@ fn parent(stat: &[u8]) -> Option<i32> {
     let mut fields = rest.split_ascii_whitespace();
     let state = fields.next()?;
     let parent = fields.next()?.parse().ok()?;
-    (!matches!(state, "Z" | "X")).then_some(parent)
+    // The state is that of the first thread, which may end before the others.
+    let has_threads = fields
+        .nth(15)
+        .is_some_and(|threads| !matches!(threads, "0" | "1"));
+    (has_threads || !matches!(state, "Z" | "X")).then_some(parent)
 }
 
 #[cfg(test)]
@@ -110,5 +114,13 @@ mod tests {
         assert_eq!(parent(b"7 (a) Z 9 (b\xff)) R 12 7"), Some(12));
         assert_eq!(parent(b"7 (sh) Z 1 7 7 0"), None);
         assert_eq!(parent(b""), None);
+    }
+
+    #[test]
+    fn a_process_lives_as_long_as_one_of_its_threads() {
+        let stat =
+            |threads| format!("7 (a) Z 3 7 7 0 -1 4227084 99 0 0 0 0 0 0 0 20 0 {threads} 0 815");
+        assert_eq!(parent(stat(2).as_bytes()), Some(3));
+        assert_eq!(parent(stat(1).as_bytes()), None);
     }
 }

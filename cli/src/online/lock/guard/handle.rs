@@ -127,6 +127,14 @@ impl Guard {
             self.wake();
         }
         descendants::kill_all(self.process).await;
+        // It may have ended in order just before it was told something.
+        let report = tokio::time::timeout(PATIENCE, self.reports.next_line()).await;
+        if let Some(gone) = report.ok().and_then(gone) {
+            return Ended {
+                code: gone.code,
+                was_told: gone.was_told,
+            };
+        }
         if !is_told {
             say("the guard of the command was killed, so the command was ended");
         }
