@@ -16,7 +16,7 @@ pub(crate) struct Status {
     pub(crate) client_address: Option<SocketAddr>,
     /// It was told to stand still.
     pub(crate) frozen: bool,
-    /// It has caught up since it was started.
+    /// It has caught up since it was started, and has its vote.
     pub(crate) ready: bool,
     /// The term in which it leads.
     pub(crate) leads: Option<u64>,

@@ -207,7 +207,7 @@ async fn live(
     started.send(Ok(address)).ok();
     {
         let ready: BoxFuture<'_, ()> = Box::pin(async {
-            server.ready().await;
+            server.voting().await;
             state.note(id, |status| status.ready = true);
         });
         let mut work = FuturesUnordered::from_iter([ready]);

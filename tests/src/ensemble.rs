@@ -5,7 +5,7 @@
 //! stops single servers, and waits for what they say about themselves (`srvr`), never for time to pass.
 //! Processes are ended by their own ids, when the ensemble is dropped or when the thread that made it ends.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs;
 use std::io;
@@ -386,12 +386,37 @@ impl Ensemble {
 
     /// Starts all servers that do not run and waits until all serve and one leads.
     pub fn start(&mut self) -> io::Result<u64> {
+        let is_first = self.ids().into_iter().all(|id| self.log(id).is_empty());
         for id in self.ids() {
             if self.server(id).process.is_none() && !self.server(id).is_stranger {
                 self.spawn(id)?;
             }
         }
-        self.wait_until_all_serve()
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let leader = self.wait_until_all_serve()?;
+            if !is_first || self.all_vote(leader) {
+                return Ok(leader);
+            }
+            if Instant::now() >= deadline {
+                let logs = self.log_tails();
+                return Err(io::Error::other(format!("in vain for all to vote\n{logs}")));
+            }
+            thread::sleep(POLL);
+        }
+    }
+
+    /// A server that has missed the founding by a moment serves before it has its vote, and the others cannot do
+    /// without the leader until then. True where the leader does not know `peer`.
+    fn all_vote(&self, leader: u64) -> bool {
+        if self.server(leader).product != Product::Quorate || self.awake().len() == 1 {
+            return true;
+        }
+        let text = self.word(leader, "peer").unwrap_or_default();
+        let heard = text.lines().skip(1).filter(|it| !it.contains("\tsilent\t"));
+        // All have the entry that gives it.
+        let zxids: BTreeSet<_> = heard.map(|line| line.rsplit('\t').next()).collect();
+        !text.starts_with("server_id") || (zxids.len() == 1 && !text.contains("\tjoins\t"))
     }
 
     /// Waits until every server that runs serves, and one of them leads; returns which.

@@ -65,6 +65,12 @@ impl Consensus {
         self.replica.reach(zxid).await;
     }
 
+    /// Resolves when this server awaits no vote, or the Raft library has ended. Cancel safe.
+    pub async fn voting(&self) {
+        let mut changes = self.raft.changes();
+        while self.awaits_vote() && changes.next().await {}
+    }
+
     /// Calls `on_change` with the term in which this server leads, or `None` if it does not: now,
     /// and after every change. Resolves when the Raft library has ended. Cancel safe.
     pub async fn follow_leadership(&self, mut on_change: impl FnMut(Option<u64>)) {

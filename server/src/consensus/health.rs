@@ -52,7 +52,7 @@ impl Consensus {
     pub fn awaits_vote(&self) -> bool {
         let now = self.raft.view();
         let own = now.members().get_node(&now.server);
-        own.is_some_and(|node| !node.observer) && !now.voters().contains(&now.server)
+        own.is_some_and(|node| !node.observer) && !now.has_vote(now.server)
     }
 
     /// Asks the Raft library for a sign of life, and waits for `patience`. Returns for how long it has given none.

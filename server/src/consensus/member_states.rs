@@ -51,7 +51,7 @@ impl Members {
         let states = staying.map(|(id, node)| MemberState {
             server: *id,
             is_observer: node.observer,
-            votes: membership.voter_ids().any(|voter| voter == *id),
+            votes: now.has_vote(*id),
             is_heard: self.hears(*id, &now),
             zxid: logs
                 .matched(*id)

@@ -69,6 +69,12 @@ impl View {
         self.members().voter_ids().collect()
     }
 
+    /// Whether `server` has its vote. While it is being given, a majority without it is needed as well.
+    pub(super) fn has_vote(&self, server: u64) -> bool {
+        let sets = self.members().get_joint_config();
+        !sets.is_empty() && sets.iter().all(|voters| voters.contains(&server))
+    }
+
     /// All members but this server.
     pub(super) fn others(&self) -> BTreeSet<u64> {
         let servers = self.members().nodes().map(|(server, _)| *server);

@@ -311,6 +311,13 @@ impl Server {
         self.services.consensus.ready().await;
     }
 
+    /// As [`Server::ready`], and with its vote, unless it is an observer: one that has come late or without its data
+    /// serves a moment before the ensemble can count on it. Cancel safe.
+    pub async fn voting(&self) {
+        self.ready().await;
+        self.services.consensus.voting().await;
+    }
+
     /// Tells `on_change` the term in which this server leads, or that it does not, now and whenever
     /// that changes. Resolves when the Raft library has ended. Cancel safe.
     pub async fn follow_leadership(&self, on_change: impl FnMut(Option<u64>)) {
