@@ -18,8 +18,7 @@ use quorate_tests::this_test::{assert_has, say, until};
 
 use crate::disks::may_trace;
 use crate::operators::write;
-use crate::scene::{product, wait_for_role};
-use crate::words::wait_for;
+use crate::scene::{product, wait_for_line, wait_for_role};
 
 pub(crate) const CONFIG: &str = "/zookeeper/config";
 /// `super:secret`.
@@ -130,13 +129,21 @@ fn observers_of_the_configuration_follow_without_a_vote() {
     for id in everybody {
         wait_for_members(&ensemble, id, &everybody);
     }
-    let leader = ensemble.leader().unwrap();
     write(&ensemble, 4, "/by-4");
-    let observes = |mntr: &str| mntr.contains("\nzk_synced_observers\t1\n");
-    let mntr = wait_for(&ensemble, leader, "mntr", observes);
-    assert_has(&mntr, "\nzk_synced_followers\t2\n");
-    assert_has(&mntr, "\nzk_quorum_size\t3\n");
-    assert_has(&mntr, "\nzk_learners\t3\n");
+    let wanted = [
+        "synced_observers\t1",
+        "synced_followers\t2",
+        "quorum_size\t3",
+        "learners\t3",
+    ];
+    let leader = until(|| {
+        let leader = ensemble.leader().unwrap();
+        let mntr = ensemble.word(leader, "mntr").unwrap_or_default();
+        let is_so = wanted
+            .iter()
+            .all(|it| mntr.contains(&format!("\nzk_{it}\n")));
+        is_so.then_some(leader).ok_or(mntr)
+    });
     // Two of three are still a majority, whatever the observer does.
     ensemble.kill(if leader == 1 { 2 } else { 1 });
     ensemble.kill(4);
@@ -293,7 +300,9 @@ fn a_standalone_server_becomes_three_that_can_lose_it_and_one_again() {
     }
 }
 
-fn grow_and_shrink(mut ensemble: Ensemble) {
+fn grow_and_shrink(ensemble: Ensemble) {
+    // A busy machine is to cause no election.
+    let mut ensemble = ensemble.with("quorate.heartbeatMs", "200");
     ensemble.start().unwrap();
     let mut first = admin(&ensemble, 1);
     assert_eq!(first.ask(&create("/x", b"", 0)).code(), 0);
@@ -309,7 +318,7 @@ fn grow_and_shrink(mut ensemble: Ensemble) {
     }
     // Nothing is written until a session has expired, which is longer than the others wait for a silent
     // leader. It must have led all the time.
-    let mut leaving = Connection::open(ensemble.address(1), 1_000).unwrap();
+    let mut leaving = Connection::open(ensemble.address(1), 4_000).unwrap();
     assert_eq!(leaving.ask(&create("/e", b"", EPHEMERAL)).code(), 0);
     assert_eq!(first.ask(&get_data("/e", true)).code(), 0);
     drop(leaving);
@@ -322,6 +331,15 @@ fn grow_and_shrink(mut ensemble: Ensemble) {
     let next = ensemble.wait_for_leader(&[2, 3]).unwrap();
     let mut next = admin(&ensemble, next);
     assert_eq!(next.ask(&set_data("/x", b"y", -1)).code(), 0);
+    if product() == Product::Quorate {
+        // Without its data and the others' lines it founds nothing beside them.
+        ensemble.lose_data(1).unwrap();
+        ensemble.spawn(1).unwrap();
+        wait_for_line(&ensemble, 1, &["give it the server.N lines of all members"]);
+        assert_eq!(ensemble.role(1), None);
+        ensemble.kill(1);
+        ensemble.set_lines(1, Some(ensemble.member_lines(&members)));
+    }
     ensemble.spawn(1).unwrap();
     let leader = ensemble.leader().unwrap();
     wait_for_members(&ensemble, 1, &members);
@@ -349,6 +367,35 @@ fn the_leader_can_be_removed_through_itself() {
         let mut client = open(&ensemble, *id);
         assert_eq!(client.ask(&set_data("/x", b"y", -1)).code(), 0);
     }
+}
+
+/// The one with old data takes the two for a majority.
+#[test]
+fn a_removed_server_is_not_elected_by_one_that_was_emptied_to_join_again() {
+    let Some(mut ensemble) = ours(3) else { return };
+    let kept = ensemble.start().unwrap();
+    let [emptied, stale] = ensemble.others(kept)[..] else {
+        panic!("there are two others");
+    };
+    write(&ensemble, stale, "/before");
+    ensemble.kill(stale);
+    let mut admin = admin(&ensemble, kept);
+    for id in [stale, emptied] {
+        let removed = until_accepted(&mut admin, &join_and_leave("", &id.to_string(), -1));
+        assert_eq!(removed.code(), 0);
+    }
+    ensemble.kill(emptied);
+    ensemble.lose_data(emptied).unwrap();
+    ensemble.spawn(emptied).unwrap();
+    wait_for_line(&ensemble, emptied, &["joining the ensemble"]);
+    ensemble.spawn(stale).unwrap();
+    // Several elections long.
+    let begun = Instant::now();
+    while begun.elapsed() < Duration::from_secs(5) {
+        assert_eq!(ensemble.role(stale), None);
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    write(&ensemble, kept, "/after");
 }
 
 #[test]
@@ -486,6 +533,8 @@ fn a_leader_whose_disk_hangs_hands_over_and_does_not_lead_again_soon() {
     let Some(mut ensemble) = ours(3).filter(|_| may_trace()) else {
         return;
     };
+    // Nothing else is to end its term.
+    ensemble.set("quorate.heartbeatMs", "200");
     let slow = ensemble.start().unwrap();
     let rest = ensemble.others(slow);
     let mut client = open(&ensemble, rest[0]);
@@ -502,14 +551,14 @@ fn a_leader_whose_disk_hangs_hands_over_and_does_not_lead_again_soon() {
             .then_some(())
             .ok_or("the slow one leads on")
     });
-    assert_has(&ensemble.log(slow), "disk takes too long");
-    // The others write at their own pace.
-    let began = Instant::now();
+    wait_for_line(&ensemble, slow, &["disk takes too long"]);
+    // The others write at their own pace: no write waits for a sync of that disk.
     for _ in 0..50 {
+        let began = Instant::now();
         write(b"z");
+        let took = began.elapsed();
+        assert!(took < Duration::from_secs(4), "a write took {took:?}");
     }
-    let took = began.elapsed();
-    assert!(took < Duration::from_secs(4), "50 writes in {took:?}");
     drop(disk);
     // It is well again, and stays what it is even if the leader goes.
     let leader = ensemble.wait_until_all_serve().unwrap();

@@ -59,12 +59,12 @@ impl Consensus {
     /// Gives a vote to servers that were taken in again. Those that a client adds or removes are
     /// left to [`super::membership`].
     async fn promote_learners(&self) {
-        let learners = self.caught_up_learners();
-        if learners.is_empty() {
+        if self.caught_up_learners().is_empty() {
             return;
         }
         let _lock = self.members.lock_changes().await;
-        for server in learners {
+        // The change that held the lock may have removed one.
+        for server in self.caught_up_learners() {
             let change = ChangeMembers::AddVoterIds([server].into());
             match self.raft.change_membership(change, true).await {
                 Ok(_) => tracing::info!(server, "a server has caught up, and votes from now on"),

@@ -59,6 +59,16 @@ impl Consensus {
         }
         answer.await.map_err(failed)
     }
+
+    /// The answer of a server without a log. Any candidate would do for it, also one that was removed long ago and
+    /// takes it for the voter that it once was.
+    fn no_vote(&self) -> Voted {
+        Voted {
+            ballot: translate::ballot(&self.raft.view().vote),
+            granted: false,
+            last: None,
+        }
+    }
 }
 
 impl Service for Consensus {
@@ -86,11 +96,17 @@ impl Service for Consensus {
     }
 
     async fn vote(&self, asked: VoteAsked) -> Result<Voted, ServiceError> {
+        if !self.members.has_any() {
+            return Ok(self.no_vote());
+        }
         let response = self.raft.vote(translate::vote_request(asked)).await;
         Ok(translate::voted(&response.map_err(failed)?))
     }
 
     async fn pre_vote(&self, asked: VoteAsked) -> Result<Voted, ServiceError> {
+        if !self.members.has_any() {
+            return Ok(self.no_vote());
+        }
         let response = self.raft.pre_vote(translate::vote_request(asked)).await;
         Ok(translate::voted(&response.map_err(failed)?))
     }

@@ -293,11 +293,13 @@ impl Members {
             };
             (*id, node)
         };
-        // Observers that become voters have the log already, and stay observers until then.
+        // Observers that become voters have the log already, and stay observers until then. A member that has lost
+        // its data and catches up stays a member, also if this change fails.
         let is_admitted = |id: &u64| {
             now.get_node(id).is_some_and(|node| {
-                let is_coming = node.stage == Stage::Joining && node.line == plan.members[id].line;
-                is_coming || (is_member(node) && node.observer)
+                let is_there = node.line == plan.members[id].line;
+                let is_coming = node.stage == Stage::Joining && is_there;
+                is_coming || (is_member(node) && (node.observer || is_there))
             })
         };
         let nodes: BTreeMap<u64, PeerNode> = new_voters

@@ -157,7 +157,7 @@ impl Members {
                 ));
             }
         }
-        let plan = self.plan_by_server_lines(&now, &files, &answers);
+        let plan = self.plan_by_server_lines(lines, &now, &files, &answers);
         if plan.members == members_of(&now) {
             let missing = lines.servers().filter(|id| now.get_node(id).is_none());
             let missing: Vec<u64> = missing.collect();
@@ -276,14 +276,14 @@ impl Members {
     }
 
     /// The next membership on the way to that of the lines. New servers are added once they are
-    /// reachable.
+    /// reachable. `lines` are those that a majority was found to have: the file may have changed since.
     fn plan_by_server_lines(
         &self,
+        lines: &ServerLines,
         now: &Membership,
         files: &BTreeMap<u64, ServerLines>,
         answers: &BTreeMap<u64, Result<ServerStatus, String>>,
     ) -> Plan {
-        let lines = self.lines.borrow();
         let mut members = BTreeMap::new();
         for (id, node) in lines.nodes() {
             let is_member = now

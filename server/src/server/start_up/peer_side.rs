@@ -129,6 +129,15 @@ impl PeerSide {
         if !self.has_others() {
             zookeeper.check_founding()?;
             may_found?;
+            // An ensemble that has grown by `reconfig` is in no file, and may live on without this server's data.
+            if config.reconfig_enabled && self.lines.get(self.server).is_some() {
+                tracing::info!(
+                    "there are no data: founding an ensemble, if no other server calls for {} s",
+                    QUIET_PERIOD.as_secs()
+                );
+                self.until_quiet("which has no data: give it the server.N lines of all members")
+                    .await;
+            }
             let identity = Identity {
                 cluster,
                 server: self.server,
