@@ -54,6 +54,11 @@ fn nothing_is_left_of_an_ensemble_that_is_dropped() {
     for folder in folders {
         assert!(!folder.exists(), "{}", folder.display());
     }
+    // The kernel lists a thread for a moment after it was joined.
+    let begun = std::time::Instant::now();
+    while threads() != threads_before && begun.elapsed().as_secs() < 3 {
+        std::thread::sleep(std::time::Duration::from_millis(10));
+    }
     assert_eq!(threads(), threads_before);
     assert_eq!(open_files(), files_before);
     for address in addresses {

@@ -26,6 +26,18 @@ fn until_done(servers: &str, line: &str) -> Finished {
     })
 }
 
+/// The same for an exit code and a part of what is printed: a busy machine has servers miss their time limits.
+fn until_said(servers: &str, line: &str, code: i32, part: &str) -> Finished {
+    until(|| match at(servers, line) {
+        done if done.code == Some(code)
+            && (done.stdout.contains(part) || done.stderr.contains(part)) =>
+        {
+            Ok(done)
+        }
+        done => Err(format!("{done:?}")),
+    })
+}
+
 fn rows(done: &Finished) -> Vec<Value> {
     serde_json::from_str(&done.stdout).unwrap_or_else(|error| panic!("{error}: {done:?}"))
 }
@@ -103,10 +115,13 @@ fn one_that_is_down_is_a_row_that_says_so(ensemble: &mut Ensemble) {
     // It takes connections, and never answers.
     ensemble.freeze(follower).unwrap();
     let servers = ensemble.connect_string();
-    let health = at(&servers, "health --timeout 1500ms");
-    assert_eq!(health.code, Some(1), "{health:?}");
     // The other half is for the verdict.
-    assert_has(&health.stdout, "no answer within 750ms");
+    until_said(
+        &servers,
+        "health --timeout 1500ms",
+        1,
+        "no answer within 750ms",
+    );
     ensemble.kill(follower);
     let other = ensemble.leader().unwrap();
     let known = ensemble.address(other).to_string();
@@ -115,9 +130,8 @@ fn one_that_is_down_is_a_row_that_says_so(ensemble: &mut Ensemble) {
     assert_eq!(down["role"], "down", "{down}");
     assert_has(down["note"].as_str().unwrap(), "cannot connect");
 
-    let health = at(&known, "health");
-    assert_eq!(health.code, Some(1), "{health:?}");
     let expected = "unhealthy: 2 of 3 voting servers are up, none may fail";
+    let health = until_said(&known, "health", 1, expected);
     assert_begins(&health.stdout, expected);
     assert_has(&health.stdout, &format!("server {follower} ("));
 
@@ -202,11 +216,7 @@ fn any_server_ends_a_session_and_its_ephemerals_go() {
         let place = ensemble.data_dir(asked);
         let servers = ensemble.address(asked).to_string();
         let end = format!("sessions end {session} --admin {}", place.display());
-        let question = until(|| match at(&servers, &*end) {
-            done if done.code == Some(2) => Ok(done.stderr),
-            done => Err(format!("{done:?}")),
-        });
-        assert_has(&question, "Its ephemeral znode is deleted.");
+        until_said(&servers, &end, 2, "Its ephemeral znode is deleted.");
         let ended = at(&servers, format!("{end} -y"));
         assert_eq!((ended.code, &*ended.stderr), (Some(0), ""));
         assert_eq!(at(&servers, format!("get {path}")).code, Some(6));
@@ -224,6 +234,7 @@ fn any_server_ends_a_session_and_its_ephemerals_go() {
     let place = format!("http://{}", access.split(' ').next().unwrap());
     let (_client, session) = client(ensemble.address(leader), "/d");
     let servers = ensemble.address(follower).to_string();
+    until_done(&servers, "get /d");
     let end = format!("sessions end {session} --admin {place} -y");
     let move_leader = format!("move-leader {place} --to {follower}");
     for (line, code) in [

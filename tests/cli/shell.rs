@@ -86,12 +86,19 @@ fn on_a_terminal_it_completes_tells_of_watches_and_outlives_ctrl_c() {
             .until_shown("WatchedEvent type:NodeDataChanged path:/shell-terminal/configuration");
 
         terminal.enter("get /shell-terminal/konfiguration");
-        terminal.until_shown("/shell-terminal/configuration?");
+        // What is typed before the prompt is there may be lost.
+        let asks_after = |text: &str| {
+            terminal.until(|screen| screen.contains(text) && screen.ends_with(&prompt))
+        };
+        asks_after("/shell-terminal/configuration?");
         terminal.press(&["-l", "half a line"]);
+        terminal.until(|screen| screen.ends_with("half a line"));
         terminal.press(&["C-c"]);
+        asks_after("half a line");
         terminal.enter("addauth digest a:secret");
+        asks_after("addauth digest a:secret");
         terminal.enter("history");
-        let screen = terminal.until_shown("  history");
+        let screen = asks_after("  history");
         assert!(!screen.contains("   addauth"), "{screen}");
         terminal.enter("quit");
         terminal.until_ended();

@@ -111,12 +111,26 @@ fn an_idle_session_stays_alive_and_its_lease_moves_on() {
     });
 }
 
+/// Unlike `states`, it misses none that lasts a moment only.
+#[derive(Debug, Default)]
+struct Expiry(tokio::sync::Notify);
+
+impl quorate_client::metrics::Metrics for Expiry {
+    fn on_state(&self, state: SessionState) {
+        if state == SessionState::Expired {
+            self.0.notify_one();
+        }
+    }
+}
+
 #[test]
 fn an_expired_session_is_seen_and_the_policy_decides() {
     let settings = Settings::default().with("tickTime", "100");
     against_both_alone(&settings, |scene| async move {
         for policy in [OnExpiry::Stay, OnExpiry::NewSession] {
             let builder = scene.builder().session_timeout(Duration::from_secs(2));
+            let expiry = Arc::new(Expiry::default());
+            let builder = builder.metrics(Arc::<Expiry>::clone(&expiry));
             let client = builder.on_expiry(policy).connect().await.unwrap();
             let mut states = client.states();
             let session = client.session();
@@ -124,10 +138,11 @@ fn an_expired_session_is_seen_and_the_policy_decides() {
             let watching = client.exists("/never").watch().await.unwrap().1;
             // Somebody else ends it.
             other.connect().await.unwrap().close().await;
-            while states.next().await.unwrap() != SessionState::Expired {}
+            expiry.0.notified().await;
             assert!(watching.await.is_err());
             match policy {
                 OnExpiry::Stay => {
+                    while states.next().await.unwrap() != SessionState::Expired {}
                     let error = client.get("/").await.unwrap_err();
                     assert!(error.needs_new_session(), "{error}");
                     assert_eq!(states.next().await, None);

@@ -82,17 +82,17 @@ fn expires_in_time(scene: &mut Scene, ahead_ms: i64) {
     let address = scene.ensemble.address(follower);
     let mut watcher = Connection::open(address, 20_000).unwrap();
     let mut silent = Connection::open(address, TIMEOUT_MS).unwrap();
+    let begun = Instant::now();
     let made = silent.ask(&create(SILENT, b"", EPHEMERAL));
     assert_eq!(made.code(), 0);
-    let begun = Instant::now();
     drop(silent);
     while watcher.ask(&exists(SILENT, false)).code() == 0 {
         assert!(begun.elapsed() < PATIENCE, "{ahead_ms}: it never expires");
         thread::sleep(Duration::from_millis(10));
     }
     let took = begun.elapsed();
-    // What the client did counts from when the server had it, a moment earlier.
-    let early = TIMEOUT - Duration::from_millis(100);
+    // Servers count in whole milliseconds.
+    let early = TIMEOUT - Duration::from_millis(1);
     let is_in_time = (early..TIMEOUT + LATE_MAX).contains(&took);
     assert!(is_in_time, "{ahead_ms}: expired after {took:?}");
     watcher.ask(&Request::CloseSession);

@@ -13,7 +13,7 @@ use quorate_tests::scene::{CUTS_LOG, RESTLESS, Scene};
 use quorate_tests::this_test::{assert_has, say, until};
 use rand::Rng;
 
-use crate::scene::{faults, ours};
+use crate::scene::{faults, ours, wait_for_line};
 
 /// Of each server: more than a test writes between two snapshots.
 const DISK_MIB: u32 = 160;
@@ -94,8 +94,11 @@ fn fill_up(choose: impl Fn(&mut Scene) -> u64) {
         });
         if led {
             another_leads(scene, &others, fill);
-            let log = scene.ensemble.log(full);
-            assert_has(&log, "disk is full: handing leadership over");
+            wait_for_line(
+                &scene.ensemble,
+                full,
+                &["disk is full: handing leadership over"],
+            );
         }
         scene.load();
         let mut written = 0;

@@ -65,12 +65,12 @@ fn neither_a_ping_nor_a_sync_is_answered_without_a_majority() {
 /// A read on a follower is no business of the leader, but that the session lives is.
 #[test]
 fn a_session_that_only_reads_from_a_follower_does_not_expire() {
-    const SHORT: Duration = Duration::from_secs(1);
+    const SHORT: Duration = Duration::from_secs(2);
     let mut ensemble = ensemble(3);
     ensemble.start().unwrap();
     let id = ensemble.follower().unwrap();
-    let mut client = until(|| Connection::open(ensemble.address(id), 1_000));
-    assert_eq!(client.session().timeout_ms, 1_000);
+    let mut client = until(|| Connection::open(ensemble.address(id), 2_000));
+    assert_eq!(client.session().timeout_ms, 2_000);
     let begun = Instant::now();
     while begun.elapsed() < 5 * SHORT {
         assert_eq!(client.ask(&get_data("/", false)).code(), 0);

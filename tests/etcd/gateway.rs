@@ -166,7 +166,7 @@ impl Gateway {
             command.arg(format!("--endpoints=http://{}", self.address));
         }
         command
-            .arg("--command-timeout=30s")
+            .args(["--command-timeout=30s", "--dial-timeout=30s"])
             .args(words.split(' '))
             .env("ETCDCTL_API", "3");
         run(command, input, PATIENCE).expect("etcdctl ends")

@@ -19,11 +19,11 @@ fn a_wall_clock_that_jumps_expires_nobody_early_and_keeps_nobody_alive() {
     let clock = WallClock::new(&node.folder().join("clock")).unwrap();
     node.launch().variables = clock.variables(&shim);
     node.start();
-    let mut alive = node.connect_for(1_000);
+    let mut alive = node.connect_for(3_000);
     alive.ask(&create("/alive", b"", EPHEMERAL));
     for hours in [1, -1, 24, -24, 365 * 24, 0] {
         let jump_ms = hours * HOUR_MS;
-        let mut silent = node.connect_for(600);
+        let mut silent = node.connect_for(1_200);
         silent.ask(&create("/silent", b"", EPHEMERAL));
         alive.ask(&exists("/silent", true));
         clock.set_ahead_ms(jump_ms).unwrap();
@@ -38,7 +38,7 @@ fn a_wall_clock_that_jumps_expires_nobody_early_and_keeps_nobody_alive() {
             alive.events.pop_front().ok_or("it never expires")
         });
         assert_eq!(event.kind, EventType::NodeDeleted);
-        let (took, due) = (begun.elapsed(), Duration::from_millis(600));
+        let (took, due) = (begun.elapsed(), Duration::from_millis(1_200));
         let is_in_time = took >= due && took < Duration::from_secs(4);
         assert!(is_in_time, "{hours} h: expired after {took:?}");
     }

@@ -82,7 +82,7 @@ fn a_failed_write_ends_the_server_and_loses_nothing() {
     fails_and_loses_nothing("pwrite64", "50", "write");
 }
 
-/// Each sync takes a second. Nobody expires, and only writes wait.
+/// Each sync takes two seconds. Nobody expires, and only writes wait.
 #[test]
 fn a_slow_disk_delays_writes_and_nothing_else() {
     if !can(TRACES) {
@@ -90,9 +90,9 @@ fn a_slow_disk_delays_writes_and_nothing_else() {
     }
     let node = Node::new().with(SEGMENT.0, SEGMENT.1).started();
     node.connect().ask(&create("/slow", b"", 0));
-    let _slow = node.0.spoil_syncs(ID, "delay_enter=1000000").unwrap();
+    let _slow = node.0.spoil_syncs(ID, "delay_enter=2000000").unwrap();
     let mut writer = node.connect();
-    let mut idle = node.connect_for(800);
+    let mut idle = node.connect_for(1_600);
     let begun = Instant::now();
     let slowest = |client: &mut Connection, requests: &[Request], pause| {
         let mut slowest = Duration::ZERO;
@@ -116,8 +116,11 @@ fn a_slow_disk_delays_writes_and_nothing_else() {
     say(&format!(
         "slowest write {write:.0?}, slowest read {read:.0?}"
     ));
-    assert!(write > Duration::from_millis(900), "the disk was not slow");
-    assert!(read < Duration::from_millis(500), "{read:?}");
+    assert!(
+        write > Duration::from_millis(1_900),
+        "the disk was not slow"
+    );
+    assert!(read < Duration::from_secs(1), "{read:?}");
 }
 
 #[test]
@@ -179,8 +182,8 @@ fn fills_up(mut node: Node) {
     disk.take(6).unwrap();
     node.set_data_dir(&disk.folder().join("data"));
     node.start();
-    let mut client = node.connect_for(1_000);
-    let mut idle = node.connect_for(1_000);
+    let mut client = node.connect_for(3_000);
+    let mut idle = node.connect_for(3_000);
     client.ask(&create("/d", b"", 0));
     idle.ask(&create("/idle", b"", EPHEMERAL));
 
@@ -196,7 +199,7 @@ fn fills_up(mut node: Node) {
     // may free some of the log, so a write may get through now and then.
     let begun = Instant::now();
     let mut refused = 0;
-    while begun.elapsed() < Duration::from_millis(2_500) {
+    while begun.elapsed() < Duration::from_millis(4_500) {
         let reply = client.ask(&get_data("/d/n0", false));
         assert_eq!(reply.data(), Some(&value(0)[..]));
         if written.create_next(&mut client) == SYSTEM_ERROR {

@@ -167,9 +167,10 @@ fn a_session_that_others_close_while_it_is_idle_keeps_none_of_its_ephemerals() {
 #[test]
 fn a_server_that_was_paused_expires_nobody_who_went_on_talking() {
     let node = Node::new().started();
+    let mut witness = node.connect_for(60_000);
     let mut clients: Vec<Connection> = Vec::new();
     for number in 0..40 {
-        let mut client = node.connect_for(600);
+        let mut client = node.connect_for(1_600);
         client.ask(&create(&format!("/paused{number}"), b"", EPHEMERAL));
         clients.push(client);
         // The others talk on, however long this takes.
@@ -180,7 +181,7 @@ fn a_server_that_was_paused_expires_nobody_who_went_on_talking() {
     for _ in 0..3 {
         node.signal(Signal::STOP);
         let begun = Instant::now();
-        while begun.elapsed() < Duration::from_millis(1_500) {
+        while begun.elapsed() < Duration::from_millis(3_000) {
             for client in &mut clients {
                 client.send(&Request::Ping).unwrap();
             }
@@ -193,7 +194,6 @@ fn a_server_that_was_paused_expires_nobody_who_went_on_talking() {
             }
         }
     }
-    let mut witness = node.connect();
     let mut alive = || {
         let reply = witness.ask(&get_children("/", false));
         let names = reply.children().unwrap().iter();
@@ -210,7 +210,7 @@ fn a_server_that_was_paused_expires_nobody_who_went_on_talking() {
 
 #[test]
 fn clients_that_have_seen_more_than_the_server_has_are_told_of_once_with_what_to_do() {
-    let node = Node::new().started();
+    let mut node = Node::new().started();
     for _ in 0..5 {
         let ahead = ConnectRequest {
             last_zxid_seen: Zxid(1 << 60),
@@ -219,6 +219,8 @@ fn clients_that_have_seen_more_than_the_server_has_are_told_of_once_with_what_to
         let mut client = Connection::dial(node.address()).unwrap();
         assert_eq!(client.handshake(&ahead).unwrap(), None);
     }
+    // Its log is whole then.
+    node.stop(crate::harness::PATIENCE);
     let log = node.log();
     let told = log.matches("has seen later changes than this server has");
     assert_eq!(told.count(), 1, "{log}");

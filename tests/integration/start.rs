@@ -262,6 +262,7 @@ fn a_damaged_newest_snapshot_is_made_up_for_by_an_older_one_and_the_log() {
     let reply = node.connect().ask(&get_data("/kept", false));
     assert_eq!(reply.stat().unwrap().version, writes);
     assert_eq!(reply.data().unwrap().len(), 3_000 + 1_499);
+    node.stop(PATIENCE);
     let log = node.log();
     assert_has(&log, name(newest));
     assert_has(&log, "damaged");

@@ -164,16 +164,17 @@ fn stock_dashboards(prometheus: &Prometheus) {
     ];
     let text = fs::read_to_string(file("tests/monitoring/stock-dashboards.txt")).unwrap();
     let names = text.lines().filter(|line| !line.starts_with('#'));
-    let (mut there, mut missing) = (0, Vec::new());
-    for name in names {
-        match prometheus.ask(name).is_empty() {
-            true => missing.push(name),
-            false => there += 1,
-        }
-    }
-    let without = missing.len();
+    let mut missing: Vec<&str> = names.collect();
+    let all = missing.len();
+    // Some are there only while a leader is.
+    until(|| {
+        missing.retain(|name| prometheus.ask(name).is_empty());
+        (missing == WITHOUT)
+            .then_some(())
+            .ok_or(format!("{missing:?}"))
+    });
+    let (there, without) = (all - missing.len(), missing.len());
     say(&format!(
         "{there} metrics of stock dashboards have data, {without} have none"
     ));
-    assert_eq!(missing, WITHOUT);
 }

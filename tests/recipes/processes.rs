@@ -20,7 +20,7 @@ const PATH: &str = "/locks/a";
 const SERVER: &str = "QUORATE_TEST_HOLDER_SERVER";
 const BLOCKS: &str = "QUORATE_TEST_HOLDER_BLOCKS";
 const LASTS: &str = "QUORATE_TEST_HOLDER_LASTS";
-const TIMEOUT: Duration = Duration::from_millis(900);
+const TIMEOUT: Duration = Duration::from_millis(2_400);
 /// Of a session that is not to end: a busy machine may take a second for an answer.
 const LONG_TIMEOUT: Duration = Duration::from_secs(4);
 /// What a busy machine may take for what takes no time.

@@ -175,7 +175,7 @@ fn ask(address: &str, word: &str) -> String {
 /// to outgoing connections, and another one for each test and process.
 fn free_ports() -> u16 {
     static NEXT: std::sync::atomic::AtomicU16 = std::sync::atomic::AtomicU16::new(0);
-    let begin = 10_000 + u16::try_from(std::process::id() % 500).expect("it is small") * 40;
+    let begin = 20_000 + u16::try_from(std::process::id() % 250).expect("it is small") * 40;
     loop {
         let next = NEXT.fetch_add(5, std::sync::atomic::Ordering::Relaxed);
         let port = begin + next;

@@ -42,23 +42,17 @@ fn each_server_gives_the_same_verdict_and_a_dead_one_has_its_id() {
     let mut servers: Vec<Server> = (1..=3).map(start).collect();
     let addresses: Vec<String> = servers.iter_mut().map(address).collect();
     let healthy = "healthy: 3 of 3 voting servers are up, 1 more may fail";
-    until("all are up", || {
-        health_now(&addresses[0]).starts_with("healthy: 3")
-    });
     for address in &addresses {
-        assert_eq!(health(address, 0), healthy);
+        until_verdict(address, 0, healthy);
     }
 
     let dead = servers.remove(0);
     assert_eq!(dead.end().code(), Some(0));
-    until("it is missed", || {
-        health_now(&addresses[1]).starts_with("unhealthy: 2")
-    });
     for address in &addresses[1..] {
-        let verdict = health(address, 1);
-        assert_eq!(
-            verdict,
-            "unhealthy: 2 of 3 voting servers are up, none may fail"
+        until_verdict(
+            address,
+            1,
+            "unhealthy: 2 of 3 voting servers are up, none may fail",
         );
     }
     let status = quorate(&["status", "--server", &addresses.join(","), "-o", "json"]);
@@ -77,7 +71,10 @@ fn each_server_gives_the_same_verdict_and_a_dead_one_has_its_id() {
     assert!(verdict.contains("not served"), "{verdict}");
 }
 
-fn health_now(address: &str) -> String {
-    let asked = quorate(&["health", "--server", address]);
-    String::from_utf8_lossy(&asked.stdout).into_owned()
+fn until_verdict(address: &str, code: i32, verdict: &str) {
+    until(verdict, || {
+        let asked = quorate(&["health", "--server", address]);
+        let text = String::from_utf8_lossy(&asked.stdout);
+        asked.status.code() == Some(code) && text.split(';').next() == Some(verdict)
+    });
 }

@@ -1,14 +1,13 @@
 //! One server, run by a test.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use quorate_client::{AclEntry, Client, Stat};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::run::until;
+use crate::run::{free_port, until};
 
 /// Whose znodes nobody else may read.
 pub(crate) const CREDENTIALS: &[u8] = b"keeper:of-secrets";
@@ -27,8 +26,7 @@ impl Lone {
     }
 
     pub(crate) fn of(binary: PathBuf, folder: &Path, settings: &str) -> Self {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
-        let port = listener.local_addr().expect("an address").port();
+        let port = free_port();
         let text = format!(
             "dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\npreAllocSize=1024\nmaxSessionTimeout=3600000\n{settings}",
             folder.join("data").display()

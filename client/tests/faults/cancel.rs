@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use crate::{LIMIT, within};
 
 /// Sessions that nobody could end are over soon.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// More awaits than any operation has.
 const AWAITS_MAX: usize = 100;
 

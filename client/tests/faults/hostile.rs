@@ -90,6 +90,14 @@ async fn check(client: &Client) {
     assert_eq!(&data[..], b"/check");
 }
 
+/// For a session so short that a busy machine costs it the connection.
+async fn check_patiently(client: &Client) {
+    let (data, _) = within(client.get("/check").wait_for_reconnect(LIMIT))
+        .await
+        .unwrap();
+    assert_eq!(&data[..], b"/check");
+}
+
 #[tokio::test]
 async fn a_server_that_falls_silent_is_left_for_another_one_after_two_thirds_of_the_timeout() {
     static STRUCK: Notify = Notify::const_new();
@@ -337,7 +345,7 @@ async fn any_timeout_that_is_granted_is_lived_with() {
         let granted = Duration::from_millis(u64::try_from(timeout_ms).unwrap());
         assert_eq!(client.session_timeout(), granted);
         if timeout_ms > 10 {
-            check(&client).await;
+            check_patiently(&client).await;
         }
         sleep(Duration::from_secs(1)).await;
         // Too short to be kept, it costs no more than a server that is away.
@@ -704,12 +712,12 @@ async fn a_read_only_server_is_left_for_one_that_takes_writes_whether_or_not_it_
         let client = client.connect().await.unwrap();
         let mut states = client.states();
         assert_eq!(client.state(), SessionState::ReadOnly);
-        check(&client).await;
+        check_patiently(&client).await;
         let session = SessionId::new(SESSION).unwrap();
         while client.state() != (SessionState::Connected { session }) {
             within(states.next()).await.unwrap();
         }
-        check(&client).await;
+        check_patiently(&client).await;
         assert_eq!(client.session(), Some(session));
     }
 }

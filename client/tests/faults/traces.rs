@@ -12,6 +12,9 @@ use crate::within;
 
 /// What this thread does is kept, until the guard is dropped.
 fn exported() -> (InMemorySpanExporter, DefaultGuard) {
+    // While there is only one, tracing asks the first thread that comes by whether a span is wanted, for all threads.
+    static OTHER: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
+    OTHER.get_or_init(|| tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default()));
     let exporter = InMemorySpanExporter::default();
     let provider = SdkTracerProvider::builder()
         .with_simple_exporter(exporter.clone())

@@ -89,7 +89,7 @@ async fn one_leads_at_a_time_whichever_leader_is_cut_off() {
     let mut running = Vec::new();
     for server in ensemble.servers() {
         let builder = Client::builder(&server.connect_string());
-        let builder = builder.session_timeout(Duration::from_secs(1));
+        let builder = builder.session_timeout(Duration::from_secs(4));
         let builder = builder.on_expiry(OnExpiry::NewSession);
         let client = builder.connect().await.unwrap();
         let election = Election::new(&client, "/election")

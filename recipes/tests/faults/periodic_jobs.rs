@@ -297,7 +297,7 @@ async fn a_period_that_nobody_has_begun_is_run_late_or_left_out() {
     within(async {
         let server = TestServer::start().await.unwrap();
         let nightly = Every::new(24 * HOUR).offset(2 * HOUR);
-        let time = "2026-12-23T01:59:59Z";
+        let time = "2026-12-23T01:59:56Z";
         for (path, limit, expected) in [
             ("/late", Duration::MAX, &["2026-12-22", "2026-12-23"][..]),
             ("/left-out", HOUR, &["2026-12-23"]),

@@ -47,7 +47,7 @@ public class Sessions extends Script {
     void expire() throws Exception {
         Events events = new Events("short");
         ZooKeeper observer = connect(direct);
-        ZooKeeper a = connect(proxied, 1_000, events);
+        ZooKeeper a = connect(proxied, 3_000, events);
         ephemeral(a, "/expires");
         Events watch = new Events("watch");
         observer.exists("/expires", watch);

@@ -88,7 +88,7 @@ close(c)
 
 # A session that expires.
 gone = Events("expiry")
-f = connect(PROXIED, timeout=1.0)
+f = connect(PROXIED, timeout=3.0)
 states = []
 came_back = threading.Event()
 

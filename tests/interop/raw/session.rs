@@ -43,13 +43,15 @@ fn a_session_expires_between_its_timeout_and_two_ticks_later() {
         b.call(create("/x/one", 1));
         b.call(multi(&[create("/x/two", 1)]));
         watcher.call(exists("/x/one", true));
+        // The server hears the ping between the two.
+        let asked = Instant::now();
         b.quietly(ping());
-        let last_touch = Instant::now();
+        let answered = Instant::now();
         // The connection stays open: silence alone ends a session, without a word.
         b.until_closed();
-        let lived = last_touch.elapsed();
-        let in_time = Duration::from_millis(1_000)..Duration::from_millis(2_500);
-        let when = if in_time.contains(&lived) {
+        let is_in_time = asked.elapsed() >= Duration::from_millis(1_000)
+            && answered.elapsed() < Duration::from_millis(2_500);
+        let when = if is_in_time {
             "in time"
         } else {
             "early or late"
