@@ -9,6 +9,7 @@ use std::fmt;
 use quorate_client::{AclEntry, Client, Reason};
 
 use crate::Error;
+use crate::shared::retry::Retry;
 
 /// A recipe, as it marks the znodes that are its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
@@ -80,6 +81,10 @@ struct Mark {
 
 /// The recipe that has marked the znode, if one has.
 pub(crate) fn owner(data: &[u8]) -> Option<Kind> {
+    // serde would take `["lock"]` for one, too.
+    if !data.trim_ascii_start().starts_with(b"{") {
+        return None;
+    }
     let mark: Result<Mark, _> = serde_json::from_slice(data);
     mark.ok().map(|mark| mark.recipe)
 }
@@ -140,6 +145,27 @@ pub(crate) async fn claim_with_acl(
     }
 }
 
+/// As [`claim_with_acl`], across outages and sessions.
+pub(crate) async fn claim_patiently(
+    client: &Client,
+    path: &str,
+    kind: Kind,
+    acl: &[AclEntry],
+) -> Result<(), Error> {
+    let mut retry = Retry::new(client);
+    loop {
+        let session = client.session();
+        match claim_with_acl(client, path, kind, acl).await {
+            Err(Error::Client(error)) if error.is_retryable() || error.needs_new_session() => {
+                if !retry.wait_after(client, session, &error).await {
+                    return Err(error.into());
+                }
+            }
+            claimed => return claimed,
+        }
+    }
+}
+
 fn mark(kind: Kind) -> Vec<u8> {
     serde_json::json!({ "recipe": kind })
         .to_string()
@@ -176,7 +202,14 @@ mod tests {
     #[test]
     fn a_mark_is_told_from_any_other_data() {
         assert_eq!(owner(br#"{"recipe":"lock","token":5}"#), Some(Kind::Lock));
-        for other in [&b""[..], b"10.0.0.7", b"{}", br#"{"recipe":"x"}"#, b"5"] {
+        for other in [
+            &b""[..],
+            b"10.0.0.7",
+            b"{}",
+            br#"{"recipe":"x"}"#,
+            b"5",
+            br#"["lock"]"#,
+        ] {
             assert_eq!(owner(other), None);
         }
     }

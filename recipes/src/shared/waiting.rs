@@ -12,6 +12,9 @@ use tokio::time::Instant;
 use crate::Error;
 use crate::shared::retry::Retry;
 
+/// As good as for ever: no clock has room for `Duration::MAX`.
+pub(crate) const FAR: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
+
 /// Repeats a read until a server answers, for as long as the session lives, and in the next session
 /// if the client begins one.
 ///

@@ -39,6 +39,8 @@ pub(crate) struct Cell {
     /// The recipe that marks the znode. `None`: the data is the user's, and the znode no recipe's.
     kind: Option<Kind>,
     mark: Arc<Mutex<Mark>>,
+    /// Held from the read to the write, or clones would spoil each other's attempts.
+    updating: Arc<Mutex<()>>,
 }
 
 /// The version of a znode's data.
@@ -101,6 +103,7 @@ impl Cell {
             attempts: ATTEMPTS,
             kind: None,
             mark: Arc::new(Mutex::new(mark)),
+            updating: Arc::default(),
         }
     }
 
@@ -367,6 +370,7 @@ impl Cell {
         &self,
         mut change: impl FnMut(Option<&[u8]>) -> Result<(Option<Vec<u8>>, T), Error>,
     ) -> Result<Updated<T>, Error> {
+        let _updating = self.updating.lock().await;
         let mut backoff = waiting::Backoff::new(&self.client);
         for attempt in 0..self.attempts {
             if attempt > 0 {
@@ -419,7 +423,9 @@ impl Cell {
                 Err(error) if error.is(Reason::NoNode) || error.is(Reason::NotEmpty) => {}
                 // It is gone, by us or by another client.
                 Err(error) if error.outcome() == Outcome::Unknown && !error.needs_new_session() => {
-                    if waiting::is_gone(&self.client, &self.path, stat.czxid).await? {
+                    let is_gone = waiting::is_gone(&self.client, &self.path, stat.czxid).await;
+                    // The first error says what is not known.
+                    if is_gone.map_err(|_| error.clone())? {
                         return Ok(true);
                     }
                     retry.pause_if_refused(&error).await;

@@ -15,6 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::Error;
+use crate::shared::directory::owner;
 use crate::shared::waiting;
 use crate::value::cas::{Base, Cell, Version};
 
@@ -290,7 +291,14 @@ impl<T> SharedValue<T> {
     }
 
     fn encode(&self, value: &T) -> Result<Vec<u8>, Error> {
-        (self.format.encode)(value).map_err(|what| Error::Unwritable {
+        let data = (self.format.encode)(value).and_then(|data| match owner(&data) {
+            // Nobody could read or remove it as a value.
+            Some(kind) => Err(format!(
+                "its field \"recipe\" would make it the record of {kind}"
+            )),
+            None => Ok(data),
+        });
+        data.map_err(|what| Error::Unwritable {
             path: self.cell.path().to_owned(),
             what,
         })

@@ -175,3 +175,12 @@ async fn who_does_not_wait_takes_what_there_is_and_dropped_callers_take_nothing(
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_permits_are_had_at_once() {
+    let (_server, client) = start().await;
+    let limit = RateLimiter::new(&client, PATH, 10, SECOND);
+    assert!(limit.try_acquire_many(0).await.unwrap());
+    soon("none", limit.acquire_many(0)).await.unwrap();
+    soon("one", limit.acquire()).await.unwrap();
+}

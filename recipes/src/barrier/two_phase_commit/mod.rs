@@ -17,11 +17,11 @@
 mod parties;
 mod round;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_client::{AclEntry, Client, Outcome, Read, Reason};
+use quorate_client::{AclEntry, Client, Outcome, Read, Reason, Zxid};
 use serde::{Deserialize, Serialize};
 
 pub use self::parties::{Ballot, Participant, Proposal};
@@ -179,7 +179,7 @@ impl TwoPhaseCommit {
     /// How long to wait for the votes on transactions that this begins; 30 seconds by default.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.timeout = timeout.min(waiting::FAR);
         self
     }
 
@@ -237,8 +237,11 @@ impl TwoPhaseCommit {
                 // The directory was deleted.
                 Err(error) if error.is(Reason::NoNode) => {}
                 Err(error) if error.outcome() == Outcome::Unknown && !error.needs_new_session() => {
-                    waiting::read(&self.client, || self.client.sync(&round.path)).await?;
-                    match waiting::read(&self.client, || self.client.get(&round.path)).await {
+                    let found = async {
+                        waiting::read(&self.client, || self.client.sync(&round.path)).await?;
+                        waiting::read(&self.client, || self.client.get(&round.path)).await
+                    };
+                    match found.await {
                         Ok((data, _)) => {
                             if decode(&round.path, &data)?.mark == record.mark {
                                 return Ok(Proposal { round });
@@ -247,7 +250,8 @@ impl TwoPhaseCommit {
                         Err(read) if read.is(Reason::NoNode) => {
                             retry.pause_if_refused(&error).await;
                         }
-                        Err(error) => return Err(error.into()),
+                        // The first error says what is not known.
+                        Err(_) => return Err(error.into()),
                     }
                 }
                 Err(error) => return Err(error.into()),
@@ -287,6 +291,7 @@ impl TwoPhaseCommit {
             commits: self.clone(),
             name: name.to_owned(),
             given: BTreeSet::new(),
+            waiting: BTreeMap::new(),
         }
     }
 
@@ -299,7 +304,7 @@ impl TwoPhaseCommit {
         }
     }
 
-    /// Reads the transactions that have this child.
+    /// Reads the transactions that have this child, without their payloads: a few would be more than an answer holds.
     async fn read_all(&self, ids: &[String], child: &str) -> Result<Vec<Found>, Error> {
         let mut all = Vec::new();
         for batch in ids.chunks(BATCH) {
@@ -308,25 +313,19 @@ impl TwoPhaseCommit {
                 for id in batch {
                     let path = format!("{}/{id}", self.path);
                     reads = reads.get(&path).get(&format!("{path}/{child}"));
-                    reads = reads.get(&format!("{path}/{PAYLOAD}"));
                 }
                 reads
             };
             let reads = waiting::read(&self.client, reads).await?;
-            for (id, reads) in batch.iter().zip(reads.chunks(3)) {
-                let [
-                    Read::Data(data, _),
-                    Read::Data(child, _),
-                    Read::Data(payload, _),
-                ] = reads
-                else {
+            for (id, reads) in batch.iter().zip(reads.chunks(2)) {
+                let [Read::Data(data, stat), Read::Data(child, _)] = reads else {
                     continue;
                 };
                 all.push(Found {
                     id: id.clone(),
                     record: decode(&format!("{}/{id}", self.path), data)?,
                     child: child.clone(),
-                    payload: payload.clone(),
+                    created: stat.czxid,
                 });
             }
         }
@@ -339,7 +338,7 @@ struct Found {
     id: String,
     record: Record,
     child: Bytes,
-    payload: Bytes,
+    created: Zxid,
 }
 
 fn decode(path: &str, data: &[u8]) -> Result<Record, Error> {

@@ -1,14 +1,14 @@
 //! The coordinator and the participants of a transaction.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_client::Reason;
+use quorate_client::{Reason, Zxid};
 
 use super::round::{Role, Round, is_worth_another};
-use super::{ATTEMPTS, BATCH, COORDINATOR, Decision, TwoPhaseCommit, VOTE, Vote};
+use super::{ATTEMPTS, COORDINATOR, Decision, PAYLOAD, TwoPhaseCommit, VOTE, Vote};
 use crate::Error;
-use crate::shared::directory::{Kind, claim_with_acl};
+use crate::shared::directory::{Kind, claim_patiently};
 use crate::shared::retry::Retry;
 use crate::shared::waiting;
 
@@ -72,10 +72,12 @@ pub struct Participant {
     pub(super) name: String,
     /// The ids that were handed out, or are not for this participant, while they exist.
     pub(super) given: BTreeSet<String>,
+    /// Those that are yet to be handed out, and when they began.
+    pub(super) waiting: BTreeMap<String, Zxid>,
 }
 
 impl Participant {
-    /// The next transaction that this participant is not done with, those first that are there already:
+    /// The next transaction that this participant is not done with, in the order in which they began:
     /// each once for each [`Participant`]. Lost connections are waited out.
     ///
     /// Cancel safe.
@@ -89,7 +91,7 @@ impl Participant {
         } = &self.commits;
         let child = format!("{VOTE}{}", self.name);
         loop {
-            claim_with_acl(client, path, Kind::TwoPhaseCommit, acl).await?;
+            claim_patiently(client, path, Kind::TwoPhaseCommit, acl).await?;
             let read = waiting::read(client, || client.children(path).watch()).await;
             let ((mut ids, _), watcher) = match read {
                 // Deleted since.
@@ -98,27 +100,46 @@ impl Participant {
             };
             ids.sort();
             self.given.retain(|id| ids.binary_search(id).is_ok());
-            ids.retain(|id| !self.given.contains(id));
-            for batch in ids.chunks(BATCH) {
-                let found = self.commits.read_all(batch, &child).await?;
-                let mut found = found.into_iter();
-                let first = found.next();
-                // A vote's znode is made with its transaction, and never again.
-                let rest: BTreeSet<String> = found.map(|found| found.id).collect();
-                let others = batch.iter().filter(|&id| !rest.contains(id));
-                self.given.extend(others.cloned());
-                if let Some(found) = first {
-                    return Ok(Ballot {
-                        round: self.commits.round(&found.id, &found.record),
-                        cast: Vote::parse(&found.child),
-                        payload: found.payload,
-                        child,
-                    });
+            self.waiting.retain(|id, _| ids.binary_search(id).is_ok());
+            ids.retain(|id| !self.given.contains(id) && !self.waiting.contains_key(id));
+            let found = self.commits.read_all(&ids, &child).await?;
+            self.waiting
+                .extend(found.into_iter().map(|it| (it.id, it.created)));
+            // A vote's znode is made with its transaction, and never again.
+            ids.retain(|id| !self.waiting.contains_key(id));
+            self.given.extend(ids);
+            // In the same order for all, or each would wait for the vote of another.
+            while let Some((id, _)) = self.waiting.iter().min_by_key(|(_, created)| **created) {
+                let id = id.clone();
+                let ballot = self.ballot(&id, &child).await?;
+                self.waiting.remove(&id);
+                if let Some(ballot) = ballot {
+                    self.given.insert(id);
+                    return Ok(ballot);
                 }
             }
             // The list is read again, whatever the event.
             watcher.changed().await.ok();
         }
+    }
+
+    /// `None` if the transaction is gone, or this participant is done with it.
+    async fn ballot(&self, id: &str, child: &str) -> Result<Option<Ballot>, Error> {
+        let TwoPhaseCommit { client, path, .. } = &self.commits;
+        let Some(found) = self.commits.read_all(&[id.to_owned()], child).await?.pop() else {
+            return Ok(None);
+        };
+        let payload = format!("{path}/{id}/{PAYLOAD}");
+        let payload = match waiting::read(client, || client.get(&payload)).await {
+            Err(error) if error.is(Reason::NoNode) => return Ok(None),
+            read => read?.0,
+        };
+        Ok(Some(Ballot {
+            round: self.commits.round(id, &found.record),
+            cast: Vote::parse(&found.child),
+            payload,
+            child: child.to_owned(),
+        }))
     }
 }
 

@@ -168,6 +168,9 @@ impl RateLimiter {
     /// other session.
     pub async fn acquire_many(&self, permits: u32) -> Result<(), Error> {
         self.rate.check(permits)?;
+        if permits == 0 {
+            return Ok(());
+        }
         // A fair lock: callers get theirs in their order.
         let mut block = self.block.lock().await;
         loop {
@@ -197,6 +200,9 @@ impl RateLimiter {
     /// As [`RateLimiter::try_acquire`].
     pub async fn try_acquire_many(&self, permits: u32) -> Result<bool, Error> {
         self.rate.check(permits)?;
+        if permits == 0 {
+            return Ok(true);
+        }
         let Ok(mut block) = self.block.try_lock() else {
             return Ok(false);
         };
@@ -220,7 +226,7 @@ impl RateLimiter {
         let taken = size.max(permits - block.left);
         let wait = self.take(&mut block.seen, taken).await?;
         let now = Instant::now();
-        block.left += taken;
+        block.left = block.left.saturating_add(taken);
         (block.size, block.has_waited) = (size, !wait.is_zero());
         block.due = now.checked_add(wait).unwrap_or(now);
         block.end = { block.due }
