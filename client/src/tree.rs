@@ -52,7 +52,8 @@ pub enum Change {
 /// A subtree, as a client sees it: first a snapshot, then every change of it.
 ///
 /// Changes in quick succession may be seen as one: what counts is that the last is never missed.
-/// Znodes that this client may not read are as if they were not there.
+/// Znodes that this client may not read are as if they were not there. One below them that it may read is seen only
+/// from its next change until the tree is read anew.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, tree::Change};

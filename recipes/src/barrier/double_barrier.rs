@@ -6,8 +6,8 @@
 //! new version of the directory. So a `ready` that dead members have left behind is recognised, and
 //! deleted only if no other was made meanwhile.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
 use crate::Error;
-use crate::shared::directory::{Kind, claim_with_acl};
+use crate::shared::directory::{Kind, claim_patiently};
 use crate::shared::retry::Retry;
 use crate::shared::waiting::{self, Deadline};
 
@@ -244,6 +244,7 @@ impl DoubleBarrier {
             runtime: Handle::current(),
             has_warned: Arc::clone(&self.has_warned),
             is_there: true,
+            entered_with: OnceLock::new(),
         })
     }
 
@@ -251,7 +252,7 @@ impl DoubleBarrier {
     async fn join(&self, member: &Member) -> Result<(), Error> {
         let mut retry = Retry::new(&self.client);
         loop {
-            claim_with_acl(&self.client, &self.path, Kind::DoubleBarrier, &self.acl).await?;
+            claim_patiently(&self.client, &self.path, Kind::DoubleBarrier, &self.acl).await?;
             let session = self.client.session();
             let create = self.client.create(&member.path, &self.identity);
             let create = create.ephemeral().acl(&self.acl[..]).idempotent();
@@ -262,7 +263,7 @@ impl DoubleBarrier {
                 Err(error) if error.is(Reason::NodeExists) => return Ok(()),
                 // The directory was deleted.
                 Err(error) if error.is(Reason::NoNode) => {}
-                Err(error) if error.is_retryable() => {
+                Err(error) if error.is_retryable() || error.needs_new_session() => {
                     if !retry.wait_after(&self.client, session, &error).await {
                         return Err(error.into());
                     }
@@ -320,7 +321,10 @@ impl DoubleBarrier {
                 view.verdict(&member.name, self.members)
             });
             match (verdict, view) {
-                (Verdict::Enter, _) => return Ok(()),
+                (Verdict::Enter, Some(view)) => {
+                    member.entered_with.get_or_init(|| view.members);
+                    return Ok(());
+                }
                 (Verdict::Complete, Some(view)) => self.complete(&ready, view).await?,
                 (Verdict::Stale, Some(view)) => self.clear(&ready, &view).await?,
                 (Verdict::Missing, _) => self.join(member).await?,
@@ -371,7 +375,10 @@ impl DoubleBarrier {
                 return Ok(true);
             };
             match view.verdict(&member.name, self.members) {
-                Verdict::Enter => return Ok(false),
+                Verdict::Enter => {
+                    member.entered_with.get_or_init(|| view.members);
+                    return Ok(false);
+                }
                 Verdict::Missing => return Ok(true),
                 Verdict::Complete | Verdict::Wait | Verdict::Stale => {}
             }
@@ -397,8 +404,9 @@ fn passed<T>(result: Result<T, ClientError>) -> Result<(), Error> {
         {
             Ok(())
         }
-        Err(error) if error.is_retryable() => Ok(()),
-        Err(error) if error.outcome() == Outcome::Unknown && !error.needs_new_session() => Ok(()),
+        // If no other session follows, the read says so.
+        Err(error) if error.is_retryable() || error.needs_new_session() => Ok(()),
+        Err(error) if error.outcome() == Outcome::Unknown => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
@@ -427,6 +435,8 @@ struct Member {
     has_warned: Arc<AtomicBool>,
     /// Or may be.
     is_there: bool,
+    /// The members of its round.
+    entered_with: OnceLock<Vec<String>>,
 }
 
 impl Drop for Member {
@@ -486,7 +496,11 @@ impl Member {
                 Err(error) if error.is(Reason::NoNode) => Vec::new(),
                 Err(error) => return Err(error.into()),
             };
-            let round = round.get_or_insert_with(|| all.clone());
+            let round = round.get_or_insert_with(|| match self.entered_with.get() {
+                // Its session has ended, so the others may be in the next round already.
+                Some(members) if !all.contains(&self.name) => members.clone(),
+                _ => all.clone(),
+            });
             round.retain(|member| all.contains(member));
             let is_there = round.contains(&self.name);
             // The first goes last, and with it `ready`.
@@ -506,7 +520,7 @@ impl Member {
             let watch = || self.client.exists(&awaited).watch();
             let (stat, watcher) = waiting::read(&self.client, watch).await?;
             if is_there && round.first() != Some(&self.name) {
-                self.client.delete(&self.path).guaranteed().await?;
+                self.delete().await?;
                 self.is_there = false;
             }
             if stat.is_some() {
@@ -516,11 +530,19 @@ impl Member {
         }
     }
 
+    async fn delete(&self) -> Result<(), Error> {
+        match self.client.delete(&self.path).guaranteed().await {
+            // It has gone with its session.
+            Err(error) if error.needs_new_session() => Ok(()),
+            deleted => Ok(deleted?),
+        }
+    }
+
     /// Deletes `ready` with the last member, and only then, so that a new round keeps its own. If
     /// others have come meanwhile it stays: they find out whether it is theirs.
     async fn be_the_last(&mut self, is_alone: bool) -> Result<(), Error> {
         if !is_alone {
-            return Ok(self.client.delete(&self.path).guaranteed().await?);
+            return self.delete().await;
         }
         let ready = format!("{}/{READY}", self.directory);
         let steps = self.client.transaction().delete(&ready);
@@ -528,7 +550,7 @@ impl Member {
             Ok(_) => {}
             // Another library's member has deleted it before.
             Err(error) if error.is(Reason::NoNode) && error.target().index() == Some(0) => {
-                self.client.delete(&self.path).guaranteed().await?;
+                self.delete().await?;
             }
             error => passed(error)?,
         }

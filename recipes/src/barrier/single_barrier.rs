@@ -109,7 +109,9 @@ impl Barrier {
                 Ok(()) => return Ok(true),
                 Err(error) if error.is(Reason::NoNode) => return Ok(false),
                 Err(error) if error.outcome() == Outcome::Unknown && !error.needs_new_session() => {
-                    if waiting::is_gone(&self.client, &self.path, stat.czxid).await? {
+                    let is_gone = waiting::is_gone(&self.client, &self.path, stat.czxid).await;
+                    // The first error says what is not known.
+                    if is_gone.map_err(|_| error.clone())? {
                         return Ok(true);
                     }
                 }

@@ -123,7 +123,7 @@ impl PeriodicJob {
     /// The pause after a failure, whoever tries next; 30 seconds by default.
     #[must_use]
     pub fn retry_after(mut self, pause: Duration) -> Self {
-        self.retry_after = pause;
+        self.retry_after = pause.min(waiting::FAR);
         self
     }
 

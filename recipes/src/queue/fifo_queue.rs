@@ -92,7 +92,8 @@ macro_rules! options {
                 self
             }
 
-            /// Waits for an item, and takes it off the queue. See [`Take`].
+            /// Waits for an item, and takes it off the queue. See [`Take`]. Drop one that is given up before the client
+            /// is closed: what it has taken goes back then.
             pub fn take(&self) -> Take {
                 Take {
                     items: self.items.clone(),

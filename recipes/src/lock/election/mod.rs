@@ -152,7 +152,7 @@ impl Election {
     /// zero by default, that is behind all who stand now.
     #[must_use]
     pub fn hold_off(mut self, hold_off: Duration) -> Self {
-        self.hold_off = hold_off;
+        self.hold_off = hold_off.min(crate::shared::waiting::FAR);
         self
     }
 
@@ -160,7 +160,7 @@ impl Election {
     /// seconds by default.
     #[must_use]
     pub fn prefer_after(mut self, stable_for: Duration) -> Self {
-        self.prefer_after = stable_for;
+        self.prefer_after = stable_for.min(crate::shared::waiting::FAR);
         self
     }
 

@@ -111,7 +111,7 @@ impl Partitioner {
     /// finds its own as they were. If members keep changing, partitions move after ten times as
     /// long. Two seconds by default.
     pub fn hold_off(mut self, hold_off: Duration) -> Self {
-        self.hold_off = hold_off;
+        self.hold_off = hold_off.min(crate::shared::waiting::FAR);
         self
     }
 

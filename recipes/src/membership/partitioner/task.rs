@@ -523,6 +523,9 @@ impl Task {
         while !free.is_empty()
             && vouched(&self.client, self.client.session()) < margin(&self.client)
         {
+            if self.stop.is_cancelled() {
+                return Ok(());
+            }
             self.client.sync(&self.owners).await?;
             tokio::time::sleep(margin(&self.client) / 4).await;
         }
