@@ -82,6 +82,10 @@ fn exit_codes_are_those_of_env_and_timeout() {
             assert_eq!((done.code, &*done.stdout), (Some(code), ""), "{words:?}");
         }
         // Words behind the command are its own, with or without the dashes.
+        said(
+            &server,
+            "lock /lock/codes --wait 500000000000y --grace 500000000000y -- true",
+        );
         let echoed = said(&server, "lock /lock/codes echo --wait -o");
         assert_eq!(echoed, "--wait -o\n");
     });

@@ -68,7 +68,7 @@ pub(super) struct Context {
     #[serde(default)]
     pub(super) any_host_name: bool,
     /// How long to wait for a server [default: 10s]
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, env = unless_empty("QUORATE_TIMEOUT"), hide_env_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, env = unless_empty("QUORATE_TIMEOUT"), hide_env_values = true)]
     #[serde(skip)]
     pub(super) timeout: Option<Duration>,
 }

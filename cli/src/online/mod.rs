@@ -125,6 +125,12 @@ pub(crate) fn names_servers(matches: &ArgMatches) -> Result<bool, Failure> {
     Ok(is_given("server") || is_given("context") || contexts::current()?.server.is_some())
 }
 
+/// A time such as `30s`. More than a century counts as one: no clock has room for all that can be typed.
+fn parse_time(text: &str) -> Result<std::time::Duration, humantime::DurationError> {
+    const CENTURY: std::time::Duration = std::time::Duration::from_secs(100 * 366 * 24 * 60 * 60);
+    humantime::parse_duration(text).map(|time| time.min(CENTURY))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -58,10 +58,10 @@ struct Wanted {
     #[arg(long, value_name = "SIZE", value_parser = words::parse_size)]
     smaller: Option<u64>,
     /// Its data were last set longer ago, as in 30d or 12h
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time)]
     older: Option<Duration>,
     /// Its data were set since then
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time)]
     newer: Option<Duration>,
     /// It has neither data nor children
     #[arg(long)]

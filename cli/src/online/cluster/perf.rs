@@ -53,7 +53,7 @@ pub(crate) struct Perf {
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// How long the load takes, at most 1m
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, default_value = "5s")]
+    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "5s")]
     duration: Duration,
     /// Where it may create a znode for the load
     #[arg(long, value_name = "PATH", default_value = "/")]

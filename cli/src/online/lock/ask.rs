@@ -20,7 +20,7 @@ struct Asked {
     #[arg(id = "PATH")]
     path: String,
     /// How long to wait until it has done so; 0 does not wait
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, default_value = "30s")]
+    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "30s")]
     wait: Duration,
 }
 

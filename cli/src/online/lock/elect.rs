@@ -18,10 +18,10 @@ use crate::online::verb::*;
         "Examples:\n  \
          quorate elect /leader/billing --id $(hostname) --value 10.0.0.7:8080 -- billing --leader\n  \
          quorate elect /leader/billing --observe -o json\n\n\
-         After a term that was lost or given away it stands again, behind all others. It ends when the command\n\
-         ends by itself, with the command's exit code, whatever that is: another candidate leads, and a\n\
-         supervisor that restarts this one (systemd's Restart=always, a container's restart policy) has it stand\n\
-         again.\n\n\
+         After a term that was lost or given away it stands again, behind all others, unless it was sent SIGINT\n\
+         or SIGTERM. It ends when the command ends by itself, with the command's exit code, whatever that is:\n\
+         another candidate leads, and a supervisor that restarts this one (systemd's Restart=always, a container's\n\
+         restart policy) has it stand again.\n\n\
          {PROMISES}\n\n{EXIT_CODES}"
     ))]
 pub(crate) struct Elect {
@@ -75,7 +75,10 @@ pub(crate) async fn run(cli: &Cli, given: &Elect) -> Result<Exit, Failure> {
                         say(&why);
                         break Ok(exit);
                     }
-                    None => say(&format!("{why}; it stands again")),
+                    None => {
+                        turns.go_on();
+                        say(&format!("{why}; it stands again"));
+                    }
                 },
                 Err(failure) => break Err(failure),
             }

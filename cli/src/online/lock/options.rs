@@ -49,16 +49,16 @@ pub(crate) struct Options {
     #[arg(long, value_name = "NAME")]
     id: Option<String>,
     /// Give up after so long, such as 30s; 0 tries once [default: wait for ever]
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time)]
     pub(super) wait: Option<Duration>,
     /// From SIGTERM to SIGKILL at most; the end of the session may cut it short
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, default_value = "5s")]
+    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "5s")]
     pub(super) grace: Duration,
     /// If the last holder was lost, wait so long: what it has sent may still arrive
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, default_value = "0s")]
+    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "0s")]
     pub(super) lock_delay: Duration,
     /// How soon others can have it if this machine dies; servers may grant another
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, default_value = "10s")]
+    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "10s")]
     session_timeout: Duration,
 }
 

@@ -99,6 +99,11 @@ impl Turns {
         self.signals.ended_by.map(ended_by)
     }
 
+    /// Before another turn: a SIGHUP that the last command has outlived was no reason to hurry.
+    pub(super) fn go_on(&mut self) {
+        (self.signals.is_told, self.gives_up) = (false, None);
+    }
+
     /// Gives something back. `None` if this process was told to end, and no server has answered for that long.
     pub(super) async fn give_back<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let Self {

@@ -46,7 +46,7 @@ pub(super) struct Kind {
     #[arg(long, conflicts_with_all = ["sequential", "ttl"])]
     pub(super) container: bool,
     /// The server deletes it when it was not set for so long, such as 5m, and has no children
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time)]
     pub(super) ttl: Option<Duration>,
     /// Who may do what: world:anyone:r, auth::cdrwa [default: everybody everything]
     #[arg(long, value_name = "ENTRY,..")]
