@@ -383,6 +383,8 @@ fn a_removed_server_is_not_elected_by_one_that_was_emptied_to_join_again() {
     for id in [stale, emptied] {
         let removed = until_accepted(&mut admin, &join_and_leave("", &id.to_string(), -1));
         assert_eq!(removed.code(), 0);
+        let forgotten = format!("are forgotten leaving={{{id}}}");
+        wait_for_line(&ensemble, kept, &[&forgotten]);
     }
     ensemble.kill(emptied);
     ensemble.lose_data(emptied).unwrap();

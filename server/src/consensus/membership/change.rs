@@ -297,9 +297,8 @@ impl Members {
         // its data and catches up stays a member, also if this change fails.
         let is_admitted = |id: &u64| {
             now.get_node(id).is_some_and(|node| {
-                let is_there = node.line == plan.members[id].line;
-                let is_coming = node.stage == Stage::Joining && is_there;
-                is_coming || (is_member(node) && (node.observer || is_there))
+                let is_coming = node.stage == Stage::Joining && node.line == plan.members[id].line;
+                is_coming || is_member(node)
             })
         };
         let nodes: BTreeMap<u64, PeerNode> = new_voters
