@@ -137,6 +137,15 @@ fn an_import_that_is_begun_again_ends_with_the_keys_revisions_and_leases_of_etcd
         import
     };
     import("first.log").kill();
+    // Nor does a lost terminal finish it. Under `nohup` it would not notice.
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status.lines().find_map(|it| it.strip_prefix("SigIgn:\t"));
+    if ignored.is_some_and(|mask| u64::from_str_radix(mask, 16).unwrap() & 1 == 0) {
+        let mut hung_up = import("hung-up.log");
+        hung_up.signal(Signal::HUP).unwrap();
+        let ended = until(|| hung_up.exit_status().ok_or("it runs"));
+        assert_eq!(ended.code(), Some(129));
+    }
     assert_has(
         &ours.call("kv/range", &json!({ "key": base64("large") }))["message"].to_string(),
         "being imported",
@@ -173,4 +182,19 @@ fn an_import_that_is_begun_again_ends_with_the_keys_revisions_and_leases_of_etcd
         &quorate(ours, &words).stderr,
         "only a store that was never used",
     );
+}
+
+#[test]
+fn the_rest_of_a_script_is_not_taken_for_a_value() {
+    let ensemble = started(ensemble(1));
+    let one = Gateway::of(&ensemble, 1);
+    let mut shell = Command::new(quorate_binary().unwrap());
+    shell.args(["shell", "--server", &ensemble.address(1).to_string()]);
+    let script = format!(
+        "kv put k --endpoint http://{}\ncreate /after\n",
+        one.address
+    );
+    let done = run(shell, &script, Duration::from_secs(60)).unwrap();
+    assert_has(&done.stderr, "give the value behind the key");
+    assert_eq!(one.get("k"), None);
 }

@@ -69,7 +69,11 @@ impl Copy {
             then press Ctrl-C here", self.revision);
         let is_told = Cell::new(false);
         let told_twice = async {
-            signals.next().await;
+            let signal = signals.next().await;
+            // A terminal that is lost does not say that etcd's clients are stopped.
+            if signal == rustix::process::Signal::HUP {
+                return signal;
+            }
             is_told.set(true);
             say!(err: "quorate: the import ends when etcd answers, and has not been written to for {} s; another \
                 Ctrl-C gives it up", QUIET.as_secs());

@@ -156,6 +156,9 @@ async fn get(cli: &Cli, etcd: &Etcd, which: &Which) -> Result<(), Failure> {
 
 async fn put(cli: &Cli, etcd: &Etcd, key: &str, value: Option<&str>) -> Result<(), Failure> {
     let mut bytes = value.unwrap_or_default().as_bytes().to_vec();
+    if value.is_none() && cli.in_shell {
+        bail!(Usage: "a shell has no standard input for a command: give the value behind the key");
+    }
     if value.is_none() {
         std::io::stdin()
             .take(VALUE_BYTES_MAX)
