@@ -39,6 +39,8 @@ enum Write {
     Overwrite {
         data: Sent<Stat>,
         acl: Sent<Stat>,
+        path: String,
+        wanted: Vec<AclEntry>,
     },
 }
 
@@ -52,6 +54,8 @@ pub(crate) struct Writes {
     pub(super) left_alone: Option<String>,
     /// Ancestors of the last znode that hand entries of their ACLs down, with these.
     inheriting: Vec<(String, Vec<AclEntry>)>,
+    /// The last znode that was added, where they are overwritten.
+    last: Option<String>,
     under_way: VecDeque<Write>,
 }
 
@@ -63,6 +67,7 @@ impl Writes {
             written: Written::default(),
             left_alone: None,
             inheriting: Vec::new(),
+            last: None,
             under_way: VecDeque::new(),
         }
     }
@@ -77,6 +82,9 @@ impl Writes {
     ) -> Result<(), Error> {
         while self.under_way.len() >= UNDER_WAY {
             self.settle_first().await?;
+        }
+        if self.overwrites {
+            self.overwrite_parent_first(&path).await?;
         }
         let inherits_more = self.inherits_more(&path, &acl);
         self.note(&path, &acl);
@@ -110,6 +118,20 @@ impl Writes {
             }
         }
         Ok(())
+    }
+
+    /// If the last znode is the parent of `path`, and was there with an ACL that is handed down, its new ACL has to be
+    /// set before a child is created.
+    async fn overwrite_parent_first(&mut self, path: &str) -> Result<(), Error> {
+        let last = self.last.replace(path.to_owned());
+        let is_above = |last: &String| relative(last, path).is_some_and(|rest| !rest.is_empty());
+        let Some(parent) = last.filter(is_above) else {
+            return Ok(());
+        };
+        match self.client.acl(&parent).await {
+            Ok((acl, _)) if !acl.iter().any(AclEntry::is_inherited) => Ok(()),
+            _ => self.settle().await,
+        }
     }
 
     /// A znode has this ACL, and what is written next may be below it.
@@ -158,9 +180,25 @@ impl Writes {
                 Err(error) if error.is(Reason::NodeExists) => self.on_existing(&path, &data, acl),
                 Err(error) => return Err(error),
             },
-            Some(Write::Overwrite { data, acl }) => {
+            Some(Write::Overwrite {
+                data,
+                acl,
+                path,
+                wanted,
+            }) => {
                 let (data, acl) = (data.await, acl.await);
-                data.and(acl)?;
+                data?;
+                // An ACL that may not be changed need not be, if it is the right one.
+                if let Err(error) = acl
+                    && !(error.is(Reason::NoAuth)
+                        && self
+                            .client
+                            .acl(&path)
+                            .await
+                            .is_ok_and(|(acl, _)| acl == wanted))
+                {
+                    return Err(error);
+                }
                 self.written.overwritten += 1;
             }
         }
@@ -175,7 +213,9 @@ impl Writes {
         }
         self.under_way.push_back(Write::Overwrite {
             data: self.client.set(path, data).idempotent().send(),
-            acl: self.client.set_acl(path, acl).idempotent().send(),
+            acl: self.client.set_acl(path, acl.clone()).idempotent().send(),
+            path: path.to_owned(),
+            wanted: acl,
         });
     }
 }

@@ -228,3 +228,50 @@ fn a_mirror_deletes_neither_what_it_was_not_told_to_nor_all_for_a_source_that_ha
     assert_eq!(code, Some(1), "{complaint}");
     assert_eq!(target.children("/app").unwrap().0, ["a"]);
 }
+
+#[test]
+fn what_overwrites_a_tree_inherits_nothing_from_it() {
+    let server = Server::start(Product::Quorate, &Settings::default()).unwrap();
+    let client = plant(&server, "/old, /new/secret=x");
+    said(&server, "acl set /old inherit:world:anyone:cdrwa");
+    for path in ["/new/secret", "/new"] {
+        client.wait(|c| c.set_acl(path, for_alice())).unwrap();
+    }
+    said(&server, format!("cp /new /old --overwrite --auth {ALICE}"));
+    refused(&server, "get /old/secret", 9);
+}
+
+#[test]
+fn a_copy_is_overwritten_though_its_acl_may_not_be_set_again() {
+    let server = Server::start(Product::Quorate, &Settings::default()).unwrap();
+    let client = plant(&server, "/app/a=1");
+    said(&server, "acl set /app/a world:anyone:cdrw --yes");
+    said(&server, "cp /app /copy");
+    client.set("/app/a", "2").unwrap();
+    said(&server, "cp /app /copy --overwrite");
+    assert_eq!(client.get("/copy/a").unwrap().0, "2");
+}
+
+#[test]
+fn a_mirror_names_what_it_leaves_out_for_the_hashes_in_its_acl() {
+    let server = Server::start(Product::Quorate, &Settings::default()).unwrap();
+    let client = plant(&server, "/app/a=1");
+    let mut mirror = Running::start(&server, "cp /app /mirror --follow");
+    mirror.line();
+    let [alice] = for_alice();
+    let acl = [AclEntry::new(Perms::READ, "world", "anyone"), alice];
+    client.wait(|c| c.set_acl("/app/a", acl.clone())).unwrap();
+    said(&server, format!("set /app/a 2 --auth {ALICE}"));
+    client.create("/app/z", "").unwrap();
+    until(|| client.exists("/mirror/z").unwrap().ok_or("not yet"));
+    mirror.signal(Signal::INT);
+    assert_has(&mirror.end().1, "/app/a is not mirrored");
+}
+
+#[test]
+fn an_acl_for_all_below_the_root_passes_over_the_servers_own_znodes() {
+    let server = Server::start(Product::Quorate, &Settings::default()).unwrap();
+    plant(&server, "/a/b/c");
+    said(&server, "acl set / ip:127.0.0.0/8:cdrwa --recursive --yes");
+    assert_eq!(said(&server, "acl get /a/b/c"), "ip:127.0.0.0/8:cdrwa\n");
+}

@@ -217,7 +217,11 @@ impl Mirror<'_> {
             };
             // One that was made anew has an event of its own, after its parent's.
             let is_later = event.zxid.is_some_and(|zxid| stat.czxid > zxid);
-            if !is_later && stat.ephemeral_owner == 0 && !acl::is_masked(&acl) {
+            let is_due = !is_later && stat.ephemeral_owner == 0;
+            if is_due && acl::is_masked(&acl) {
+                say!(err: "quorate: {} is not mirrored: not permitted to read the hashes in its ACL: say who asks by --auth",
+                    escaped(&event.path));
+            } else if is_due {
                 // No event tells of a new ACL, and a parent's may be what keeps others out.
                 let parent = event.path.rsplit_once('/').map(|(parent, _)| parent);
                 if let Some(parent) = parent

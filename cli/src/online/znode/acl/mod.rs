@@ -66,7 +66,7 @@ pub(crate) struct Set {
     path: String,
     #[arg(id = "ENTRY", required = true, help = ENTRIES)]
     entries: Vec<String>,
-    /// Also of all below it
+    /// Also of all below it, but for /zookeeper
     #[arg(long, short, conflicts_with = "if_version")]
     recursive: bool,
     /// Only if the ACL has this version (aversion)
@@ -129,7 +129,13 @@ async fn set(cli: &Cli, given: &Set) -> Result<(), Failure> {
 }
 
 async fn set_below(client: &Client, path: &str, acl: &[AclEntry]) -> Result<(), Failure> {
-    let all = asked(client, client.list_recursive(path)).await?;
+    let mut all = asked(client, client.list_recursive(path)).await?;
+    // The servers' own znodes only if they are named: `config` refuses, and the rest would stay as it is.
+    let is_system =
+        |it: &str| crate::online::relative("/zookeeper", &client.chroot().absolute(it)).is_some();
+    if !is_system(path) {
+        all.retain(|it| !is_system(it));
+    }
     for batch in all.chunks(PIPELINED) {
         let sets: Vec<_> = batch
             .iter()
@@ -139,7 +145,12 @@ async fn set_below(client: &Client, path: &str, acl: &[AclEntry]) -> Result<(), 
             match set.await {
                 // Gone meanwhile.
                 Err(error) if error.is(Reason::NoNode) => {}
-                Err(error) => return Err(explained(client, error).await),
+                Err(error) => {
+                    if all.len() > 1 {
+                        say!(err: "quorate: only some of the znodes may have the new ACL");
+                    }
+                    return Err(explained(client, error).await);
+                }
                 Ok(_) => {}
             }
         }
