@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use quorate_tests::scene::play;
+use quorate_tests::server::is_first_release;
 use quorate_tests::this_test::{assert_has, skip_unless, until};
 
 use quorate_protocol::Request;
@@ -53,6 +54,8 @@ fn released_servers_are_upgraded_and_rolled_back_and_upgraded_again_and_no_clien
 
 /// Two servers are an ensemble, and the third comes for the first time.
 fn join(programs: [Option<PathBuf>; 3]) {
+    let mut released = programs.iter().flatten();
+    let votes_at_once = released.any(|it| is_first_release(it).unwrap());
     let mut ensemble = ensemble(3);
     for (id, program) in (1..).zip(programs) {
         ensemble.launch(id).program = program;
@@ -65,7 +68,9 @@ fn join(programs: [Option<PathBuf>; 3]) {
     all_serve(&mut ensemble, &["/before"]);
     // It serves as soon as it has the data, and votes a moment later.
     let leader = ensemble.wait_for_leader(&[1, 2]).unwrap();
-    wait_for_line(&ensemble, leader, &["votes from now on"]);
+    if !votes_at_once {
+        wait_for_line(&ensemble, leader, &["votes from now on"]);
+    }
     ensemble.kill(1);
     ensemble.wait_for_leader(&[2, 3]).unwrap();
 }
@@ -95,6 +100,12 @@ fn come_back_empty(returning: Option<PathBuf>, others: Option<&PathBuf>) {
     let lost = ensemble.follower().unwrap();
     ensemble.kill(lost);
     ensemble.lose_data(lost).unwrap();
+    if returning
+        .as_ref()
+        .is_some_and(|it| is_first_release(it).unwrap())
+    {
+        ensemble.launch(lost).flags = vec!["--rejoin".to_owned()];
+    }
     ensemble.launch(lost).program = returning;
     ensemble.spawn(lost).unwrap();
     all_serve(&mut ensemble, &["/before"]);

@@ -373,6 +373,8 @@ fn a_released_server_keeps_the_api_closed_and_is_refused_once_that_has_opened() 
     ensemble.kill(3);
     ensemble.lose_data(3).unwrap();
     ensemble.launch(3).program = Some(released.into());
+    // The first release asks for it.
+    ensemble.launch(3).flags = vec!["--rejoin".to_owned()];
     ensemble.spawn(3).unwrap();
     until(|| {
         let logs = [1, 2, 3].map(|id| ensemble.log(id)).concat();

@@ -135,3 +135,10 @@ fn build_quorate() -> io::Result<PathBuf> {
     }
     Ok(profile_folder.join("quorate"))
 }
+
+/// Whether this Quorate is of `a3b6c78`. That one votes as soon as it comes, and comes back without its data only if
+/// it is started with `--rejoin`.
+pub fn is_first_release(binary: &Path) -> io::Result<bool> {
+    let help = crate::process::succeed(Command::new(binary).args(["serve", "--help"]))?;
+    Ok(help.stdout.contains("Be taken in again as a new server"))
+}
