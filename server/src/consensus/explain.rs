@@ -58,18 +58,24 @@ impl Consensus {
 
     async fn why_not_serving(&self) -> String {
         let own = self.author.server;
-        let voters = self.raft.view().voters();
+        let now = self.raft.view();
+        let voters = now.voters();
         if !self.members.has_any() {
             return "this server has no data yet, and no leader of its ensemble has called: its members \
                     have to list it, by their server.N lines or by a reconfig"
                 .to_owned();
         }
         let answers = self.ask_others(&voters).await;
-        let there = answers
-            .iter()
-            .filter(|(_, answer)| self.helps(answer))
-            .count();
-        let there = there + usize::from(voters.contains(&own));
+        let count = |voters: &BTreeSet<u64>| {
+            let others = answers
+                .iter()
+                .filter(|(id, answer)| voters.contains(id) && self.helps(answer));
+            others.count() + usize::from(voters.contains(&own))
+        };
+        let mut sets = now.voter_sets().iter();
+        let lacking = sets.find(|voters| count(voters) <= voters.len() / 2);
+        let voters = lacking.unwrap_or(&voters);
+        let there = count(voters);
         let needed = voters.len() / 2 + 1;
         if there >= needed {
             return match voters.contains(&own) {

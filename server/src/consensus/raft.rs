@@ -71,8 +71,13 @@ impl View {
 
     /// Whether `server` has its vote. While it is being given, a majority without it is needed as well.
     pub(super) fn has_vote(&self, server: u64) -> bool {
-        let sets = self.members().get_joint_config();
+        let sets = self.voter_sets();
         !sets.is_empty() && sets.iter().all(|voters| voters.contains(&server))
+    }
+
+    /// The voters; during a change the old ones and the new ones, and a majority of each is needed.
+    pub(super) fn voter_sets(&self) -> &[BTreeSet<u64>] {
+        self.members().get_joint_config()
     }
 
     /// All members but this server.
