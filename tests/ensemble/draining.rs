@@ -109,8 +109,9 @@ fn any_server_can_be_asked_to_have_any_other_lead() {
 #[test]
 fn a_leader_that_is_to_serve_no_clients_sends_them_to_the_others() {
     let mut ensemble = ensemble(3).with("leaderServes", "no");
-    for id in ensemble.ids() {
-        ensemble.spawn(id).unwrap();
+    match product() {
+        Product::Quorate => ensemble.start().map(drop).unwrap(),
+        Product::ApacheZookeeper => (1..=3).for_each(|id| ensemble.spawn(id).unwrap()),
     }
     let wait_for_serving = |ensemble: &Ensemble, count: usize| {
         until(|| {

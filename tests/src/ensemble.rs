@@ -26,6 +26,7 @@ use crate::server::{Product, apache_zookeeper_command, four_letter_word_within, 
 pub const PATIENCE: Duration = Duration::from_secs(90);
 /// One question to one server; a frozen one takes the connection and never answers.
 const WORD_LIMIT: Duration = Duration::from_secs(2);
+const VOTE_PATIENCE: Duration = Duration::from_secs(5);
 const CLIENT_PORT: u16 = 2181;
 const PEER_PORT: u16 = 2888;
 const ELECTION_PORT: u16 = 3888;
@@ -409,23 +410,37 @@ impl Ensemble {
     /// A server that has missed the founding by a moment serves before it has its vote, and the others cannot do
     /// without the leader until then. True where the leader does not know `peer`.
     fn all_vote(&self, leader: u64) -> bool {
-        if self.server(leader).product != Product::Quorate || self.awake().len() == 1 {
-            return true;
-        }
-        let text = self.word(leader, "peer").unwrap_or_default();
+        let text = self.peers(leader);
         let heard = text.lines().skip(1).filter(|it| !it.contains("\tsilent\t"));
         // All have the entry that gives it.
         let zxids: BTreeSet<_> = heard.map(|line| line.rsplit('\t').next()).collect();
         !text.starts_with("server_id") || (zxids.len() == 1 && !text.contains("\tjoins\t"))
     }
 
+    /// How the members are; empty where there is no such word, or no other server.
+    fn peers(&self, leader: u64) -> String {
+        match self.server(leader).product == Product::Quorate && self.awake().len() > 1 {
+            true => self.word(leader, "peer").unwrap_or_default(),
+            false => String::new(),
+        }
+    }
+
     /// Waits until every server that runs serves, and one of them leads; returns which.
     pub fn wait_until_all_serve(&mut self) -> io::Result<u64> {
         let awake = self.awake();
-        self.wait_for("all servers to serve", &awake, |roles| {
-            let all = roles.values().all(Option::is_some);
-            leader_of(roles).filter(|_| all)
-        })
+        let mut gives_up = None;
+        loop {
+            let leader = self.wait_for("all servers to serve", &awake, |roles| {
+                let all = roles.values().all(Option::is_some);
+                leader_of(roles).filter(|_| all)
+            })?;
+            // One that has joined has its vote a moment later, unless a test keeps it from that.
+            let gives_up = *gives_up.get_or_insert_with(|| Instant::now() + VOTE_PATIENCE);
+            if !self.peers(leader).contains("\tjoins\t") || Instant::now() >= gives_up {
+                return Ok(leader);
+            }
+            thread::sleep(POLL);
+        }
     }
 
     /// Waits until one of `among` leads; returns which.

@@ -1,8 +1,11 @@
 """SASL: who logs in, who does not, and what ACLs make of it."""
 
+import queue
+
+from kazoo.client import KazooClient
 from kazoo.security import make_acl
 
-from script import close, connect, step
+from script import DIRECT, LIMIT, close, connect, step
 
 
 def log_in(username, password):
@@ -36,10 +39,13 @@ step("nobody reads alice's", nobody.get, "/alice")
 
 
 def refused(**credentials):
-    """Kazoo notes the refusal, and tells whoever asks for something."""
-    client = connect(**credentials)
+    """Kazoo notes the refusal. Its `start` calls one that comes at once a timeout."""
+    client = KazooClient(hosts=DIRECT, timeout=30.0, **credentials)
+    ends = queue.Queue()
+    client.add_listener(lambda state: ends.put(client.client_state) if state == "LOST" else None)
+    client.start_async()
     try:
-        client.get("/bob")
+        return ends.get(timeout=LIMIT)
     finally:
         close(client)
 
