@@ -27,7 +27,7 @@ use std::ffi::OsString;
 
 use clap::{Arg, ArgMatches, Args, Command};
 
-pub(crate) use self::browse::{below, relative};
+pub(crate) use self::browse::{below, is_system, relative};
 pub(crate) use self::cli::Cli;
 use self::cli::Shared;
 use self::cluster::perf;

@@ -20,5 +20,5 @@ pub(super) mod watch;
 mod words;
 
 pub(super) use self::walk::{Walk, name};
-pub(crate) use self::walk::{below, relative};
+pub(crate) use self::walk::{below, is_system, relative};
 pub(super) use self::words::parse_size;

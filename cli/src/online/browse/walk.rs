@@ -82,6 +82,11 @@ pub(crate) fn relative<'a>(top: &str, path: &'a str) -> Option<&'a str> {
     }
 }
 
+/// Whether what this client calls `path` is `/zookeeper`, or below it.
+pub(crate) fn is_system(client: &Client, path: &str) -> bool {
+    relative(SYSTEM, &client.chroot().absolute(path)).is_some()
+}
+
 /// As a walk meets them: a parent before its children, and all below a znode before its next sibling.
 pub(in super::super) fn in_order(a: &str, b: &str) -> Ordering {
     // No path has a NUL.

@@ -12,7 +12,7 @@ use quorate_client::{AclEntry, EventType};
 use quorate_state::ZnodeKind;
 
 use super::super::servers::Sessions;
-use super::super::walk::{Walk, below, relative};
+use super::super::walk::{Walk, below, is_system, relative};
 use super::{Cp, acl, copy};
 use crate::online::verb::*;
 use crate::online::writes::{UNDER_WAY, Writes};
@@ -183,9 +183,7 @@ impl Mirror<'_> {
 
     async fn repeat(&self, mut events: Vec<Event>) -> Result<(), Error> {
         let (source, target) = (&self.sessions.from, &self.sessions.to);
-        events.retain(|event| {
-            relative("/zookeeper", &source.chroot().absolute(&event.path)).is_none()
-        });
+        events.retain(|event| !is_system(source, &event.path));
         let reads = events.iter().map(|event| {
             let read = || {
                 (

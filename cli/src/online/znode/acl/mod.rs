@@ -8,6 +8,7 @@ use quorate_client::{AclEntry, Perms};
 use self::digest::Digest;
 pub(super) use self::entry::{entries, identity};
 use crate::commands::lines::entry_text;
+use crate::online::is_system;
 use crate::online::verb::*;
 
 /// Writes under way at a time.
@@ -131,10 +132,8 @@ async fn set(cli: &Cli, given: &Set) -> Result<(), Failure> {
 async fn set_below(client: &Client, path: &str, acl: &[AclEntry]) -> Result<(), Failure> {
     let mut all = asked(client, client.list_recursive(path)).await?;
     // The servers' own znodes only if they are named: `config` refuses, and the rest would stay as it is.
-    let is_system =
-        |it: &str| crate::online::relative("/zookeeper", &client.chroot().absolute(it)).is_some();
-    if !is_system(path) {
-        all.retain(|it| !is_system(it));
+    if !is_system(client, path) {
+        all.retain(|it| !is_system(client, it));
     }
     for batch in all.chunks(PIPELINED) {
         let sets: Vec<_> = batch

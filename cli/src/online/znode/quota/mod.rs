@@ -4,6 +4,7 @@ mod limits;
 
 use self::limits::{Limits, NONE};
 use super::records;
+use crate::online::is_system;
 use crate::online::verb::*;
 
 /// Below it each znode that has a quota is named again, with two children.
@@ -130,7 +131,7 @@ columns!(Line<'_>: |it| "PATH" => it.path, "OF" => it.of, "USED" => it.usage.use
 async fn quota_path(cli: &Cli, path: &str) -> Result<String, Failure> {
     let client = cli.client().await?;
     let absolute = client.chroot().absolute(path);
-    if absolute == "/" || absolute == "/zookeeper" || absolute.starts_with("/zookeeper/") {
+    if absolute == "/" || is_system(client, path) {
         bail!(Usage: "{}: ZooKeeper has no quotas for it: name one below", escaped(path));
     }
     Ok(format!("{TOP}{absolute}"))
