@@ -152,7 +152,8 @@ async fn a_member_whose_session_is_not_proven_stops_though_it_is_connected() {
         until(&book, "it has all", |ledger| count(ledger, "a") == 2).await;
         for eighths in 1..=4 {
             server.delay(SESSION_TIMEOUT * eighths / 8);
-            tokio::time::sleep(SESSION_TIMEOUT / 2).await;
+            // An answer has come through so much, before there is more.
+            client.sync("/").await.ok();
         }
         until(&book, "it has lost them", |ledger| count(ledger, "a") == 0).await;
         server.delay(Duration::ZERO);
