@@ -67,6 +67,12 @@ faults *arguments:
     cargo build --release -p quorate-cli
     QUORATE_BIN="$PWD/target/release/quorate" QUORATE_INTEGRATION=required cargo test --config 'profile.dev.package.quorate-checker.opt-level=2' -p quorate-tests --test faults -- {{arguments}}
 
+# Third-party clients under faults, checked by Porcupine; requires Go: `just linearizability -seed 2 -rounds 5`
+linearizability *arguments:
+    test -n "${QUORATE_BIN:-}" || cargo build --release -p quorate-cli
+    go build -C tests/linearizability -o "$PWD/target/linearizability/check" .
+    QUORATE_BIN="${QUORATE_BIN:-target/release/quorate}" target/linearizability/check -output target/linearizability {{arguments}}
+
 # One fuzz target, for so many seconds, from its seeds
 fuzz target seconds="60":
     mkdir -p tests/fuzz/corpus/{{target}} tests/fuzz/seeds/{{target}}
