@@ -66,6 +66,7 @@ func (c *cluster) provision(id int) error {
 		fmt.Sprint("admin.serverPort=", adminPort),
 		fmt.Sprint("reconfigEnabled=", c.useReconfig),
 		"admin.serverAddress=0.0.0.0",
+		"4lw.commands.whitelist=mntr",
 		"tickTime=2000", "initLimit=10", "syncLimit=5", "standaloneEnabled=false", "skipACL=yes", "",
 	}, "\n")
 	return errors.Join(
@@ -158,7 +159,8 @@ func (c *cluster) kill(servers ...int) {
 	}
 }
 
-func isLeader(id int) bool {
+// reports returns true if a server's response to mntr has this value for the key.
+func reports(id int, key string, value any) bool {
 	conn, err := net.DialTimeout("tcp", address(id, clientPort), time.Second)
 	if err != nil {
 		return false
@@ -167,17 +169,17 @@ func isLeader(id int) bool {
 	if conn.SetDeadline(time.Now().Add(time.Second)) != nil {
 		return false
 	}
-	if _, err := io.WriteString(conn, "srvr"); err != nil {
+	if _, err := io.WriteString(conn, "mntr"); err != nil {
 		return false
 	}
 	status, _ := io.ReadAll(conn)
-	return strings.Contains(string(status), "Mode: leader")
+	return strings.Contains(string(status), fmt.Sprintf("%s\t%v\n", key, value))
 }
 
 func (c *cluster) leader(ctx context.Context) (leader int, err error) {
 	err = retry(ctx, settleTimeout, func() error {
 		for _, leader = range allServers {
-			if c.running[leader] != nil && isLeader(leader) {
+			if c.running[leader] != nil && reports(leader, "zk_server_state", "leader") {
 				return nil
 			}
 		}
@@ -229,7 +231,8 @@ func (c *cluster) checkMembers(id int) error {
 	return nil
 }
 
-// settle waits until each of the servers votes and lists the intended members.
+// settle waits until each of the servers votes and lists the intended members, and until the
+// leader counts no other voters. Only then is it safe to wipe a disk.
 func (c *cluster) settle(ctx context.Context, servers []int) error {
 	return retry(ctx, settleTimeout, func() error {
 		for _, id := range servers {
@@ -240,7 +243,12 @@ func (c *cluster) settle(ctx context.Context, servers []int) error {
 				return err
 			}
 		}
-		return nil
+		for _, id := range servers {
+			if reports(id, "zk_server_state", "leader") && reports(id, "zk_quorum_size", len(c.members)) {
+				return nil
+			}
+		}
+		return fmt.Errorf("none of the servers %v leads %d voters", servers, len(c.members))
 	})
 }
 
