@@ -27,6 +27,7 @@ mod rejoining;
 mod rolling;
 mod rounds;
 mod scene;
+mod session_timeouts;
 mod seven;
 mod snapshots;
 mod tls;

@@ -67,6 +67,14 @@ const OF_ENSEMBLES: &[Row] = &[
 
 const LISTED: &[Row] = &[
     (
+        "a_resumed_session_keeps_its_identity_and_a_wrong_one_is_refused",
+        "a resume never lowers the timeout: the client may not receive the response",
+        &[[
+            "another timeout: version=0 timeout=8000 session=s2 password=16 readonly=None length=36",
+            "another timeout: version=0 timeout=30000 session=s2 password=16 readonly=None length=36",
+        ]],
+    ),
+    (
         "a_multi_that_succeeds_shows_each_state_in_turn",
         "before 3.8.4 the result of a create2 in a multi was that of a create",
         &[[

@@ -37,6 +37,7 @@ mod read_write_locks;
 mod registry;
 mod ring;
 mod semaphores;
+mod shortened_sessions;
 mod spans;
 mod theirs;
 mod two_phase_commit;

@@ -232,10 +232,12 @@ impl Core {
     /// The first request on a connection.
     pub(crate) fn connect_request(&self) -> ConnectRequest {
         let session = self.session.as_ref();
+        // Requesting less than was granted would let ZooKeeper shorten the lease, and its response may be lost.
+        let timeout = self.settings.timeout.max(self.timeout());
         ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: self.last_zxid(),
-            timeout_ms: i32::try_from(self.settings.timeout.as_millis()).unwrap_or(i32::MAX),
+            timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
             session_id: session.map(|session| session.id),
             password: session.map(|s| Bytes::copy_from_slice(s.password.as_bytes())),
             read_only: Some(self.settings.allow_read_only),

@@ -396,12 +396,12 @@ impl Lease {
     }
 
     fn end(&self) -> LeaseInstant {
-        let proven = self.inner.client.lease_of(self.inner.session);
         let mut state = self.inner.state.lock();
-        if let Some(proven) = proven
-            && !state.frozen
+        // The end moves back if the session is resumed with a shorter timeout, which ZooKeeper may grant.
+        if let Some(proven) = self.inner.client.lease_of(self.inner.session)
+            && (!state.frozen || proven < state.end)
         {
-            state.end = state.end.max(proven);
+            state.end = proven;
         }
         state.end
     }

@@ -244,9 +244,14 @@ impl SessionTracker {
 
     fn reset_timer(&self, session: SessionId, timeout_ms: i32, attached_at: Zxid, now_ms: u64) {
         let timeout_ms = u64::try_from(timeout_ms).unwrap_or(0);
-        let heartbeat = match self.timers.get(&session) {
-            Some(timer) => Arc::clone(&timer.heartbeat),
-            None => Arc::new(SessionHeartbeat::new(now_ms)),
+        let (heartbeat, timeout_ms) = match self.timers.get(&session) {
+            // The client may rely on the longest timeout that it was granted. A shorter one comes from a server of an
+            // earlier release, or from a handshake that did not see a concurrent one.
+            Some(timer) => (
+                Arc::clone(&timer.heartbeat),
+                timeout_ms.max(timer.timeout_ms),
+            ),
+            None => (Arc::new(SessionHeartbeat::new(now_ms)), timeout_ms),
         };
         heartbeat.touch(now_ms);
         heartbeat.near_expiry_ms.store(timeout_ms * 2 / 3, Relaxed);
@@ -324,6 +329,15 @@ mod tests {
         assert_eq!(tracker.overdue(2599), []);
         let overdue = tracker.overdue(2600 + TICK_MS);
         assert_eq!(overdue[0].attached_at, Zxid(8));
+    }
+
+    #[test]
+    fn an_attach_with_a_shorter_timeout_does_not_shorten_the_timer() {
+        let tracker = SessionTracker::new(TICK_MS);
+        tracker.on_event(&attached(id(1), 20_000, 7), 0);
+        tracker.on_event(&attached(id(1), 1000, 8), 500);
+        assert_eq!(tracker.overdue(20_499), []);
+        assert_eq!(tracker.overdue(20_500 + TICK_MS).len(), 1);
     }
 
     #[test]

@@ -535,3 +535,12 @@ fn the_lease_ends_when_the_end_of_the_session_is_sent() {
     bench.core.write_close(&mut bench.out);
     assert_eq!(bench.core.lease.deadline(), None);
 }
+
+#[test]
+fn a_resume_requests_no_less_than_was_granted_or_configured() {
+    for (granted_ms, requested_ms) in [(20_000, 20_000), (1000, 3000)] {
+        let mut bench = Bench::new();
+        bench.attach(7, granted_ms, false);
+        assert_eq!(bench.core.connect_request().timeout_ms, requested_ms);
+    }
+}

@@ -1,14 +1,21 @@
 //! What becomes of a client's request for a session.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use quorate_protocol::handshake::ConnectRequest;
 use quorate_protocol::{Password, SessionId};
 use quorate_state::{Action, State};
+use tokio::time::{sleep, timeout};
 
 use crate::clients::shared::Shared;
 use crate::replica::outbox::{Disconnect, OpenSession};
 use crate::serving::room::Writes;
+
+/// The shortest time that a handshake waits for this replica to catch up with the leader, however short a tick is.
+const CATCH_UP_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+/// The pause before a failed read index is requested again.
+const CATCH_UP_RETRY: Duration = Duration::from_millis(20);
 
 /// How a client gets a session.
 pub(super) enum Opening {
@@ -67,9 +74,36 @@ pub(super) async fn open(shared: &Shared, connect: &ConnectRequest) -> Result<Op
         Some(session) => Action::AttachSession {
             session,
             password: connect.password.clone().unwrap_or_default().into(),
-            timeout_ms,
+            // A resume never lowers the timeout: if the response is lost, the client still relies on the old one.
+            timeout_ms: timeout_ms.max(current_timeout_ms(shared, session).await?.unwrap_or(0)),
         },
     }))
+}
+
+/// Returns the timeout of a session, or `None` if the session does not exist.
+///
+/// A replica that does not know the session may only be behind, so it catches up with the leader first.
+async fn current_timeout_ms(
+    shared: &Shared,
+    session: SessionId,
+) -> Result<Option<i32>, Disconnect> {
+    let server = &shared.server;
+    let timeout_of = |state: &State| Some(state.session(session)?.timeout_ms);
+    if let Some(timeout_ms) = server.replica.inspect(timeout_of) {
+        return Ok(Some(timeout_ms));
+    }
+    let catch_up = async {
+        loop {
+            match server.consensus.read_index().await {
+                Some(zxid) => return server.replica.reach(zxid).await,
+                None => sleep(CATCH_UP_RETRY).await,
+            }
+        }
+    };
+    let limit = shared.settings.behind_patience.max(CATCH_UP_TIMEOUT_MIN);
+    let caught_up = timeout(limit, catch_up).await;
+    caught_up.map_err(|_| Disconnect::ServerBehind)?;
+    Ok(server.replica.inspect(timeout_of))
 }
 
 /// Whether a client may look at what this server has, though it hears no majority. A session of

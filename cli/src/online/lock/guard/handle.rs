@@ -114,7 +114,7 @@ impl Guard {
             }
             if !is_lost {
                 let proven = Until::of(lease);
-                if proven.is_later_than(until) {
+                if proven.differs_from(until) {
                     until = proven;
                     is_obeyed &= self.say(&Order::GoOn(until)).await;
                 }

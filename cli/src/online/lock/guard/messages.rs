@@ -62,9 +62,9 @@ impl Until {
         kill: Duration::ZERO,
     };
 
-    /// By more than reading a clock takes.
-    pub(super) fn is_later_than(self, other: Self) -> bool {
-        self.kill > other.kill + Duration::from_millis(1)
+    /// Returns true if the deadline moved, in either direction, by more than reading a clock takes.
+    pub(super) fn differs_from(self, other: Self) -> bool {
+        self.kill.abs_diff(other.kill) > Duration::from_millis(1)
     }
 
     /// The lease leaves a margin before the session can end. Half of it is for killing: what is killed does
