@@ -12,7 +12,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Locks and elections", &["lock", "elect", "who", "step-down", "transfer", "revoke"]),
     ("etcd's keys", &["kv"]),
     ("The ensemble", &["status", "health", "members", "sessions", "top", "move-leader", "drain", "undrain"]),
-    ("Servers", &["serve", "dev", "container", "certs"]),
+    ("Servers", &["serve", "bootstrap", "dev", "container", "certs"]),
     ("Data on disk", &["check", "snapshot", "export", "import", "log", "recover"]),
     ("This program", &["shell", "contexts", "completions"]),
 ];

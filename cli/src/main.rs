@@ -53,8 +53,8 @@ use clap::{FromArgMatches, Subcommand};
 use quorate_server::build;
 
 use crate::commands::{
-    admin, certs, check, completions, container, dev, export, import, log, manual, recover, serve,
-    snapshot, zkserver,
+    admin, bootstrap, certs, check, completions, container, dev, export, import, log, manual,
+    recover, serve, snapshot, zkserver,
 };
 
 /// How the process ends. Scripts and supervisors rely on these numbers: do not renumber.
@@ -204,6 +204,7 @@ fn run() -> Result<Exit, Failure> {
     let (_, matches) = matches.subcommand().expect("a command is required");
     Ok(match verb {
         Verb::Serve(given) => serve::run(&given)?,
+        Verb::Bootstrap(given) => bootstrap::run(&given)?.into(),
         Verb::Dev(given) => dev::run(&given)?,
         Verb::Drain(given) => admin::drain(&given)?.into(),
         Verb::Undrain(given) => admin::undrain(&given)?.into(),
@@ -231,6 +232,7 @@ fn run() -> Result<Exit, Failure> {
 #[derive(Subcommand)]
 enum Verb {
     Serve(serve::Serve),
+    Bootstrap(bootstrap::Bootstrap),
     Dev(dev::Dev),
     Drain(admin::Drain),
     Undrain(admin::Undrain),

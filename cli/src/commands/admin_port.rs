@@ -48,6 +48,16 @@ impl AdminPort {
         }
     }
 
+    /// The root of the admin port at `url`, for requests that a bearer token authorises.
+    pub(crate) fn with_token(url: &str, token: &str) -> Result<Self, Failure> {
+        let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+        Ok(Self {
+            path: String::new(),
+            authorization: Some(format!("Bearer {token}")),
+            ..Self::elsewhere(scheme, rest, &[])?
+        })
+    }
+
     fn here(places: &Places) -> Result<Self, Failure> {
         let (address, key) = access(places)?;
         let path = match &places.config {
@@ -134,6 +144,15 @@ impl AdminPort {
         let status = head.split(' ').nth(1).unwrap_or_default();
         match answer["error"].as_str() {
             None => Ok(answer),
+            Some(error) if self.path.is_empty() => {
+                let exit = match status {
+                    "401" => Exit::Denied,
+                    "404" => Exit::NotFound,
+                    "409" => Exit::Conflict,
+                    _ => Exit::Other,
+                };
+                Err(failure!((exit): "{name}: {error}"))
+            }
             Some(error) if self.is_elsewhere && matches!(status, "401" | "403") => Err(
                 failure!(Denied: "{name}: {error}: --auth digest:user:password has to name the superuser, or \
                     somebody to whom the ACL of / gives everything"),

@@ -2,6 +2,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod admin_port;
+pub(crate) mod bootstrap;
 pub(crate) mod certs;
 pub(crate) mod check;
 pub(crate) mod completions;

@@ -3,6 +3,7 @@
 mod settings;
 mod signals;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_etcd::EtcdPort;
@@ -19,7 +20,7 @@ use tokio::task::JoinHandle;
 pub(crate) use self::settings::Serve;
 pub(super) use self::settings::{overrides, server_lines};
 pub(crate) use self::signals::Signals;
-use super::descriptors;
+use super::{bootstrap, descriptors};
 use crate::online::console;
 use crate::{Exit, Failure, OrFail as _, allocator, logging, supervisor};
 
@@ -50,7 +51,7 @@ pub(super) fn run_with(
         .map_err(|error| failure!(Other: "no threads to run on: {error}"))?;
     let ended = runtime.block_on(async {
         tokio::select! {
-            ended = serve(config, given.stop_with_stdin) => ended,
+            ended = serve(config, given.stop_with_stdin, given.bootstrap_token_file.clone()) => ended,
             never = allocator::grow() => match never {},
         }
     });
@@ -78,7 +79,11 @@ fn threads_for(processors: usize, is_ensemble: bool) -> usize {
 }
 
 /// Runs the server until a signal or a failure.
-async fn serve(config: Config, stop_with_stdin: bool) -> Result<Exit, Failure> {
+async fn serve(
+    config: Config,
+    stop_with_stdin: bool,
+    bootstrap_token_file: Option<PathBuf>,
+) -> Result<Exit, Failure> {
     // Before the server is there: a signal during recovery must not kill it half-way.
     let mut stop = Signals::new(stop_with_stdin)?.surviving_hangups()?;
     let patience =
@@ -88,7 +93,10 @@ async fn serve(config: Config, stop_with_stdin: bool) -> Result<Exit, Failure> {
         failure!(Bind: "etcd's clients cannot be served at {address} ({error}): stop what has that port, or name \
             another by etcdPort or --etcd-port")
     })?;
-    let admin = AdminPort::open_with(&config, |handle| console::pages(handle, &config));
+    let admin = AdminPort::open_with(&config, |handle| {
+        let bootstrap = bootstrap::endpoint::routes(&config, bootstrap_token_file);
+        console::pages(handle, &config).merge(bootstrap)
+    });
     let start = on_its_own_thread(Server::start(config));
     let started = tokio::select! {
         started = start => started,

@@ -1,5 +1,6 @@
 //! The `quorate` binary, as its user sees it.
 
+mod bootstrap;
 mod certs;
 mod command_line;
 mod configuration;

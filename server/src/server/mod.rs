@@ -201,7 +201,7 @@ impl Server {
     ) -> Result<Result<Self, Misfit>, StartError> {
         let (environment, config, _) = origin;
         if environment.disk.is_none() {
-            end_permit(config);
+            end_permit(config)?;
         }
         let Ready {
             mut peer_side,

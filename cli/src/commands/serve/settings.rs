@@ -114,6 +114,15 @@ pub(crate) struct Serve {
         help_heading = "Ensemble"
     )]
     server: Vec<String>,
+    /// File with the token that authorises `quorate bootstrap` through the admin port [default: disabled]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "QUORATE_BOOTSTRAP_TOKEN_FILE",
+        hide_env_values = true,
+        help_heading = "Ensemble"
+    )]
+    pub(super) bootstrap_token_file: Option<PathBuf>,
     /// Without effect: a server whose data are lost is taken in again by itself
     #[arg(long, env = "QUORATE_REJOIN", hide_env_values = true, value_parser = BoolishValueParser::new(), help_heading = "Ensemble")]
     rejoin: bool,

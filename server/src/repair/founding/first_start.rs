@@ -1,37 +1,47 @@
-//! Whether a server may begin without data, as `datadir.autocreate` and `db.autocreate` say.
+//! Whether a server may start without data: `datadir.autocreate`, `db.autocreate` and the bootstrap marker.
 //!
-//! Where a volume is not mounted, or a path is wrong, a server finds nothing, and an empty tree in place of the
-//! real one is worse than none. The marks that permit a first start are those of `zkServer-initialize.sh`: the
-//! folder `version-2`, and the file `initialize`, which is taken away once it has been used.
+//! A server whose volume is not mounted, or whose path is wrong, finds nothing, and serving an empty tree in place of
+//! the real one is worse than not serving. A first start is permitted by what `zkServer-initialize.sh` creates: the
+//! directory `version-2`, and the file `initialize`, here called the bootstrap marker. The first start consumes it.
+//!
+//! A marker that begins with [`HEADER`] names the members that it was written for, and permits no others. Any other
+//! file, such as ZooKeeper's empty one, permits any members.
 
 use std::fs;
-use std::io;
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use quorate_zookeeper_files::{SUBFOLDER, newest_file};
 
 use crate::config::Config;
 use crate::repair::takeover;
-use crate::storage::DataDir;
+use crate::storage::file::sync_name;
+use crate::storage::{DataDir, StorageError};
 
-const INITIALIZE: &str = "initialize";
+const MARKER: &str = "initialize";
+/// The first line of a marker that names its members. `packaging/debian/postinst` also writes this format.
+const HEADER: &str = "quorate bootstrap marker\n";
 
-/// Why a server must not begin without data.
+/// Why a server must not start without data.
 #[derive(Debug, thiserror::Error)]
 pub enum FirstStartError {
+    /// `datadir.autocreate=false`, and no server has used the directory.
     #[error(
-        "no server has ever used {}, and datadir.autocreate=false (ZOO_DATADIR_AUTOCREATE_DISABLE) forbids to begin \
-         there: mount its volume, or correct the path; to begin there on purpose, create the folder {}",
+        "no server has ever used {}, and datadir.autocreate=false (ZOO_DATADIR_AUTOCREATE_DISABLE) forbids \
+         initialising it: mount its volume or correct the path; to use it for a new server, create the directory {}",
         folder.display(), folder.join(SUBFOLDER).display()
     )]
     NewFolder {
         /// `dataDir` or `dataLogDir`.
         folder: PathBuf,
     },
+    /// `db.autocreate=false`, and there are neither data nor a bootstrap marker for the configured members.
     #[error(
-        "{} holds no data, and db.autocreate=false forbids to begin with an empty tree: mount its volume, or correct \
-         the path; to begin with an empty tree on purpose, create the file {}",
-        data_dir.display(), data_dir.join(INITIALIZE).display()
+        "{} holds no data, and db.autocreate=false forbids creating an empty tree without a bootstrap marker ({}) for \
+         the configured servers: mount the volume, correct the path, or start the servers that have the data; only \
+         for a new ensemble, run `quorate bootstrap`",
+        data_dir.display(), data_dir.join(MARKER).display()
     )]
     NewTree {
         /// `dataDir`.
@@ -39,7 +49,79 @@ pub enum FirstStartError {
     },
 }
 
-/// Before anything is created.
+/// Why [`write_bootstrap_marker`] wrote no marker.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BootstrapError {
+    /// The server already has data.
+    #[error(
+        "cannot bootstrap: the server with dataDir {} already has data; start it without bootstrapping, or see \
+         `quorate recover --help` if its ensemble has permanently lost its quorum",
+        .0.display()
+    )]
+    HasData(PathBuf),
+    /// `datadir.autocreate=false` forbids using the directory.
+    #[error(transparent)]
+    Forbidden(#[from] FirstStartError),
+    /// The marker could not be written.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+/// Returns true if the server's directories hold data of Quorate or of ZooKeeper.
+pub fn has_data(config: &Config) -> bool {
+    DataDir::is_used(&config.data_dir)
+        || DataDir::has_log(&config.log_dir)
+        || has_zookeeper_data(config)
+}
+
+/// Permits an empty server to bootstrap one ensemble of the configured members. Returns the marker's path.
+///
+/// The server may already be running and waiting for the marker. An existing marker is replaced.
+///
+/// # Errors
+///
+/// [`BootstrapError`], in particular if the server [has data](has_data).
+pub fn write_bootstrap_marker(config: &Config) -> Result<PathBuf, BootstrapError> {
+    // Otherwise an unreadable directory would be reported as having data.
+    for directory in [&config.data_dir, &config.log_dir] {
+        if let Err(error) = fs::read_dir(directory)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            return Err(StorageError::io("read", directory, error).into());
+        }
+    }
+    if has_data(config) {
+        return Err(BootstrapError::HasData(config.data_dir.clone()));
+    }
+    check_folders(config)?;
+    let path = config.data_dir.join(MARKER);
+    write_marker(&config.data_dir, &marker_text(config))
+        .map_err(StorageError::during("write the bootstrap marker", &path))?;
+    // A server that has joined an ensemble in the meantime may be past the point at which it consumes the marker.
+    if DataDir::is_used(&config.data_dir) {
+        end_permit(config)?;
+    }
+    Ok(path)
+}
+
+/// Writes atomically: a server would read a truncated marker as ZooKeeper's, which permits any members.
+fn write_marker(data_dir: &Path, text: &str) -> io::Result<()> {
+    let mut directory = fs::DirBuilder::new();
+    directory.recursive(true).mode(0o700).create(data_dir)?;
+    let path = data_dir.join(MARKER);
+    let temporary = path.with_extension("tmp");
+    // The caller may be root and the directory another user's: follow no link, and let that user read the file.
+    remove(&temporary)?;
+    let mut file = fs::File::create_new(&temporary)?;
+    file.set_permissions(fs::Permissions::from_mode(0o644))?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(&temporary, &path)?;
+    sync_name(&path)
+}
+
+/// Checks `datadir.autocreate`, before anything is created.
 pub(crate) fn check_folders(config: &Config) -> Result<(), FirstStartError> {
     let is_known = |folder: &Path| folder.join(SUBFOLDER).is_dir() || DataDir::was_opened(folder);
     let mut folders = [&config.data_dir, &config.log_dir].into_iter();
@@ -51,12 +133,10 @@ pub(crate) fn check_folders(config: &Config) -> Result<(), FirstStartError> {
     }
 }
 
-/// Before a server without data of its own begins a history, alone or with others.
+/// Checks that a server without data may take part in a bootstrap, standalone or with peers.
 pub(crate) fn check_data(config: &Config) -> Result<(), FirstStartError> {
-    let folders = takeover::folders(&config.data_dir, &config.log_dir);
-    // What cannot be read is there.
-    let has_zookeepers = || !matches!(newest_file(&folders), Ok(None));
-    if config.db_autocreate || permits(config).any(|file| file.exists()) || has_zookeepers() {
+    let has_marker = || markers(config).any(|marker| permits(&marker, config));
+    if config.db_autocreate || has_marker() || has_zookeeper_data(config) {
         return Ok(());
     }
     Err(FirstStartError::NewTree {
@@ -64,20 +144,59 @@ pub(crate) fn check_data(config: &Config) -> Result<(), FirstStartError> {
     })
 }
 
-/// Has the next start without data ask again.
-pub(crate) fn end_permit(config: &Config) {
-    for file in permits(config) {
-        match fs::remove_file(&file) {
-            Err(error) if !matches!(error.kind(), io::ErrorKind::NotFound) => {
-                tracing::warn!(file = %file.display(), %error, "delete this file: it permits an empty tree");
+/// Durably removes the bootstrap marker, whichever members it names. The server must not serve if this fails.
+pub(crate) fn end_permit(config: &Config) -> Result<(), StorageError> {
+    for marker in markers(config) {
+        match remove(&marker) {
+            Ok(()) => {}
+            // This configuration does not rely on the marker.
+            Err(error) if config.db_autocreate => {
+                tracing::warn!(file = %marker.display(), %error, "cannot remove the bootstrap marker; delete it");
             }
-            _ => {}
+            Err(error) => {
+                let operation = "remove the bootstrap marker";
+                return Err(StorageError::io(operation, &marker, error));
+            }
         }
+    }
+    Ok(())
+}
+
+/// Durably removes a file, if it exists.
+fn remove(file: &Path) -> io::Result<()> {
+    match fs::remove_file(file) {
+        Ok(()) => sync_name(file),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
     }
 }
 
-/// ZooKeeper's script writes the file into `dataDir`, and ZooKeeper looks for it in `dataLogDir`.
-fn permits(config: &Config) -> impl Iterator<Item = PathBuf> {
+/// Files that cannot be read count as data.
+fn has_zookeeper_data(config: &Config) -> bool {
+    let folders = takeover::folders(&config.data_dir, &config.log_dir);
+    !matches!(newest_file(&folders), Ok(None))
+}
+
+/// ZooKeeper's script writes the marker into `dataDir`, and ZooKeeper looks for it in `dataLogDir`.
+fn markers(config: &Config) -> impl Iterator<Item = PathBuf> {
     let folders = [&config.data_dir, &config.log_dir];
-    folders.map(|folder| folder.join(INITIALIZE)).into_iter()
+    folders.map(|folder| folder.join(MARKER)).into_iter()
+}
+
+/// Returns true if `marker` exists and permits the configured members.
+fn permits(marker: &Path, config: &Config) -> bool {
+    match fs::read(marker) {
+        Ok(text) => !text.starts_with(HEADER.as_bytes()) || text == marker_text(config).as_bytes(),
+        // An empty marker needs no read permission.
+        Err(_) => fs::metadata(marker).is_ok_and(|found| found.len() == 0),
+    }
+}
+
+/// [`HEADER`], followed by `standalone` or by the `server.N` lines.
+fn marker_text(config: &Config) -> String {
+    if !config.is_ensemble() {
+        return format!("{HEADER}standalone\n");
+    }
+    let lines = config.members.iter().map(|member| format!("{member}\n"));
+    HEADER.to_owned() + &lines.collect::<String>()
 }

@@ -16,6 +16,7 @@ use quorate_protocol::Zxid;
 
 pub(crate) use self::beginning::continue_state;
 pub use self::beginning::{begin, first_state};
+pub use self::first_start::{BootstrapError, has_data, write_bootstrap_marker};
 pub(crate) use self::renewal::begin_with;
 pub use self::renewal::{
     End, Holdings, Legacy, MemberSummary, RenewError, Renewed, StoreSummary, Terms, renew,
