@@ -45,6 +45,7 @@ fn whatever_names_the_version_names_this_one() {
         ("Cargo.toml", "version = \""),
         ("testing/Cargo.toml", "version = \""),
         ("packaging/helm/quorate/Chart.yaml", "ersion: "),
+        ("packaging/compose.yaml", "quorate:"),
         ("docs/install.md", "quorate_"),
         ("docs/install.md", "quorate-"),
         ("docs/install.md", "quorate:"),

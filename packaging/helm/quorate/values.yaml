@@ -13,6 +13,16 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
+# A pod with an empty volume joins the ensemble, but never creates one (db.autocreate=false). At install, a Job
+# bootstraps the ensemble once, and only if every server reports an empty volume. Tools that use `helm template`, such
+# as Argo CD, render every revision as an install: set enabled to false after the first sync.
+bootstrap:
+  enabled: true
+  resources:
+    requests:
+      cpu: 10m
+      memory: 32Mi
+
 # Keys of zoo.cfg, without spaces in their values: maxClientCnxns: 0, tickTime: 2000 ...
 config: {}
 
@@ -25,7 +35,8 @@ superDigest:
 extraEnv: []
 
 persistence:
-  # Without it a pod that is moved has lost its data, and gets them from the others.
+  # Without persistence, a replaced pod loses its data and resynchronises from its peers. If all pods lose their data,
+  # they wait until you run `quorate bootstrap --container` in each.
   enabled: true
   size: 8Gi
   # Empty: the cluster's default.

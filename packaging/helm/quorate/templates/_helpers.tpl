@@ -32,6 +32,12 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- or .Values.tls.keepPlainPort (not .Values.tls.clients) -}}
 {{- end -}}
 
+{{/* The DNS name of a server's pod. Takes a list of the root context and the pod's ordinal. */}}
+{{- define "quorate.host" -}}
+{{- $root := first . -}}
+{{- printf "%s-%d.%s.%s.svc.%s" (include "quorate.fullname" $root) (last .) (include "quorate.headless" $root) $root.Release.Namespace $root.Values.clusterDomain -}}
+{{- end -}}
+
 {{/* The server.N lines. N is the pod's ordinal and one. */}}
 {{- define "quorate.servers" -}}
 {{- $replicas := int .Values.replicas -}}
@@ -39,7 +45,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- $client := ternary ";2181" "" (include "quorate.hasPlainPort" . | eq "true") -}}
 {{- $lines := list -}}
 {{- range $ordinal := until $replicas -}}
-{{- $host := printf "%s-%d.%s.%s.svc.%s" (include "quorate.fullname" $) $ordinal (include "quorate.headless" $) $.Release.Namespace $.Values.clusterDomain -}}
+{{- $host := include "quorate.host" (list $ $ordinal) -}}
 {{- $role := ternary "" ":observer" (lt $ordinal $voters) -}}
 {{- $lines = append $lines (printf "server.%d=%s:2888:3888%s%s" (add1 $ordinal) $host $role $client) -}}
 {{- end -}}
@@ -58,6 +64,8 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- define "quorate.config" -}}
 {{- /* One server alone has to be reachable for those that join it. */ -}}
 {{- $config := dict "quorumListenOnAllIPs" "true" "standaloneEnabled" "false" -}}
+{{- /* A pod with an empty volume only joins; see bootstrap.yaml. */ -}}
+{{- $_ := set $config "db.autocreate" "false" -}}
 {{- if (.Values.etcd).enabled -}}
 {{- $_ := set $config "etcdPort" "2379" -}}
 {{- $_ := set $config "etcd.tls" (toString .Values.tls.clients) -}}
@@ -80,7 +88,8 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- $_ := set $config "ssl.quorum.trustStore.location" "/tls/ca.crt" -}}
 {{- end -}}
 {{- range $key, $value := .Values.config -}}
-{{- $_ := set $config $key (toString $value) -}}
+{{- /* Numbers from a values file are floats, and toString would write 1000000 as 1e+06. */ -}}
+{{- $_ := set $config $key (ternary (toJson $value) (toString $value) (kindIs "float64" $value)) -}}
 {{- end -}}
 {{- $entries := list -}}
 {{- range $key, $value := $config -}}
@@ -91,4 +100,80 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 
 {{- define "quorate.usesTls" -}}
 {{- if or .Values.tls.clients .Values.tls.servers .Values.tls.serversMayBePlain -}}true{{- end -}}
+{{- end -}}
+
+{{- define "quorate.bootstrapSecret" -}}
+{{ include "quorate.fullname" . }}-bootstrap
+{{- end -}}
+
+{{/* The pod template of the bootstrap Job. Its name label differs, so that no selector for the servers matches it. */}}
+{{- define "quorate.bootstrapPod" -}}
+metadata:
+  labels:
+    app.kubernetes.io/name: {{ default .Chart.Name .Values.nameOverride | trunc 53 }}-bootstrap
+    app.kubernetes.io/instance: {{ .Release.Name }}
+    {{- with .Values.podLabels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+spec:
+  restartPolicy: OnFailure
+  automountServiceAccountToken: false
+  enableServiceLinks: false
+  securityContext: {{- include "quorate.podSecurity" . | nindent 4 }}
+  {{- with .Values.image.pullSecrets }}
+  imagePullSecrets: {{- toYaml . | nindent 4 }}
+  {{- end }}
+  containers:
+    - name: bootstrap
+      image: {{ include "quorate.image" . | quote }}
+      imagePullPolicy: {{ .Values.image.pullPolicy }}
+      args:
+        - quorate
+        - bootstrap
+        - --if-needed
+        - --wait=3600
+        - --token-file=/bootstrap/token
+        {{- range $ordinal := until (int .Values.replicas) }}
+        - http://{{ include "quorate.host" (list $ $ordinal) }}:8080
+        {{- end }}
+      securityContext: {{- include "quorate.containerSecurity" . | nindent 8 }}
+      {{- with .Values.bootstrap.resources }}
+      resources: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      volumeMounts:
+        - name: bootstrap
+          mountPath: /bootstrap
+          readOnly: true
+  {{- with .Values.nodeSelector }}
+  nodeSelector: {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- with .Values.tolerations }}
+  tolerations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+  volumes:
+    - name: bootstrap
+      secret:
+        secretName: {{ include "quorate.bootstrapSecret" . }}
+        defaultMode: 0440
+{{- end -}}
+
+{{- define "quorate.image" -}}
+{{ .Values.image.repository }}:{{ default .Chart.AppVersion .Values.image.tag }}
+{{- end -}}
+
+{{- define "quorate.podSecurity" -}}
+runAsNonRoot: true
+runAsUser: 1000
+runAsGroup: 1000
+fsGroup: 1000
+fsGroupChangePolicy: OnRootMismatch
+seccompProfile:
+  type: RuntimeDefault
+{{- end -}}
+
+{{- define "quorate.containerSecurity" -}}
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities:
+  drop: [ALL]
 {{- end -}}

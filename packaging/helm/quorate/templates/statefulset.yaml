@@ -31,21 +31,14 @@ spec:
       automountServiceAccountToken: false
       # They would set variables that begin like ours.
       enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 1000
-        runAsGroup: 1000
-        fsGroup: 1000
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
+      terminationGracePeriodSeconds: {{ int64 .Values.terminationGracePeriodSeconds }}
+      securityContext: {{- include "quorate.podSecurity" . | nindent 8 }}
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
       containers:
         - name: quorate
-          image: "{{ .Values.image.repository }}:{{ default .Chart.AppVersion .Values.image.tag }}"
+          image: {{ include "quorate.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [quorate, container]
           env:
@@ -56,6 +49,8 @@ spec:
               value: "@/servers/lines"
             - name: ZOO_CFG_EXTRA
               value: {{ include "quorate.config" . | quote }}
+            - name: QUORATE_BOOTSTRAP_TOKEN_FILE
+              value: /bootstrap/token
             {{- if .Values.superDigest.secretName }}
             - name: QUORATE_SUPER_DIGEST
               valueFrom:
@@ -112,11 +107,7 @@ spec:
             preStop:
               exec:
                 command: [quorate, drain, --force, /data]
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+          securityContext: {{- include "quorate.containerSecurity" . | nindent 12 }}
           {{- with .Values.resources }}
           resources: {{- toYaml . | nindent 12 }}
           {{- end }}
@@ -125,6 +116,9 @@ spec:
               mountPath: /data
             - name: servers
               mountPath: /servers
+              readOnly: true
+            - name: bootstrap
+              mountPath: /bootstrap
               readOnly: true
             {{- if include "quorate.usesTls" . }}
             - name: tls
@@ -164,6 +158,12 @@ spec:
         - name: servers
           configMap:
             name: {{ include "quorate.fullname" . }}-servers
+        # The Secret exists only until the first upgrade. It is optional, so that its removal restarts no pod.
+        - name: bootstrap
+          secret:
+            secretName: {{ include "quorate.bootstrapSecret" . }}
+            optional: true
+            defaultMode: 0440
         {{- if include "quorate.usesTls" . }}
         - name: tls
           secret:
