@@ -5,6 +5,7 @@
 
 pub mod admin;
 pub mod clients;
+mod cluster;
 pub mod config;
 pub mod consensus;
 pub mod metrics;

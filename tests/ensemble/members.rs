@@ -4,6 +4,7 @@
 //! test says so.
 
 use std::net::{SocketAddr, TcpListener};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use quorate_protocol::request::Reconfig;
@@ -401,6 +402,76 @@ fn a_removed_server_is_not_elected_by_one_that_was_emptied_to_join_again() {
 }
 
 #[test]
+fn a_participant_that_is_not_running_is_accepted_reported_and_promoted_by_the_next_leader() {
+    let Some(mut ensemble) = ours(3) else { return };
+    let leader = ensemble.start().unwrap();
+    ensemble.add_stranger(4).unwrap();
+    let request = join_and_leave(&ensemble.member_line(4), "", -1);
+    let reply = until_accepted(&mut admin(&ensemble, leader), &request);
+    assert_eq!(config(&reply).0, ensemble.member_lines(&[1, 2, 3, 4]));
+
+    ensemble.stop(leader).unwrap();
+    ensemble.spawn(leader).unwrap();
+    let health = |ensemble: &Ensemble| {
+        let mut command = Command::new(quorate_tests::server::quorate_binary().unwrap());
+        let output = command
+            .args(["health", "--server", &ensemble.connect_string()])
+            .output();
+        let output = output.unwrap();
+        (
+            output.status.code(),
+            String::from_utf8(output.stdout).unwrap(),
+        )
+    };
+    let is_stuck = |line: &str| {
+        line.starts_with("problem:") && line.contains("membership") && line.contains("server 4")
+    };
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !matches!(health(&ensemble), (Some(1), said) if said.lines().any(is_stuck)) {
+        assert!(Instant::now() < deadline, "{:?}", health(&ensemble));
+        std::thread::sleep(Duration::from_secs(1));
+    }
+
+    ensemble.spawn(4).unwrap();
+    wait_for_role(&ensemble, 4, Some("follower"));
+    until(|| match health(&ensemble) {
+        (Some(0), _) => Ok(()),
+        (_, said) => Err(said),
+    });
+}
+
+/// Its own file names no other server, and none of them runs when it starts.
+#[test]
+fn the_first_server_of_an_ensemble_that_grew_by_reconfig_rejoins_after_losing_its_data() {
+    let Some(ensemble) = ours(1) else { return };
+    let mut ensemble = ensemble.with("standaloneEnabled", "false");
+    ensemble.set_lines(1, Some(ensemble.member_lines(&[1])));
+    ensemble.start().unwrap();
+    write(&ensemble, 1, "/acknowledged");
+    for id in [2, 3] {
+        ensemble.add_stranger(id).unwrap();
+        ensemble.set_lines(id, Some(ensemble.member_lines(&Vec::from_iter(1..=id))));
+        ensemble.spawn(id).unwrap();
+        let request = join_and_leave(&ensemble.member_line(id), "", -1);
+        assert_eq!(until_accepted(&mut admin(&ensemble, 1), &request).code(), 0);
+        wait_for_role(&ensemble, id, Some("follower"));
+    }
+    for id in [2, 3, 1] {
+        ensemble.stop(id).unwrap();
+    }
+    ensemble.lose_data(1).unwrap();
+    ensemble.spawn(1).unwrap();
+    wait_for_line(
+        &ensemble,
+        1,
+        &["waiting for the ensemble", "server 2", "server 3"],
+    );
+    ensemble.spawn(2).unwrap();
+    ensemble.spawn(3).unwrap();
+    crate::operators::all_serve(&mut ensemble, &["/acknowledged"]);
+}
+
+#[test]
 fn a_dead_server_can_be_removed_and_replaced() {
     let mut ensemble = ensemble(3);
     let leader = ensemble.start().unwrap();
@@ -474,13 +545,13 @@ fn a_change_is_refused_with_the_code_of_its_reason(ensemble: &mut Ensemble) {
         (half_a_line, ErrorCode::BadArguments),
         (join_and_leave("", "1,2,3", -1), ErrorCode::BadArguments),
         (replace("server.1"), ErrorCode::BadArguments),
-        // Nobody is there.
-        (join_and_leave(&nine, "1", -1), ErrorCode::NewConfigNoQuorum),
+        // Server 9 is not running, and would be needed for a quorum.
+        (
+            join_and_leave(&nine, "1,2", -1),
+            ErrorCode::NewConfigNoQuorum,
+        ),
     ] {
-        // ZooKeeper keeps its majority without the newcomer.
-        if product() == Product::Quorate || expected != ErrorCode::NewConfigNoQuorum {
-            assert_eq!(code(&mut admin, &request), expected.code(), "{request:?}");
-        }
+        assert_eq!(code(&mut admin, &request), expected.code(), "{request:?}");
     }
     let request = join_and_leave("", "3", -1);
     let refused = anybody.ask(&request).code();

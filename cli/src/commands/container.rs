@@ -61,7 +61,7 @@ pub(crate) fn run(given: &Serve) -> Result<Exit, Failure> {
             loaded.0.log_dir.display()
         );
     }
-    serve::run_with(given, loaded)
+    serve::run_with(given, file(given), loaded)
 }
 
 /// As in ZooKeeper's image, `myid` counts. But the volume may be another server's.
@@ -80,12 +80,15 @@ fn warn_about_other_id(my_id: &Path, is: u8) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The configuration file, if one is named or mounted.
+fn file(given: &Serve) -> Option<PathBuf> {
+    let mounted = || Some(folder(CONF_DIR).join("zoo.cfg")).filter(|file| file.exists());
+    given.zoo_cfg.clone().or_else(mounted)
+}
+
 /// The configuration of this container's server. It writes nothing.
 pub(super) fn load(given: &Serve) -> Result<(Config, Vec<ConfigWarning>), Failure> {
-    let file = match &given.zoo_cfg {
-        Some(file) => Some(file.clone()),
-        None => Some(folder(CONF_DIR).join("zoo.cfg")).filter(|file| file.exists()),
-    };
+    let file = file(given);
     warn_about_unknown();
     let mut overrides = Vec::new();
     match &file {

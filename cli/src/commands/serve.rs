@@ -30,12 +30,13 @@ pub(crate) const STOP_WITH_STDIN: &str = "--stop-with-stdin";
 pub(crate) fn run(given: &Serve) -> Result<Exit, Failure> {
     let _flush = logging::start(&given.log)?;
     let loaded = Config::load(given.zoo_cfg.as_deref(), &overrides(given)?).or_fail(Exit::Usage)?;
-    run_with(given, loaded)
+    run_with(given, given.zoo_cfg.clone(), loaded)
 }
 
 /// As [`run`], with a configuration that was loaded in another way. Log lines have a place already.
 pub(super) fn run_with(
     given: &Serve,
+    file: Option<PathBuf>,
     (config, warnings): (Config, Vec<ConfigWarning>),
 ) -> Result<Exit, Failure> {
     // The first line of a log: what the others are to be read by.
@@ -51,7 +52,7 @@ pub(super) fn run_with(
         .map_err(|error| failure!(Other: "no threads to run on: {error}"))?;
     let ended = runtime.block_on(async {
         tokio::select! {
-            ended = serve(config, given.stop_with_stdin, given.bootstrap_token_file.clone()) => ended,
+            ended = serve(config, file, given) => ended,
             never = allocator::grow() => match never {},
         }
     });
@@ -79,13 +80,9 @@ fn threads_for(processors: usize, is_ensemble: bool) -> usize {
 }
 
 /// Runs the server until a signal or a failure.
-async fn serve(
-    config: Config,
-    stop_with_stdin: bool,
-    bootstrap_token_file: Option<PathBuf>,
-) -> Result<Exit, Failure> {
+async fn serve(config: Config, file: Option<PathBuf>, given: &Serve) -> Result<Exit, Failure> {
     // Before the server is there: a signal during recovery must not kill it half-way.
-    let mut stop = Signals::new(stop_with_stdin)?.surviving_hangups()?;
+    let mut stop = Signals::new(given.stop_with_stdin)?.surviving_hangups()?;
     let patience =
         Duration::from_millis(u64::from(config.tick_ms) * u64::from(config.init_limit_ticks));
     let waits_for_others = config.is_ensemble() && !DataDir::is_used(&config.data_dir);
@@ -94,10 +91,15 @@ async fn serve(
             another by etcdPort or --etcd-port")
     })?;
     let admin = AdminPort::open_with(&config, |handle| {
-        let bootstrap = bootstrap::endpoint::routes(&config, bootstrap_token_file);
+        let bootstrap = bootstrap::endpoint::routes(&config, given.bootstrap_token_file.clone());
         console::pages(handle, &config).merge(bootstrap)
     });
-    let start = on_its_own_thread(Server::start(config));
+    let start = on_its_own_thread(async move {
+        match file {
+            Some(file) => Server::start_from_file(config, &file).await,
+            None => Server::start(config).await,
+        }
+    });
     let started = tokio::select! {
         started = start => started,
         never = supervisor::starting(waits_for_others.then_some(patience)) => match never {},

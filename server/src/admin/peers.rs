@@ -2,7 +2,8 @@
 //!
 //! The first line is `server_id`, a tab and this server's id. Then, if there is a leader, each server has a line:
 //! `server.N`, `participant` or `observer`, how it is, and the last zxid that it has on its disk. Whoever leads says how
-//! they are, so all servers say the same.
+//! they are, so all servers say the same. The leader adds a line if a membership change is stuck: `stuck`, the seconds
+//! without progress, and the reason.
 
 use std::fmt::Write as _;
 
@@ -22,6 +23,9 @@ pub(super) fn peer(server: &Services, states: Option<(u64, Vec<MemberState>)>) -
         };
         let (id, how, zxid) = (member.server, how(&member, leader), member.zxid);
         let _ = writeln!(text, "server.{id}\t{role}\t{how}\t{zxid:#x}");
+    }
+    if let Some((waited, reason)) = server.consensus.cluster.stuck_change() {
+        let _ = writeln!(text, "stuck\t{}\t{reason}", waited.as_secs());
     }
     text
 }

@@ -5,6 +5,7 @@
 //! thread between two.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
@@ -13,15 +14,18 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, Raf
 use openraft::{EntryPayload, OptionalSend};
 use quorate_state::{Action, Command, CommandDecoder, Origin, State};
 
+use super::backstop::ADVICE;
 use super::compaction::Progress;
-use super::membership::incarnations::Incarnations;
 use super::proposals::Proposals;
 use super::snapshot_io::Source;
 use super::types::{
     Entry, LogId, Membership, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig,
 };
 use super::zxids::{ZxidBase, Zxids};
-use super::{Parts, ServerRun, membership, snapshot_io};
+use super::{Parts, ServerRun, snapshot_io};
+use crate::cluster::configuration;
+use crate::cluster::roster::Roster;
+use crate::cluster::usage::{self, Usage};
 use crate::metrics::{Metrics, Sizes};
 use crate::replica::outbox::Disconnect;
 use crate::replica::{Committed, Outcome, Replica};
@@ -32,11 +36,12 @@ const CHUNK_ENTRIES: usize = 256;
 
 /// What others follow of the entries that are applied. Clones share it.
 #[derive(Clone)]
-pub(super) struct Shared {
-    pub(super) incarnations: Arc<Incarnations>,
+pub(crate) struct Shared {
+    pub(crate) roster: Arc<Roster>,
+    pub(crate) usage: Arc<Usage>,
     pub(super) proposals: Arc<Proposals>,
     pub(super) progress: Arc<Progress>,
-    pub(super) zxids: Arc<Zxids>,
+    pub(crate) zxids: Arc<Zxids>,
 }
 
 /// The Raft library's state machine.
@@ -67,6 +72,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             let entry = Decoded::of(entry, &mut self.decoder)?;
+            self.check_follows(entry.log_id, 1..=1)?;
             chunk.responders.extend(responder);
             self.add(&mut chunk, entry);
             if chunk.entries.is_empty() {
@@ -89,14 +95,20 @@ impl RaftStateMachine<TypeConfig> for Applier {
         meta: &SnapshotMeta,
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
+        if let Some(last) = meta.last_log_id {
+            self.check_follows(last, 0..=u64::MAX)?;
+        }
         let state = snapshot_io::load(snapshot).await?;
         let index = meta.last_log_id.map_or(0, |id| id.index);
         self.shared.zxids.rebase(ZxidBase::after(&state, index));
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        self.shared
-            .incarnations
-            .forget_all_but(self.membership.membership());
+        let (last, members) = (
+            meta.last_log_id.map(|id| id.index),
+            self.membership.membership(),
+        );
+        self.shared.roster.on_snapshot(&state, last, members);
+        self.shared.usage.note(index > 0);
         self.replica.replace(state);
         self.shared.proposals.clear();
         Ok(())
@@ -179,9 +191,12 @@ impl Applier {
     pub(super) fn new(parts: &Parts) -> Self {
         let index = parts.last_applied.map_or(0, |last| last.index);
         let base = |state: &State| ZxidBase::after(state, index);
+        let usage = Usage::new(parts.continued);
+        usage.note(index > 0);
         Self {
             shared: Shared {
-                incarnations: Arc::default(),
+                roster: Arc::new(Roster::new(parts)),
+                usage: Arc::new(usage),
                 proposals: Arc::new(Proposals::new(Arc::clone(&parts.proposal_budget))),
                 progress: Arc::new(Progress::new(&parts.compaction)),
                 zxids: Arc::new(Zxids::new(parts.replica.inspect(base))),
@@ -193,6 +208,20 @@ impl Applier {
             decoder: CommandDecoder::default(),
             last_applied: parts.last_applied,
             membership: parts.membership.clone(),
+        }
+    }
+
+    /// A backstop: the state only moves forward, by a number of entries in `distance`, and never to an older term.
+    fn check_follows(&self, next: LogId, distance: RangeInclusive<u64>) -> Result<(), io::Error> {
+        let Some(last) = self.last_applied else {
+            return Ok(());
+        };
+        let moved = next.index.checked_sub(last.index);
+        match moved.is_some_and(|moved| distance.contains(&moved)) && next >= last {
+            true => Ok(()),
+            false => Err(io::Error::other(format!(
+                "entry {next} would be applied after entry {last}: {ADVICE}"
+            ))),
         }
     }
 
@@ -219,10 +248,14 @@ impl Applier {
         let log_id = entry.log_id;
         let zxid = self.shared.zxids.zxid(log_id.index);
         self.last_applied = Some(log_id);
-        let mut configuration = None;
+        let mut configured = None;
         let command = match entry.payload {
             Payload::Command(command) => {
                 chunk.on_command(entry.bytes);
+                self.shared.roster.on_command(log_id.index, &command.action);
+                self.shared
+                    .usage
+                    .note(usage::is_client_write(&command.action));
                 if let Action::Marker { run, epoch } = command.action
                     && self.run.is_run(command.origin.connection.server, run)
                 {
@@ -231,9 +264,9 @@ impl Applier {
                 Some(command)
             }
             Payload::Membership(membership) => {
-                configuration = membership::configuration(&membership);
-                // As the state does, this server forgets those who have left.
-                self.shared.incarnations.forget_all_but(&membership);
+                configured = configuration(&membership);
+                self.shared.roster.on_membership(&membership);
+                self.shared.usage.note(usage::is_client_change(&membership));
                 self.membership = StoredMembership::new(Some(log_id), membership);
                 None
             }
@@ -243,7 +276,7 @@ impl Applier {
             zxid,
             term: log_id.committed_leader_id().term,
             command,
-            configuration,
+            configuration: configured,
         });
         if chunk.entries.len() >= CHUNK_ENTRIES {
             self.apply_chunk(chunk);
@@ -252,6 +285,9 @@ impl Applier {
 
     fn apply_chunk(&mut self, chunk: &mut Chunk) {
         let count = chunk.entries.len() as u64;
+        self.shared
+            .roster
+            .on_applied(self.last_applied.map(|last| last.index));
         let outcome = &mut chunk.outcome;
         self.replica.apply(chunk.entries.drain(..), outcome);
         // Nobody waits for commands of an earlier run.

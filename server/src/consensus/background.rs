@@ -7,14 +7,14 @@ use crate::system::tasks::on_this_host;
 
 /// Clones share the tasks.
 #[derive(Clone, Default)]
-pub(super) struct Tasks {
+pub(crate) struct Tasks {
     stop: CancellationToken,
     running: TaskTracker,
 }
 
 impl Tasks {
     /// Runs a task until the server stops, which ends it wherever it waits.
-    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
         self.spawn_to_its_end(async move {
             tokio::select! {
@@ -25,16 +25,16 @@ impl Tasks {
     }
 
     /// Runs a task that ends by itself after [`Tasks::stop_signal`].
-    pub(super) fn spawn_to_its_end(&self, task: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn_to_its_end(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.running.spawn(on_this_host(task));
     }
 
-    pub(super) fn stop_signal(&self) -> CancellationToken {
+    pub(crate) fn stop_signal(&self) -> CancellationToken {
         self.stop.clone()
     }
 
     /// Stops all, and waits until they have ended.
-    pub(super) async fn end(&self) {
+    pub(crate) async fn end(&self) {
         self.stop.cancel();
         self.running.close();
         self.running.wait().await;

@@ -11,7 +11,6 @@ use tokio::time::{sleep, timeout};
 use super::leadership::Leadership;
 use super::membership::Members;
 use super::timings::{ANSWER_PATIENCE, CLOCK_FIRST, CLOCK_INTERVAL};
-use crate::peers::wire::StatusAsked;
 
 /// etcd warns from this difference on as well. Clocks that follow NTP are a hundred times closer.
 const LIMIT_MS: i64 = 1000;
@@ -50,11 +49,7 @@ impl Members {
 
     /// `None` if it does not answer, or is of a release that does not say.
     async fn clock_of(&self, server: u64) -> Option<i64> {
-        let asked = StatusAsked {
-            server: self.server,
-            cluster: self.cluster,
-            ..StatusAsked::default()
-        };
+        let asked = self.cluster.status_request();
         let before_ms = self.clock.wall_ms();
         let read = timeout(ANSWER_PATIENCE, self.peers.status(server, asked)).await;
         let theirs_ms = read.ok()?.ok()?.time_ms?;

@@ -4,19 +4,22 @@
 //! collects and compares them at every checkpoint, and after a while without writes. A server whose
 //! digest differs from that of a majority of the voters stops serving, and so does a leader. It
 //! keeps its files, writes no more snapshots, stands for no election, and logs the reason. If
-//! neither side has a majority, it is unknown which is wrong: that is logged, and nobody stops.
+//! voters differ and no digest has a majority, it is unknown which is wrong, so all of them stop serving. Each resumes once
+//! a majority confirms its digest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::join_all;
 use quorate_protocol::Zxid;
 use tokio::time::sleep;
 
-use super::membership::Members;
+use super::membership::{Abstention, Members};
 use super::timings::{ANSWER_PATIENCE, DIGEST_INTERVAL};
 use crate::peers::{PeerRequest, PeerResponse};
 use crate::replica::checkpoints::{Checkpoints, Digests};
+use crate::replica::outbox::OutOfService;
 
 /// After so many checks without a write the newest states are compared.
 const IDLE_CHECKS: u32 = 2;
@@ -74,6 +77,39 @@ fn compare(voters: &BTreeSet<u64>, servers: &BTreeMap<u64, Digests>) -> Verdict 
     verdict
 }
 
+/// The servers that have to stop because voters differ at the open zxid, each with a digest that contradicts its own.
+/// None while a voter that could decide is in contact and has yet to reach that zxid.
+fn disputed(
+    zxid: Zxid,
+    voters_in_contact: &BTreeSet<u64>,
+    servers: &BTreeMap<u64, Digests>,
+) -> BTreeMap<u64, (Zxid, u64)> {
+    let has_reached = |id: &u64| {
+        servers
+            .get(id)
+            .is_some_and(|at| at.range(zxid..).next().is_some())
+    };
+    if !voters_in_contact.iter().all(has_reached) {
+        return BTreeMap::new();
+    }
+    let digest = |id: &u64| servers.get(id)?.get(&zxid).copied();
+    let of_voters: BTreeSet<u64> = voters_in_contact.iter().filter_map(digest).collect();
+    let contradict = |id: &u64| {
+        let own = digest(id).filter(|_| of_voters.len() > 1)?;
+        Some((*id, (zxid, *of_voters.iter().find(|other| **other != own)?)))
+    };
+    servers.keys().filter_map(contradict).collect()
+}
+
+/// Why this server's state is in doubt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dissent {
+    /// Another voter has a different digest at this zxid.
+    Disputed(Zxid),
+    /// A majority has. That is final until the next startup.
+    Outvoted,
+}
+
 /// The leader's findings so far.
 #[derive(Default)]
 struct Findings {
@@ -93,6 +129,58 @@ impl Members {
         loop {
             sleep(DIGEST_INTERVAL).await;
             self.check_digests(&mut found).await;
+            self.settle_dispute().await;
+        }
+    }
+
+    /// Another server has `digest` at `zxid`. If this one has not, it stops serving.
+    pub(super) fn on_contradiction(&self, zxid: Zxid, digest: u64) {
+        let own = self.replica.digests().get(&zxid).copied();
+        let Some(own) = own.filter(|own| *own != digest) else {
+            return;
+        };
+        let mut dissent = self.dissent.lock();
+        if dissent.is_none() {
+            *dissent = Some(Dissent::Disputed(zxid));
+            self.service.send_replace(Some(OutOfService::Differs));
+            self.metrics.digest_mismatches.fetch_add(1, Relaxed);
+            tracing::error!(
+                %zxid,
+                own = %format_args!("{own:#018x}"),
+                other = %format_args!("{digest:#018x}"),
+                "no majority has this server's state: it stops serving; start any voters that are down, so that a \
+                 majority can decide which state is right"
+            );
+            self.abstain(Abstention::Differs, true);
+        }
+    }
+
+    pub(super) fn is_outvoted(&self) -> bool {
+        *self.dissent.lock() == Some(Dissent::Outvoted)
+    }
+
+    /// A server in doubt asks its peers itself, so that no leader has to remember the dispute.
+    async fn settle_dispute(&self) {
+        let Some(Dissent::Disputed(since)) = *self.dissent.lock() else {
+            return;
+        };
+        let now = self.raft.view();
+        let mut servers = self.ask_for_digests(&now.others()).await;
+        servers.insert(self.server, self.replica.digests());
+        let verdict = compare(&now.voters(), &servers);
+        if let Some((zxid, _)) = verdict.wrong.get(&self.server) {
+            *self.dissent.lock() = Some(Dissent::Outvoted);
+            tracing::error!(
+                %zxid,
+                "this server's state differs from that of the majority: stop it, keep a copy of its dataDir, move all \
+                 but myid out of it, and start it again"
+            );
+        } else if verdict.right.get(&self.server) >= Some(&since) {
+            let mut dissent = self.dissent.lock();
+            *dissent = None;
+            self.service.send_replace(None);
+            self.abstain(Abstention::Differs, false);
+            tracing::info!("a majority has confirmed this server's state: it serves again");
         }
     }
 
@@ -133,7 +221,16 @@ impl Members {
         // and no majority.
         let mut servers = self.ask_for_digests(&heard).await;
         servers.insert(self.server, own);
-        let verdict = compare(&now.voters(), &servers);
+        let mut verdict = compare(&now.voters(), &servers);
+        // A majority at a later zxid has decided what was open before.
+        let decided = verdict.right.values().max().copied();
+        if let Some(zxid) = verdict.open.filter(|open| Some(*open) > decided) {
+            let mut in_contact = now.voters();
+            in_contact.retain(|server| self.hears(*server, &now));
+            for (server, contradiction) in disputed(zxid, &in_contact, &servers) {
+                verdict.wrong.entry(server).or_insert(contradiction);
+            }
+        }
         self.tell_of_digests(&verdict, found).await;
         found.right.extend(verdict.right);
     }
@@ -164,10 +261,10 @@ impl Members {
         found.open = verdict.open;
         for (&server, &(zxid, digest)) in &verdict.wrong {
             if found.wrong.insert(server, (zxid, digest)) != Some((zxid, digest)) {
-                tracing::error!(server, %zxid, "a server's state differs from that of the majority");
+                tracing::error!(server, %zxid, "no majority has this server's state");
             }
             if server == self.server {
-                self.compare_digest(zxid, digest);
+                self.on_contradiction(zxid, digest);
             } else {
                 let request = PeerRequest::MajorityDigest {
                     zxid: zxid.0,
@@ -187,7 +284,7 @@ mod tests {
 
     use quorate_protocol::Zxid;
 
-    use super::{Digests, Verdict, compare};
+    use super::{Digests, Verdict, compare, disputed};
 
     fn servers(servers: &[(u64, &[(i64, u64)])]) -> BTreeMap<u64, Digests> {
         servers
@@ -243,6 +340,23 @@ mod tests {
         assert_eq!(verdict.wrong, BTreeMap::new());
         assert_eq!(verdict.open, Some(Zxid(10)));
         assert!(verdict.right.is_empty(), "nobody is right yet");
+    }
+
+    #[test]
+    fn voters_without_a_majority_all_stop_unless_one_in_contact_may_still_decide() {
+        let stopped = |in_contact: &[u64], found: &[(u64, &[(i64, u64)])]| {
+            let in_contact = in_contact.iter().copied().collect();
+            Vec::from_iter(disputed(Zxid(10), &in_contact, &servers(found)))
+        };
+        let differing: &[(u64, &[(i64, u64)])] =
+            &[(1, &[(10, 7)]), (2, &[(10, 6)]), (3, &[(5, 1)])];
+        assert_eq!(
+            stopped(&[1, 2], differing),
+            [(1, (Zxid(10), 6)), (2, (Zxid(10), 7))]
+        );
+        assert_eq!(stopped(&[1, 2, 3], differing), []);
+        // Server 2 is an observer here, and cannot stop a voter.
+        assert_eq!(stopped(&[1], differing), []);
     }
 
     #[test]

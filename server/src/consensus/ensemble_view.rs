@@ -25,11 +25,11 @@ impl EnsembleView for Consensus {
         // Until the log has its incarnation, the one that it has connected with counts: the server
         // may have voted already.
         self.known_incarnation(server)
-            .or_else(|| self.members.incarnations.get(server))
+            .or_else(|| self.cluster.roster.first_seen(server))
     }
 
     fn is_member(&self, server: u64) -> bool {
-        self.members.has(server)
+        self.cluster.has(server)
     }
 
     fn voters(&self) -> Vec<u64> {
@@ -41,19 +41,19 @@ impl EnsembleView for Consensus {
     }
 
     fn history(&self) -> History {
-        self.summarize_history()
+        self.cluster.history()
     }
 
     fn has_znodes_before(&self, zxid: i64) -> bool {
-        self.has_znodes_up_to(Zxid(zxid))
+        self.cluster.has_znodes_up_to(Zxid(zxid))
     }
 
     fn is_in_use(&self) -> bool {
-        self.may_serve() || self.was_written_since_renewal()
+        self.may_serve() || self.cluster.usage.was_written()
     }
 
     fn on_rival(&self, server: u64) {
-        self.rivals.note(server);
+        self.cluster.rivals.note(server);
     }
 
     fn is_current(&self, server: u64) -> bool {
@@ -65,7 +65,7 @@ impl EnsembleView for Consensus {
     }
 
     fn lines(&self) -> Option<Vec<String>> {
-        Some(self.members().lines.borrow().to_texts())
+        Some(self.cluster.lines.borrow().to_texts())
     }
 
     fn is_draining(&self) -> bool {
@@ -82,6 +82,6 @@ impl EnsembleView for Consensus {
 
     fn note_incarnation(&self, server: u64, incarnation: u64) -> bool {
         // A server that has left may come back with other data.
-        !self.is_member(server) || self.members.incarnations.note(server, incarnation)
+        !self.is_member(server) || self.cluster.roster.note(server, incarnation)
     }
 }

@@ -11,7 +11,7 @@ use super::Consensus;
 use super::formation::{ask_status, describe_server};
 use super::timings::{EXPLAIN_AFTER, REPORT_INTERVAL};
 use crate::peers::PeerError;
-use crate::peers::wire::{ServerStatus, Standing, StatusAsked};
+use crate::peers::wire::{ServerStatus, Standing};
 
 /// Said by a server whose data ZooKeeper got.
 const GIVEN_BACK_ADVICE: &str = "`quorate export` has given this server's data back to ZooKeeper: if ZooKeeper \
@@ -28,7 +28,7 @@ impl Consensus {
             // The server may have been without a leader for only a moment.
             sleep(EXPLAIN_AFTER).await;
             while !self.serves() {
-                let why = match self.members.has_any() && self.members.others_could_be_an_ensemble() {
+                let why = match self.cluster.has_members() && self.members.others_could_be_an_ensemble() {
                     false => Some(self.why_not_serving().await),
                     // A leader logs by itself what it waits for.
                     true if self.raft.leads() => None,
@@ -60,7 +60,7 @@ impl Consensus {
         let own = self.author.server;
         let now = self.raft.view();
         let voters = now.voters();
-        if !self.members.has_any() {
+        if !self.cluster.has_members() {
             return "this server has no data yet, and no leader of its ensemble has called: its members \
                     have to list it, by their server.N lines or by a reconfig"
                 .to_owned();
@@ -112,7 +112,7 @@ impl Consensus {
             "of the servers {voters:?} that vote in ensemble {:016x} {there} are there, and {needed} have to \
              be: {}; start the missing ones, or mend the way to them; only if their data are lost for good, stop \
              this server, and run `quorate recover` on its dataDir, which says how to go on",
-            self.cluster,
+            self.ensemble_id,
             missing.join("; ")
         )
     }
@@ -183,12 +183,7 @@ impl Consensus {
     }
 
     async fn ask(&self, server: u64) -> (u64, Result<ServerStatus, PeerError>) {
-        let asked = StatusAsked {
-            server: self.author.server,
-            cluster: self.cluster,
-            run: 0,
-            zookeeper_zxid: None,
-        };
+        let asked = self.cluster.status_request();
         (server, ask_status(&self.peers, server, asked).await)
     }
 
@@ -202,7 +197,7 @@ impl Consensus {
 
     fn is_one_of_us(&self, status: &ServerStatus) -> bool {
         let has_data = matches!(status.standing, Standing::Unsettled | Standing::Settled);
-        status.cluster == self.cluster && has_data
+        status.cluster == self.ensemble_id && has_data
     }
 }
 

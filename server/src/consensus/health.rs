@@ -45,7 +45,7 @@ impl Consensus {
 
     /// Whether this server is new to its ensemble, and waits until the members list it.
     pub fn awaits_listing(&self) -> bool {
-        self.members.awaits_listing()
+        self.cluster.awaits_listing()
     }
 
     /// Whether this server is to vote, and does not yet, as it has to catch up.

@@ -1,6 +1,6 @@
 //! The Raft library's access to the log: [`RaftLogStorage`] and [`RaftLogReader`] for [`Log`].
 //!
-//! It translates entries and decides nothing: the log knows what is durable when, and in which
+//! It translates entries, and refuses to truncate committed ones or to lower the term. The log knows what is durable when, and in which
 //! order. An append returns once its entries can be read, and the Raft library is notified when they are
 //! durable. Only a vote is waited for. Truncations, purges and commit marks are queued in the same
 //! order. Entries in memory are read directly, others on a blocking thread.
@@ -16,6 +16,7 @@ use openraft::storage::{LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload as Payload, OptionalSend};
 use tokio::sync::oneshot;
 
+use super::backstop::ADVICE;
 use super::types::{
     CommittedLeaderId, Entry, IOFlushed, LeaderId, LogId, Membership, Proposal, TypeConfig, Vote,
 };
@@ -93,6 +94,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             server: vote.leader_id.voted_for,
             committed: vote.committed,
         };
+        if let Some(saved) = self.log.state().vote.filter(|saved| saved.term > vote.term) {
+            let (from, to) = (saved.term, vote.term);
+            return Err(io::Error::other(format!(
+                "the term would go back from {from} to {to}: {ADVICE}"
+            )));
+        }
         let (done, durable) = oneshot::channel();
         let completion = move |result| {
             // The Raft library may be gone by now.
@@ -132,7 +139,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
-        Ok(self.log.truncate_after(last_log_id.map(to_entry_id))?)
+        let keep = last_log_id.map(to_entry_id);
+        let committed = self.log.state().committed.map(|it| it.index);
+        if let Some(index) = committed.filter(|_| committed > keep.map(|it| it.index)) {
+            let text =
+                format!("committed entries up to index {index} would be truncated: {ADVICE}");
+            return Err(io::Error::other(text));
+        }
+        Ok(self.log.truncate_after(keep)?)
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
@@ -233,7 +247,7 @@ impl Cursor {
 }
 
 /// Reads entries without blocking the task.
-async fn read(selection: Selection) -> Result<Vec<Entry>, io::Error> {
+pub(crate) async fn read(selection: Selection) -> Result<Vec<Entry>, io::Error> {
     let entries = if selection.is_in_memory() {
         selection.read()?
     } else {

@@ -1,11 +1,12 @@
-//! Consensus by the Raft library: proposals, applied entries, read indexes, status.
+//! The Raft adapter: replication, forwarding, read indexes and leadership. Membership is in `crate::cluster`.
 //!
-//! No other folder knows the library. [`Consensus::propose`] puts a write on its ordered way to the
+//! [`Consensus::propose`] puts a write on its ordered way to the
 //! log. The replica answers it once the entry is applied on the server that the client is connected
 //! to. A single server is an ensemble of one and runs the same code.
 
 pub mod applier;
-mod background;
+pub(crate) mod background;
+mod backstop;
 mod clock_check;
 pub mod compaction;
 pub mod digest_check;
@@ -13,11 +14,9 @@ mod embedding;
 mod ensemble_view;
 mod explain;
 mod extended_writes;
-pub mod formation;
 pub mod forwarding;
 pub mod hand_over;
 mod health;
-mod history;
 mod kv;
 mod leader_gone;
 pub mod leadership;
@@ -25,19 +24,15 @@ pub mod log_store;
 mod member_states;
 pub mod membership;
 pub mod network;
-pub mod peer_admission;
 pub mod proposals;
-mod quorum_contact;
+pub(crate) mod quorum_contact;
 mod quorum_loss;
-mod raft;
+pub(crate) mod raft;
 pub mod read_index;
-mod registration;
 mod replay;
 mod replication;
 pub mod reports;
-mod rival_ensemble;
 pub mod runtime;
-pub mod server_lines;
 mod service;
 mod serving;
 pub mod snapshot_io;
@@ -45,8 +40,8 @@ mod start;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timers;
-mod timings;
-mod translate;
+pub(crate) mod timings;
+pub(crate) mod translate;
 pub mod types;
 pub mod zxids;
 
@@ -60,10 +55,10 @@ use quorate_state::{Action, Command, Connection, Origin, Rules};
 use tokio::sync::{Semaphore, watch};
 
 use self::background::Tasks;
+use self::backstop::Backstop;
 use self::formation::FormationError;
 use self::forwarding::OnRejection;
 use self::health::Silence;
-use self::history::KnownHistory;
 use self::membership::Members;
 use self::membership::client_reconfig::PendingReconfig;
 use self::membership::plan::ReconfigRequest;
@@ -72,9 +67,9 @@ use self::quorum_contact::QuorumContact;
 use self::raft::Raft;
 use self::read_index::{ReadIndex, ReadIndexWaiter, ReadIndexes};
 use self::replication::Forwarders;
-use self::rival_ensemble::Rivals;
 pub use self::start::Parts;
-use self::types::Proposal;
+use crate::cluster::Cluster;
+pub use crate::cluster::{formation, peer_admission, server_lines};
 use crate::metrics::Metrics;
 use crate::metrics::recent::Recent;
 use crate::peers::{PeerRequest, PeerResponse, Peers};
@@ -170,7 +165,7 @@ impl Author {
     }
 
     /// A command of the server itself, encoded. `None` if it does not encode, which all of ours do.
-    fn own_command(&self, action: Action) -> Option<Bytes> {
+    pub(crate) fn own_command(&self, action: Action) -> Option<Bytes> {
         self.command(0, 0, action).encode(0).ok()
     }
 }
@@ -197,11 +192,9 @@ pub struct Consensus {
     sessions: Arc<SessionTracker>,
     recent: Recent,
     compaction_failed: watch::Receiver<Option<String>>,
-    cluster: u64,
-    /// The incarnation of this server's data.
-    data: u64,
-    known_history: KnownHistory,
-    rivals: Rivals,
+    ensemble_id: u64,
+    pub(crate) cluster: Arc<Cluster>,
+    backstop: Backstop,
     silence: Silence,
     /// Everything that was committed before the start has been applied.
     settled: watch::Sender<bool>,
@@ -276,7 +269,7 @@ impl Consensus {
 
     /// The same on all its servers.
     pub fn ensemble_id(&self) -> u64 {
-        self.cluster
+        self.ensemble_id
     }
 
     /// The newest term that this server knows.
@@ -286,9 +279,9 @@ impl Consensus {
 
     /// Has the leader change the members, and then answers the client.
     pub fn reconfig(&self, reconfig: PendingReconfig) {
-        let members = Arc::clone(&self.members);
+        let cluster = Arc::clone(&self.cluster);
         self.tasks
-            .spawn(async move { reconfig.run(&members).await });
+            .spawn(async move { reconfig.run(&cluster).await });
     }
 
     /// The members of the ensemble.
@@ -306,7 +299,7 @@ impl Consensus {
                 PeerResponse::Digests { at }
             }
             PeerRequest::MajorityDigest { zxid, digest } => {
-                self.members.compare_digest(Zxid(zxid), digest);
+                self.members.on_contradiction(Zxid(zxid), digest);
                 PeerResponse::Done
             }
             PeerRequest::Reconfig(asked) => {
@@ -348,16 +341,9 @@ impl Consensus {
         self.replica.inspect(|state| state.incarnation_of(server))
     }
 
-    /// Writes an incarnation to the log. Returns whether that succeeded.
-    async fn admit_incarnation(&self, server: u64, incarnation: u64) -> bool {
-        let action = Action::Admit {
-            server,
-            incarnation,
-        };
-        match self.author.own_command(action) {
-            Some(command) => self.raft.client_write(Proposal(command)).await.is_ok(),
-            None => false,
-        }
+    /// Resolves when another ensemble replaces this server's, so that the server has to restart. Cancel safe.
+    pub async fn superseded(&self) {
+        self.cluster.rivals.superseded().await;
     }
 
     /// Whether the log has room. If not, writes are refused and reads go on.
@@ -365,8 +351,8 @@ impl Consensus {
         self.members.has_space()
     }
 
-    /// Resolves when consensus has stopped by itself: its storage failed, or an entry could not be
-    /// applied. Cancel safe.
+    /// Resolves when consensus has stopped by itself: its storage failed, an entry could not be applied, or a leader
+    /// has contradicted committed entries. Cancel safe.
     pub async fn failed(&self) -> String {
         // All metrics change with every batch; these change only with a role, or end with the library.
         let mut changes = self.raft.changes();
@@ -380,6 +366,7 @@ impl Consensus {
                     let failure = self.raft.failure();
                     return failure.unwrap_or_else(|| "the Raft library has ended".to_owned());
                 },
+                violation = self.backstop.tripped() => return violation,
                 Ok(error) = compaction_failed.wait_for(Option::is_some) => {
                     return error.clone().unwrap_or_default();
                 }

@@ -5,6 +5,8 @@
 //! sent. Entries and heartbeats have separate lanes. When heartbeats get through again after an
 //! outage, entries that still wait for an answer on an older connection are sent again on a new
 //! one.
+//!
+//! Every request goes only to the data directory that the [`Roster`] expects, so no other's response is counted.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -32,6 +34,7 @@ use super::replication::Forwarders;
 use super::timings::{LEASE_HEARTBEATS, SNAPSHOT_PATIENCE};
 use super::types::{PeerNode, Snapshot, SnapshotData, TypeConfig, Vote};
 use super::{replication, translate};
+use crate::cluster::roster::Roster;
 use crate::metrics::Metrics;
 use crate::peers::wire::{Appended, Kind, SnapshotBegin, SnapshotChunk, SnapshotTaken};
 use crate::peers::{Lane, PeerError, Peers, RpcLane};
@@ -44,6 +47,7 @@ const CHUNK_BYTES: usize = 512 << 10;
 #[derive(Clone, Debug)]
 pub struct Network {
     peers: Peers,
+    roster: Arc<Roster>,
     metrics: Arc<Metrics>,
     silenced: Silenced,
     contact: Arc<QuorumContact>,
@@ -54,12 +58,14 @@ pub struct Network {
 impl Network {
     pub(super) fn new(
         peers: Peers,
+        roster: Arc<Roster>,
         metrics: Arc<Metrics>,
         silenced: Silenced,
         contact: Arc<QuorumContact>,
     ) -> Self {
         Self {
             peers,
+            roster,
             metrics,
             silenced,
             contact,
@@ -72,8 +78,12 @@ impl Network {
         let outages = self.outages.lock().entry(server).or_default().clone();
         PeerClient {
             peers: self.peers.clone(),
+            roster: Arc::clone(&self.roster),
             metrics: Arc::clone(&self.metrics),
-            lane: self.peers.lane(server, lane),
+            lane: self
+                .peers
+                .lane(server, lane)
+                .checked_by(Arc::clone(&self.roster) as _),
             is_heartbeat: lane == Lane::Heartbeat,
             silenced: self.silenced.clone(),
             contact: Arc::clone(&self.contact),
@@ -104,6 +114,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 #[derive(Debug)]
 pub struct PeerClient {
     peers: Peers,
+    roster: Arc<Roster>,
     metrics: Arc<Metrics>,
     lane: RpcLane,
     is_heartbeat: bool,
@@ -155,6 +166,29 @@ impl PeerClient {
         self.lane
             .call(Kind::Append, &append, Kind::Appended, patience)
             .await
+    }
+
+    /// Requests a vote or a pre-vote.
+    async fn canvass(
+        &self,
+        kind: Kind,
+        request: &VoteRequest<TypeConfig>,
+        patience: Duration,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let server = self.lane.server();
+        let expectation = self.roster.expectation(server).await;
+        let expectation = expectation.map_err(|error| Unreachable::new(&error))?;
+        let (to, asked) = (
+            (server, expectation.incarnation()),
+            translate::vote_asked(request),
+        );
+        let voted = self
+            .peers
+            .request_of(to, kind, &asked, Kind::Voted, patience)
+            .await;
+        voted
+            .map(translate::vote_response)
+            .map_err(|error| rpc_error(&error))
     }
 
     async fn send_snapshot(
@@ -289,13 +323,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let asked = translate::vote_asked(&request);
-        let server = self.lane.server();
-        self.peers
-            .request(server, Kind::Vote, &asked, Kind::Voted, option.hard_ttl())
-            .await
-            .map(translate::vote_response)
-            .map_err(|error| rpc_error(&error))
+        self.canvass(Kind::Vote, &request, option.hard_ttl()).await
     }
 
     /// The default implementation grants every pre-vote, which would make it useless.
@@ -304,14 +332,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let asked = translate::vote_asked(&request);
-        let server = self.lane.server();
-        let patience = option.hard_ttl();
-        self.peers
-            .request(server, Kind::PreVote, &asked, Kind::Voted, patience)
+        self.canvass(Kind::PreVote, &request, option.hard_ttl())
             .await
-            .map(translate::vote_response)
-            .map_err(|error| rpc_error(&error))
     }
 
     async fn full_snapshot(

@@ -25,9 +25,9 @@ use super::timings::confirmed_within;
 
 /// What one server knows of its majority.
 #[derive(Debug)]
-pub(super) struct QuorumContact {
+pub(crate) struct QuorumContact {
     /// How long clients are served without a majority.
-    pub(super) isolation_limit: Duration,
+    pub(crate) isolation_limit: Duration,
     /// How old an answer may be that says who leads, and who is there.
     confirmed_within: Duration,
     /// Each server's newest answer to a heartbeat.
@@ -50,7 +50,7 @@ struct Answer {
 }
 
 impl QuorumContact {
-    pub(super) fn new(isolation_limit: Duration, heartbeat: Duration, now: Instant) -> Self {
+    pub(crate) fn new(isolation_limit: Duration, heartbeat: Duration, now: Instant) -> Self {
         Self {
             isolation_limit,
             confirmed_within: confirmed_within(heartbeat),
@@ -63,7 +63,7 @@ impl QuorumContact {
     }
 
     /// A follower has answered a heartbeat of `term`, and follows this leader.
-    pub(super) fn on_answer(&self, server: u64, term: u64, asked_at: Instant) {
+    pub(crate) fn on_answer(&self, server: u64, term: u64, asked_at: Instant) {
         let answer = Answer {
             term,
             asked_at,
@@ -74,30 +74,30 @@ impl QuorumContact {
     }
 
     /// The connection for heartbeats to a follower has ended.
-    pub(super) fn on_closed(&self, server: u64) {
+    pub(crate) fn on_closed(&self, server: u64) {
         if let Some(answer) = self.answered.lock().get_mut(&server) {
             answer.is_open = false;
         }
     }
 
     /// Another leader has sent something that this server accepts.
-    pub(super) fn on_leader(&self, now: Instant) {
+    pub(crate) fn on_leader(&self, now: Instant) {
         self.leader.note(now);
     }
 
     /// A read index that was asked for then was confirmed by a majority.
-    pub(super) fn on_read_index(&self, asked_at: Instant) {
+    pub(crate) fn on_read_index(&self, asked_at: Instant) {
         self.majority.note(asked_at);
     }
 
     /// Resolves at the next answer to a heartbeat. Cancel safe.
-    pub(super) fn answer(&self) -> Notified<'_> {
+    pub(crate) fn answer(&self) -> Notified<'_> {
         self.new_answer.notified()
     }
 
     /// The newest moment since which a majority is certain to have followed this server as the leader. `None` if it does
     /// not lead, or if too few have answered.
-    pub(super) fn followed_since(&self, raft: &View, now: Instant) -> Option<Instant> {
+    pub(crate) fn followed_since(&self, raft: &View, now: Instant) -> Option<Instant> {
         let Leadership::Mine { term } = raft.leadership else {
             return None;
         };
@@ -120,7 +120,7 @@ impl QuorumContact {
     }
 
     /// Whether `server` is in contact with this leader, or is this leader.
-    pub(super) fn hears(&self, server: u64, raft: &View, now: Instant) -> bool {
+    pub(crate) fn hears(&self, server: u64, raft: &View, now: Instant) -> bool {
         server == raft.server
             || self
                 .last_answer(server, raft, now)
@@ -129,7 +129,7 @@ impl QuorumContact {
 
     /// Whether `server` may be running for all that this leader knows: it has answered a moment ago, if perhaps on a
     /// connection that has closed since.
-    pub(super) fn may_run(&self, server: u64, raft: &View, now: Instant) -> bool {
+    pub(crate) fn may_run(&self, server: u64, raft: &View, now: Instant) -> bool {
         server == raft.server || self.last_answer(server, raft, now).is_some()
     }
 
@@ -145,7 +145,7 @@ impl QuorumContact {
     }
 
     /// Who leads, if that was confirmed a moment ago: this server by a majority, another one by what it sends.
-    pub(super) fn leadership(&self, raft: &View, now: Instant) -> Leadership {
+    pub(crate) fn leadership(&self, raft: &View, now: Instant) -> Leadership {
         let confirmed = match raft.leadership {
             Leadership::Mine { .. } => self.followed_since(raft, now),
             Leadership::Other { .. } => self.leader.at(),
@@ -159,7 +159,7 @@ impl QuorumContact {
 
     /// Whether there was a leader within `limit`. The last one counts for the next one as well, which has yet to hear from
     /// its followers.
-    pub(super) fn was_led_within(&self, limit: Duration, raft: &View, now: Instant) -> bool {
+    pub(crate) fn was_led_within(&self, limit: Duration, raft: &View, now: Instant) -> bool {
         self.followed_since(raft, now);
         is_within(self.leader.at().max(self.majority.at()), limit, now)
     }
@@ -170,7 +170,7 @@ impl QuorumContact {
     ///
     /// Contact is lost after the limit, and is back only with an answer that is younger than half of it: an older one would
     /// let clients in and have them disconnected a moment later.
-    pub(super) fn is_kept(&self, raft: &View, now: Instant) -> bool {
+    pub(crate) fn is_kept(&self, raft: &View, now: Instant) -> bool {
         self.followed_since(raft, now);
         let limit = match self.is_kept.load(Relaxed) {
             true => self.isolation_limit,
@@ -182,7 +182,7 @@ impl QuorumContact {
     }
 
     #[cfg(test)]
-    pub(super) fn majority_at(&self) -> Option<Instant> {
+    pub(crate) fn majority_at(&self) -> Option<Instant> {
         self.majority.at()
     }
 }

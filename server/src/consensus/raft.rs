@@ -22,7 +22,7 @@ const LAG_MAX: u64 = 4096;
 
 /// Clones share one instance of the library.
 #[derive(Clone)]
-pub(super) struct Raft(openraft::Raft<TypeConfig, Applier>);
+pub(crate) struct Raft(openraft::Raft<TypeConfig, Applier>);
 
 impl Deref for Raft {
     type Target = openraft::Raft<TypeConfig, Applier>;
@@ -40,72 +40,72 @@ impl From<openraft::Raft<TypeConfig, Applier>> for Raft {
 
 /// What the library says at one moment of the ensemble.
 #[derive(Clone, Debug)]
-pub(super) struct View {
-    pub(super) server: u64,
-    pub(super) state: ServerState,
-    pub(super) leadership: Leadership,
-    pub(super) vote: Vote,
+pub(crate) struct View {
+    pub(crate) server: u64,
+    pub(crate) state: ServerState,
+    pub(crate) leadership: Leadership,
+    pub(crate) vote: Vote,
     /// The newest membership in the log, and the entry that set it.
-    pub(super) membership: Arc<StoredMembership>,
+    pub(crate) membership: Arc<StoredMembership>,
     /// The entry that set the newest committed membership.
-    pub(super) committed: Option<LogId>,
+    pub(crate) committed: Option<LogId>,
 }
 
 impl View {
-    pub(super) fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         matches!(self.leadership, Leadership::Mine { .. })
     }
 
-    pub(super) fn members(&self) -> &Membership {
+    pub(crate) fn members(&self) -> &Membership {
         self.membership.membership()
     }
 
     /// The entry that set the membership.
-    pub(super) fn set_at(&self) -> Option<LogId> {
+    pub(crate) fn set_at(&self) -> Option<LogId> {
         *self.membership.log_id()
     }
 
-    pub(super) fn voters(&self) -> BTreeSet<u64> {
+    pub(crate) fn voters(&self) -> BTreeSet<u64> {
         self.members().voter_ids().collect()
     }
 
     /// Whether `server` has its vote. While it is being given, a majority without it is needed as well.
-    pub(super) fn has_vote(&self, server: u64) -> bool {
+    pub(crate) fn has_vote(&self, server: u64) -> bool {
         let sets = self.voter_sets();
         !sets.is_empty() && sets.iter().all(|voters| voters.contains(&server))
     }
 
     /// The voters; during a change the old ones and the new ones, and a majority of each is needed.
-    pub(super) fn voter_sets(&self) -> &[BTreeSet<u64>] {
+    pub(crate) fn voter_sets(&self) -> &[BTreeSet<u64>] {
         self.members().get_joint_config()
     }
 
     /// All members but this server.
-    pub(super) fn others(&self) -> BTreeSet<u64> {
+    pub(crate) fn others(&self) -> BTreeSet<u64> {
         let servers = self.members().nodes().map(|(server, _)| *server);
         servers.filter(|server| *server != self.server).collect()
     }
 
     /// Whether the membership is committed, and no change of it is under way.
-    pub(super) fn is_in_force(&self) -> bool {
+    pub(crate) fn is_in_force(&self) -> bool {
         self.set_at() == self.committed && self.members().get_joint_config().len() == 1
     }
 }
 
 /// Tells of changes of role, leader and members, or of all that the library measures.
-pub(super) struct Changes<T>(WatchReceiverOf<TypeConfig, T>)
+pub(crate) struct Changes<T>(WatchReceiverOf<TypeConfig, T>)
 where
     T: Clone + Send + Sync + 'static;
 
 impl<T: Clone + Send + Sync + 'static> Changes<T> {
     /// Resolves after a change since the last call; `false` if the library has ended. Cancel safe.
-    pub(super) async fn next(&mut self) -> bool {
+    pub(crate) async fn next(&mut self) -> bool {
         self.0.changed().await.is_ok()
     }
 }
 
 impl Raft {
-    pub(super) fn view(&self) -> View {
+    pub(crate) fn view(&self) -> View {
         let metrics = self.server_metrics();
         let now = metrics.borrow_watched();
         View {
@@ -119,20 +119,20 @@ impl Raft {
     }
 
     /// Changes of what [`Raft::view`] returns.
-    pub(super) fn changes(&self) -> Changes<RaftServerMetrics<TypeConfig>> {
+    pub(crate) fn changes(&self) -> Changes<RaftServerMetrics<TypeConfig>> {
         Changes(self.server_metrics())
     }
 
-    pub(super) fn leadership(&self) -> Leadership {
+    pub(crate) fn leadership(&self) -> Leadership {
         leadership_of(&self.server_metrics().borrow_watched())
     }
 
-    pub(super) fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         matches!(self.leadership(), Leadership::Mine { .. })
     }
 
     /// Waits for a leader or term other than `known`. Returns `None` when the library has ended. Cancel safe.
-    pub(super) async fn leadership_after(&self, known: Leadership) -> Option<Leadership> {
+    pub(crate) async fn leadership_after(&self, known: Leadership) -> Option<Leadership> {
         // Subscribed before the first look, so that no change is missed.
         let mut changes = self.changes();
         loop {
@@ -147,7 +147,7 @@ impl Raft {
     }
 
     /// Resolves when there is a leader other than now. Cancel safe.
-    pub(super) async fn new_leader(&self) {
+    pub(crate) async fn new_leader(&self) {
         let leader = || self.server_metrics().borrow_watched().current_leader;
         let mut changes = self.changes();
         let known = leader();
@@ -160,24 +160,24 @@ impl Raft {
         std::future::pending::<()>().await;
     }
 
-    pub(super) fn logs(&self) -> Logs {
+    pub(crate) fn logs(&self) -> Logs {
         self.metrics().borrow_watched().clone().into()
     }
 
     /// Changes of what [`Raft::logs`] returns: with every batch of entries.
-    pub(super) fn steps(&self) -> Changes<RaftMetrics<TypeConfig>> {
+    pub(crate) fn steps(&self) -> Changes<RaftMetrics<TypeConfig>> {
         Changes(self.metrics())
     }
 
     /// When this leader has sent the newest heartbeat or entry that a majority has answered, if any.
-    pub(super) fn acknowledged_at(&self) -> Option<InstantOf<TypeConfig>> {
+    pub(crate) fn acknowledged_at(&self) -> Option<InstantOf<TypeConfig>> {
         let metrics = self.metrics();
         let now = metrics.borrow_watched();
         now.last_quorum_acked.map(|at| *at)
     }
 
     /// Why the library has stopped, if it has failed.
-    pub(super) fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<String> {
         let metrics = self.metrics();
         let now = metrics.borrow_watched();
         now.running_state.as_ref().err().map(ToString::to_string)
@@ -194,7 +194,7 @@ fn leadership_of(now: &RaftServerMetrics<TypeConfig>) -> Leadership {
 }
 
 /// How far the logs are at one moment: this server's, and as the leader also those of the others.
-pub(super) struct Logs(RaftMetrics<TypeConfig>);
+pub(crate) struct Logs(RaftMetrics<TypeConfig>);
 
 impl From<RaftMetrics<TypeConfig>> for Logs {
     fn from(metrics: RaftMetrics<TypeConfig>) -> Self {
@@ -203,13 +203,13 @@ impl From<RaftMetrics<TypeConfig>> for Logs {
 }
 
 impl Logs {
-    pub(super) fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         self.0.state == ServerState::Leader
     }
 
     /// Whether this server leads, and has applied all of its log with an entry of its own term. That entry follows
     /// all older ones.
-    pub(super) fn leads_and_has_applied_all(&self) -> bool {
+    pub(crate) fn leads_and_has_applied_all(&self) -> bool {
         let applied = self.0.last_applied;
         self.leads()
             && applied.map(|id| id.leader_id.term) == Some(self.0.current_term)
@@ -217,32 +217,28 @@ impl Logs {
     }
 
     /// The last entry in this server's log.
-    pub(super) fn last(&self) -> Option<u64> {
+    pub(crate) fn last(&self) -> Option<u64> {
         self.0.last_log_index
     }
 
     /// The index of the last entry in a snapshot.
-    pub(super) fn snapshot(&self) -> Option<u64> {
+    pub(crate) fn snapshot(&self) -> Option<u64> {
         self.0.snapshot.map(|id| id.index)
     }
 
     /// Whether this server has voted for a leader that was elected.
-    pub(super) fn knows_a_vote(&self) -> bool {
+    pub(crate) fn knows_a_vote(&self) -> bool {
         self.0.vote.committed
     }
 
-    pub(super) fn members(&self) -> &Membership {
-        self.0.membership_config.membership()
-    }
-
     /// The last entry that another server has acknowledged to this leader.
-    pub(super) fn acknowledged(&self, server: u64) -> Option<u64> {
+    pub(crate) fn acknowledged(&self, server: u64) -> Option<u64> {
         let acknowledged = self.0.replication.as_ref()?.get(&server)?.as_ref()?;
         Some(acknowledged.index)
     }
 
     /// The last entry known to be on a server's disk. `None` if the server was never reached.
-    pub(super) fn matched(&self, server: u64) -> Option<u64> {
+    pub(crate) fn matched(&self, server: u64) -> Option<u64> {
         match server == self.0.id {
             true => self.0.last_log_index,
             false => self.acknowledged(server),
@@ -250,21 +246,14 @@ impl Logs {
     }
 
     /// How many entries a server is behind.
-    pub(super) fn lag(&self, server: u64) -> Option<u64> {
+    pub(crate) fn lag(&self, server: u64) -> Option<u64> {
         let last = self.0.last_log_index.unwrap_or(0);
         self.matched(server)
             .map(|matched| last.saturating_sub(matched))
     }
 
     /// Whether a server has practically all entries.
-    pub(super) fn caught_up(&self, server: u64) -> bool {
+    pub(crate) fn caught_up(&self, server: u64) -> bool {
         self.lag(server).is_some_and(|entries| entries <= LAG_MAX)
-    }
-
-    /// Whether a server that was taken in may vote: it has caught up, and the members that list it are on its disk. In
-    /// an ensemble with few entries all have caught up, even one whose disk has no room for any.
-    pub(super) fn may_vote(&self, server: u64) -> bool {
-        let listed = self.0.membership_config.log_id().map(|at| at.index);
-        self.caught_up(server) && self.matched(server) >= listed
     }
 }

@@ -260,7 +260,7 @@ pub(super) async fn is_applied(
 
 /// Has a majority confirm that this server leads. Returns its commit index, or that of its first entry: see
 /// [`is_applied`].
-pub(super) async fn confirm_leadership(raft: &Raft, contact: &QuorumContact) -> Option<u64> {
+pub(crate) async fn confirm_leadership(raft: &Raft, contact: &QuorumContact) -> Option<u64> {
     let begun = Instant::now();
     let confirmed = async {
         let linearizer = raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;

@@ -60,8 +60,12 @@ impl Consensus {
         answer.await.map_err(failed)
     }
 
-    /// The answer of a server without a log. Any candidate would do for it, also one that was removed long ago and
-    /// takes it for the voter that it once was.
+    /// Returns false while this server's log may be too short to judge a candidate by.
+    async fn may_vote(&self) -> bool {
+        self.cluster.has_members() && self.cluster.roster.may_vote().await
+    }
+
+    /// The response of a server that may not vote. A leader recognises it by the missing log position.
     fn no_vote(&self) -> Voted {
         Voted {
             ballot: translate::ballot(&self.raft.view().vote),
@@ -80,6 +84,7 @@ impl Service for Consensus {
     }
 
     async fn append(&self, _from: u64, append: Append) -> Result<Appended, ServiceError> {
+        self.backstop.check_append(&append)?;
         let entries = append.entries.len() as u64;
         let request = translate::append_request(append)?;
         let response = match entries {
@@ -96,7 +101,7 @@ impl Service for Consensus {
     }
 
     async fn vote(&self, asked: VoteAsked) -> Result<Voted, ServiceError> {
-        if !self.members.has_any() {
+        if !self.may_vote().await {
             return Ok(self.no_vote());
         }
         let response = self.raft.vote(translate::vote_request(asked)).await;
@@ -104,7 +109,7 @@ impl Service for Consensus {
     }
 
     async fn pre_vote(&self, asked: VoteAsked) -> Result<Voted, ServiceError> {
-        if !self.members.has_any() {
+        if !self.may_vote().await {
             return Ok(self.no_vote());
         }
         let response = self.raft.pre_vote(translate::vote_request(asked)).await;
@@ -129,6 +134,7 @@ impl Service for Consensus {
                 "the snapshot is newer than its leader".to_owned(),
             ));
         };
+        self.backstop.check_snapshot(leader, last)?;
         let ours = self.raft.view().vote;
         if ours > vote {
             let ballot = translate::ballot(&ours);
@@ -154,7 +160,7 @@ impl Service for Consensus {
     }
 
     async fn rejoin(&self, rejoin: Rejoin, address: SocketAddr) -> PeerResponse {
-        self.rejoin(rejoin, address).await
+        self.cluster.rejoin(rejoin, address).await
     }
 
     fn open_forwarded(self: &Arc<Self>, from: u64, term: u64) -> ForwardedWrites {

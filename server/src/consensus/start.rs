@@ -13,12 +13,12 @@ use tokio::time::Instant;
 
 use super::applier::Applier;
 use super::background::Tasks;
+use super::backstop::Backstop;
 use super::compaction::{Compaction, CompactionRules};
 use super::extended_writes::Knowing;
 use super::formation::{self, Misfit, Plan};
 use super::forwarding::Forwarder;
 use super::health::Silence;
-use super::history::KnownHistory;
 use super::leader_gone::LeaderGone;
 use super::log_store::LogStore;
 use super::membership::{MemberRules, Members};
@@ -28,10 +28,11 @@ use super::quorum_loss::{QuorumLoss, Silenced};
 use super::raft::Raft;
 use super::read_index::ReadIndexes;
 use super::replay;
-use super::rival_ensemble::Rivals;
 use super::timings::{LEASE_HEARTBEATS, START_REPORT};
 use super::types::{LogId, PeerNode, StoredMembership};
 use super::{Author, Consensus, ConsensusError, ServerRun};
+use crate::cluster::Cluster;
+use crate::cluster::record::MemberRecord;
 use crate::metrics::Metrics;
 use crate::metrics::recent::Recent;
 use crate::peers::Peers;
@@ -53,6 +54,9 @@ pub struct Parts {
     pub(crate) continued: Continued,
     /// Whether ZooKeeper got these data, and may serve clients now.
     pub(crate) is_given_back: bool,
+    /// Whether the data directory was created for an existing ensemble, whose log has not named it yet.
+    pub(crate) is_joining: bool,
+    pub(crate) member_record: Option<MemberRecord>,
     /// How this server is to start.
     pub plan: Plan,
     pub peers: Peers,
@@ -94,6 +98,7 @@ impl Consensus {
         let shared = applier.shared.clone();
         let network = Network::new(
             parts.peers.clone(),
+            Arc::clone(&shared.roster),
             Arc::clone(&parts.metrics),
             silenced.clone(),
             Arc::clone(&contact),
@@ -114,13 +119,22 @@ impl Consensus {
         };
 
         let tasks = Tasks::default();
-        let members = Members::start(&raft, &contact, &shared, &parts, &tasks);
         let author = Author {
             server: parts.server,
             run: parts.run,
             rules: parts.rules,
             clock: Arc::clone(&parts.clock),
         };
+        let settled = watch::Sender::new(alone);
+        let cluster = Cluster::start(
+            (&raft, &contact),
+            &shared,
+            &author,
+            settled.subscribe(),
+            &parts,
+            &tasks,
+        );
+        let members = Members::start(&raft, &contact, &cluster, &shared, &parts, &tasks);
         let forwarder = Forwarder {
             raft: raft.clone(),
             author: author.clone(),
@@ -154,22 +168,19 @@ impl Consensus {
             snapshots: parts.snapshots,
             snapshot_room: Arc::new(Semaphore::new(1)),
             knowing: Knowing::default(),
+            backstop: Backstop::new(Arc::clone(&log)),
             log,
             sessions,
             recent: Recent::default(),
             compaction_failed,
-            cluster: parts.cluster,
-            data: parts.data,
-            known_history: KnownHistory::of(parts.continued),
-            rivals: Rivals::default(),
+            ensemble_id: parts.cluster,
+            cluster,
             silence: Silence::default(),
-            settled: watch::Sender::new(alone),
+            settled,
             tasks: tasks.clone(),
         });
         tasks.spawn(Arc::clone(&consensus).confirm_quorum());
-        tasks.spawn(Arc::clone(&consensus).register_servers());
         tasks.spawn(Arc::clone(&consensus).explain(parts.is_given_back));
-        tasks.spawn(Arc::clone(&consensus).watch_rival_ensembles());
         Ok(Ok(consensus))
     }
 }

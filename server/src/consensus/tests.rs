@@ -16,10 +16,11 @@ use super::server_lines::ServerLines;
 use super::types::{Proposal, TypeConfig};
 use super::zxids::{ZxidBase, Zxids};
 use super::{Consensus, Role};
+use crate::cluster::rules::reconcile::Age;
 use crate::config::{Config, Override};
 use crate::peers::listener::{BACKLOG, PeerPort};
-use crate::peers::wire::Rejoin;
-use crate::peers::{AddressBook, Links, PeerPolicy, PeerResponse, Peers};
+use crate::peers::wire::{Append, Ballot, Kind, LogPosition, Rejoin, SentEntry, VoteAsked, Voted};
+use crate::peers::{AddressBook, Links, PeerError, PeerPolicy, PeerResponse, Peers, Service};
 use crate::server::environment::Environment;
 use crate::system::clock::{Clock, SystemClock};
 use crate::system::network::{Network, SystemNetwork, free_port};
@@ -326,12 +327,14 @@ async fn a_server_that_a_lost_leader_was_taking_in_again_is_taken_in_by_the_next
         let told = |one: &Consensus| one.replica.inspect(State::configuration_version);
         let before = told(&leader);
 
-        let turn = leader.members.lock_changes().await;
-        let removed = leader.members.remove_for_rejoin(server, known + 1);
-        removed.await.unwrap();
-        assert!(!leader.members.has(server));
-        if is_written_down {
-            assert!(leader.admit_incarnation(server, known + 1).await);
+        let cluster = &leader.cluster;
+        expiring(&leader, server).await;
+        let turn = cluster.reconciling.lock().await;
+        cluster.roster.note_newcomer(server, known + 1);
+        while cluster.has(server)
+            || (is_written_down && leader.known_incarnation(server) == Some(known))
+        {
+            cluster.step(None, Age::New).await.unwrap();
         }
         let index = last_applied(&leader);
         let led = leader_of(&servers);
@@ -341,7 +344,7 @@ async fn a_server_that_a_lost_leader_was_taking_in_again_is_taken_in_by_the_next
         let next = a_leader_among(&servers).await;
         applied(next, index).await;
         let is_back = |one: &Consensus| {
-            let is_back = one.members.has(server) && one.members.returning().is_none();
+            let is_back = one.cluster.has(server);
             is_back.then(|| one.known_incarnation(server))
         };
         assert_eq!(until(next, is_back).await, Some(known + 1));
@@ -351,6 +354,76 @@ async fn a_server_that_a_lost_leader_was_taking_in_again_is_taken_in_by_the_next
         assert!(until(next, |one| one.known_incarnation(server)).await > known + 1);
         returned.shutdown().await.unwrap();
     }
+}
+
+/// A leader that was elected without a committed entry would overwrite it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_stops_rather_than_replace_a_committed_entry() {
+    let ensemble = Ensemble::of_three();
+    let servers = ensemble.start_all().await;
+    let index = agree(&servers, 5).await;
+    let server = &servers[0];
+    let consensus = server.consensus();
+    let position = |index| {
+        let term = consensus.log.id_at(index).unwrap().term;
+        LogPosition { term, index }
+    };
+    let (committed, term) = (position(index), consensus.term() + 100);
+    let append = Append {
+        leader: Ballot {
+            term,
+            server: 2,
+            won: true,
+        },
+        previous: Some(position(index - 1)),
+        committed: None,
+        entries: vec![SentEntry {
+            term,
+            kind: 0,
+            payload: bytes::Bytes::new(),
+        }],
+    };
+    Service::append(&**consensus, 2, append).await.unwrap_err();
+    let why = tokio::time::timeout(PATIENCE, server.failed())
+        .await
+        .unwrap();
+    assert!(why.contains("quorate log merge"), "{why}");
+    assert_eq!(position(index), committed);
+    assert!(consensus.term() < term);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_vote_request_reaches_only_the_data_directory_that_it_names() {
+    let ensemble = Ensemble::of_three();
+    let servers = ensemble.start_all().await;
+    let asking = servers[0].consensus();
+    let named = until(asking, |one| one.known_incarnation(2)).await;
+    assert_eq!(
+        asking.cluster.roster.expectation(2).await.unwrap().named,
+        Some(named)
+    );
+    let asked = VoteAsked {
+        candidate: Ballot {
+            term: 0,
+            server: 1,
+            won: false,
+        },
+        last: None,
+        transfer: false,
+    };
+    let ask = async |incarnation| -> Result<Voted, PeerError> {
+        let to = (2, Some(incarnation));
+        asking
+            .peers
+            .request_of(to, Kind::PreVote, &asked, Kind::Voted, PATIENCE)
+            .await
+    };
+    let voted = ask(named).await.unwrap();
+    assert!(!voted.granted && voted.last.is_some(), "{voted:?}");
+    assert!(matches!(
+        ask(named - 1).await,
+        Err(PeerError::Refused { .. })
+    ));
 }
 
 /// It repeats its request until it gets an answer.
@@ -365,17 +438,20 @@ async fn a_server_that_asks_twice_to_be_taken_in_again_is_taken_in_once() {
     expiring(leader, server).await;
     let asks = async |incarnation| {
         let rejoin = Rejoin {
-            cluster: leader.cluster,
+            cluster: leader.ensemble_id,
             server,
             incarnation,
             run: None,
         };
-        leader.rejoin(rejoin, ([127, 0, 0, 1], 1).into()).await
+        leader
+            .cluster
+            .rejoin(rejoin, ([127, 0, 0, 1], 1).into())
+            .await
     };
     assert_eq!(asks(known + 1).await, PeerResponse::Done);
-    let (at, _) = leader.members.settled().unwrap();
+    let at = leader.raft.view().set_at();
     assert_eq!(asks(known + 1).await, PeerResponse::Done);
-    assert_eq!(leader.members.settled().unwrap().0, at);
+    assert_eq!(leader.raft.view().set_at(), at);
     let newer = PeerResponse::KnownNewer {
         incarnation: known + 1,
     };
@@ -420,7 +496,7 @@ async fn a_server_that_is_known_by_newer_data_than_it_says_asks_with_a_higher_nu
         zookeeper: None,
         founds_nothing: None,
     };
-    let taken_in = tokio::time::timeout(PATIENCE, new_server.rejoin(leader.cluster, 0));
+    let taken_in = tokio::time::timeout(PATIENCE, new_server.rejoin(leader.ensemble_id, 0));
     let identity = taken_in.await.unwrap().unwrap().unwrap();
     assert_eq!(identity.incarnation, known + 1);
     assert_eq!(leader.known_incarnation(server), Some(known + 1));
@@ -429,7 +505,7 @@ async fn a_server_that_is_known_by_newer_data_than_it_says_asks_with_a_higher_nu
 /// Waits until the leader has noticed that a server is gone. Before that, the server could be
 /// another process with its id.
 async fn expiring(leader: &Consensus, server: u64) {
-    let is_gone = |leader: &Consensus| (!leader.members.is_active(server)).then_some(());
+    let is_gone = |leader: &Consensus| (!leader.cluster.is_active(server)).then_some(());
     until(leader, is_gone).await;
 }
 

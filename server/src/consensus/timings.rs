@@ -21,29 +21,29 @@ const fn heartbeats(count: u32) -> Duration {
 // Leaders and elections.
 
 /// A follower stands by its leader for so many heartbeats.
-pub(super) const LEASE_HEARTBEATS: u32 = 6;
+pub(crate) const LEASE_HEARTBEATS: u32 = 6;
 /// So long a silence, in heartbeats, has the others elect: their leases end, and they wait for as long again at most.
-pub(super) const SILENCE_HEARTBEATS: u32 = 14;
+pub(crate) const SILENCE_HEARTBEATS: u32 = 14;
 /// A leader that has heard no majority for so long, or was not heard for so long, is none, and a follower that has not
 /// answered for so long is not there. The others have elected another leader by then, if they can.
 const CONFIRMED_WITHIN: Duration = heartbeats(20);
 /// The same with other heartbeats, which make it longer, and never shorter.
-pub(super) fn confirmed_within(heartbeat: Duration) -> Duration {
+pub(crate) fn confirmed_within(heartbeat: Duration) -> Duration {
     CONFIRMED_WITHIN.max(heartbeat * 20)
 }
 /// How often to look whether that time is over, which is no event.
-pub(super) const LEADER_LOOK: Duration = heartbeats(5);
+pub(crate) const LEADER_LOOK: Duration = heartbeats(5);
 /// How long followers try to replace a leader whose process has ended. Then timeouts have taken over.
-pub(super) const REPLACE_PATIENCE: Duration = heartbeats(20);
+pub(crate) const REPLACE_PATIENCE: Duration = heartbeats(20);
 /// A process that ends closes its port and its connections one after the other, so the port may be found open at
 /// first. The pause between two looks begins with this, and doubles.
-pub(super) const PORT_LOOK: Duration = ms(2);
+pub(crate) const PORT_LOOK: Duration = ms(2);
 /// The others take turns of this length, so that two do not stand at once and share the votes.
-pub(super) const VOTE_TURN: Duration = ms(20);
+pub(crate) const VOTE_TURN: Duration = ms(20);
 /// How often one asks for votes in its turn: the others may not have noticed yet.
-pub(super) const VOTE_AGAIN: Duration = ms(5);
+pub(crate) const VOTE_AGAIN: Duration = ms(5);
 /// After so long without a leader several elections have failed, and any leader is better than none.
-pub(super) const LEADERLESS_MAX: Duration = heartbeats(40);
+pub(crate) const LEADERLESS_MAX: Duration = heartbeats(40);
 
 const _: () = assert!(
     SILENCE_HEARTBEATS > 2 * LEASE_HEARTBEATS,
@@ -65,19 +65,19 @@ const _: () = assert!(
 // Leadership that is handed over.
 
 /// Time for one candidate to write the last entries to its disk and win an election.
-pub(super) const TRANSFER_ATTEMPT: Duration = heartbeats(10);
+pub(crate) const TRANSFER_ATTEMPT: Duration = heartbeats(10);
 /// How long a leader tries one candidate after the other.
-pub(super) const TRANSFER_PATIENCE: Duration = heartbeats(40);
+pub(crate) const TRANSFER_PATIENCE: Duration = heartbeats(40);
 /// Time for the others to notice the missing leader and elect another, if no candidate took over.
-pub(super) const TRANSFER_SILENCE: Duration = heartbeats(40);
+pub(crate) const TRANSFER_SILENCE: Duration = heartbeats(40);
 /// How long the leader may take to hand over because another server has asked for it.
-pub(super) const HAND_OVER_PATIENCE: Duration = heartbeats(80);
+pub(crate) const HAND_OVER_PATIENCE: Duration = heartbeats(80);
 /// How long a server may take to hear of a new leader that the old one has made.
-pub(super) const NEWS_PATIENCE: Duration = heartbeats(40);
+pub(crate) const NEWS_PATIENCE: Duration = heartbeats(40);
 /// A leader whose disk takes so long for a write hands leadership over.
-pub(super) const DISK_PATIENCE: Duration = seconds(1);
+pub(crate) const DISK_PATIENCE: Duration = seconds(1);
 /// After that the server does not stand for election for so long, and does not hand over again.
-pub(super) const HOLD_OFF: Duration = seconds(30);
+pub(crate) const HOLD_OFF: Duration = seconds(30);
 
 const _: () = assert!(
     exceeds(
@@ -94,11 +94,11 @@ const _: () = assert!(
 // Reads, and contact to a majority.
 
 /// How long a read index may take. After that it is requested again, perhaps from another leader.
-pub(super) const READ_INDEX_PATIENCE: Duration = heartbeats(20);
+pub(crate) const READ_INDEX_PATIENCE: Duration = heartbeats(20);
 /// Pause after a read index that was not confirmed.
-pub(super) const READ_INDEX_PAUSE: Duration = ms(20);
+pub(crate) const READ_INDEX_PAUSE: Duration = ms(20);
 /// Read indexes that a follower requests within the time for which it serves without a majority. One or two may fail.
-pub(super) const READ_INDEXES_PER_LIMIT: u32 = 4;
+pub(crate) const READ_INDEXES_PER_LIMIT: u32 = 4;
 
 const _: () = assert!(
     exceeds(READ_INDEX_PATIENCE, heartbeats(LEASE_HEARTBEATS)),
@@ -109,27 +109,27 @@ const _: () = assert!(
 
 /// Pause between attempts to reach the leader, and after a rejection. A new leader rejects writes
 /// until its majority has answered, which takes about a round trip.
-pub(super) const FORWARD_PAUSE_MIN: Duration = ms(5);
+pub(crate) const FORWARD_PAUSE_MIN: Duration = ms(5);
 /// The pause grows up to this while the same leader takes nothing.
-pub(super) const FORWARD_PAUSE_MAX: Duration = ms(160);
+pub(crate) const FORWARD_PAUSE_MAX: Duration = ms(160);
 /// How long the leader may take to accept a stream of writes.
-pub(super) const FORWARD_PATIENCE: Duration = heartbeats(10);
+pub(crate) const FORWARD_PATIENCE: Duration = heartbeats(10);
 /// If nothing that was sent is applied for so long, the connection counts as broken. This is far
 /// longer than a busy disk needs, and a mistake costs only one marker.
-pub(super) const STALL: Duration = seconds(3);
+pub(crate) const STALL: Duration = seconds(3);
 /// How long a follower may take to store entries: a slow disk is no reason to send them again. Dead
 /// connections are noticed earlier.
-pub(super) const APPEND_PATIENCE: Duration = seconds(5);
+pub(crate) const APPEND_PATIENCE: Duration = seconds(5);
 /// When an outage ends, answers to entries that were sent before it are not waited for.
-pub(super) const OUTAGE: Duration = heartbeats(LEASE_HEARTBEATS);
+pub(crate) const OUTAGE: Duration = heartbeats(LEASE_HEARTBEATS);
 /// The least time between requests with entries that are under way together, but for the first.
-pub(super) const APPEND_PAUSE: Duration = ms(2);
+pub(crate) const APPEND_PAUSE: Duration = ms(2);
 /// How long a commit waits for entries that take it to a follower.
-pub(super) const COMMIT_WAIT: Duration = ms(1);
+pub(crate) const COMMIT_WAIT: Duration = ms(1);
 /// A follower that has forwarded a write within this time is told of commits at once.
-pub(super) const FORWARDING: Duration = heartbeats(2);
+pub(crate) const FORWARDING: Duration = heartbeats(2);
 /// A disk that takes longer is not waited for by heartbeats.
-pub(super) const SLOW_SYNC: Duration = ms(20);
+pub(crate) const SLOW_SYNC: Duration = ms(20);
 
 const _: () = assert!(
     exceeds(heartbeats(1), SLOW_SYNC),
@@ -143,49 +143,48 @@ const _: () = assert!(
 // Snapshots.
 
 /// How long a peer may be silent while it stores a part of a snapshot.
-pub(super) const SNAPSHOT_PATIENCE: Duration = seconds(10);
+pub(crate) const SNAPSHOT_PATIENCE: Duration = seconds(10);
 /// After a snapshot could not be stored, no other is accepted for so long: it would fail again, and
 /// each attempt costs the leader the whole file.
-pub(super) const SNAPSHOT_PAUSE: Duration = seconds(2);
+pub(crate) const SNAPSHOT_PAUSE: Duration = seconds(2);
 /// If little is written for so long, there is time for a snapshot.
-pub(super) const LULL: Duration = seconds(1);
+pub(crate) const LULL: Duration = seconds(1);
 /// Pause before the next snapshot is written to a full disk.
-pub(super) const NO_SPACE_PAUSE: Duration = seconds(5);
+pub(crate) const NO_SPACE_PAUSE: Duration = seconds(5);
 
 // Members.
 
 /// Pause before a failed step is tried again.
-pub(super) const RETRY: Duration = heartbeats(1);
+pub(crate) const RETRY: Duration = heartbeats(1);
 /// How often to look what the members need when nothing has changed.
-pub(super) const MAINTENANCE_INTERVAL: Duration = heartbeats(5);
-/// A joint membership that is older than this was left by a lost leader.
-pub(super) const UNFINISHED_AFTER: Duration = heartbeats(40);
+pub(crate) const MAINTENANCE_INTERVAL: Duration = heartbeats(5);
+/// A learner that has caught up for a change that no client requests any more is removed after this time.
+pub(crate) const ABANDONED_AFTER: Duration = seconds(30);
+/// A membership change without progress for this long is reported as stuck.
+pub(crate) const STUCK_AFTER: Duration = seconds(30);
 /// How long to wait for a leaving server that does not answer.
-pub(super) const LEAVING_PATIENCE: Duration = heartbeats(60);
+pub(crate) const LEAVING_PATIENCE: Duration = heartbeats(60);
 /// By then a leaving server knows that the change is committed.
-pub(super) const LEAVING_DELAY: Duration = heartbeats(10);
+pub(crate) const LEAVING_DELAY: Duration = heartbeats(10);
 /// Time for the clients of a removed server to read the new members.
-pub(super) const REMOVED_GRACE: Duration = seconds(1);
+pub(crate) const REMOVED_GRACE: Duration = seconds(1);
 /// Extra time for the answer of a leader that changes the members.
-pub(super) const ANSWER_SLACK: Duration = heartbeats(10);
+pub(crate) const ANSWER_SLACK: Duration = heartbeats(10);
 /// A client that asks for other members waits for at most this part of its session timeout. Its pings wait as well, and
 /// clients close a connection after two thirds of the timeout without an answer.
-pub(super) const RECONFIG_TIMEOUT_SHARE: u32 = 3;
+pub(crate) const RECONFIG_TIMEOUT_SHARE: u32 = 3;
 /// Upper bound for sessions with a very long timeout.
-pub(super) const RECONFIG_PATIENCE_MAX: Duration = seconds(15);
+pub(crate) const RECONFIG_PATIENCE_MAX: Duration = seconds(15);
 /// How long a server may take to apply the change after the leader.
-pub(super) const APPLY_PATIENCE: Duration = seconds(5);
+pub(crate) const APPLY_PATIENCE: Duration = seconds(5);
 /// How often to look at a file that has the `server.N` lines.
-pub(super) const LINES_FILE_INTERVAL: Duration = seconds(2);
+pub(crate) const LINES_FILE_INTERVAL: Duration = seconds(2);
 /// How often the leader compares lines with the others while its own differ from the members.
-pub(super) const LINES_INTERVAL: Duration = seconds(1);
+pub(crate) const LINES_INTERVAL: Duration = seconds(1);
 /// How often if only the servers' names or client addresses differ.
-pub(super) const NAMES_INTERVAL: Duration = seconds(10);
-/// How long new servers may take to catch up before the leader compares the lines again. They go on
-/// meanwhile.
-pub(super) const CATCH_UP: Duration = seconds(30);
+pub(crate) const NAMES_INTERVAL: Duration = seconds(10);
 /// A leader calls a server that its members list within a fraction of that.
-pub(super) const LISTED_WITHIN: Duration = seconds(5);
+pub(crate) const LISTED_WITHIN: Duration = seconds(5);
 
 const _: () = assert!(
     exceeds(LEAVING_PATIENCE, CONFIRMED_WITHIN),
@@ -195,28 +194,26 @@ const _: () = assert!(
 // Servers without data, and other ensembles.
 
 /// Pause between two rounds of questions to all servers.
-pub(super) const FORMATION_PAUSE: Duration = heartbeats(2);
+pub(crate) const FORMATION_PAUSE: Duration = heartbeats(2);
 /// How long one server may take to say what data it has.
-pub(super) const STATUS_PATIENCE: Duration = heartbeats(60);
+pub(crate) const STATUS_PATIENCE: Duration = heartbeats(60);
 /// How long a majority without data waits for the other servers before it founds an ensemble: one
 /// of them may have data and be about to return.
-pub(super) const MISSING_PATIENCE: Duration = heartbeats(100);
+pub(crate) const MISSING_PATIENCE: Duration = heartbeats(100);
 /// How long each server with a lower id has to make its proposal.
-pub(super) const PROPOSAL_PATIENCE: Duration = heartbeats(20);
+pub(crate) const PROPOSAL_PATIENCE: Duration = heartbeats(20);
 /// How long the others may take to come once a majority has ZooKeeper's data: fewer have to join then.
-pub(super) const TAKEOVER_PATIENCE: Duration = heartbeats(20);
+pub(crate) const TAKEOVER_PATIENCE: Duration = heartbeats(20);
 /// How often to ask servers that do not answer on the peer port whether they serve clients by themselves.
-pub(super) const STANDALONE_INTERVAL: Duration = heartbeats(20);
+pub(crate) const STANDALONE_INTERVAL: Duration = heartbeats(20);
 /// How long one may take to answer that.
-pub(super) const STANDALONE_PATIENCE: Duration = heartbeats(6);
+pub(crate) const STANDALONE_PATIENCE: Duration = heartbeats(6);
 /// How long one server may take to have this one taken in again.
-pub(super) const REJOIN_PATIENCE: Duration = heartbeats(600);
+pub(crate) const REJOIN_PATIENCE: Duration = heartbeats(600);
 /// How long a new leader may take to apply its log before it takes servers in again.
-pub(super) const OWN_LOG_PATIENCE: Duration = heartbeats(100);
-/// How often the leader looks whether learners have caught up.
-pub(super) const PROMOTION_INTERVAL: Duration = heartbeats(10);
+pub(crate) const OWN_LOG_PATIENCE: Duration = heartbeats(100);
 /// How often to compare with a server of another ensemble.
-pub(super) const RIVAL_INTERVAL: Duration = heartbeats(20);
+pub(crate) const RIVAL_INTERVAL: Duration = heartbeats(20);
 
 const _: () = assert!(
     exceeds(
@@ -247,21 +244,21 @@ const _: () = assert!(
 // What servers compare, and tell people.
 
 /// How long another server may take to say what it knows.
-pub(super) const ANSWER_PATIENCE: Duration = seconds(1);
+pub(crate) const ANSWER_PATIENCE: Duration = seconds(1);
 /// How often the leader looks whether there are states to compare.
-pub(super) const DIGEST_INTERVAL: Duration = seconds(1);
+pub(crate) const DIGEST_INTERVAL: Duration = seconds(1);
 /// When a new leader first compares clocks.
-pub(super) const CLOCK_FIRST: Duration = seconds(1);
+pub(crate) const CLOCK_FIRST: Duration = seconds(1);
 /// And how often after that.
-pub(super) const CLOCK_INTERVAL: Duration = seconds(30);
+pub(crate) const CLOCK_INTERVAL: Duration = seconds(30);
 /// A server that serves no clients for so long looks for the reason, and says it after as long again.
-pub(super) const EXPLAIN_AFTER: Duration = seconds(5);
+pub(crate) const EXPLAIN_AFTER: Duration = seconds(5);
 /// How often a lasting problem is logged.
-pub(super) const REPORT_INTERVAL: Duration = seconds(30);
+pub(crate) const REPORT_INTERVAL: Duration = seconds(30);
 /// How often a server that is still starting says what it waits for.
-pub(super) const START_REPORT: Duration = seconds(10);
+pub(crate) const START_REPORT: Duration = seconds(10);
 /// Questions whether the Raft library answers say nothing about the time between them if they come further apart.
-pub(super) const SILENCE_GAP_MAX: Duration = seconds(60);
+pub(crate) const SILENCE_GAP_MAX: Duration = seconds(60);
 
 const _: () = assert!(
     exceeds(EXPLAIN_AFTER, LEADERLESS_MAX),

@@ -40,19 +40,19 @@ impl ZxidBase {
 
 /// The base of a running server, whose state a snapshot of another server may replace.
 #[derive(Debug)]
-pub(super) struct Zxids(AtomicI64);
+pub(crate) struct Zxids(AtomicI64);
 
 impl Zxids {
-    pub(super) fn new(base: ZxidBase) -> Self {
+    pub(crate) fn new(base: ZxidBase) -> Self {
         Self(AtomicI64::new(base.0))
     }
 
-    pub(super) fn rebase(&self, base: ZxidBase) {
+    pub(crate) fn rebase(&self, base: ZxidBase) {
         self.0.store(base.0, Relaxed);
     }
 
     /// The zxid of the entry at an index.
-    pub(super) fn zxid(&self, index: u64) -> Zxid {
+    pub(crate) fn zxid(&self, index: u64) -> Zxid {
         ZxidBase(self.0.load(Relaxed)).zxid(index)
     }
 }

@@ -14,6 +14,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -28,8 +29,8 @@ use self::connection::{
 };
 use self::control_lane::{PendingRequest, REQUESTS_MAX, control_lane};
 use super::wire::{
-    self, Kind, Lane, PeerRequest, PeerResponse, Probe, Probed, Rejoin, STATUS_BYTES_MAX,
-    ServerStatus, StatusAsked,
+    self, Kind, Lane, PeerIdentity, PeerRequest, PeerResponse, Probe, Probed, Refusal, Rejoin,
+    STATUS_BYTES_MAX, ServerStatus, StatusAsked,
 };
 use super::{AddressBook, PeerError, PeerPolicy};
 use crate::security::tls::PeerTls;
@@ -42,6 +43,11 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 pub(super) const SILENCE_MAX: Duration = Duration::from_millis(1250);
 /// How often a server reports that it still works on a request.
 pub(super) const BUSY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A further condition that the process at the other end of a lane must meet before anything is sent to it.
+pub(crate) trait HostCheck: std::fmt::Debug + Send + Sync {
+    fn check(&self, host: PeerIdentity) -> BoxFuture<'_, Result<(), Refusal>>;
+}
 
 /// The other servers. Clones share them.
 #[derive(Clone, Debug)]
@@ -78,6 +84,17 @@ impl Peers {
     #[must_use]
     pub fn with_tls(self, tls: Option<Arc<PeerTls>>) -> Self {
         Self { tls, ..self }
+    }
+
+    /// A handle that also looks for `server` at `address`, for status requests to a server that is not a member yet.
+    pub(crate) fn at(&self, server: u64, address: String) -> Self {
+        let book = AddressBook::new([(server, self.book.addresses(server))].into());
+        book.set_agreed([(server, address)].into());
+        Self {
+            book: Arc::new(book),
+            known: Arc::default(),
+            ..self.clone()
+        }
     }
 
     /// The network that connects them.
@@ -162,6 +179,23 @@ impl Peers {
         expected: Kind,
         patience: Duration,
     ) -> Result<A, PeerError> {
+        self.request_of((server, None), kind, message, expected, patience)
+            .await
+    }
+
+    /// As [`Peers::request`]. If an incarnation is given, the message is sent only to that data directory.
+    ///
+    /// # Errors
+    ///
+    /// [`PeerError`]; after `patience` at the latest.
+    pub(crate) async fn request_of<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        (server, incarnation): (u64, Option<u64>),
+        kind: Kind,
+        message: &Q,
+        expected: Kind,
+        patience: Duration,
+    ) -> Result<A, PeerError> {
         let known = self.find(server)?;
         let lost = |reason: &dyn ToString| PeerError::Lost {
             server,
@@ -172,6 +206,7 @@ impl Peers {
         let ask = PendingRequest {
             kind,
             body: body.into(),
+            incarnation,
             answer,
         };
         let asked = async {
@@ -202,7 +237,7 @@ impl Peers {
         patience: Duration,
     ) -> Result<ForwardStream, PeerError> {
         let known = self.find(server)?;
-        let dialled = dial(&self.policy, &known.target, Lane::Forward, term);
+        let dialled = dial(&self.policy, &known.target, Lane::Forward, term, None);
         let connection = timeout(patience, dialled)
             .await
             .map_err(|_| PeerError::Late { server, patience })??;

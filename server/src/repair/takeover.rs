@@ -17,8 +17,8 @@ use quorate_protocol::Zxid;
 use quorate_state::State;
 use quorate_zookeeper_files::{Folders, LoadError, Restored, SUBFOLDER};
 
+use crate::cluster::formation::zxid_after;
 use crate::config::Config;
-use crate::consensus::formation::zxid_after;
 use crate::peers::wire::ZookeeperHistory;
 use crate::storage::{DataDir, StorageError, file};
 use crate::system::tasks;

@@ -82,9 +82,9 @@ pub(super) fn spawn(
         stop.clone().run_until_cancelled_owned(extended_writes),
     ));
     if let Some(file) = &config.members_file {
-        let members = Arc::clone(consensus.members());
+        let cluster = Arc::clone(&consensus.cluster);
         tracker.spawn(on_this_host(
-            members.follow_file(file.clone(), stop.clone()),
+            cluster.follow_file(file.clone(), stop.clone()),
         ));
     }
     if let Some(folder) = &config.backup_dir {
@@ -114,10 +114,9 @@ pub(super) fn spawn(
     tracker
 }
 
-/// Notes that the server has joined, as soon as it is up to date. From then on it may stand for
-/// election.
+/// Removes the marker of a joining server once its log names it. From then on it may stand for election.
 async fn end_joining(consensus: &Consensus, joining: Joining) {
-    consensus.settled().await;
+    consensus.cluster.until_named().await;
     match tasks::blocking(move || joining.set(false)).await {
         Ok(Ok(())) => consensus.members().set_joining(false),
         Ok(Err(error)) => {

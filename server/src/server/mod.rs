@@ -7,6 +7,7 @@ pub(crate) mod start_up;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,11 +27,12 @@ use self::start_up::{PeerSide, Ready, Start, StartError};
 use crate::clients::listener::ClientPort;
 use crate::clients::socket::ClientSockets;
 use crate::clients::startup_port::StartupPort;
+use crate::cluster::formation::{Misfit, Plan};
+use crate::cluster::record::MemberRecord;
+use crate::cluster::server_lines::known_addresses;
 use crate::config::Config;
 #[cfg(test)]
 use crate::consensus::Consensus;
-use crate::consensus::formation::{Misfit, Plan};
-use crate::consensus::server_lines::known_addresses;
 use crate::consensus::{Role, Stopped};
 use crate::peers::Links;
 use crate::repair::founding::first_start::end_permit;
@@ -67,7 +69,13 @@ pub struct Server {
 }
 
 /// What a server was started with.
-type Origin = (Environment, Config, Links);
+#[derive(Clone)]
+struct Origin {
+    environment: Environment,
+    config: Config,
+    links: Links,
+    member_record: Option<MemberRecord>,
+}
 
 /// What a server has for its clients before it looks at its data.
 struct ClientSide {
@@ -91,6 +99,24 @@ impl Server {
         Self::start_linked(config, Links::default()).await
     }
 
+    /// As [`Server::start`], for a configuration that was loaded from `file`.
+    ///
+    /// With `reconfigEnabled=true`, the server records members that a `reconfig` adds in `<file>.members`. If it loses
+    /// its data directory, it finds them there and rejoins.
+    ///
+    /// # Errors
+    ///
+    /// As [`Server::start`].
+    pub async fn start_from_file(config: Config, file: &Path) -> Result<Self, StartError> {
+        Self::starting(Origin {
+            environment: Environment::system(),
+            member_record: MemberRecord::of(&config, file),
+            config,
+            links: Links::default(),
+        })
+        .await
+    }
+
     /// As [`Server::start`], with ways to the other servers that whoever embeds it can cut.
     ///
     /// # Errors
@@ -110,30 +136,43 @@ impl Server {
         config: Config,
         links: Links,
     ) -> Result<Self, StartError> {
-        Self::starting(environment, config, links).await
+        Self::starting(Origin {
+            environment,
+            config,
+            links,
+            member_record: None,
+        })
+        .await
     }
 
     /// The body of an `async fn` is compiled by the crate that awaits it, and this one has the whole server in
     /// it. Behind a `dyn` it is compiled here, once for all programs and tests.
     #[inline(never)]
-    fn starting(
-        environment: Environment,
-        config: Config,
-        links: Links,
-    ) -> Pin<Box<dyn Future<Output = Result<Self, StartError>> + Send>> {
-        Box::pin(Self::open_and_start(environment, config, links))
+    fn starting(origin: Origin) -> Pin<Box<dyn Future<Output = Result<Self, StartError>> + Send>> {
+        Box::pin(Self::open_and_start(origin))
     }
 
-    async fn open_and_start(
-        mut environment: Environment,
-        config: Config,
-        links: Links,
-    ) -> Result<Self, StartError> {
-        let tls = ServerTls::load(&config, &known_addresses(&config))?;
+    async fn open_and_start(mut origin: Origin) -> Result<Self, StartError> {
+        let Origin {
+            environment,
+            config,
+            member_record,
+            ..
+        } = &mut origin;
+        if let Some(record) = member_record
+            .as_ref()
+            .filter(|_| !DataDir::is_used(&config.data_dir))
+        {
+            record
+                .extend(config)
+                .map_err(StorageError::during("read", record.path()))?;
+        }
+        let config = &*config;
+        let tls = ServerTls::load(config, &known_addresses(config))?;
         environment.peer_tls.clone_from(&tls.peers);
         let network = &*environment.network;
         let cannot_bind = |(address, source)| StartError::Bind { address, source };
-        let sockets = ClientSockets::open(network, &config, tls.clients.clone());
+        let sockets = ClientSockets::open(network, config, tls.clients.clone());
         let sockets = sockets.map_err(cannot_bind)?;
         let address = sockets.address();
         let client_side = ClientSide {
@@ -143,9 +182,8 @@ impl Server {
             tls,
         };
         // At once: all that follows may take long, and others may wait for this server's `ruok`.
-        let mut startup_port = StartupPort::open(sockets, &config);
-        let started = Self::take_steps(&mut startup_port, &client_side, environment, config, links);
-        let started = started.await;
+        let mut startup_port = StartupPort::open(sockets, config);
+        let started = Self::take_steps(&mut startup_port, &client_side, origin).await;
         if started.is_err() {
             startup_port.close().await;
         }
@@ -155,11 +193,14 @@ impl Server {
     async fn take_steps(
         startup_port: &mut StartupPort,
         client_side: &ClientSide,
-        environment: Environment,
-        config: Config,
-        links: Links,
+        origin: Origin,
     ) -> Result<Self, StartError> {
-        let origin = (environment.clone(), config.clone(), links.clone());
+        let Origin {
+            environment,
+            config,
+            links,
+            ..
+        } = origin.clone();
         let mut start = Start::new(environment, config, links);
         let mut step = Step::Open { is_quiet: false };
         loop {
@@ -199,7 +240,12 @@ impl Server {
         client_side: &ClientSide,
         origin: &Origin,
     ) -> Result<Result<Self, Misfit>, StartError> {
-        let (environment, config, _) = origin;
+        let Origin {
+            environment,
+            config,
+            member_record,
+            ..
+        } = origin;
         if environment.disk.is_none() {
             end_permit(config)?;
         }
@@ -208,12 +254,19 @@ impl Server {
             dir,
             beginning,
         } = ready;
-        let is_joining = matches!(beginning.plan, Plan::Join { .. });
+        let is_joining = beginning.is_joining || matches!(beginning.plan, Plan::Join { .. });
         let (log, failed) = (
             Arc::clone(&beginning.data.log),
             beginning.data.failed.clone(),
         );
-        let started = Replicated::start(beginning, &peer_side, environment, config).await;
+        let started = Replicated::start(
+            beginning,
+            &peer_side,
+            environment,
+            config,
+            member_record.clone(),
+        )
+        .await;
         if !matches!(started, Ok(Ok(_))) {
             // Whoever starts next finds the port free, and files that nobody writes to.
             peer_side.close().await;
@@ -394,10 +447,10 @@ impl Server {
     ///
     /// As [`Server::start`].
     pub async fn begin_anew(self) -> Result<Self, StartError> {
-        let (environment, config, links) = self.origin.clone();
+        let origin = self.origin.clone();
         self.shutdown().await?;
-        start_up::set_aside_unused(&environment, &config)?;
-        Self::start_in(environment, config, links).await
+        start_up::set_aside_unused(&origin.environment, &origin.config)?;
+        Self::starting(origin).await
     }
 
     /// Stops in order: leadership goes to another server first, so that no client waits for an

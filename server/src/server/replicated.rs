@@ -8,9 +8,10 @@ use quorate_state::Rules;
 use super::environment::Environment;
 use super::random;
 use super::start_up::{Beginning, PeerSide, StartError};
+use crate::cluster::formation::Misfit;
+use crate::cluster::record::MemberRecord;
 use crate::config::Config;
 use crate::consensus::compaction::CompactionRules;
-use crate::consensus::formation::Misfit;
 use crate::consensus::log_store::LogStore;
 use crate::consensus::membership::MemberRules;
 use crate::consensus::{Consensus, Parts, ServerRun};
@@ -37,6 +38,7 @@ impl Replicated {
         peer_side: &PeerSide,
         environment: &Environment,
         config: &Config,
+        member_record: Option<MemberRecord>,
     ) -> Result<Result<Self, Misfit>, StartError> {
         let Environment {
             clock,
@@ -49,6 +51,7 @@ impl Replicated {
             plan,
             continued,
             is_given_back,
+            is_joining,
         } = beginning;
         let server = u64::from(config.server_id);
         let metrics = Arc::new(Metrics::new(config.monitoring.lock_directories));
@@ -81,6 +84,8 @@ impl Replicated {
             cluster: data.identity.cluster,
             continued,
             is_given_back,
+            is_joining,
+            member_record,
             plan,
             peers: peer_side.peers.clone(),
             rules: Rules {

@@ -12,9 +12,10 @@ pub(crate) use self::peer_side::PeerSide;
 
 use self::data::Data;
 use self::step::{Found, Outdated, OwnData, WentOn};
+use crate::cluster::formation::{FormationError, Misfit, Plan, TWO_ENSEMBLES};
+use crate::cluster::rules::ownership::lone_start;
+use crate::cluster::server_lines::is_loopback;
 use crate::config::Config;
-use crate::consensus::formation::{FormationError, Misfit, Plan, TWO_ENSEMBLES};
-use crate::consensus::server_lines::is_loopback;
 use crate::peers::Links;
 use crate::repair::founding;
 use crate::repair::founding::first_start::check_folders;
@@ -57,6 +58,8 @@ pub(crate) struct Beginning {
     pub(crate) continued: Continued,
     /// Whether ZooKeeper got the data, and may serve clients now.
     pub(crate) is_given_back: bool,
+    /// Whether the data directory has the marker of a joining server.
+    pub(crate) is_joining: bool,
 }
 
 impl Start {
@@ -186,7 +189,7 @@ impl Start {
         self.close().await?;
         let mut dir = open_folders(&self.environment, &self.config)?;
         if let Some(since) = since {
-            let own = founding::Legacy::of(&dir)?.into_state().newest_write();
+            let own = founding::Legacy::of(&dir)?.newest_write();
             if own > since {
                 return Err(StartError::Takeover(TakeoverError::BothWentOn {
                     zookeeper: last_zxid,
@@ -227,7 +230,7 @@ impl Start {
         peer_side.set_identity(data.identity);
         // A copy for a test may be meant to be unreachable, so no port is opened for it.
         let is_unreachable = self.config.this_member().is_none_or(is_loopback);
-        if dir.continued().has_other_servers() && is_unreachable {
+        if dir.continued().fenced().next().is_some() && is_unreachable {
             tracing::warn!(
                 "a new ensemble was made of these data; if it is a copy beside the old one, leave that as it \
                  is; if it is to take its place, give this server a server.N line with the host that the others \
@@ -241,6 +244,8 @@ impl Start {
                 plan,
                 continued: dir.continued(),
                 is_given_back: matches!(zookeeper, ZookeeperData::GivenBack),
+                // If in doubt, the server waits to be named before it votes.
+                is_joining: dir.joining().is_so().unwrap_or(true),
             },
             dir,
         })
@@ -248,8 +253,11 @@ impl Start {
 
     /// What follows where the Raft library does not run with the data.
     pub(crate) fn misfit(&self, misfit: Misfit) -> Found {
-        let is_listed = self.config.this_member().is_some();
-        Found::Misfit { misfit, is_listed }
+        let lone_start = lone_start(
+            self.config.this_member().is_some(),
+            !self.config.db_autocreate,
+        );
+        Found::Misfit { misfit, lone_start }
     }
 
     /// Gives up what is open, after an error.
@@ -319,10 +327,10 @@ pub(crate) fn set_aside_unused(
     // Includes the last entries: they may have been acknowledged without being known as committed
     // here.
     let legacy = founding::Legacy::of(&dir)?;
-    let is_new = legacy.is_unused();
+    // What the ensemble began with is kept elsewhere, unless a command chose these data.
     let continued = dir.continued();
-    let is_unused = is_new || (continued.is_some() && !legacy.was_written_after(continued.since));
-    if is_unused {
+    let is_origin_kept = legacy.is_unused() || continued.is_of_zookeeper() || continued.is_fork();
+    if is_origin_kept && !legacy.was_written() {
         dir.set_aside(environment.clock.wall_ms())?;
     }
     Ok(())

@@ -245,6 +245,28 @@ async fn a_follower_whose_state_differs_stops_serving_at_the_next_checkpoint() {
     one_differs(|leads| (leads + 1) % 3, true).await;
 }
 
+/// With one of three voters missing, nothing says which of the other two is right.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn servers_whose_states_differ_without_a_majority_stop_until_one_is_confirmed() {
+    let (_folder, mut servers) = three().await;
+    let leads = leader(&servers).await;
+    let absent = servers.remove((leads + 1) % 3);
+    let config = absent.services().config.clone();
+    absent.shutdown().await.expect("an orderly end");
+    let right = leader(&servers).await;
+    let service = |index: usize| servers[index].consensus().members().out_of_service();
+    servers[1 - right].consensus().members().corrupt();
+    write(&servers[right]).await;
+    until("both to stop serving", || service(0).and(service(1))).await;
+
+    let _returned = Server::start(config).await.expect("a restart");
+    until("the right one to resume", || {
+        service(right).is_none().then_some(())
+    })
+    .await;
+    assert_eq!(service(1 - right), Some(OutOfService::Differs));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_state_differs_stops_serving_and_another_leads() {
     one_differs(|leads| leads, false).await;

@@ -70,6 +70,9 @@ pub(crate) struct Continued {
     pub(crate) ensembles: [u64; 4],
     /// The first zxid of the present ensemble.
     pub(crate) since: i64,
+    /// Bit N is set if `ensembles[N]` was left by a standalone configuration and not by a command, so that it may still be
+    /// in use. Earlier releases neither write nor read it.
+    pub(crate) forks: u8,
 }
 
 /// Stands for the ensemble of Apache ZooKeeper that data were taken over from: those have no id.
@@ -90,18 +93,46 @@ impl Continued {
         self.is_some() && !self.is_of_zookeeper()
     }
 
-    /// Ids of the replaced ensembles.
-    pub(crate) fn ids(&self) -> impl Iterator<Item = u64> + use<> {
-        let ids = self.ensembles.into_iter();
-        ids.filter(|id| *id != 0 && *id != ZOOKEEPER)
+    /// Ids of the ensembles that an operator's command has replaced. Their servers must not serve.
+    pub(crate) fn fenced(&self) -> impl Iterator<Item = u64> + use<> {
+        let ancestors = self.ancestors();
+        ancestors.filter_map(|(id, is_fork)| (!is_fork).then_some(id))
     }
 
-    /// Adds another replaced ensemble.
+    /// Returns true if a standalone configuration has made these data from those of `ensemble`.
+    pub(crate) fn is_fork_of(&self, ensemble: u64) -> bool {
+        self.is_fork() && self.ensembles[0] == ensemble
+    }
+
+    /// Returns true if a standalone configuration has made these data from those of another ensemble.
+    pub(crate) fn is_fork(&self) -> bool {
+        self.forks & 1 == 1
+    }
+
+    fn ancestors(&self) -> impl Iterator<Item = (u64, bool)> + use<> {
+        let forks = self.forks;
+        let ancestors = self
+            .ensembles
+            .into_iter()
+            .zip((0..).map(move |n| forks >> n & 1 == 1));
+        ancestors.filter(|(id, _)| *id != 0 && *id != ZOOKEEPER)
+    }
+
+    /// Adds an ensemble that a command has replaced. The command replaces its ancestors too.
     pub(crate) fn and(self, given_up: u64, since: i64) -> Self {
         let [last, before, earlier, _] = self.ensembles;
         Self {
             ensembles: [given_up, last, before, earlier],
             since,
+            forks: 0,
+        }
+    }
+
+    /// Adds an ensemble that a standalone configuration has left.
+    pub(crate) fn and_fork(self, left: u64, since: i64) -> Self {
+        Self {
+            forks: (self.forks << 1 | 1) & 0b1111,
+            ..self.and(left, since)
         }
     }
 
@@ -475,7 +506,7 @@ fn encode(identity: Identity) -> [u8; LENGTH] {
     bytes
 }
 
-/// Follows the identity if there are older ensembles: `ensembles 4 * u64 | since i64 | zeros |
+/// Follows the identity if there are older ensembles: `ensembles 4 * u64 | since i64 | forks u8 | zeros |
 /// checksum u32`. The first release ignores it.
 fn encode_continued(continued: &Continued) -> [u8; LENGTH] {
     let mut bytes = [0; LENGTH];
@@ -483,6 +514,7 @@ fn encode_continued(continued: &Continued) -> [u8; LENGTH] {
         place.copy_from_slice(&ensemble.to_le_bytes());
     }
     bytes[32..40].copy_from_slice(&continued.since.to_le_bytes());
+    bytes[40] = continued.forks;
     let checksum = crc32c::crc32c(&bytes[..LENGTH - 4]);
     bytes[LENGTH - 4..].copy_from_slice(&checksum.to_le_bytes());
     bytes
@@ -505,6 +537,7 @@ fn read_continued(file: &dyn DiskFile, path: &Path) -> Result<Continued, Storage
     Ok(Continued {
         ensembles: [0, 8, 16, 24].map(|at| u64_at(&bytes, at)),
         since: u64_at(&bytes, 32).cast_signed(),
+        forks: bytes[40],
     })
 }
 

@@ -1,15 +1,16 @@
 //! Members that come, go and are replaced as in ZooKeeper without reconfig: the `server.N` lines are changed,
 //! and one server is restarted after the other.
 
+use quorate_tests::client::{create_record, delete, set_acl};
 use quorate_tests::ensemble::Ensemble;
 use quorate_tests::this_test::until;
 
 use super::{
-    all_serve, are_one_ensemble, lose_data, serve_nobody, spawn, spawn_alone, stop, three_with,
-    write,
+    all_serve, are_one_ensemble, has, lose_data, recover, serve_nobody, spawn, spawn_alone, stop,
+    three_with, write,
 };
 use crate::load::Load;
-use crate::members::wait_for_members;
+use crate::members::{open, wait_for_members};
 use crate::scene::{ensemble, wait_for_line, wait_for_role};
 
 /// Restarts each of these, with the files as they are to be now, and waits until it serves before the next
@@ -90,14 +91,15 @@ fn three_servers_become_one_and_three_again_with_the_data_that_they_had() {
 
 /// Nobody has emptied their disks, and they are two of the three that they know.
 #[test]
-fn servers_of_an_ensemble_that_became_one_do_not_serve_beside_that_one_with_their_old_data() {
+fn recover_fences_the_servers_of_the_old_ensemble() {
     let mut ensemble = three_with("/of-three");
     stop(&mut ensemble, &[2, 3, 1]);
+    recover(&ensemble, 1);
     serve_alone(&mut ensemble, 1, "/of-one");
     spawn(&mut ensemble, &[2, 3]);
     let empty = "move all but myid out of its dataDir";
     for id in [2, 3] {
-        wait_for_line(&ensemble, id, &["went on without it", empty]);
+        wait_for_line(&ensemble, id, &["quorate recover", empty]);
     }
     serve_nobody(&ensemble, &[2, 3]);
 
@@ -125,6 +127,62 @@ fn serve_alone(ensemble: &mut Ensemble, id: u64, path: &str) {
     spawn_alone(ensemble, id);
     ensemble.wait_for_leader(&[id]).unwrap();
     write(ensemble, id, path);
+}
+
+#[test]
+fn a_quorum_does_not_yield_to_a_server_that_is_standalone_by_its_configuration() {
+    let mut ensemble = three_with("/before");
+    stop(&mut ensemble, &[1, 2, 3]);
+    serve_alone(&mut ensemble, 3, "/of-one");
+    // At startup they ask server 3, which is in use and has data of their ensemble.
+    spawn(&mut ensemble, &[1, 2]);
+    let leader = ensemble.wait_for_leader(&[1, 2]).unwrap();
+    wait_for_line(&ensemble, leader, &["server 3 has data of ensemble"]);
+    are_one_ensemble(&ensemble, &[1, 2], &["/before"]);
+    assert!(!has(&ensemble, 1, "/of-one"));
+}
+
+/// Neither write leaves a znode with a new modification zxid.
+#[test]
+fn a_standalone_server_keeps_its_data_if_a_client_has_only_deleted_or_changed_an_acl() {
+    let same_acl = set_acl("/before", create_record("/before", b"", 0).acl);
+    for request in [delete("/before", -1), same_acl] {
+        let mut ensemble = three_with("/before");
+        stop(&mut ensemble, &[1, 2, 3]);
+        spawn_alone(&mut ensemble, 1);
+        ensemble.wait_for_leader(&[1]).unwrap();
+        assert_eq!(open(&ensemble, 1).ask(&request).code(), 0);
+        stop(&mut ensemble, &[1]);
+
+        spawn(&mut ensemble, &[2, 3]);
+        ensemble.wait_for_leader(&[2, 3]).unwrap();
+        ensemble.set_lines(1, None);
+        spawn(&mut ensemble, &[1]);
+        // Only a server that keeps its data reports this, after it has compared them.
+        wait_for_line(
+            &ensemble,
+            1,
+            &[
+                "a membership change is waiting",
+                "server 2 has data of ensemble",
+            ],
+        );
+        serve_nobody(&ensemble, &[1]);
+        assert!(!ensemble.log(1).contains("giving way"), "{request:?}");
+    }
+}
+
+#[test]
+fn with_explicit_bootstrap_only_recover_makes_a_server_standalone() {
+    let mut ensemble = three_with("/of-three");
+    stop(&mut ensemble, &[1, 2, 3]);
+    ensemble.set("db.autocreate", "false");
+    spawn_alone(&mut ensemble, 1);
+    assert_eq!(ensemble.wait_exit(1).unwrap().code(), Some(3));
+    wait_for_line(&ensemble, 1, &["quorate recover"]);
+    recover(&ensemble, 1);
+    serve_alone(&mut ensemble, 1, "/of-one");
+    assert!(has(&ensemble, 1, "/of-three"));
 }
 
 /// Its file named it alone by mistake, for a moment.

@@ -13,7 +13,7 @@ use crate::server::quorate_binary;
 
 /// What no server should ever say. The first is said by one that stops serving, as its state is not that of
 /// the majority.
-const NEVER_SAID: [&str; 2] = ["differs from that of the majority", "panicked at"];
+const NEVER_SAID: [&str; 2] = ["no majority has this server's state", "panicked at"];
 
 /// Stops the servers that are awake. Returns all that was ever committed, if that is to be had, and what is
 /// wrong.

@@ -128,6 +128,10 @@ pub(crate) async fn run(cli: &Cli, given: &Health) -> Result<Exit, Failure> {
     for server in &survey.servers {
         look_closer(server, &mut health);
     }
+    if let Some((seconds, reason)) = &survey.stuck_change {
+        let text = format!("a membership change has made no progress for {seconds} s: {reason}");
+        health.problems.push(text);
+    }
     match probed {
         Ok(took) => {
             health.serves = true;

@@ -53,6 +53,8 @@ pub(super) struct Survey {
     /// How the members are by the word of their leader, whichever server has passed it on. Empty without a leader, and
     /// where the servers are of ZooKeeper.
     pub(super) states: Vec<State>,
+    /// For how many seconds a membership change has made no progress, and why, if the leader reports one.
+    pub(super) stuck_change: Option<(u64, String)>,
 }
 
 impl Survey {
@@ -286,6 +288,7 @@ pub(super) async fn survey_within(
         servers,
         members,
         states,
+        stuck_change: peers.iter().flatten().find_map(Said::stuck_change),
     })
 }
 

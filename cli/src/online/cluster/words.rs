@@ -144,6 +144,14 @@ impl Said {
         lines.filter_map(State::parse).collect()
     }
 
+    /// By the leader's `peer`: for how many seconds a membership change has made no progress, and why.
+    pub(super) fn stuck_change(&self) -> Option<(u64, String)> {
+        let mut lines = self.text("peer")?.lines();
+        let (seconds, reason) =
+            lines.find_map(|line| line.strip_prefix("stuck\t")?.split_once('\t'))?;
+        Some((seconds.parse().ok()?, reason.to_owned()))
+    }
+
     /// By `peer`, of a member of an ensemble.
     pub(super) fn knows_no_leader(&self) -> bool {
         self.server_id().is_some_and(|id| id != 0) && self.states().is_empty()

@@ -1,31 +1,23 @@
-//! What the members need without a request: finishing changes, removing those who have left,
-//! handing leadership over.
+//! Periodic checks of this server's own place: it stops serving once removed, and transfers its leadership when it has no
+//! vote, its state differs, or its disk is slow or full.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use openraft::ChangeMembers;
 use tokio::time::Instant;
 
-use super::{Abstention, Members, returning};
+use super::{Abstention, Members};
 use crate::consensus::leadership::Leadership;
 use crate::consensus::timings::{
-    DISK_PATIENCE, HOLD_OFF, LEADERLESS_MAX, LEAVING_DELAY, LEAVING_PATIENCE, MAINTENANCE_INTERVAL,
-    REMOVED_GRACE, TRANSFER_PATIENCE, UNFINISHED_AFTER,
+    DISK_PATIENCE, HOLD_OFF, LEADERLESS_MAX, MAINTENANCE_INTERVAL, REMOVED_GRACE, TRANSFER_PATIENCE,
 };
-use crate::consensus::types::{LogId, Membership, PeerNode, Stage};
+use crate::consensus::types::{Membership, Stage};
 use crate::replica::outbox::OutOfService;
 
 /// Since when things are as they are, at the last check.
 #[derive(Default)]
 struct Since {
-    /// The entry that set the newest membership, and when that was first seen.
-    set_at: Option<LogId>,
-    set: Option<Instant>,
-    /// Since when all leaving servers know of it or are unreachable.
-    told: Option<Instant>,
     removed: Option<Instant>,
     /// When leadership was last handed over because of a slow disk.
     handed_over: Option<Instant>,
@@ -52,11 +44,6 @@ impl Members {
     async fn check(&self, since: &mut Since) {
         let now = self.raft.view();
         let (at, membership) = (now.set_at(), now.members());
-        if since.set_at != at || since.set.is_none() {
-            since.set_at = at;
-            since.set = Some(Instant::now());
-            since.told = None;
-        }
         if now.committed == at {
             self.update_own_standing(since, membership);
         }
@@ -73,24 +60,9 @@ impl Members {
                 .store(self.clock.monotonic_ms().max(1), Relaxed);
         }
         self.watch_disk(since).await;
-        if self.out_of_service() == Some(OutOfService::Differs) {
+        let now = self.raft.view();
+        if self.is_outvoted() || (now.is_in_force() && !now.has_vote(self.server)) {
             self.transfer_leadership(TRANSFER_PATIENCE).await;
-            return;
-        }
-        // A requested change does all of this itself.
-        let Ok(_lock) = self.change_lock.try_lock() else {
-            return;
-        };
-        if self.raft.view().committed != at || !self.raft.leads() {
-            return;
-        }
-        if membership.get_joint_config().len() != 1 {
-            self.finish_change(since, at).await;
-        } else if !membership.voter_ids().any(|id| id == self.server) {
-            self.transfer_leadership(TRANSFER_PATIENCE).await;
-        } else if returning(membership).is_none() {
-            self.remove_leaving(since, at, membership).await;
-            self.admit_observers(at, membership).await;
         }
     }
 
@@ -125,68 +97,6 @@ impl Members {
                 is_new
             });
         }
-    }
-
-    /// Finishes a change whose leader is gone.
-    async fn finish_change(&self, since: &Since, at: Option<LogId>) {
-        if !is_within(since.set, UNFINISHED_AFTER) {
-            tracing::info!("ending a change of the members that another leader has begun");
-            self.try_change(at, ChangeMembers::AddVoterIds(BTreeSet::new()))
-                .await;
-        }
-    }
-
-    /// Removes leaving servers from the membership, once they know that they have left.
-    async fn remove_leaving(&self, since: &mut Since, at: Option<LogId>, membership: &Membership) {
-        let leaving: BTreeSet<u64> = membership
-            .nodes()
-            .filter(|(_, node)| node.stage == Stage::Leaving)
-            .map(|(id, _)| *id)
-            .collect();
-        if leaving.is_empty() {
-            return;
-        }
-        let is_late = !is_within(since.set, LEAVING_PATIENCE);
-        let knows_all = {
-            let (now, logs) = (self.raft.view(), self.raft.logs());
-            let index = at.map(|at| at.index);
-            let mut leaving = leaving.iter();
-            leaving.all(|id| logs.matched(*id) >= index || !self.hears(*id, &now))
-        };
-        if !knows_all && !is_late {
-            since.told = None;
-            return;
-        }
-        let told = *since.told.get_or_insert_with(Instant::now);
-        if told.elapsed() >= LEAVING_DELAY {
-            let change = ChangeMembers::RemoveNodes(leaving.clone());
-            if self.try_change(at, change).await {
-                tracing::info!(?leaving, "servers that were removed are forgotten");
-            }
-        }
-    }
-
-    /// Adds the observers of the configuration, as long as no client has changed the members.
-    async fn admit_observers(&self, at: Option<LogId>, membership: &Membership) {
-        let was_changed = membership.nodes().any(|(_, node)| node.changed_ms != 0);
-        // With `reconfigEnabled=false` all members follow the lines.
-        if was_changed || !self.rules.reconfig_enabled {
-            return;
-        }
-        let mut missing = self.lines.borrow().observers();
-        missing.retain(|id, _| membership.get_node(id).is_none());
-        if !missing.is_empty() {
-            tracing::info!(observers = ?missing.keys(), "taking in the observers of the configuration");
-            self.try_change(at, ChangeMembers::AddNodes(missing)).await;
-        }
-    }
-
-    async fn try_change(&self, at: Option<LogId>, change: ChangeMembers<u64, PeerNode>) -> bool {
-        let changed = self.change_membership(at, change).await;
-        if let Err(refusal) = &changed {
-            tracing::debug!(%refusal, "maintenance of the members has to wait");
-        }
-        changed.is_ok()
     }
 
     /// Hands leadership over if this leader's disk hangs or is full. With a slow disk its votes and

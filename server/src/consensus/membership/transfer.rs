@@ -9,11 +9,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Members;
-use crate::consensus::formation::ask_status;
+use crate::cluster::formation::ask_status;
 use crate::consensus::hand_over::HandOverError;
 use crate::consensus::leadership::Leadership;
 use crate::consensus::timings::{TRANSFER_ATTEMPT, TRANSFER_SILENCE};
-use crate::peers::wire::StatusAsked;
 
 impl Members {
     /// Makes another server the leader if this one leads, before it stops. Returns whether it no
@@ -51,12 +50,7 @@ impl Members {
             return Err(HandOverError::NoLeader);
         };
         // While it is tried nothing is written, and the leader may not know yet that the other is gone.
-        let asked = StatusAsked {
-            server: self.server,
-            cluster: self.cluster,
-            run: 0,
-            zookeeper_zxid: None,
-        };
+        let asked = self.cluster.status_request();
         if ask_status(&self.peers, to, asked).await.is_err() {
             return Err(HandOverError::Absent(to));
         }

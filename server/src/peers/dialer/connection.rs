@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
+use super::HostCheck;
 use crate::peers::wire::{
     self, Frame, FrameReader, FrameWriter, Hello, Kind, Lane, PeerIdentity, Refusal, RefusalCode,
     Welcome,
@@ -104,6 +105,8 @@ impl Target {
 pub(super) struct Connection {
     pub(super) reader: FrameReader<ReadHalf>,
     pub(super) writer: FrameWriter<WriteHalf>,
+    /// The data directory at the other end; `None` without a handshake.
+    pub(super) incarnation: Option<u64>,
 }
 
 /// Connects and does the handshake.
@@ -112,8 +115,9 @@ pub(super) async fn dial(
     target: &Target,
     lane: Lane,
     term: u64,
+    check: Option<&dyn HostCheck>,
 ) -> Result<Connection, PeerError> {
-    let dialled = dial_once(&**policy, target, lane, term).await;
+    let dialled = dial_once(&**policy, target, lane, term, check).await;
     match &dialled {
         Ok(_) => target.on_reached(),
         Err(error) => {
@@ -131,6 +135,7 @@ async fn dial_once(
     target: &Target,
     lane: Lane,
     term: u64,
+    check: Option<&dyn HostCheck>,
 ) -> Result<Connection, PeerError> {
     let server = target.server;
     let unreachable = |reason: String| PeerError::Unreachable {
@@ -164,7 +169,10 @@ async fn dial_once(
             let welcome: Welcome = frame
                 .decode()
                 .map_err(|error| unreachable(error.to_string()))?;
-            check_host(policy, &welcome, server).map_err(refused)?;
+            check_host(policy, welcome.host, server, check)
+                .await
+                .map_err(refused)?;
+            connection.incarnation = Some(welcome.host.incarnation);
         }
         Kind::Refused => {
             let refusal = frame
@@ -179,14 +187,21 @@ async fn dial_once(
 }
 
 /// Checks that the intended server has answered.
-fn check_host(policy: &dyn PeerPolicy, welcome: &Welcome, server: u64) -> Result<(), Refusal> {
-    let host: PeerIdentity = welcome.host;
+async fn check_host(
+    policy: &dyn PeerPolicy,
+    host: PeerIdentity,
+    server: u64,
+    check: Option<&dyn HostCheck>,
+) -> Result<(), Refusal> {
     if host.server != server {
         let reason = format!(
             "server {} answers where server {server} should: check the addresses",
             host.server
         );
         return Err(Refusal::new(RefusalCode::WrongServer, reason));
+    }
+    if let Some(check) = check {
+        check.check(host).await?;
     }
     policy.admit(host)
 }
@@ -203,6 +218,7 @@ pub(super) async fn connect(target: &Target) -> Result<Connection, PeerError> {
                 return Ok(Connection {
                     reader: FrameReader::new(reader),
                     writer: FrameWriter::new(writer),
+                    incarnation: None,
                 });
             }
             Err(error) => {

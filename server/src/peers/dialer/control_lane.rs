@@ -9,7 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::connection::{Connection, Target, dial, lost};
 use super::{RETRY_PAUSE, SILENCE_MAX};
-use crate::peers::wire::{Frame, Kind, Lane};
+use crate::peers::wire::{Frame, Kind, Lane, Refusal, RefusalCode};
 use crate::peers::{PeerError, PeerPolicy};
 
 /// Requests under way on one control lane. Beyond that callers wait.
@@ -20,6 +20,8 @@ pub(super) const REQUESTS_MAX: usize = 256;
 pub(super) struct PendingRequest {
     pub(super) kind: Kind,
     pub(super) body: Bytes,
+    /// The only data directory that may receive the request.
+    pub(super) incarnation: Option<u64>,
     pub(super) answer: oneshot::Sender<Result<Frame, PeerError>>,
 }
 
@@ -35,10 +37,12 @@ pub(super) async fn control_lane(
             continue;
         }
         sleep_until(retry_at).await;
-        match dial(&policy, &target, Lane::Control, 0).await {
+        match dial(&policy, &target, Lane::Control, 0, None).await {
             Ok(connection) => {
                 let mut open = BTreeMap::new();
-                let reason = control_connection(connection, first, &mut requests, &mut open).await;
+                let reason =
+                    control_connection(target.server, connection, first, &mut requests, &mut open)
+                        .await;
                 tracing::debug!(server = target.server, reason, "a control lane has ended");
                 for (_, answer) in open {
                     answer.send(Err(lost(target.server, &reason))).ok();
@@ -58,6 +62,7 @@ pub(super) async fn control_lane(
 
 /// Sends requests and receives responses on one connection. Returns why it has ended.
 async fn control_connection(
+    server: u64,
     connection: Connection,
     first: PendingRequest,
     requests: &mut mpsc::Receiver<PendingRequest>,
@@ -66,6 +71,7 @@ async fn control_connection(
     let Connection {
         mut reader,
         mut writer,
+        incarnation,
     } = connection;
     let mut calls = 0;
     let mut next = Some(first);
@@ -73,6 +79,16 @@ async fn control_connection(
     let mut check = interval(SILENCE_MAX / 4);
     check.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
+        let is_for_another =
+            |ask: &mut PendingRequest| ask.incarnation.is_some_and(|it| Some(it) != incarnation);
+        if let Some(ask) = next.take_if(is_for_another) {
+            let reason =
+                format!("server {server} has another data directory than this server's log names");
+            let refusal = Refusal::new(RefusalCode::ReusedId, reason);
+            ask.answer
+                .send(Err(PeerError::Refused { server, refusal }))
+                .ok();
+        }
         if let Some(ask) = next.take() {
             calls += 1;
             if open.is_empty() {

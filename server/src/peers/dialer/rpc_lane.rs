@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::connection::{Connection, Target, dial, lost, read_answer};
-use super::{RETRY_PAUSE, SILENCE_MAX};
+use super::{HostCheck, RETRY_PAUSE, SILENCE_MAX};
 use crate::peers::wire::{Frame, FrameReader, FrameWriter, Kind, Lane};
 use crate::peers::{PeerError, PeerPolicy};
 use crate::system::network::{ReadHalf, WriteHalf};
@@ -26,6 +26,7 @@ pub struct RpcLane {
     policy: Arc<dyn PeerPolicy>,
     target: Arc<Target>,
     lane: Lane,
+    check: Option<Arc<dyn HostCheck>>,
     state: LaneState,
     next_call: u64,
 }
@@ -62,8 +63,18 @@ impl RpcLane {
             policy,
             target,
             lane,
+            check: None,
             state: LaneState::Closed { retry_at: None },
             next_call: 0,
+        }
+    }
+
+    /// Makes every connection of this lane pass `check` first.
+    #[must_use]
+    pub(crate) fn checked_by(self, check: Arc<dyn HostCheck>) -> Self {
+        Self {
+            check: Some(check),
+            ..self
         }
     }
 
@@ -161,9 +172,10 @@ impl RpcLane {
                 sleep_until(*retry_at).await;
             }
             let (policy, target) = (Arc::clone(&self.policy), Arc::clone(&self.target));
-            let lane = self.lane;
-            let dialling =
-                crate::system::tasks::spawn(async move { dial(&policy, &target, lane, 0).await });
+            let (lane, check) = (self.lane, self.check.clone());
+            let dialling = crate::system::tasks::spawn(async move {
+                dial(&policy, &target, lane, 0, check.as_deref()).await
+            });
             self.state = LaneState::Dialling(Dialling(dialling));
         }
         if let LaneState::Dialling(dialling) = &mut self.state {
@@ -260,7 +272,7 @@ impl OpenLane {
 
     /// The next response to any call, while what is queued is sent. Cancel safe.
     async fn next_frame(&mut self) -> io::Result<Frame> {
-        let Connection { reader, writer } = &mut self.connection;
+        let Connection { reader, writer, .. } = &mut self.connection;
         let frame = loop {
             tokio::select! {
                 biased;

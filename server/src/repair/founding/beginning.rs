@@ -5,7 +5,7 @@ use std::io;
 use quorate_protocol::Zxid;
 use quorate_state::{Configuration, State, StateView};
 
-use crate::consensus::membership::configuration;
+use crate::cluster::configuration;
 use crate::consensus::types::{CommittedLeaderId, LogId, Membership, StoredMembership};
 use crate::storage::log::{EntryId, LogOptions};
 use crate::storage::snapshots::{SnapshotInfo, SnapshotStore};

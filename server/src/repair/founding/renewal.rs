@@ -15,8 +15,10 @@ use serde::Serialize;
 
 use super::readable_log::read_log;
 use super::{begin, continue_state, first_zxid};
+use crate::cluster::formation::draw_incarnation;
+use crate::cluster::rules::ownership::Descent;
+use crate::cluster::usage;
 use crate::config::{Member, Role};
-use crate::consensus::formation::draw_incarnation;
 use crate::consensus::log_store::to_entry_id;
 use crate::consensus::snapshot_io;
 use crate::consensus::types::{Membership, PeerNode, Stage};
@@ -128,6 +130,10 @@ pub struct Legacy {
     members: Membership,
     /// The zxid of the last entry that was not a leader's first and empty one.
     last_change: Zxid,
+    /// The zxid of the last write of a client that the log has, committed or not.
+    last_client_write: Option<Zxid>,
+    /// Whether the log still has all entries since the ensemble began.
+    is_log_complete: bool,
     /// Why the log cannot be read to its end.
     damage: Option<StorageError>,
 }
@@ -222,9 +228,15 @@ impl Legacy {
             _ => next,
         };
         let mut last_change = known_from.saturating_sub(1);
+        let mut last_client_write = None;
         for entry in &entries {
             match replay::read(entry) {
-                Ok(Contents::Command(command)) => written_ms = Some(command.time_ms),
+                Ok(Contents::Command(command)) => {
+                    written_ms = Some(command.time_ms);
+                    if usage::is_client_write(&command.action) {
+                        last_client_write = Some(zxids.zxid(entry.id.index));
+                    }
+                }
                 Ok(Contents::Membership { .. }) => {}
                 Ok(Contents::Blank) | Err(_) => continue,
             }
@@ -277,6 +289,8 @@ impl Legacy {
             state,
             members,
             last_change,
+            last_client_write,
+            is_log_complete: known_from <= 1 && damage.is_none(),
             damage,
         })
     }
@@ -286,9 +300,18 @@ impl Legacy {
         self.state.is_unused()
     }
 
-    /// Whether clients have written anything after that zxid.
-    pub(crate) fn was_written_after(&self, zxid: i64) -> bool {
-        self.state.was_written_after(Zxid(zxid))
+    /// Returns true unless the log proves that no client has written since the ensemble began.
+    pub(crate) fn was_written(&self) -> bool {
+        !self.is_log_complete
+            || self.last_client_write.is_some()
+            || usage::is_client_change(&self.members)
+    }
+
+    /// The last write of a client that the state or the log shows.
+    pub(crate) fn newest_write(&self) -> Zxid {
+        self.state
+            .newest_write()
+            .max(self.last_client_write.unwrap_or_default())
     }
 
     /// A summary of the files.
@@ -349,13 +372,27 @@ impl Legacy {
     ///
     /// [`RenewError`].
     pub fn renew(self, data_dir: &mut DataDir, terms: &Terms<'_>) -> Result<Renewed, RenewError> {
+        self.renew_by(Descent::Command, data_dir, terms)
+    }
+
+    /// As [`Legacy::renew`]; `descent` decides whether the old ensemble is fenced.
+    pub(crate) fn renew_by(
+        self,
+        descent: Descent,
+        data_dir: &mut DataDir,
+        terms: &Terms<'_>,
+    ) -> Result<Renewed, RenewError> {
         self.refuse_damage(terms)?;
         let old = data_dir.identity().unwrap_or(self.identity);
         // Files are moved together with an identity, which tells a crash from a loss.
         data_dir.adopt(old)?;
         let wall_ms = terms.clock.wall_ms();
         let continued = data_dir.continued();
-        let successor = Successor::new(self.state, &self.members, old, continued, wall_ms, terms);
+        let mut successor =
+            Successor::new(self.state, &self.members, old, continued, wall_ms, terms);
+        if !descent.fences() {
+            successor.continued = continued.and_fork(old.cluster, successor.first_zxid.0);
+        }
         let (identity, first_zxid) = (successor.identity, successor.first_zxid);
         let aside = data_dir.replace(wall_ms, |next| successor.begin(next, terms))?;
         Ok(Renewed {

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
+use crate::cluster::server_lines::known_addresses;
 use crate::config::Config;
-use crate::consensus::server_lines::known_addresses;
 use crate::repair::founding::first_start::check_folders;
 use crate::security::tls::ServerTls;
 

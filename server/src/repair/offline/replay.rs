@@ -8,8 +8,8 @@ use std::fmt::Display;
 use quorate_state::{Command, Configuration, State};
 
 use super::ZxidBase;
+use crate::cluster::configuration;
 use crate::consensus::log_store::to_entry;
-use crate::consensus::membership;
 use crate::consensus::snapshot_io;
 use crate::consensus::types::{EntryPayload, Membership};
 use crate::storage::log::{EntryId, LogEntry, LogState};
@@ -56,7 +56,7 @@ pub fn read(entry: &LogEntry) -> Result<Contents, Unreadable> {
         EntryPayload::Membership(membership) => Ok(Contents::Membership {
             servers: membership.nodes().map(|(id, _)| *id).collect(),
             voters: voters(&membership),
-            configuration: membership::configuration(&membership),
+            configuration: configuration(&membership),
         }),
     }
 }

@@ -1,17 +1,16 @@
-//! A server whose configuration names it alone while its data have other members: operators have
-//! reduced the ensemble by changing the lines.
+//! A server whose configuration names only itself while its data have other members.
 //!
-//! The others' votes are missing for good, so the data become a new ensemble. But the others may
-//! still run, with lines that name this server, and then two ensembles would answer the same
-//! clients. Running servers connect several times a second, so this one listens first, and waits as
-//! long as any of them connects.
+//! As in ZooKeeper, it runs standalone: its data become a new ensemble. That does not end the old one, which keeps serving
+//! if it has a quorum. A peer that still contacts this server shows that the configuration is a mistake, so the server
+//! waits for as long as any does.
 
 use super::peer_port::bind_for_all;
 use super::peer_side::{PeerSide, QUIET_PERIOD};
 use super::{StartError, open_folders};
+use crate::cluster::rules::ownership::Descent;
 use crate::config::Config;
 use crate::peers::Links;
-use crate::repair::founding::{self, Terms};
+use crate::repair::founding::{Legacy, Terms};
 use crate::repair::takeover::ZookeeperData;
 use crate::server::environment::Environment;
 use crate::storage::log::LogOptions;
@@ -45,7 +44,8 @@ pub(crate) async fn continue_alone(
         )
         .await;
     peer_side.close().await;
-    let renewed = founding::renew(
+    let renewed = Legacy::of(&dir)?.renew_by(
+        Descent::Configuration,
         &mut dir,
         &Terms {
             clock: &*environment.clock,
@@ -62,8 +62,9 @@ pub(crate) async fn continue_alone(
     tracing::warn!(
         ensemble = %format_args!("{:016x}", renewed.identity.cluster),
         old_files = %renewed.aside.data.display(),
-        "this server goes on alone, as a new ensemble with the data that it had; what the others have written \
-         without it is not among them"
+        "this server runs standalone, as a new ensemble with the data that it had; it lacks any writes that its peers \
+         committed without it, and they keep serving if they have a quorum; to fence them, stop this server and run \
+         `quorate recover`"
     );
     Ok(())
 }

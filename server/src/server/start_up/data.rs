@@ -7,8 +7,8 @@ use quorate_protocol::Zxid;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::cluster::formation::Plan;
 use crate::config::Config;
-use crate::consensus::formation::Plan;
 use crate::consensus::snapshot_io::{self, Loaded};
 use crate::metrics::Loading;
 use crate::repair::founding;

@@ -3,8 +3,8 @@
 use std::io;
 use std::net::SocketAddr;
 
+use crate::cluster::formation::FormationError;
 use crate::consensus::ConsensusError;
-use crate::consensus::formation::FormationError;
 use crate::repair::founding::RenewError;
 use crate::repair::founding::first_start::FirstStartError;
 use crate::repair::takeover::TakeoverError;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io;
 
 use super::StartError;
+use crate::cluster::server_lines::says_this_machine;
 use crate::config::{Config, Member, PeerAddress};
-use crate::consensus::server_lines::says_this_machine;
 use crate::peers::listener::BACKLOG;
 use crate::system::network::{Listener, Network, listen_everywhere};
 

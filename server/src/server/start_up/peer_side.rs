@@ -12,20 +12,20 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::StartError;
 use super::data::Data;
 use super::step::{Found, WentOn};
-use crate::config::Config;
-use crate::consensus::Consensus;
-use crate::consensus::formation::{
+use crate::cluster::formation::{
     FormationError, NewServer, Plan, TWO_ENSEMBLES, describe_server, draw_incarnation,
 };
-use crate::consensus::peer_admission::{EnsembleView, PeerAdmission};
-use crate::consensus::server_lines::ServerLines;
+use crate::cluster::peer_admission::{EnsembleView, PeerAdmission};
+use crate::cluster::server_lines::ServerLines;
+use crate::config::Config;
+use crate::consensus::Consensus;
 use crate::consensus::snapshot_io::Loaded;
 use crate::consensus::types::{Membership, PeerNode};
 use crate::peers::listener::PeerPort;
 use crate::peers::wire::{Founding, ServerStatus, StatusAsked};
 use crate::peers::{AddressBook, Links, PeerPolicy, Peers};
 use crate::repair::founding;
-use crate::repair::founding::first_start;
+use crate::repair::founding::first_start::{self, FirstStartError};
 use crate::repair::takeover::ZookeeperData;
 use crate::server::environment::Environment;
 use crate::storage::{DataDir, Identity};
@@ -122,14 +122,17 @@ impl PeerSide {
         let (clock, randomness) = (&*self.environment.clock, &*self.environment.randomness);
         let incarnation = draw_incarnation(clock, randomness);
         let cluster = u64::from_le_bytes(drawn);
-        let may_found = match found {
+        let may_found = || match found {
             None if self.environment.disk.is_none() => first_start::check_data(config),
             _ => Ok(()),
         };
         if !self.has_others() {
             zookeeper.check_founding()?;
-            may_found?;
-            // An ensemble that has grown by `reconfig` is in no file, and may live on without this server's data.
+            match config.is_ensemble() {
+                true => until_permitted(may_found).await,
+                false => may_found()?,
+            }
+            // The record of the members may be missing, where the configuration is read-only. Peers get a chance to object.
             if config.reconfig_enabled && self.lines.get(self.server).is_some() {
                 tracing::info!(
                     "there are no data: founding an ensemble, if no other server calls for {} s",
@@ -157,13 +160,18 @@ impl PeerSide {
             client_port: config.client_address.port(),
             proposal: (cluster, founding::first_zxid(self.now_ms()).0),
             zookeeper: zookeeper.history(),
-            founds_nothing: zookeeper
-                .check_founding()
-                .err()
-                .map(|error| error.to_string())
-                .or(may_found.err().map(|error| error.to_string())),
+            founds_nothing: None,
         };
-        Ok(new_server.decide().await?)
+        let of_zookeeper = zookeeper
+            .check_founding()
+            .err()
+            .map(|error| error.to_string());
+        let forbidden = || {
+            of_zookeeper
+                .clone()
+                .or_else(|| Some(may_found().err()?.to_string()))
+        };
+        Ok(new_server.decide_unless(forbidden).await?)
     }
 
     /// Shows the others the ensemble that this server has founded and that never had a leader.
@@ -228,7 +236,7 @@ impl PeerSide {
             if let Some(status) = successors.find(|it| it.continued.contains(&identity.cluster)) {
                 if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
                     tracing::warn!(
-                        "no client is served: the data of this server's ensemble went on without it, and {}; \
+                        "no client is served: this server's ensemble was replaced by `quorate recover` or a restore, and {}; \
                          {TWO_ENSEMBLES}",
                         describe_server(status)
                     );
@@ -314,6 +322,18 @@ impl PeerSide {
                 tracing::warn!("the peer port did not end by itself");
             }
         }
+    }
+}
+
+/// Waits for the bootstrap marker, which an operator may write while the server runs.
+async fn until_permitted(may_found: impl Fn() -> Result<(), FirstStartError>) {
+    let mut reported: Option<Instant> = None;
+    while let Err(reason) = may_found() {
+        if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
+            tracing::warn!("waiting for the ensemble: {reason}");
+            reported = Some(Instant::now());
+        }
+        sleep(CHECK_INTERVAL).await;
     }
 }
 

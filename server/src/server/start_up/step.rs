@@ -6,7 +6,8 @@
 
 use quorate_protocol::Zxid;
 
-use crate::consensus::formation::{Misfit, Plan};
+use crate::cluster::formation::{Misfit, Plan};
+use crate::cluster::rules::ownership::LoneStart;
 
 /// What a start does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +29,7 @@ pub(crate) enum Step {
     GiveWay(WentOn),
     /// Make a new ensemble of the data, once nobody looks for this server.
     GoOnAlone,
-    /// End: the data are of so many servers, and the configuration lists none.
+    /// End: the data are of several servers, and the configuration does not permit running standalone with them.
     Refuse { members: usize },
 }
 
@@ -66,8 +67,8 @@ pub(crate) enum Found {
     /// The Raft library does not run with these data.
     Misfit {
         misfit: Misfit,
-        /// Whether the configuration has a `server.N` line for this server.
-        is_listed: bool,
+        /// What the configuration permits if it names this server alone.
+        lone_start: LoneStart,
     },
     /// The data were moved aside.
     Cleared,
@@ -103,9 +104,9 @@ impl Found {
             } => Step::Run(Plan::Join { is_listed: false }),
             Self::Compared { .. } => Step::Run(Plan::Resume),
             Self::Begun(plan) => Step::Run(plan),
-            Self::Misfit { misfit, is_listed } => match misfit {
+            Self::Misfit { misfit, lone_start } => match misfit {
                 Misfit::OldCopy => Step::SetAside(Outdated::OldCopy),
-                Misfit::NotListed { .. } if is_listed => Step::GoOnAlone,
+                Misfit::NotListed { .. } if lone_start == LoneStart::Fork => Step::GoOnAlone,
                 Misfit::NotListed { members } => Step::Refuse { members },
             },
             Self::Cleared => Step::Open { is_quiet: false },
@@ -142,7 +143,7 @@ mod tests {
             lacks_entries,
             is_joining,
         };
-        let misfit = |misfit, is_listed| Found::Misfit { misfit, is_listed };
+        let misfit = |misfit, lone_start| Found::Misfit { misfit, lone_start };
         let not_listed = Misfit::NotListed { members: 3 };
         for (found, next) in [
             (Found::NoData, Step::Agree),
@@ -165,11 +166,14 @@ mod tests {
             (compared(true, true), Step::SetAside(Outdated::LacksEntries)),
             (Found::ZookeeperWentOn(went_on), Step::GiveWay(went_on)),
             (
-                misfit(Misfit::OldCopy, true),
+                misfit(Misfit::OldCopy, LoneStart::Fork),
                 Step::SetAside(Outdated::OldCopy),
             ),
-            (misfit(not_listed, true), Step::GoOnAlone),
-            (misfit(not_listed, false), Step::Refuse { members: 3 }),
+            (misfit(not_listed, LoneStart::Fork), Step::GoOnAlone),
+            (
+                misfit(not_listed, LoneStart::Refuse),
+                Step::Refuse { members: 3 },
+            ),
             (Found::Cleared, Step::Open { is_quiet: false }),
             // It has just listened.
             (Found::Renewed, Step::Open { is_quiet: true }),

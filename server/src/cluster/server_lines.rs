@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::types::{Membership, PeerNode};
 use crate::config::{Config, Member, Role};
+use crate::consensus::types::{Membership, PeerNode};
 use crate::security::tls::host_of;
 
 /// Hosts that mean the machine itself, and so tell the others nothing.

@@ -8,15 +8,14 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use super::Members;
+use super::Cluster;
+use super::formation::ask_status;
+use super::server_lines::ServerLines;
 use crate::config::Config;
-use crate::consensus::formation::ask_status;
-use crate::consensus::server_lines::ServerLines;
 use crate::consensus::timings::LINES_FILE_INTERVAL;
-use crate::peers::wire::StatusAsked;
 use crate::system::tasks;
 
-impl Members {
+impl Cluster {
     /// Follows the lines in `file` until `stop`.
     pub(crate) async fn follow_file(self: Arc<Self>, file: PathBuf, stop: CancellationToken) {
         let mut said = None;
@@ -58,12 +57,7 @@ impl Members {
         self.peers.book().set_listed(new.addresses());
         // This server will serve nobody until they have joined it, so they have to be there.
         if self.is_another_ensemble_in(&new) {
-            let asked = StatusAsked {
-                server: self.server,
-                cluster: self.cluster,
-                run: 0,
-                zookeeper_zxid: None,
-            };
+            let asked = self.status_request();
             for server in new.voters().into_iter().filter(|id| *id != self.server) {
                 let answered = ask_status(&self.peers, server, asked).await;
                 answered.map_err(|error| error.to_string())?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_protocol::{ErrorCode, Id, request};
 
 use super::change::Requester;
-use super::is_member;
+use super::seats::is_member;
 use crate::config::Member;
 use crate::consensus::types::{Membership, PeerNode};
 use crate::peers::wire;

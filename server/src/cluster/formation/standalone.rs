@@ -15,8 +15,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
 use super::{Answers, NewServer};
+use crate::cluster::server_lines::is_this_machine;
 use crate::config::Member;
-use crate::consensus::server_lines::is_this_machine;
 use crate::consensus::timings::{STANDALONE_INTERVAL, STANDALONE_PATIENCE};
 use crate::system::network::Network;
 

@@ -1,17 +1,13 @@
 //! Plans and texts of memberships.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use quorate_protocol::ErrorCode;
 
 use super::configuration;
 use super::plan::{Plan, ReconfigRequest, plan};
 use crate::config::Member;
-use crate::consensus::raft::Logs;
-use crate::consensus::translate::log_id;
-use crate::consensus::types::{Membership, PeerNode, Returning, Stage, StoredMembership};
-use crate::peers::wire::LogPosition;
+use crate::consensus::types::{Membership, PeerNode, Returning, Stage};
 
 /// A membership with these voters and `N=line` entries.
 fn membership(voters: &[&[u64]], lines: &[(u8, &str)]) -> Membership {
@@ -240,22 +236,4 @@ fn a_server_that_was_alone_comes_along_when_another_joins_it() {
     let plan = plan(&now, &own, &joins).expect("a plan");
     assert_eq!(plan.voters, BTreeSet::from([1, 2]));
     assert_eq!(plan.members[&1], own[&1]);
-}
-
-#[test]
-fn a_server_without_an_entry_on_its_disk_gets_no_vote_however_few_there_are() {
-    let at = |index| log_id(LogPosition { term: 1, index });
-    let mut metrics = openraft::RaftMetrics::new_initial(1);
-    metrics.last_log_index = Some(20);
-    metrics.membership_config = Arc::new(StoredMembership::new(Some(at(12)), three()));
-    for (on_disk, may_it) in [
-        (None, false),
-        (Some(0), false),
-        (Some(11), false),
-        (Some(12), true),
-    ] {
-        metrics.replication = Some(BTreeMap::from([(3, on_disk.map(at))]));
-        let logs = Logs::from(metrics.clone());
-        assert_eq!(logs.may_vote(3), may_it, "{on_disk:?}");
-    }
 }

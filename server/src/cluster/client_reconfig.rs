@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Members;
+use super::Cluster;
 use super::change::Requester;
 use super::plan::{ReconfigError, ReconfigRequest};
 use crate::consensus::timings::{APPLY_PATIENCE, RECONFIG_PATIENCE_MAX, RECONFIG_TIMEOUT_SHARE};
@@ -23,8 +23,8 @@ pub struct PendingReconfig {
 }
 
 impl PendingReconfig {
-    pub(in crate::consensus) async fn run(self, members: &Arc<Members>) {
-        let replica = Arc::clone(&members.replica);
+    pub(crate) async fn run(self, cluster: &Arc<Cluster>) {
+        let replica = Arc::clone(&cluster.replica);
         let session = self.reply.outbox.lock().session();
         let record = Record {
             session: session.map(|session| session.id),
@@ -36,7 +36,7 @@ impl PendingReconfig {
         let earlier = replica.writes_applied(&self.reply);
         let result = match tokio::time::timeout(patience, earlier).await {
             Ok(()) => {
-                members
+                cluster
                     .request_change(self.request, self.requester, patience)
                     .await
             }

@@ -10,7 +10,8 @@ use tokio::time::Instant;
 use super::missed::Missed;
 use super::standalone::StandaloneServers;
 use super::{Answers, NewServer, TWO_ENSEMBLES, describe_server};
-use crate::consensus::server_lines::ServerLines;
+use crate::cluster::rules::voting::{self, Entry};
+use crate::cluster::server_lines::ServerLines;
 use crate::consensus::timings::{MISSING_PATIENCE, PROPOSAL_PATIENCE};
 use crate::peers::wire::{Founding, ServerStatus, Standing};
 
@@ -209,18 +210,16 @@ impl NewServer<'_> {
         }
         let cluster = status.cluster;
         let own = self.identity.filter(|own| own.cluster == cluster);
-        Some(match (status.known, own) {
-            (Some(known), Some(own)) if known == own.incarnation => Verdict::Join { cluster },
-            (Some(incarnation), _) => Verdict::Known {
+        let (is_voter, own) = (
+            status.voters.contains(&self.server),
+            own.map(|own| own.incarnation),
+        );
+        Some(match voting::entry(status.known, is_voter, own) {
+            Entry::Join => Verdict::Join { cluster },
+            Entry::Replace(incarnation) => Verdict::Known {
                 cluster,
                 incarnation,
             },
-            // The server may have voted before its incarnation was in the log.
-            (None, None) if status.voters.contains(&self.server) => Verdict::Known {
-                cluster,
-                incarnation: 0,
-            },
-            (None, _) => Verdict::Join { cluster },
         })
     }
 

@@ -30,8 +30,8 @@ use tokio::time::{Instant, sleep, timeout};
 use self::verdict::{Progress, Verdict};
 use super::peer_admission::PeerAdmission;
 use super::server_lines::ServerLines;
-use super::timings::{FORMATION_PAUSE, REJOIN_PATIENCE, START_REPORT, STATUS_PATIENCE};
-use super::types::Membership;
+use crate::consensus::timings::{FORMATION_PAUSE, REJOIN_PATIENCE, START_REPORT, STATUS_PATIENCE};
+use crate::consensus::types::Membership;
 use crate::peers::wire::{
     Founding, Probe, Rejoin, ServerStatus, Standing, StatusAsked, ZookeeperHistory,
 };
@@ -86,7 +86,7 @@ pub enum FormationError {
     OldData { server: u64, data_dir: String },
     #[error(
         "the data in {data_dir} belongs to an ensemble of {members} servers: list them as server.N \
-         lines, or this server alone if the others are gone for good"
+         lines; only if the others are gone for good, run `quorate recover` to continue with this server alone"
     )]
     NotListed { members: usize, data_dir: String },
     #[error("the ensemble does not take server {server} in again: {reason}")]
@@ -215,12 +215,25 @@ impl NewServer<'_> {
     ///
     /// [`FormationError`].
     pub async fn decide(&self) -> Result<(Identity, Plan), FormationError> {
+        self.decide_unless(|| self.founds_nothing.clone()).await
+    }
+
+    /// As [`NewServer::decide`]. `forbidden` is called in every round, and returns why this server must not take part in a
+    /// bootstrap.
+    pub(crate) async fn decide_unless(
+        &self,
+        forbidden: impl Fn() -> Option<String>,
+    ) -> Result<(Identity, Plan), FormationError> {
         let mut progress = Progress::default();
         let mut said = Said::new();
         loop {
             let answers = self.ask_all().await;
             progress.standalone.update(self, &answers).await;
-            let verdict = progress.next(self, &answers, Instant::now());
+            let round = NewServer {
+                founds_nothing: forbidden(),
+                ..*self
+            };
+            let verdict = progress.next(&round, &answers, Instant::now());
             if let Some(decided) = self.follow(verdict, &answers, &mut said).await? {
                 return Ok(decided);
             }
@@ -339,7 +352,7 @@ impl NewServer<'_> {
 
     /// Asks one server after the other to take this one in again. Returns why none of them does yet: there may be
     /// another ensemble by the next time.
-    pub(super) async fn rejoin(
+    pub(crate) async fn rejoin(
         &self,
         cluster: u64,
         known: u64,
@@ -391,7 +404,7 @@ fn without_numbers(text: &str) -> String {
 }
 
 /// Asks one server for its status, with the older message if it knows only that.
-pub(super) async fn ask_status(
+pub(crate) async fn ask_status(
     peers: &Peers,
     server: u64,
     asked: StatusAsked,
@@ -420,7 +433,7 @@ pub(super) async fn ask_status(
 
 /// Whether any listed server is ahead of `server`, whose data have no other members: see
 /// [`is_ahead`].
-pub(super) async fn knows_others(
+pub(crate) async fn knows_others(
     peers: &Peers,
     lines: &ServerLines,
     server: u64,

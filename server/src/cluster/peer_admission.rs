@@ -82,7 +82,7 @@ pub struct PeerAdmission {
     lines: Vec<String>,
     /// The ensemble that the data belong to; 0 without data.
     cluster: u64,
-    /// Older ensembles that the data come from.
+    /// Older ensembles that these data replace.
     continued: Vec<u64>,
     zookeeper: Option<ZookeeperHistory>,
     identity: RwLock<Option<Identity>>,
@@ -121,7 +121,7 @@ impl PeerAdmission {
     #[must_use]
     pub(crate) fn with_continued(self, continued: Continued) -> Self {
         Self {
-            continued: continued.ids().collect(),
+            continued: continued.fenced().collect(),
             ..self
         }
     }

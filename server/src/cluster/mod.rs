@@ -1,0 +1,230 @@
+//! Cluster membership: bootstrap, rejoin, and the reconciliation of the actual members with the desired ones.
+//!
+//! [`rules`] has the decisions, as pure functions. The other modules gather their inputs and execute their outcomes through
+//! the Raft adapter in [`crate::consensus`], which also re-exports the public modules under their released names.
+
+pub mod change;
+pub mod client_reconfig;
+pub mod formation;
+mod from_server_lines;
+mod lines_file;
+pub mod peer_admission;
+pub mod plan;
+mod reconciler;
+pub(crate) mod record;
+mod rejoin;
+mod rivals;
+pub(crate) mod roster;
+pub(crate) mod rules;
+mod seats;
+pub mod server_lines;
+pub(crate) mod usage;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use self::reconciler::Pending;
+use self::record::MemberRecord;
+use self::rivals::Rivals;
+use self::roster::Roster;
+pub(crate) use self::seats::configuration;
+use self::server_lines::ServerLines;
+use self::usage::Usage;
+use crate::config::Config;
+use crate::consensus::background::Tasks;
+use crate::consensus::quorum_contact::QuorumContact;
+use crate::consensus::raft::Raft;
+use crate::consensus::timings::{LISTED_WITHIN, RETRY};
+use crate::consensus::types::Membership;
+use crate::consensus::zxids::Zxids;
+use crate::consensus::{Author, Parts, applier};
+use crate::peers::Peers;
+use crate::peers::wire::StatusAsked;
+use crate::replica::Replica;
+use crate::system::clock::Clock;
+
+/// The settings that determine the desired members.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberRules {
+    /// `reconfigEnabled`: clients change the members, and the `server.N` lines do not.
+    pub reconfig_enabled: bool,
+    /// The `server.N` lines. Without any, this server is standalone and cannot be joined.
+    pub lines: ServerLines,
+}
+
+impl MemberRules {
+    pub fn of(config: &Config) -> Self {
+        Self {
+            reconfig_enabled: config.reconfig_enabled,
+            lines: ServerLines::new(&config.members),
+        }
+    }
+
+    /// Returns true if clients have changed the members, so that the lines no longer count.
+    pub(crate) fn is_by_reconfig(&self, now: &Membership) -> bool {
+        self.reconfig_enabled && seats::was_reconfigured(now) && !self.lines.is_empty()
+    }
+}
+
+/// A running server's view of the membership, and its part in changing it.
+pub(crate) struct Cluster {
+    raft: Raft,
+    server: u64,
+    /// The ensemble's id.
+    id: u64,
+    peers: Peers,
+    replica: Arc<Replica>,
+    zxids: Arc<Zxids>,
+    clock: Arc<dyn Clock>,
+    contact: Arc<QuorumContact>,
+    author: Author,
+    pub(crate) roster: Arc<Roster>,
+    pub(crate) usage: Arc<Usage>,
+    pub(crate) rivals: Rivals,
+    settled: watch::Receiver<bool>,
+    rules: MemberRules,
+    /// The current `server.N` lines; those in `rules` are from startup.
+    pub(crate) lines: watch::Sender<ServerLines>,
+    /// Whether this server was at the address that the ensemble has for it when it first knew one.
+    began_at_its_address: OnceLock<bool>,
+    /// When this server began to wait for the members to list it, if it is new to them.
+    unlisted_since: Option<Instant>,
+    /// A client's reconfig is in flight.
+    is_reconfiguring: AtomicBool,
+    /// Held while a step of the reconciler is decided and executed.
+    pub(crate) reconciling: tokio::sync::Mutex<()>,
+    pending: Mutex<Option<Pending>>,
+}
+
+impl Cluster {
+    /// Starts the tasks that follow and reconcile the membership.
+    pub(crate) fn start(
+        (raft, contact): (&Raft, &Arc<QuorumContact>),
+        applied: &applier::Shared,
+        author: &Author,
+        settled: watch::Receiver<bool>,
+        parts: &Parts,
+        tasks: &Tasks,
+    ) -> Arc<Self> {
+        let rules = parts.member_rules.clone();
+        let is_unlisted = parts.plan == formation::Plan::Join { is_listed: false };
+        let cluster = Arc::new(Self {
+            raft: raft.clone(),
+            server: parts.server,
+            id: parts.cluster,
+            peers: parts.peers.clone(),
+            replica: Arc::clone(&parts.replica),
+            zxids: Arc::clone(&applied.zxids),
+            clock: Arc::clone(&parts.clock),
+            contact: Arc::clone(contact),
+            author: author.clone(),
+            roster: Arc::clone(&applied.roster),
+            usage: Arc::clone(&applied.usage),
+            rivals: Rivals::default(),
+            settled,
+            lines: watch::Sender::new(rules.lines.clone()),
+            rules,
+            began_at_its_address: OnceLock::new(),
+            unlisted_since: is_unlisted.then(Instant::now),
+            is_reconfiguring: AtomicBool::new(false),
+            reconciling: tokio::sync::Mutex::new(()),
+            pending: Mutex::new(None),
+        });
+        tasks.spawn(Arc::clone(&cluster).follow_membership());
+        tasks.spawn(Arc::clone(&cluster).reconcile());
+        tasks.spawn(Arc::clone(&cluster).watch_rivals());
+        if let Some(record) = parts.member_record.clone() {
+            tasks.spawn(MemberRecord::keep(record, Arc::clone(&cluster)));
+        }
+        cluster
+    }
+
+    /// Makes the peers and their addresses follow the membership in the log. Stops the Raft library's timers while this
+    /// server is standalone.
+    async fn follow_membership(self: Arc<Self>) {
+        let mut changes = self.raft.changes();
+        loop {
+            let now = self.raft.view();
+            let others = now.others();
+            self.roster.forget_all_but(now.members());
+            // A leader without peers sends and receives nothing, but the library would still check
+            // its timers a hundred times a second.
+            let is_alone = now.leads() && others.is_empty();
+            self.raft.runtime_config().tick(!is_alone);
+            // Without a membership there are no peers.
+            if !others.is_empty() {
+                let addresses = self.agreed_addresses(now.members());
+                self.peers.book().set_agreed(addresses);
+                self.peers.set_members(&others);
+            }
+            if !changes.next().await {
+                return;
+            }
+        }
+    }
+
+    /// The members' addresses according to the ensemble. They are needed for members without a
+    /// `server.N` line here: a `reconfig` has added them, or the lines are being changed by a rolling restart.
+    ///
+    /// Empty if this server is not at the address that the ensemble has for it: a copy of the data
+    /// that is started elsewhere must not find the original ensemble.
+    fn agreed_addresses(&self, now: &Membership) -> BTreeMap<u64, String> {
+        if now.nodes().next().is_none() {
+            return BTreeMap::new();
+        }
+        let is_there = || self.lines.borrow().is_at_agreed_address(now, self.server);
+        // Copies of several servers replace the addresses in their data by their own before they
+        // have removed the servers that were not copied. So the first comparison counts.
+        let is_there = match self.rules.reconfig_enabled {
+            true => is_there(),
+            false => *self.began_at_its_address.get_or_init(is_there),
+        };
+        if !is_there {
+            return BTreeMap::new();
+        }
+        let others = now.nodes().filter(|(id, _)| **id != self.server);
+        others
+            .map(|(id, node)| (*id, node.peer_address()))
+            .collect()
+    }
+
+    /// Resolves when this server's log names its data directory. Cancel safe.
+    pub(crate) async fn until_named(&self) {
+        while !self.roster.is_named().await {
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// Returns true if this server is new to its ensemble, and waits until the members list it.
+    pub(crate) fn awaits_listing(&self) -> bool {
+        let waits = |since: Instant| since.elapsed() >= LISTED_WITHIN;
+        self.unlisted_since.is_some_and(waits) && !self.has_members()
+    }
+
+    /// A server without data has no members until a leader connects.
+    pub(crate) fn has_members(&self) -> bool {
+        self.raft.view().members().nodes().next().is_some()
+    }
+
+    /// Returns true if a server is in the membership.
+    pub(crate) fn has(&self, server: u64) -> bool {
+        self.raft.view().members().get_node(&server).is_some()
+    }
+
+    /// This server's request for a peer's status.
+    pub(crate) fn status_request(&self) -> StatusAsked {
+        StatusAsked {
+            server: self.server,
+            cluster: self.id,
+            ..StatusAsked::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

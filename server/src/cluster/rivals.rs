@@ -1,0 +1,142 @@
+//! Encounters with servers of another ensemble: gathers the facts for [`Encounter::outcome`], and acts on it.
+//!
+//! Such a server is refused, with these exceptions:
+//!
+//! - `quorate recover` has made its ensemble from this one's data. This server stops serving.
+//! - No client has written to this ensemble, and the other holds whatever this one began with: two empty companions
+//!   bootstrapped while the server with data was down, a server was standalone by mistake, or two servers both took over
+//!   ZooKeeper's data. This server sets its data aside and joins the other ensemble.
+//! - ZooKeeper had this server's data back and has continued without it. This server restarts and follows the others.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use quorate_protocol::Zxid;
+use quorate_state::State;
+use tokio::sync::{Notify, watch};
+use tokio::time::sleep;
+
+use super::Cluster;
+use super::formation::{ask_status, describe_server};
+use super::rules::ownership::{Encounter, Outcome};
+use crate::consensus::timings::RIVAL_INTERVAL;
+use crate::peers::wire::{History, ServerStatus, Standing, StatusAsked};
+
+/// Servers of other ensembles, and whether one of those replaces this server's.
+#[derive(Debug, Default)]
+pub(crate) struct Rivals {
+    /// Those that have connected.
+    connected: Mutex<BTreeSet<u64>>,
+    new: Notify,
+    superseded: watch::Sender<bool>,
+}
+
+impl Rivals {
+    /// A server has connected with data of another ensemble.
+    pub(crate) fn note(&self, server: u64) {
+        self.connected.lock().insert(server);
+        self.new.notify_one();
+    }
+
+    /// Resolves when this server has to restart because of another ensemble. Cancel safe.
+    pub(crate) async fn superseded(&self) {
+        let mut superseded = self.superseded.subscribe();
+        // The sender is ours.
+        superseded.wait_for(|superseded| *superseded).await.ok();
+    }
+}
+
+impl Cluster {
+    /// Compares this server's data with those of servers of another ensemble that have connected.
+    pub(super) async fn watch_rivals(self: Arc<Self>) {
+        loop {
+            self.rivals.new.notified().await;
+            let rivals = std::mem::take(&mut *self.rivals.connected.lock());
+            for server in rivals.into_iter().filter(|id| self.is_listed(*id)) {
+                let since = Zxid(self.usage.continued.since);
+                let inherited = self
+                    .replica
+                    .inspect(|state| state.last_create_before(since));
+                let asked = StatusAsked {
+                    zookeeper_zxid: inherited.map(|zxid| zxid.0),
+                    ..self.status_request()
+                };
+                let Ok(status) = ask_status(&self.peers, server, asked).await else {
+                    continue;
+                };
+                let other = describe_server(&status);
+                match self.encounter(&status).outcome() {
+                    Outcome::Stop => tracing::warn!(
+                        "no longer serving: this server's ensemble was replaced by `quorate recover` or a restore, and \
+                         {other}"
+                    ),
+                    _ if self.is_outdated_by_zookeeper(&status) => tracing::warn!(
+                        "ZooKeeper has gone on from this server's data, and {other}: restarting to join it"
+                    ),
+                    Outcome::GiveWay => tracing::warn!(
+                        "no client has written to this server's ensemble, and {other}: giving way to it"
+                    ),
+                    Outcome::Refuse => continue,
+                }
+                self.rivals.superseded.send_replace(true);
+                return;
+            }
+            sleep(RIVAL_INTERVAL).await;
+        }
+    }
+
+    /// Returns true if the other server began with later data, which ZooKeeper had left there.
+    fn is_outdated_by_zookeeper(&self, other: &ServerStatus) -> bool {
+        let last = self.replica.last_zxid().0;
+        other.zookeeper.is_some_and(|left| left.last_zxid > last)
+    }
+
+    fn encounter(&self, other: &ServerStatus) -> Encounter {
+        let origin = self.usage.continued;
+        let own = History {
+            unused: true,
+            ..self.history()
+        };
+        let ranks_higher = |theirs| rank(theirs, other.cluster) < rank(own, self.id);
+        Encounter {
+            is_fenced: other.continued.contains(&self.id),
+            is_settled: *self.settled.borrow(),
+            was_written: self.usage.was_written(),
+            is_origin_kept: self.replica.inspect(State::is_unused)
+                || origin.is_fork_of(other.cluster)
+                || (origin.is_of_zookeeper() && other.has_older_znodes == Some(true)),
+            is_outranked: other.standing == Standing::Settled
+                && other.cluster != self.id
+                && other.history.is_some_and(ranks_higher),
+        }
+    }
+}
+
+/// Of two ensembles the one with the lower rank is kept. All servers have to choose the same one.
+fn rank(history: History, cluster: u64) -> impl Ord {
+    (history.unused, Reverse(history.znodes), cluster)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_two_ensembles_exactly_one_gives_way_and_never_the_one_that_was_used() {
+        let history = |unused, znodes| History {
+            unused,
+            znodes,
+            ..History::default()
+        };
+        // The first of each pair is kept.
+        for (kept, other) in [
+            ((history(false, 5), 9), (history(true, 500), 1)),
+            ((history(true, 500), 9), (history(true, 5), 1)),
+            ((history(true, 5), 1), (history(true, 5), 9)),
+        ] {
+            assert!(rank(kept.0, kept.1) < rank(other.0, other.1), "{kept:?}");
+        }
+    }
+}

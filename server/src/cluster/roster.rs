@@ -1,0 +1,297 @@
+//! The roster: which data directory each member is, and the checks that only that directory counts.
+//!
+//! A name is an `Admit` entry in the log, valid until a membership no longer lists the server. A membership takes effect
+//! when it is appended, so the names that go with it must too: they are read from the applied state plus the log's tail.
+//! The checks run once per connection and per vote request, never per entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use quorate_state::{Action, CommandDecoder, State};
+use tokio::sync::Notify;
+
+use super::rules::voting::{self, Credit, Expectation};
+use super::seats;
+use crate::consensus::Parts;
+use crate::consensus::log_store;
+use crate::consensus::timings::ANSWER_PATIENCE;
+use crate::consensus::types::{EntryPayload, Membership};
+use crate::peers::dialer::HostCheck;
+use crate::peers::wire::{Ballot, Kind, VoteAsked, Voted};
+use crate::peers::{PeerIdentity, Peers, Refusal, RefusalCode};
+use crate::storage::log::Log;
+
+/// Bytes of the log's tail to read at a time.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// A member's incarnation, and an index at or after the entry that names it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Name {
+    pub(super) incarnation: u64,
+    pub(super) index: u64,
+}
+
+/// The names and the voters as of some entry.
+#[derive(Clone, Debug, Default)]
+struct Names {
+    named: BTreeMap<u64, Name>,
+    voters: BTreeSet<u64>,
+}
+
+impl Names {
+    fn on_command(&mut self, index: u64, action: &Action) {
+        if let Action::Admit {
+            server,
+            incarnation,
+        } = *action
+        {
+            self.named.insert(server, Name { incarnation, index });
+        }
+    }
+
+    /// The same rule as in [`State::configure`].
+    fn on_membership(&mut self, membership: &Membership) {
+        self.voters = membership.voter_ids().collect();
+        if let Some(configuration) = seats::configuration(membership) {
+            self.named
+                .retain(|id, _| configuration.servers.contains(id));
+        }
+    }
+}
+
+/// What this process has found at its peers' addresses.
+#[derive(Debug, Default)]
+struct Sightings {
+    first: BTreeMap<u64, u64>,
+    newcomers: BTreeMap<u64, u64>,
+}
+
+/// See the module's header.
+#[derive(Debug)]
+pub(crate) struct Roster {
+    server: u64,
+    /// The incarnation of this server's data directory.
+    pub(super) own: u64,
+    log: Arc<Log>,
+    peers: Peers,
+    applied: Mutex<Names>,
+    /// `applied` reflects at least the entries before this index.
+    applied_next: AtomicU64,
+    sightings: Mutex<Sightings>,
+    new_sighting: Notify,
+    /// This directory has joined an existing ensemble, and its log has not named it yet.
+    is_joining: AtomicBool,
+}
+
+/// The log's tail cannot be read now, for instance while a snapshot is installed.
+#[derive(Debug, thiserror::Error)]
+#[error("this server cannot read the end of its log yet")]
+pub(crate) struct Unreadable;
+
+impl Roster {
+    pub(crate) fn new(parts: &Parts) -> Self {
+        let roster = Self {
+            server: parts.server,
+            own: parts.data,
+            log: Arc::clone(parts.log.log()),
+            peers: parts.peers.clone(),
+            applied: Mutex::default(),
+            applied_next: AtomicU64::new(0),
+            sightings: Mutex::default(),
+            new_sighting: Notify::new(),
+            is_joining: AtomicBool::new(parts.is_joining),
+        };
+        let (last, members) = (parts.last_applied, parts.membership.membership());
+        let last = last.map(|last| last.index);
+        parts
+            .replica
+            .inspect(|state| roster.on_snapshot(state, last, members));
+        roster
+    }
+
+    /// The applied state is now a snapshot up to `last`.
+    pub(crate) fn on_snapshot(&self, state: &State, last: Option<u64>, members: &Membership) {
+        let index = last.unwrap_or(0);
+        let name = |server| {
+            let incarnation = state.incarnation_of(server)?;
+            Some((server, Name { incarnation, index }))
+        };
+        *self.applied.lock() = Names {
+            named: seats::all_nodes(members)
+                .into_keys()
+                .filter_map(name)
+                .collect(),
+            voters: members.voter_ids().collect(),
+        };
+        self.forget_all_but(members);
+        self.on_applied(last);
+    }
+
+    pub(crate) fn on_command(&self, index: u64, action: &Action) {
+        if matches!(action, Action::Admit { .. }) {
+            self.applied.lock().on_command(index, action);
+        }
+    }
+
+    pub(crate) fn on_membership(&self, membership: &Membership) {
+        self.applied.lock().on_membership(membership);
+        self.forget_all_but(membership);
+    }
+
+    /// All entries up to `last` were reported.
+    pub(crate) fn on_applied(&self, last: Option<u64>) {
+        let next = last.map_or(0, |last| last + 1);
+        self.applied_next.store(next, Ordering::Release);
+    }
+
+    /// A server that has left may come back with other data.
+    pub(super) fn forget_all_but(&self, members: &Membership) {
+        let is_member = |server: &u64, _: &mut u64| members.get_node(server).is_some();
+        let mut sightings = self.sightings.lock();
+        sightings.first.retain(is_member);
+        sightings.newcomers.retain(is_member);
+    }
+
+    /// The committed name of a server.
+    pub(super) fn name(&self, server: u64) -> Option<Name> {
+        self.applied.lock().named.get(&server).copied()
+    }
+
+    /// The names and voters as of the last entry in the log.
+    async fn at_tail(&self) -> Result<Names, Unreadable> {
+        // In this order: replaying an entry that the names reflect already changes nothing in the end.
+        let mut next = self.applied_next.load(Ordering::Acquire);
+        let mut names = self.applied.lock().clone();
+        let end = self.log.state().last.map_or(0, |last| last.index + 1);
+        let mut decoder = CommandDecoder::default();
+        while next < end {
+            let entries = log_store::read(self.log.find(next, end, PIECE_BYTES)).await;
+            let entries = entries.map_err(|_| Unreadable)?;
+            if entries
+                .first()
+                .is_none_or(|first| first.log_id.index != next)
+            {
+                return Err(Unreadable);
+            }
+            for entry in entries {
+                match entry.payload {
+                    EntryPayload::Normal(proposal) => {
+                        let command = decoder.decode(&proposal.0).map_err(|_| Unreadable)?;
+                        names.on_command(next, &command.action);
+                    }
+                    EntryPayload::Membership(membership) => names.on_membership(&membership),
+                    EntryPayload::Blank => {}
+                }
+                next += 1;
+            }
+        }
+        Ok(names)
+    }
+
+    /// Which directory this server, as a candidate or leader, expects `server` to be.
+    pub(crate) async fn expectation(&self, server: u64) -> Result<Expectation, Unreadable> {
+        let names = self.at_tail().await?;
+        Ok(Expectation {
+            named: names.named.get(&server).map(|name| name.incarnation),
+            first_seen: self.first_seen(server),
+            is_voter: names.voters.contains(&server),
+        })
+    }
+
+    /// Returns true if this directory may grant votes and stand for election. Once true, it stays true.
+    pub(crate) async fn may_vote(&self) -> bool {
+        !self.is_joining() || self.is_named().await
+    }
+
+    /// Returns true if the log names this directory, which ends its joining.
+    pub(super) async fn is_named(&self) -> bool {
+        let named = self.expectation(self.server).await.ok();
+        let may_vote = voting::may_vote(true, named.and_then(|own| own.named), self.own);
+        self.is_joining.fetch_and(!may_vote, Ordering::Relaxed);
+        may_vote
+    }
+
+    pub(super) fn is_joining(&self) -> bool {
+        self.is_joining.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn first_seen(&self, server: u64) -> Option<u64> {
+        self.sightings.lock().first.get(&server).copied()
+    }
+
+    /// Notes the incarnation of a member that has connected. Returns true if it is the first one, or the same.
+    pub(crate) fn note(&self, server: u64, incarnation: u64) -> bool {
+        let mut sightings = self.sightings.lock();
+        *sightings.first.entry(server).or_insert(incarnation) == incarnation
+    }
+
+    pub(super) fn newcomer(&self, server: u64) -> Option<u64> {
+        self.sightings.lock().newcomers.get(&server).copied()
+    }
+
+    /// A new directory is at the address of `server`, and has to replace the old one.
+    pub(crate) fn note_newcomer(&self, server: u64, incarnation: u64) {
+        let earlier = self.sightings.lock().newcomers.insert(server, incarnation);
+        if earlier != Some(incarnation) {
+            self.new_sighting.notify_one();
+        }
+    }
+
+    /// Resolves when a newcomer is noted. Cancel safe.
+    pub(super) async fn sighted(&self) {
+        self.new_sighting.notified().await;
+    }
+
+    /// Asks a directory whether it may vote, by a pre-vote that cannot be granted. An ineligible one withholds its log
+    /// position.
+    async fn is_eligible(&self, host: PeerIdentity) -> Result<bool, Refusal> {
+        let probe = VoteAsked {
+            candidate: Ballot {
+                term: 0,
+                server: self.server,
+                won: false,
+            },
+            last: None,
+            transfer: false,
+        };
+        let to = (host.server, Some(host.incarnation));
+        let answer = self
+            .peers
+            .request_of(to, Kind::PreVote, &probe, Kind::Voted, ANSWER_PATIENCE);
+        let answer: Voted = answer.await.map_err(not_yet)?;
+        Ok(answer.last.is_some())
+    }
+
+    async fn check_host(&self, host: PeerIdentity) -> Result<(), Refusal> {
+        let (server, found) = (host.server, host.incarnation);
+        self.note(server, found);
+        let expectation = self.expectation(server).await.map_err(not_yet)?;
+        let reason = match expectation.credit(found) {
+            Credit::Counts => return Ok(()),
+            Credit::CountsIfEligible if self.is_eligible(host).await? => return Ok(()),
+            Credit::CountsIfEligible | Credit::Newcomer => {
+                self.note_newcomer(server, found);
+                format!("server {server} has a new data directory, and must rejoin as a learner")
+            }
+            Credit::Superseded => format!(
+                "server {server} runs with a data directory that a newer one has replaced: stop it, move all but myid \
+                 out of its dataDir, and start it again"
+            ),
+        };
+        Err(Refusal::new(RefusalCode::ReusedId, reason))
+    }
+}
+
+/// Admits a connection for entries, heartbeats or snapshots only if its responses count.
+impl HostCheck for Roster {
+    fn check(&self, host: PeerIdentity) -> BoxFuture<'_, Result<(), Refusal>> {
+        Box::pin(self.check_host(host))
+    }
+}
+
+fn not_yet(error: impl std::fmt::Display) -> Refusal {
+    Refusal::new(RefusalCode::Starting, error.to_string())
+}
