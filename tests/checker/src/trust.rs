@@ -1,17 +1,18 @@
-//! The page that says how far the proofs have come, made of what they recorded.
+//! Generates the results table of `docs/trust.md` from recorded figures.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use crate::figure::{Figure, Grouped};
 
-/// The aim for a figure.
+/// A row of the results table, and the count that a full test campaign should reach.
 #[derive(Clone, Copy, Debug)]
 pub struct Aim {
-    /// The name of the figure; with a `*` at its end, of all figures that begin so.
+    /// The name of the figure. A trailing `*` matches every figure with that prefix.
     pub name: &'static str,
+    /// The label of the row; it names the unit that is counted.
     pub what: &'static str,
-    /// 0: only that it exists, and that nothing was violated.
+    /// The target count, or 0 if there is none. [`shortfalls`] reports it; the page does not.
     pub count: f64,
 }
 
@@ -19,110 +20,150 @@ const fn at_least(name: &'static str, count: f64, what: &'static str) -> Aim {
     Aim { name, what, count }
 }
 
-/// In the order of the page.
+/// The known figures, in the order of the page.
 pub const AIMS: &[Aim] = &[
+    at_least("sim-hours", 1_000.0, "Simulated cluster-hours under faults"),
     at_least(
-        "sim-hours",
-        1_000.0,
-        "simulated hours of ensembles under faults",
+        "sim-seeds",
+        20_000.0,
+        "Simulation runs, each with a different seed",
     ),
-    at_least("sim-seeds", 20_000.0, "simulations, each of its own seed"),
-    at_least("sim-twice", 200.0, "seeds run twice with equal traces"),
+    at_least("sim-twice", 200.0, "Seeds run twice with identical traces"),
     at_least(
         "operators",
         10_000.0,
-        "simulated lives of ensembles with operators among the faults",
-    ),
-    at_least(
-        "canaries",
-        24.0,
-        "defects planted and all caught, each in less than 10 minutes",
+        "Simulation runs that combine faults with operator actions",
     ),
     at_least(
         "operations",
         10_000_000.0,
-        "operations checked for linearizability",
+        "Operations checked for linearizability",
     ),
     at_least(
         "watch-deliveries",
         1_000_000.0,
-        "watch events compared with the log",
+        "Watch events checked against the log",
     ),
     at_least(
         "sessions",
         100_000.0,
-        "sessions checked for early and late ends",
+        "Sessions checked for early or late expiry",
     ),
+    at_least("digests", 0.0, "State digests compared between replicas"),
+    at_least("grants", 0.0, "Lock grants checked"),
+    at_least(
+        "etcd-answers",
+        0.0,
+        "etcd responses checked against a reference model",
+    ),
+    at_least(
+        "etcd-events",
+        0.0,
+        "etcd watch events checked against a reference model",
+    ),
+    at_least("canaries", 24.0, "Injected bugs (mutations) detected"),
     at_least(
         "porcupine",
         102.0,
-        "verdicts equal to Porcupine's on the histories it ships as tests",
+        "Porcupine test histories on which the checker gives the same verdict",
     ),
     at_least(
         "storage-crash-points",
         100_000.0,
-        "disks that a power cut may leave, at every write, sync, rename and unlink of 2,000 operations",
+        "Disk states after a simulated power loss",
     ),
     at_least(
         "storage-bit-flips",
         0.0,
-        "every single bit of a sample data directory flipped",
+        "Single-bit flips in a sample data directory",
     ),
-    at_least("fault-runs", 100.0, "runs of real processes under faults"),
     at_least(
-        "strain-idle",
-        10_000.0,
-        "connections accepted in less than 2 s, with p99 of others within twice",
+        "fault-runs",
+        100.0,
+        "Fault-injection runs with real server processes",
     ),
+    at_least("hostile-cases", 0.0, "Hostile client scenarios"),
+    at_least("strain-idle", 10_000.0, "Idle sessions opened in one burst"),
     at_least(
         "strain-ephemerals-closed",
         100_000.0,
-        "ephemerals of one session closed without a pause over 200 ms for others",
+        "Ephemeral znodes deleted by closing one session",
     ),
     at_least(
         "strain-watches",
         1_000_000.0,
-        "watches fired by one change without a pause over 200 ms for others",
+        "Watch events fired by one request",
+    ),
+    at_least(
+        "strain-recursive-watches",
+        0.0,
+        "Recursive watch events fired by one request",
+    ),
+    at_least(
+        "strain-overload",
+        0.0,
+        "Writes in flight on an overloaded server",
     ),
     at_least(
         "fuzz-client-*",
         100_000_000.0,
-        "executions of each fuzz target of the client port",
+        "Minimum executions per fuzz target, client port",
     ),
     at_least(
         "fuzz-*",
         20_000_000.0,
-        "executions of each other fuzz target",
+        "Minimum executions per fuzz target, other inputs",
     ),
 ];
 
-/// Writes the page: the table, then what people wrote below it, as it is.
+const INTRODUCTION: &str = "\
+# Test evidence
+
+This page reports how much testing stands behind the [guarantees](guarantees.md). The results accumulate over many revisions of
+the code; they are not all rerun for each release. Where a row has several seed ranges, the command is that of the latest run.
+
+`just trust` generates the table from [`figures.jsonl`](trust/figures.jsonl), which also has the commit and details of each
+result. The commands append to that file when given `--record FILE`.
+
+| Check | Count | Violations | Seeds | Command |
+| --- | ---: | ---: | --- | --- |
+";
+
+/// Renders the page: a row for each recorded figure, followed by the text of `below`.
 #[must_use]
 pub fn page(figures: &[Figure], below: &str) -> String {
-    let mut page = String::from(
-        "# What was proven, and how\n\n\
-         [Guarantees](guarantees.md) says what is promised. `just trust` makes this table from \
-         [`figures.jsonl`](trust/figures.jsonl), to which each of its commands adds what it found \
-         with `--record`.\n\n\
-         | What | Aim | Reached | Violations | Seeds | Date, commit | Command |\n\
-         | --- | --- | --- | --- | --- | --- | --- |\n",
-    );
+    let mut page = String::from(INTRODUCTION);
     let mut figures = current(figures);
     for aim in AIMS {
-        let is_aimed = |figure: &mut Figure| aim.is_of(&figure.name);
-        let aimed: Vec<Figure> = figures.extract_if(.., is_aimed).collect();
-        match least(&aimed) {
-            Some(figure) => page.push_str(&row(&aim.in_words(&aimed), &figure, aim.count)),
-            None => {
-                let _ = writeln!(page, "| {} | not yet | | | | |", aim.in_words(&aimed));
-            }
+        let group = aim.take_from(&mut figures);
+        if let Some(figure) = least(&group) {
+            page.push_str(&row(&aim.label(group.len()), &figure));
         }
     }
+    // A figure without a label still gets a row, so that its violations are never hidden.
     for figure in &figures {
-        page.push_str(&row(&format!("{} | ", figure.name), figure, 0.0));
+        page.push_str(&row(&format!("{} ({})", figure.name, figure.unit), figure));
     }
     let _ = write!(page, "\n{}\n", below.trim());
     page
+}
+
+/// Returns a message for each figure that is below its target count or has violations.
+#[must_use]
+pub fn shortfalls(figures: &[Figure]) -> Vec<String> {
+    let mut figures = current(figures);
+    let violated = figures.iter().filter(|figure| figure.violations > 0);
+    let mut messages: Vec<String> = violated
+        .map(|figure| format!("{}: {} violations", figure.name, figure.violations))
+        .collect();
+    for aim in AIMS {
+        let count = least(&aim.take_from(&mut figures)).map_or(0.0, |figure| figure.count);
+        if count < aim.count {
+            let (count, target) = (Grouped(count), Grouped(aim.count));
+            messages.push(format!("{}: {count} recorded, target {target}", aim.name));
+        }
+    }
+    messages
 }
 
 /// One figure for each name, in the order in which they were first recorded.
@@ -176,25 +217,17 @@ fn least(figures: &[Figure]) -> Option<Figure> {
     Some(least)
 }
 
-/// A row, its first two cells being there already.
-fn row(words: &str, figure: &Figure, aim: f64) -> String {
-    let verdict = match figure.count < aim || figure.violations > 0 {
-        true => ", not there yet",
-        false => "",
-    };
-    let note = match figure.note.as_str() {
-        "" => String::new(),
-        note => format!(" ({note})"),
-    };
+/// One row of the table.
+fn row(label: &str, figure: &Figure) -> String {
     let cells = [
-        format!("{} {}{note}{verdict}", Grouped(figure.count), figure.unit),
+        label.to_owned(),
+        Grouped(figure.count).to_string(),
         figure.violations.to_string(),
         figure.seeds.clone(),
-        format!("{}, {}", figure.date, figure.commit),
         format!("`{}`", figure.command),
     ];
     let cells = cells.map(|cell| cell.replace('|', "\\|"));
-    format!("| {words} | {} |\n", cells.join(" | "))
+    format!("| {} |\n", cells.join(" | "))
 }
 
 /// The bounds of ranges such as `1..20, 31..40`.
@@ -239,20 +272,19 @@ impl Aim {
         }
     }
 
-    /// The first two cells of a row. An aim of several figures has their names.
-    fn in_words(&self, figures: &[Figure]) -> String {
-        let aim = match self.count == 0.0 {
-            true => "all".to_owned(),
-            false => Grouped(self.count).to_string(),
-        };
-        let names = match self.name.ends_with('*') && !figures.is_empty() {
-            true => {
-                let names: Vec<&str> = figures.iter().map(|figure| &*figure.name).collect();
-                format!(": {}", names.join(", "))
-            }
-            false => String::new(),
-        };
-        format!("{}{names} | {aim}", self.what)
+    /// Removes and returns the figures that belong to this row.
+    fn take_from(&self, figures: &mut Vec<Figure>) -> Vec<Figure> {
+        figures
+            .extract_if(.., |figure| self.is_of(&figure.name))
+            .collect()
+    }
+
+    /// The label of the row. One that combines several figures says how many.
+    fn label(&self, figures: usize) -> String {
+        match figures {
+            0 | 1 => self.what.to_owned(),
+            _ => format!("{} ({figures} targets)", self.what),
+        }
     }
 }
 
@@ -283,8 +315,8 @@ mod tests {
             figure("sim-hours", 100.0, "31..40"),
         ];
         let page = page(&figures, "");
-        let line = line(&page, "simulated hours");
-        assert!(line.contains("| 1,200 things |"), "{line}");
+        let line = line(&page, AIMS[0].what);
+        assert!(line.contains("| 1,200 |"), "{line}");
         assert!(line.contains("| 1..20, 31..40 |"), "{line}");
     }
 
@@ -301,29 +333,39 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_yet_says_so() {
+    fn shortfalls_name_missing_low_and_violated_figures() {
         let mut violated = figure("sim-seeds", 30_000.0, "1..30000");
         violated.violations = 1;
-        let few = figure("strain-watches", 10_000.0, "");
-        let page = page(&[violated, few], "");
-        assert!(line(&page, "of its own seed").contains("not there yet"));
-        assert!(line(&page, "watches fired").contains("not there yet"));
-        assert!(line(&page, "simulated hours").contains("not yet"));
-        let all = self::page(&[figure("strain-watches", 1_000_000.0, "")], "");
-        assert!(!line(&all, "watches fired").contains("not there"));
+        let low = figure("strain-watches", 10_000.0, "");
+        let enough = figure("fault-runs", 100.0, "");
+        let messages = shortfalls(&[violated, low, enough]);
+        let is_named = |name| messages.iter().any(|message| message.starts_with(name));
+        assert!(is_named("sim-seeds:"), "{messages:?}");
+        assert!(is_named("strain-watches:"), "{messages:?}");
+        assert!(is_named("sim-hours:"), "{messages:?}");
+        assert!(!is_named("fault-runs:"), "{messages:?}");
     }
 
     #[test]
-    fn each_figure_is_in_one_row_and_what_people_wrote_stands_at_the_end() {
+    fn a_combined_row_has_the_lowest_count_and_all_violations() {
+        let mut violated = figure("fuzz-log", 9.0, "");
+        violated.violations = 2;
+        let page = page(&[violated, figure("fuzz-command", 7.0, "")], "");
+        assert!(line(&page, "(2 targets)").contains("| 7 | 2 |"), "{page}");
+    }
+
+    #[test]
+    fn each_recorded_figure_has_one_row_and_the_text_below_is_kept() {
         let figures = [
             figure("fuzz-client-frames", 1.0, ""),
             figure("fuzz-log", 2.0, ""),
             figure("unheard-of", 3.0, ""),
         ];
         let page = page(&figures, "\n## Track record\n\nNone.\n");
-        for name in ["fuzz-client-frames", "fuzz-log", "unheard-of"] {
-            assert_eq!(page.matches(name).count(), 1, "{page}");
-        }
+        let rows = page.lines().filter(|line| line.starts_with('|')).skip(2);
+        let counts: Vec<&str> = rows.filter_map(|row| row.split(" | ").nth(1)).collect();
+        assert_eq!(counts, ["1", "2", "3"], "{page}");
+        assert!(page.contains("unheard-of"), "{page}");
         assert!(page.ends_with("\n\n## Track record\n\nNone.\n"), "{page}");
     }
 }

@@ -1,9 +1,11 @@
-//! Writes the table of `docs/trust.md` from `docs/trust/figures.jsonl`, and leaves what people wrote below it.
+//! Regenerates the table in `docs/trust.md` from `docs/trust/figures.jsonl`, and keeps the sections below it.
 //!
-//! `trust [DOCS]`, where DOCS is the folder, `docs` if none is given. The record is cut down to one line for
-//! each figure, unless it has violations: they stand until the same seeds have none.
+//! Usage: `trust [DOCS]`, where DOCS is the documentation directory (default `docs`). Figures that are below their
+//! target or have violations are listed on standard error. If there are no violations, the record is compacted to
+//! one line per figure; a violation stays in the record until the same seeds pass.
 
 use std::error::Error;
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::{env, fs, io};
 
@@ -17,6 +19,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     let text = text_of(&page)?;
     let below = text.find("\n## ").map_or("", |heading| &text[heading..]);
     fs::write(page, trust::page(&figures, below))?;
+    for shortfall in trust::shortfalls(&figures) {
+        writeln!(io::stderr(), "{shortfall}")?;
+    }
     if figures.iter().all(|figure| figure.violations == 0) {
         // Beside it first: the only copy of what took hours is never half there.
         let shorter = docs.join("trust/figures.jsonl.new");
