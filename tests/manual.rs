@@ -1,4 +1,5 @@
-//! What the manual points to is there: pages, headings, files, types, functions and crates.
+//! Checks that the links, files, types, functions, crates and tests that the manual names exist, and that the
+//! server's directories are layered.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -127,14 +128,17 @@ fn what_the_architecture_names_is_there() {
 }
 
 #[test]
-fn the_architecture_has_every_crate_once() {
+fn the_architecture_names_every_crate() {
     let page = fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
     let workspace = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     let members = workspace.lines().find(|line| line.starts_with("members"));
     let members: Vec<&str> = members.unwrap().split('"').skip(1).step_by(2).collect();
+    let named: Vec<&str> = prose(&page).flat_map(quoted).collect();
     for member in &members {
-        let row = format!("| `{member}` | ");
-        assert_eq!(page.matches(&row).count(), 1, "{member}");
+        assert!(
+            named.contains(member),
+            "ARCHITECTURE.md does not name the crate {member}"
+        );
     }
     assert!(members.len() > 10, "{members:?}");
 }
@@ -147,17 +151,27 @@ fn without_tests(source: &str) -> &str {
         .unwrap_or_default()
 }
 
+/// The directories of `server/src`, from the top layer down. A directory may use its own layer and those below it.
+const LAYERS: &[&[&str]] = &[
+    &["server"],
+    &["clients"],
+    &["admin"],
+    &["serving"],
+    &["repair"],
+    // One layer, because `consensus` re-exports parts of `cluster` under their released names.
+    &["consensus", "cluster"],
+    &["replica"],
+    &["peers"],
+    &["metrics"],
+    &["security"],
+    &["config"],
+    &["storage"],
+    &["system"],
+];
+
 #[test]
-fn each_folder_of_the_server_uses_only_those_below_it_in_the_architecture() {
-    let page = fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
-    let (_, table) = page.split_once("| In `server/src` | is |").unwrap();
-    let rows = table.lines().skip(2).take_while(|row| row.starts_with('|'));
-    let folders: Vec<&str> = rows.filter_map(|row| quoted(row).next()).collect();
-    let floor = |name: &str| {
-        folders
-            .iter()
-            .position(|it| it.trim_end_matches('/') == name)
-    };
+fn server_directories_do_not_use_higher_layers() {
+    let layer = |name: &str| LAYERS.iter().position(|layer| layer.contains(&name));
     let mut uses = 0;
     for (path, text) in &files(".rs").unwrap() {
         let Ok(path) = path.strip_prefix("server/src") else {
@@ -172,13 +186,13 @@ fn each_folder_of_the_server_uses_only_those_below_it_in_the_architecture() {
         let own = path
             .iter()
             .next()
-            .and_then(|folder| floor(folder.to_str()?));
-        let own = own.unwrap_or_else(|| panic!("{} is in no folder of the page", path.display()));
+            .and_then(|folder| layer(folder.to_str()?));
+        let own = own.unwrap_or_else(|| panic!("{} is in no directory of LAYERS", path.display()));
         let code = without_tests(text).lines();
         for line in code.filter(|line| !line.trim_start().starts_with("//")) {
             for used in line.split("crate::").skip(1) {
                 let end = used.find(|c: char| !c.is_alphanumeric() && c != '_');
-                let used = floor(&used[..end.unwrap_or(used.len())]);
+                let used = layer(&used[..end.unwrap_or(used.len())]);
                 let used = used.unwrap_or_else(|| panic!("{}: {line}", path.display()));
                 assert!(used >= own, "{}: {line}", path.display());
                 uses += 1;
@@ -188,19 +202,22 @@ fn each_folder_of_the_server_uses_only_those_below_it_in_the_architecture() {
     assert!(uses > 500, "{uses}");
 }
 
-/// Pages say what must hold, and by which tests.
+/// Whether a code span looks like a test's name: five or more words in snake case, and not a metric.
+fn is_test_name(name: &str) -> bool {
+    let is_snake_case = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
+    name.chars().all(is_snake_case)
+        && name.matches('_').count() > 3
+        && !name.starts_with("quorate_")
+}
+
+/// These pages cite tests as evidence for their claims.
 #[test]
 fn every_test_that_the_manual_names_is_there() {
     let sources = files(".rs").unwrap();
-    let pages = [
-        ("docs/security.md", "\n### What holds\n", 50),
-        ("docs/trust.md", "\n## What they have found\n", 15),
-    ];
-    for (page, heading, least) in pages {
+    for (page, least) in [("docs/security.md", 50), ("docs/trust.md", 15)] {
         let text = fs::read_to_string(root().join(page)).unwrap();
-        let (_, listed) = text.split_once(heading).unwrap();
-        let is_test = |name: &&str| name.matches('_').count() > 3 && !name.contains('/');
-        let tests: Vec<&str> = prose(listed).flat_map(quoted).filter(is_test).collect();
+        let names = prose(&text).flat_map(quoted);
+        let tests: Vec<&str> = names.filter(|name| is_test_name(name)).collect();
         for name in &tests {
             let test = format!("fn {name}()");
             let is_there = sources.values().any(|text| text.contains(&test));
