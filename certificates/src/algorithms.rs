@@ -123,7 +123,7 @@ pub(crate) fn name(algorithm: &[u8]) -> String {
         ),
         (
             &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 10],
-            "RSA-PSS with another salt than of the digest's length",
+            "RSA-PSS with a salt length that differs from the digest length",
         ),
         (&[0x2b, 0x65, 0x71], "Ed448"),
     ];

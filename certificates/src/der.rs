@@ -27,7 +27,7 @@ pub mod tag {
 
 /// The bytes are not what belongs in this place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the bytes are damaged, or no certificate")]
+#[error("the data is corrupt or is not a certificate")]
 pub struct Malformed;
 
 /// One element.

@@ -89,7 +89,7 @@ impl Signer for Key {
         let signature: Signature = self
             .0
             .try_sign(message)
-            .map_err(|_| Error::General("a signature by P-521 failed".to_owned()))?;
+            .map_err(|_| Error::General("P-521 signing failed".to_owned()))?;
         Ok(signature.to_der().as_bytes().to_vec())
     }
 

@@ -127,7 +127,7 @@ impl fmt::Display for Refusal {
         }
         self.explain(f)?;
         match self.setting {
-            Some(setting) => write!(f, " (or believe it all the same, by {setting})"),
+            Some(setting) => write!(f, " (or trust it anyway with {setting})"),
             None => Ok(()),
         }
     }
@@ -136,20 +136,20 @@ impl fmt::Display for Refusal {
 impl Refusal {
     fn explain(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.reason {
-            Reason::Malformed => f.write_str("cannot be read: make a new one"),
+            Reason::Malformed => f.write_str("cannot be parsed: issue a new certificate"),
             Reason::UnknownIssuer => write!(
                 f,
-                "is signed by {}, and no trusted certificate vouches for that: put the authority's certificate into \
-                 the trust store, or, if it is there, have the certificate shown together with those between the two",
+                "is signed by {}, which does not chain to a trusted CA: add the CA certificate to the trust \
+                 store or, if it is already there, present the intermediate certificates as well",
                 match &*self.issuer {
-                    "" => "an issuer without a name",
+                    "" => "an unnamed issuer",
                     issuer => issuer,
                 }
             ),
             Reason::OtherIssuer => write!(
                 f,
-                "is not signed by the key of the certificate of {} that is known here: if the authority has a new one, \
-                 add that to the trust store",
+                "has a signature that does not match the known certificate of its issuer, {}: if the CA has a \
+                 new certificate, add it to the trust store",
                 self.issuer
             ),
             Reason::Expired { seconds } => {
@@ -157,17 +157,17 @@ impl Refusal {
             }
             Reason::NotYetValid { seconds } => write!(
                 f,
-                "is valid only in {}: are the clocks right?",
+                "is not valid for another {}: check the clocks on both hosts",
                 duration(*seconds)
             ),
             Reason::WrongHost { host, has } => {
                 match has.is_empty() {
-                    true => write!(f, "is for no host")?,
-                    false => write!(f, "is for {}", has.join(", "))?,
+                    true => write!(f, "is valid for no host name")?,
+                    false => write!(f, "is valid for {}", has.join(", "))?,
                 }
                 write!(
                     f,
-                    ", not for {host}: connect by a name that it has, or make one with {host} among its \
+                    ", not for {host}: connect with a name in the certificate, or reissue it with {host} in its \
                      subjectAltNames"
                 )
             }
@@ -178,44 +178,46 @@ impl Refusal {
                 };
                 write!(
                     f,
-                    "is not for {who}: make one with {usage} in its extendedKeyUsage, or without that extension"
+                    "is not valid for {who}: reissue it with {usage} in its extendedKeyUsage, or without that \
+                     extension"
                 )
             }
             Reason::NoAuthority => f.write_str(
-                "has signed another, and is no authority's: sign by one with CA:TRUE in its basicConstraints, and \
-                 keyCertSign in its keyUsage if it has that",
+                "signed another certificate but is not a CA certificate: sign with a certificate that has \
+                 CA:TRUE in its basicConstraints, and keyCertSign in its keyUsage if that extension is present",
             ),
             Reason::TooFarBelow => f.write_str(
-                "has more authorities below it than the pathlen of its basicConstraints allows: sign by one above",
+                "has more intermediate CAs below it than the pathlen in its basicConstraints allows: sign with a \
+                 CA higher in the chain",
             ),
             Reason::OutsideOfConstraints { authority } => write!(
                 f,
-                "has a name that {authority} may not vouch for by its nameConstraints: make one with other names, or \
-                 have another authority sign it"
+                "has a name that the nameConstraints of {authority} do not permit: reissue it with permitted \
+                 names, or use another CA"
             ),
             Reason::NoPolicy => f.write_str(
-                "has none of the certificatePolicies that an authority above it demands: make one that has",
+                "has none of the certificatePolicies that a CA in its chain requires: reissue it with a required \
+                 policy",
             ),
             Reason::NotUnderstood { extension } => write!(
                 f,
-                "has a critical extension that is not known here ({extension}): make one without it"
+                "has an unsupported critical extension ({extension}): reissue it without that extension"
             ),
             Reason::WeakSignature => f.write_str(
-                "is signed by SHA-1 or by a key of less than 2048 bits, which others can forge: have it signed anew by \
+                "is signed with SHA-1 or with a key shorter than 2048 bits, so it can be forged: reissue it with \
                  SHA-256 and a longer key",
             ),
             Reason::UnsupportedSignature { algorithm } => write!(
                 f,
-                "is signed in a way that is not supported ({algorithm}): have it signed by RSA, ECDSA or Ed25519, and \
-                 SHA-256"
+                "uses an unsupported signature algorithm ({algorithm}): reissue it with RSA, ECDSA or Ed25519, \
+                 and SHA-256"
             ),
             Reason::UnsupportedKey => f.write_str(
-                "has a kind of key that is not supported: RSA of 2048 bits and more, ECDSA on P-256, P-384 and P-521, \
-                 and Ed25519 are",
+                "has an unsupported key type: use RSA (2048 bits or more), ECDSA (P-256, P-384 or P-521) or Ed25519",
             ),
             Reason::AuthorityForOthers { authority } => write!(
                 f,
-                "is signed by {authority}, whose own extendedKeyUsage is for others: have another authority sign it"
+                "is signed by {authority}, whose own extendedKeyUsage excludes this use: use another CA"
             ),
         }
     }
@@ -223,7 +225,7 @@ impl Refusal {
 
 /// The number of an algorithm or an extension, for people to look up.
 pub(crate) fn number(identifier: &[u8]) -> String {
-    dotted(identifier).unwrap_or_else(|| "of no known name".to_owned())
+    dotted(identifier).unwrap_or_else(|| "unknown OID".to_owned())
 }
 
 /// As people count.

@@ -95,7 +95,7 @@ fn what_others_can_forge_or_an_authority_forbids_is_believed_only_if_asked_for()
             refused.push((words[0], refusal.to_string()));
         }
     }
-    let weak = "is signed by SHA-1 or by a key of less than 2048 bits";
+    let weak = "SHA-1 or with a key shorter than 2048 bits";
     let expected = [
         ("rsa-sha1", weak),
         ("by-short-root", weak),
@@ -104,17 +104,17 @@ fn what_others_can_forge_or_an_authority_forbids_is_believed_only_if_asked_for()
         ("secp521r1-sha1", weak),
         (
             "by-for-clients-only+for-clients-only",
-            "whose own extendedKeyUsage is for others",
+            "whose own extendedKeyUsage",
         ),
         ("by-middle-sha1+middle-sha1", weak),
-        ("by-domain-root", "may not vouch for by its nameConstraints"),
+        ("by-domain-root", "nameConstraints"),
     ];
     let names =
         |all: &[(&'static str, String)]| all.iter().map(|(name, _)| *name).collect::<Vec<_>>();
     assert_eq!(names(&refused), expected.map(|(name, _)| name));
     for ((name, said), (_, reason)) in refused.iter().zip(expected) {
         assert!(said.contains(reason), "{name}: {said}");
-        let way_out = "(or believe it all the same, by a setting)";
+        let way_out = "a setting)";
         assert!(said.ends_with(way_out), "{name}: {said}");
     }
 }
@@ -132,8 +132,8 @@ fn a_refusal_names_the_certificate_and_says_what_to_do() {
         (
             "plain",
             "namesake",
-            "the certificate of CN=plain,O=Example is not signed by the key",
-            "add that",
+            "the certificate of CN=plain,O=Example has a signature that does not match",
+            "trust store",
         ),
         (
             "expired",
@@ -144,31 +144,31 @@ fn a_refusal_names_the_certificate_and_says_what_to_do() {
         (
             "for-clients",
             "root",
-            "the certificate of CN=for-clients,O=Example is not for servers",
+            "the certificate of CN=for-clients,O=Example is not valid for servers",
             "serverAuth",
         ),
         (
             "unknown-critical",
             "root",
-            "the certificate of CN=unknown-critical,O=Example has a critical",
+            "the certificate of CN=unknown-critical,O=Example has an unsupported critical",
             "1.2.3.4.5",
         ),
         (
             "rsa-md5",
             "rsa-root-md5",
-            "the certificate of CN=rsa-md5,O=Example is signed in a way",
+            "the certificate of CN=rsa-md5,O=Example uses an unsupported signature",
             "RSA with MD5",
         ),
         (
             "key-448",
             "root",
-            "the certificate of CN=key-448,O=Example has a kind of key",
-            "RSA of 2048 bits",
+            "the certificate of CN=key-448,O=Example has an unsupported key type",
+            "2048 bits",
         ),
         (
             "by-plain+plain",
             "root",
-            "the certificate of CN=plain,O=Example has signed another",
+            "the certificate of CN=plain,O=Example signed another",
             "CA:TRUE",
         ),
         (

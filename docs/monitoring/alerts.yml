@@ -1,5 +1,5 @@
-# Alerts for Prometheus. They read the names that Apache ZooKeeper has as well, so they fit both, but for those
-# that ask for quorate_*. The scrape job is called "zookeeper".
+# Prometheus alerting rules. They use ZooKeeper's metric names and also work with Apache ZooKeeper, except for
+# the rules that query quorate_*. The scrape job must be named "zookeeper".
 groups:
   - name: zookeeper
     rules:
@@ -9,8 +9,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: "Look at its log. With one server of three down, losing another stops all writes."
+          summary: "{{ $labels.instance }} is down"
+          description: "Prometheus cannot scrape this server. Check its log. With one of three servers down, losing another stops all writes."
 
       - alert: ZookeeperNoLeader
         # A leader adds 1, every other server 0.
@@ -19,8 +19,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "the ensemble has no leader: nothing can be written"
-          description: "A majority has to be up and connected. The servers' logs say what each of them waits for."
+          summary: "The ensemble has no leader and cannot accept writes"
+          description: "A majority of the voting servers must be up and connected. Each server's log shows what it is waiting for."
 
       - alert: ZookeeperSeveralLeaders
         expr: sum by (job) (clamp_max(leader_uptime{job="zookeeper"}, 1) or 0 * quorum_size{job="zookeeper"}) > 1
@@ -28,8 +28,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} servers lead"
-          description: "They are several ensembles: compare the server.N lines, and the job's targets."
+          summary: "{{ $value }} servers report being the leader"
+          description: "The scraped servers form more than one ensemble. Compare their server.N lines and check the job's targets."
 
       - alert: ZookeeperFollowerBehind
         expr: synced_followers{job="zookeeper"} - quorum_size{job="zookeeper"} < -1
@@ -37,16 +37,16 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} leads, and not all others follow"
-          description: "A server is down, cut off, or has not caught up: the others still serve, with less to lose."
+          summary: "{{ $labels.instance }} is the leader, but not all followers are in sync"
+          description: "A server is down, partitioned or lagging. The ensemble still serves but tolerates fewer failures. Run quorate health to find the server."
 
       - alert: ZookeeperElections
         expr: increase(election_time_count{job="zookeeper"}[15m]) > 3
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has had {{ $value | humanize }} elections within 15 minutes"
-          description: "A disk or a network that stalls, or processors that are taken away, cost leaders their place."
+          summary: "{{ $labels.instance }} has seen {{ $value | humanize }} leader elections in 15 minutes"
+          description: "Check for disk stalls, network stalls and CPU starvation, which make a leader lose its leadership."
 
       - alert: ZookeeperSlowDisk
         expr: rate(fsynctime_sum{job="zookeeper"}[5m]) / rate(fsynctime_count{job="zookeeper"}[5m]) > 100
@@ -54,8 +54,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: a sync takes {{ $value | humanize }} ms"
-          description: "Every write waits for it. Give the log (dataLogDir) a disk of its own."
+          summary: "{{ $labels.instance }}: mean fsync latency is {{ $value | humanize }} ms"
+          description: "Every write waits for an fsync. Put the log (dataLogDir) on a dedicated disk."
 
       - alert: ZookeeperSlowWrites
         expr: rate(updatelatency_sum{job="zookeeper"}[5m]) / rate(updatelatency_count{job="zookeeper"}[5m]) > 500
@@ -63,8 +63,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: a write takes {{ $value | humanize }} ms"
-          description: "quorate_write_seconds tells in which stage the time goes."
+          summary: "{{ $labels.instance }}: mean write latency is {{ $value | humanize }} ms"
+          description: "Check quorate_write_seconds to see which stage is slow."
 
       - alert: ZookeeperDescriptors
         expr: open_file_descriptor_count{job="zookeeper"} / max_file_descriptor_count{job="zookeeper"} > 0.85
@@ -73,7 +73,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
-          description: "Raise LimitNOFILE, or find the client that opens so many connections."
+          description: "Raise LimitNOFILE, or find the client that is opening too many connections."
 
       - alert: ZookeeperConnectionsRejected
         expr: increase(connection_rejected{job="zookeeper"}[5m]) > 0
@@ -81,16 +81,16 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} refuses connections"
-          description: "There are more than maxClientCnxns from one address, or than maxCnxns in all."
+          summary: "{{ $labels.instance }} is rejecting connections"
+          description: "A connection limit was reached: maxClientCnxns (per address) or maxCnxns (in total). Raise it, or find the client that is leaking connections."
 
       - alert: ZookeeperStatesDiffer
         expr: increase(digest_mismatches_count{job="zookeeper"}[1h]) > 0
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has another state than the majority"
-          description: "Keep a copy of its dataDir, and start it with an empty one."
+          summary: "{{ $labels.instance }} has diverged from the majority's state"
+          description: "Its state digest differs from the majority's. Keep a copy of its dataDir, then restart it with an empty dataDir."
 
   - name: quorate
     rules:
@@ -100,16 +100,16 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} runs and serves nobody"
-          description: "It hears no majority, or waits for one, or its disk is full. Its log, and srvr, say why."
+          summary: "{{ $labels.instance }} is running but not serving clients"
+          description: "The server has lost its quorum, is waiting for one, or has a full disk. Its log and the srvr command give the reason."
 
       - alert: QuorateDiskFull
         expr: quorate_disk_full{job="zookeeper"} > 0
         labels:
           severity: critical
         annotations:
-          summary: "the disk of {{ $labels.instance }} is full: it takes no writes"
-          description: "Free some space, or enlarge it: the server goes on by itself. Its clients are with the others, if those have room."
+          summary: "The disk of {{ $labels.instance }} is full and the server is rejecting writes"
+          description: "Free some space or enlarge the disk; the server resumes automatically. Meanwhile its clients use other servers that have free space."
 
       - alert: QuorateDiskFillsUp
         expr: predict_linear(quorate_disk_free_bytes{job="zookeeper"}[6h], 86400) < 0
@@ -117,8 +117,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "the disk of {{ $labels.instance }} will be full within a day"
-          description: "It has gone on like this for hours. Free some space, or enlarge it."
+          summary: "The disk of {{ $labels.instance }} will be full within a day"
+          description: "This forecast is based on the last 6 hours. Free some space or enlarge the disk."
 
       - alert: QuorateSnapshotsFail
         expr: increase(snapshot_error_count{job="zookeeper"}[1h]) > 0
@@ -126,7 +126,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} cannot write snapshots"
-          description: "Most likely its disk is full; the log grows until there is room."
+          description: "The disk is probably full. Free some space: the log keeps growing until a snapshot succeeds."
 
       - alert: QuorateSessionsNearExpiry
         expr: rate(quorate_sessions_near_expiry_total{job="zookeeper"}[5m]) > 0.1
@@ -134,21 +134,21 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "clients of {{ $labels.instance }} nearly lose their sessions"
-          description: "They pause for longer than two thirds of their timeout: look at their garbage collection, or give them more."
+          summary: "Sessions on {{ $labels.instance }} are close to expiring"
+          description: "Clients are silent for more than two thirds of their session timeout. Check them for garbage collection pauses, or raise the timeout."
 
       - alert: QuorateCertificateExpires
         expr: time() - quorate_certificate_renewal_due_seconds{job="zookeeper"} > 0
         labels:
           severity: warning
         annotations:
-          summary: "a certificate of {{ $labels.instance }} should have been renewed {{ $value | humanizeDuration }} ago"
-          description: "A quarter of its life is left, or three weeks. Put a new one into its place: it is taken into use without a restart."
+          summary: "A certificate of {{ $labels.instance }} was due for renewal {{ $value | humanizeDuration }} ago"
+          description: "Less than a quarter of its lifetime remains, and less than three weeks. Replace the certificate file; the server reloads it without a restart."
 
       - alert: QuorateSequenceNumbers
         expr: quorate_sequence_numbers_left{job="zookeeper"} < 200000000
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.directory }} runs out of sequence numbers"
-          description: "{{ $value | humanize }} are left. Recipes fail behind the last one: let the directory be created anew."
+          summary: "{{ $labels.directory }} is running out of sequence numbers"
+          description: "{{ $value | humanize }} sequence numbers are left. Recipes fail once they run out. Delete and recreate the directory to reset its counter."

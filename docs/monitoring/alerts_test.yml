@@ -49,15 +49,15 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: zookeeper }
             exp_annotations:
-              summary: "the ensemble has no leader: nothing can be written"
-              description: "A majority has to be up and connected. The servers' logs say what each of them waits for."
+              summary: "The ensemble has no leader and cannot accept writes"
+              description: "A majority of the voting servers must be up and connected. Each server's log shows what it is waiting for."
       - eval_time: 5m
         alertname: QuorateNotServing
         exp_alerts:
           - exp_labels: { severity: critical, job: zookeeper, instance: b }
             exp_annotations:
-              summary: "b runs and serves nobody"
-              description: "It hears no majority, or waits for one, or its disk is full. Its log, and srvr, say why."
+              summary: "b is running but not serving clients"
+              description: "The server has lost its quorum, is waiting for one, or has a full disk. Its log and the srvr command give the reason."
 
   - name: a full disk is noticed, and one that fills up a day before
     interval: 10m
@@ -75,15 +75,15 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: zookeeper, instance: a }
             exp_annotations:
-              summary: "the disk of a is full: it takes no writes"
-              description: "Free some space, or enlarge it: the server goes on by itself. Its clients are with the others, if those have room."
+              summary: "The disk of a is full and the server is rejecting writes"
+              description: "Free some space or enlarge the disk; the server resumes automatically. Meanwhile its clients use other servers that have free space."
       - eval_time: 10h
         alertname: QuorateDiskFillsUp
         exp_alerts:
           - exp_labels: { severity: warning, job: zookeeper, instance: b }
             exp_annotations:
-              summary: "the disk of b will be full within a day"
-              description: "It has gone on like this for hours. Free some space, or enlarge it."
+              summary: "The disk of b will be full within a day"
+              description: "This forecast is based on the last 6 hours. Free some space or enlarge the disk."
 
   - name: two leaders and a server that does not follow are noticed
     interval: 1m
@@ -102,15 +102,15 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: zookeeper }
             exp_annotations:
-              summary: "2 servers lead"
-              description: "They are several ensembles: compare the server.N lines, and the job's targets."
+              summary: "2 servers report being the leader"
+              description: "The scraped servers form more than one ensemble. Compare their server.N lines and check the job's targets."
       - eval_time: 6m
         alertname: ZookeeperFollowerBehind
         exp_alerts:
           - exp_labels: { severity: warning, job: zookeeper, instance: a }
             exp_annotations:
-              summary: "a leads, and not all others follow"
-              description: "A server is down, cut off, or has not caught up: the others still serve, with less to lose."
+              summary: "a is the leader, but not all followers are in sync"
+              description: "A server is down, partitioned or lagging. The ensemble still serves but tolerates fewer failures. Run quorate health to find the server."
 
   - name: a certificate is renewed in time
     interval: 1m
@@ -129,8 +129,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: zookeeper, instance: a }
             exp_annotations:
-              summary: "a certificate of a should have been renewed 1h 0m 0s ago"
-              description: "A quarter of its life is left, or three weeks. Put a new one into its place: it is taken into use without a restart."
+              summary: "A certificate of a was due for renewal 1h 0m 0s ago"
+              description: "Less than a quarter of its lifetime remains, and less than three weeks. Replace the certificate file; the server reloads it without a restart."
 
   - name: a slow disk and a state that differs are noticed
     interval: 1m
@@ -147,12 +147,12 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: zookeeper, instance: a }
             exp_annotations:
-              summary: "a: a sync takes 200 ms"
-              description: "Every write waits for it. Give the log (dataLogDir) a disk of its own."
+              summary: "a: mean fsync latency is 200 ms"
+              description: "Every write waits for an fsync. Put the log (dataLogDir) on a dedicated disk."
       - eval_time: 15m
         alertname: ZookeeperStatesDiffer
         exp_alerts:
           - exp_labels: { severity: critical, job: zookeeper, instance: a }
             exp_annotations:
-              summary: "a has another state than the majority"
-              description: "Keep a copy of its dataDir, and start it with an empty one."
+              summary: "a has diverged from the majority's state"
+              description: "Its state digest differs from the majority's. Keep a copy of its dataDir, then restart it with an empty dataDir."

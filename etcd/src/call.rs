@@ -143,12 +143,12 @@ impl<Q: Message, A: Message> Streams<Q, A> {
     /// Waits while the client does not read.
     pub(crate) async fn send(&mut self, response: &A) -> Result<(), Status> {
         let sent = self.responses.send(self.format.encode(response)).await;
-        sent.map_err(|_| Status::cancelled("the client has gone"))
+        sent.map_err(|_| Status::cancelled("the client disconnected"))
     }
 }
 
 fn no_request() -> Status {
-    Status::invalid_argument("the call has no request")
+    Status::invalid_argument("the call contains no request message")
 }
 
 impl Method {
@@ -173,7 +173,7 @@ impl Method {
                     match requests.next().await {
                         None => answer(call, request).await,
                         Some(_) => Err(Status::invalid_argument(
-                            "the call has more than one request",
+                            "the call contains more than one request message",
                         )),
                     }
                 };

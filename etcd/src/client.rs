@@ -213,6 +213,6 @@ impl<A: Message> Responses<A> {
     pub async fn next(&mut self) -> Result<A, Status> {
         let next = self.0.message().await?;
         Format::Protobuf
-            .decode(next.ok_or_else(|| Status::unavailable("the server has ended the stream"))?)
+            .decode(next.ok_or_else(|| Status::unavailable("the server closed the stream"))?)
     }
 }

@@ -49,7 +49,7 @@ pub(crate) fn failed(error: KvError) -> Status {
             "request timed out, possibly due to previous leader failure",
         ),
         KvError::NotOpen(why) => {
-            Status::unavailable(format!("quorate: etcd's API is not open yet: {why}"))
+            Status::unavailable(format!("quorate: the etcd API is not available yet: {why}"))
         }
         KvError::OutOfService(why) => {
             Status::unavailable(format!("quorate: out of service: {why}"))

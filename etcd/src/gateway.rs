@@ -47,7 +47,9 @@ async fn answered(peer: Arc<Peer>, request: Request<Incoming>) -> Result<Respons
         .find(|method| method.gateway.contains(&name));
     let method = method.ok_or_else(|| services::unimplemented(path))?;
     if head.method != http::Method::POST {
-        return Err(Status::unimplemented(format!("{path} takes a POST")));
+        return Err(Status::unimplemented(format!(
+            "{path} requires the POST method"
+        )));
     }
     let requests = stream::iter(messages(read(body).await?));
     let call = Call::new(peer, Format::Json, &head.headers);
@@ -69,12 +71,14 @@ async fn read(body: Incoming) -> Result<Bytes, Status> {
     match tokio::time::timeout(BODY_PATIENCE, whole).await {
         Ok(Ok(whole)) => Ok(whole.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(Status::resource_exhausted(
-            format!("the request has more than {BODY_BYTES_MAX} bytes"),
+            format!("the request body exceeds {BODY_BYTES_MAX} bytes"),
         )),
         Ok(Err(error)) => Err(Status::invalid_argument(format!(
-            "the request cannot be read: {error}"
+            "cannot read the request body: {error}"
         ))),
-        Err(_) => Err(Status::deadline_exceeded("the request did not end in time")),
+        Err(_) => Err(Status::deadline_exceeded(
+            "timed out reading the request body",
+        )),
     }
 }
 
@@ -87,7 +91,7 @@ fn messages(mut body: Bytes) -> impl Iterator<Item = Result<Bytes, Status>> {
     values.map(|value| match value {
         Ok(value) => Ok(value.to_string().into()),
         Err(error) => Err(Status::invalid_argument(format!(
-            "the request is no JSON: {error}"
+            "the request body is not valid JSON: {error}"
         ))),
     })
 }

@@ -65,7 +65,8 @@ pub(crate) async fn answer(api: &Api, uri: &Uri) -> Response<Body> {
             }
         }
         _ => {
-            let text = "nothing is here: this port has etcd's v3 API by gRPC and below /v3/, /version, /health and /metrics\n";
+            let text = "not found: this port serves the etcd v3 API (gRPC, and JSON under /v3/), /version, /health and \
+                 /metrics\n";
             response(StatusCode::NOT_FOUND, TEXT, text)
         }
     }
@@ -86,6 +87,6 @@ async fn problem(server: &Services, needs_majority: bool, needs_space: bool) -> 
     match tokio::time::timeout(READ_PATIENCE, server.catch_up_kv()).await {
         Ok(Ok(())) => None,
         Ok(Err(error)) => Some(format!("RANGE ERROR:{error}")),
-        Err(_) => Some("RANGE ERROR:no majority answers".to_owned()),
+        Err(_) => Some("RANGE ERROR:no response from a quorum".to_owned()),
     }
 }

@@ -68,7 +68,7 @@ impl EtcdPort {
             let listener = socket::listen(network, config, address);
             let bound = listener.and_then(|listener| Ok((listener.local_addr()?, listener)));
             let (address, listener) = bound.map_err(|error| (address, error))?;
-            tracing::info!(%address, "etcd's clients are answered");
+            tracing::info!(%address, "serving the etcd API");
             Ok(tasks::spawn(serve(listener, address.port(), servers)))
         };
         let task = config.etcd.address.map(listen).transpose()?;
@@ -86,7 +86,7 @@ impl EtcdPort {
         if let Some(task) = self.task
             && task.await.is_err()
         {
-            tracing::warn!("etcd's port did not end by itself");
+            tracing::warn!("the etcd listener did not shut down cleanly");
         }
     }
 }
@@ -125,7 +125,7 @@ async fn accept(listener: &Listener) -> (Stream, SocketAddr) {
     loop {
         match listener.accept().await {
             Ok(accepted) => return accepted,
-            Err(error) => tracing::debug!(%error, "a connection at etcd's port was not accepted"),
+            Err(error) => tracing::debug!(%error, "cannot accept a connection on the etcd port"),
         }
         sleep(LOOK).await;
     }
@@ -165,10 +165,10 @@ async fn admit(listener: &Listener, api: &Arc<Api>, connections: &TaskTracker) {
             match converse(stream, address, api, leave).await {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     if let Some(left_out) = refusals.next() {
-                        tracing::info!(peer = %address, %error, left_out, "a client was refused at etcd's port");
+                        tracing::info!(peer = %address, %error, left_out, "rejected a client on the etcd port");
                     }
                 }
-                Err(error) => tracing::debug!(peer = %address, %error, "a connection at etcd's port has ended"),
+                Err(error) => tracing::debug!(peer = %address, %error, "etcd client connection closed"),
                 Ok(()) => {}
             }
         }));

@@ -100,7 +100,7 @@ impl Tokens {
         };
         let unusable = || {
             let why = format!(
-                "hashedPassword is no hash of bcrypt in base64 with a cost of at most {COST_MAX}"
+                "hashedPassword must be a base64-encoded bcrypt hash with a cost of at most {COST_MAX}"
             );
             errors::etcd(Code::InvalidArgument, why)
         };

@@ -77,24 +77,24 @@ impl State {
             flaws.check(
                 found == Some(session.id()),
                 &place,
-                "its id does not lead to it",
+                "lookup by id does not find this session",
             );
             flaws.check(
                 session.attached_at <= self.last_zxid,
                 &place,
-                "it was attached by a command that is yet to come",
+                "it was attached at a zxid later than the last applied one",
             );
         }
         let count = self.sessions.iter().count();
         flaws.check(
             count == self.sessions.len(),
             "sessions",
-            "some are there twice",
+            "some sessions are duplicated",
         );
         flaws.check(
             sessions == self.sessions.digest(),
             "sessions",
-            "they do not add up to their part of the digest",
+            "the sessions do not match their part of the digest",
         );
         if let Some(flaw) = self.kv().and_then(Store::flaw) {
             flaws.add("key-value store", flaw);
@@ -107,7 +107,7 @@ impl State {
             digest == self.digest(),
             "digest",
             &format!(
-                "it says {:#018x}, and what is there adds up to {digest:#018x}",
+                "the recorded digest is {:#018x}, but the computed digest is {digest:#018x}",
                 self.digest()
             ),
         );

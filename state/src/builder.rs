@@ -50,15 +50,15 @@ pub struct StoredCreate<'a> {
 /// Why a znode cannot be where it is said to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BuildError {
-    #[error("its path is none")]
+    #[error("its path is not valid")]
     BadPath,
-    #[error("it comes before its parent, or has none")]
+    #[error("its parent is missing or appears after it")]
     NoParent,
     #[error("its parent is ephemeral")]
     EphemeralParent,
-    #[error("it comes twice")]
+    #[error("it appears twice")]
     Twice,
-    #[error("it can neither be deleted nor end with a session")]
+    #[error("a system znode cannot be created, deleted or made non-persistent")]
     System,
 }
 

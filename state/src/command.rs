@@ -243,15 +243,15 @@ impl Write {
 pub enum CommandError {
     #[error("the entry is empty")]
     Empty,
-    #[error("the entry ends before its time does")]
+    #[error("the entry ends inside its timestamp")]
     Short,
     #[error(
-        "the entry has format version {0}, this program knows {VERSION_EXTENDED}: run a newer one"
+        "the entry has format version {0}, but this release reads up to {VERSION_EXTENDED}: run a newer release"
     )]
     Version(u8),
-    #[error("the entry does not decode: {0}")]
+    #[error("cannot decode the entry: {0}")]
     Decode(#[from] rmp_serde::decode::Error),
-    #[error("the command does not encode: {0}")]
+    #[error("cannot encode the command: {0}")]
     Encode(#[from] rmp_serde::encode::Error),
 }
 

@@ -7,13 +7,13 @@ use quorate_protocol::ErrorCode;
 pub enum OpError {
     #[error("the znode does not exist")]
     NoNode,
-    #[error("the connection has no permission")]
+    #[error("permission denied")]
     NoAuth,
     #[error("the version is {actual}, not {expected}")]
     BadVersion { expected: i32, actual: i32 },
-    #[error("an ephemeral znode has no children")]
+    #[error("an ephemeral znode cannot have children")]
     NoChildrenForEphemerals,
-    #[error("the znode exists")]
+    #[error("the znode already exists")]
     NodeExists,
     #[error("the znode has {children} children")]
     NotEmpty { children: usize },
@@ -39,10 +39,10 @@ pub enum OpError {
     #[error("an earlier operation failed")]
     NotAttempted,
     /// A multi with create flags that nobody knows: ZooKeeper fails to decode it.
-    #[error("the request does not decode")]
+    #[error("cannot decode the request")]
     Malformed,
     /// Of a list, or of a multiRead, which may ask for the same large data again and again.
-    #[error("the answer would be too large: ask for less at once")]
+    #[error("the response would be too large: request less data")]
     AnswerTooLarge,
 }
 

@@ -58,19 +58,21 @@ pub struct StateView {
 /// Why a snapshot could not be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    #[error("the snapshot could not be read or written: {0}")]
+    #[error("cannot read or write the snapshot: {0}")]
     Io(#[from] std::io::Error),
     #[error(
-        "the snapshot has format version {0}, this program knows {VERSION_INHERITED}: run a newer one"
+        "the snapshot has format version {0}, but this release reads up to {VERSION_INHERITED}: run a newer release"
     )]
     Version(u8),
-    #[error("the snapshot does not encode: {0}")]
+    #[error("cannot encode the snapshot: {0}")]
     Encode(#[from] rmp_serde::encode::Error),
-    #[error("the snapshot does not decode: {0}: use another one")]
+    #[error("cannot decode the snapshot: {0}: use another snapshot")]
     Decode(#[from] rmp_serde::decode::Error),
-    #[error("the snapshot contradicts itself: {0}: use another one")]
+    #[error("the snapshot is inconsistent: {0}: use another snapshot")]
     Contradiction(&'static str),
-    #[error("the snapshot's digest is {computed:#018x}, not {announced:#018x}: use another one")]
+    #[error(
+        "the snapshot's digest is {computed:#018x}, not {announced:#018x}: use another snapshot"
+    )]
     Digest { announced: u64, computed: u64 },
 }
 
@@ -285,7 +287,7 @@ impl State {
             sessions.put(session(&SessionRecord::deserialize(&mut records)?));
         }
         if sessions.len() as u64 != header.sessions {
-            return Err(SnapshotError::Contradiction("a session comes twice"));
+            return Err(SnapshotError::Contradiction("a session appears twice"));
         }
         let mut tree = Loader::default().load(&mut records, header.znodes, &sessions)?;
         for _ in 0..header.quotas {
@@ -298,7 +300,9 @@ impl State {
         };
         let kv = has_kv.then(|| Store::load(&mut records)).transpose()?;
         if records.into_inner().read(&mut [0])? != 0 {
-            return Err(SnapshotError::Contradiction("something follows its end"));
+            return Err(SnapshotError::Contradiction(
+                "unexpected data after the end",
+            ));
         }
         let state = Self {
             last_zxid: header.last_zxid,
@@ -361,7 +365,7 @@ impl Loader {
                 Some(tree) => self.znode(tree, &record, sessions)?,
             }
         }
-        let mut tree = tree.ok_or(SnapshotError::Contradiction("it has no root"))?;
+        let mut tree = tree.ok_or(SnapshotError::Contradiction("the root znode is missing"))?;
         tree.index_all();
         Ok(tree)
     }
@@ -369,7 +373,7 @@ impl Loader {
     fn root(&mut self, record: &ZnodeRecord<'_>) -> Result<DataTree, SnapshotError> {
         if record.depth != 0 || !record.name.is_empty() {
             return Err(SnapshotError::Contradiction(
-                "it does not begin at the root",
+                "the first znode is not the root",
             ));
         }
         let mut tree = DataTree::empty();
@@ -397,7 +401,7 @@ impl Loader {
             ));
         }
         if record.name.is_empty() || record.name.contains('/') {
-            return Err(SnapshotError::Contradiction("a name is none"));
+            return Err(SnapshotError::Contradiction("a znode name is not valid"));
         }
         let kind = kind(record.more.as_ref(), sessions)?;
         let acl = self.acl(tree, record.more.as_ref())?;
@@ -478,10 +482,12 @@ fn kind(more: Option<&More<'_>>, sessions: &Sessions) -> Result<Kind, SnapshotEr
         1 => SessionId::new(more.detail)
             .filter(|owner| sessions.get(*owner).is_some())
             .map(Kind::Ephemeral)
-            .ok_or(SnapshotError::Contradiction("an ephemeral has no session")),
+            .ok_or(SnapshotError::Contradiction(
+                "an ephemeral znode has no session",
+            )),
         2 => Ok(Kind::Container),
         3 => Ok(Kind::Ttl(more.detail)),
-        _ => Err(SnapshotError::Contradiction("a kind of znode is unknown")),
+        _ => Err(SnapshotError::Contradiction("a znode type is unknown")),
     }
 }
 

@@ -56,7 +56,7 @@ fn a_server_whose_disk_fails_while_it_looks_for_the_others_ends() {
     }
     ensemble.spawn(1).unwrap();
     // It has read its disk, and says that it serves nobody.
-    wait_for(&ensemble, 1, "srvr", |said| said.contains("no majority"));
+    wait_for(&ensemble, 1, "srvr", |said| said.contains("no quorum"));
     let _tracer = ensemble.spoil_syncs(1, "error=EIO").unwrap();
     let status = ensemble.wait_exit(1).unwrap();
     assert_eq!(status.code(), Some(EXIT_STORAGE), "{}", ensemble.log(1));

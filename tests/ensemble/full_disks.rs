@@ -25,7 +25,7 @@ const SNAPSHOT: (&str, &str) = ("quorate.snapshotLogBytes", "8388608");
 /// finds that there is no room for that.
 const SAYS_SO: &str = "No space left on device";
 /// What its log says. Its snapshots may need the space earlier than that.
-const LOG_SAYS_SO: &str = "no space for the next log segment";
+const LOG_SAYS_SO: &str = "no disk space for the next log segment";
 /// From the moment the disk of the leader is full until another leads.
 const HAND_OVER_MAX: Duration = Duration::from_secs(5);
 const FILLER: &str = "/filler";
@@ -169,10 +169,7 @@ fn the_clients_of_a_server_with_a_full_disk_are_served_by_the_others() {
     let mut client = resumed.unwrap().expect("the session lives on");
     assert_eq!(client.ask(&delete("/mine", -1)).code(), 0);
     assert!(Connection::open(ensemble.address(full), 20_000).is_err());
-    assert_has(
-        &ensemble.word(full, "srvr").unwrap(),
-        "disk of the log is full",
-    );
+    assert_has(&ensemble.word(full, "srvr").unwrap(), "log disk is full");
 
     disks[&full].free().unwrap();
     until(|| Connection::open(ensemble.address(full), 20_000).map(drop));

@@ -54,7 +54,7 @@ fn probes_are_right_while_an_ensemble_starts_loses_its_majority_and_stops() {
         return;
     };
     ensemble.spawn(1).unwrap();
-    wait_for(&ensemble, 1, false, "it has not started yet");
+    wait_for(&ensemble, 1, false, "the server is starting");
     let leader = ensemble.start().unwrap();
     for id in ensemble.ids() {
         wait_for(&ensemble, id, true, "ok");
@@ -73,7 +73,7 @@ fn probes_are_right_while_an_ensemble_starts_loses_its_majority_and_stops() {
         thread::sleep(Duration::from_millis(20));
     }
     ensemble.kill(others[0]);
-    wait_for(&ensemble, others[1], false, "no leader with a majority");
+    wait_for(&ensemble, others[1], false, "no contact with a leader");
     ensemble.start().unwrap();
     wait_for(&ensemble, others[1], true, "ok");
 

@@ -148,7 +148,7 @@ fn an_import_that_is_begun_again_ends_with_the_keys_revisions_and_leases_of_etcd
     }
     assert_has(
         &ours.call("kv/range", &json!({ "key": base64("large") }))["message"].to_string(),
-        "being imported",
+        "an import is in progress",
     );
     let copied = etcd.put("0/0", "y");
     let mut import = import("second.log");
@@ -178,10 +178,7 @@ fn an_import_that_is_begun_again_ends_with_the_keys_revisions_and_leases_of_etcd
     );
     both.call("lease/revoke", &json!({ "ID": 26 }));
     assert_eq!(ours.get("door/1a"), None);
-    assert_has(
-        &quorate(ours, &words).stderr,
-        "only a store that was never used",
-    );
+    assert_has(&quorate(ours, &words).stderr, "a store that was never used");
 }
 
 #[test]

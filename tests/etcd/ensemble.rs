@@ -28,7 +28,7 @@ fn the_api_opens_when_all_members_have_answered_and_says_so_until_then() {
     });
     let refusal = one.call("kv/put", &json!({ "key": base64("a") }));
     assert_eq!(refusal["code"], 14);
-    assert_has(&refusal["message"].to_string(), "not open yet");
+    assert_has(&refusal["message"].to_string(), "not available yet");
     ensemble.spawn(3).unwrap();
     one.until_healthy();
     assert_eq!(one.put("a", "1"), 2);

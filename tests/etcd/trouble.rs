@@ -188,12 +188,12 @@ fn what_is_too_large_malformed_or_half_said_gets_its_answer_and_changes_nothing(
     for (call, body, code, text) in [
         ("kv/put", &*large, 3, "etcdserver: request is too large"),
         ("kv/put", "", 3, "etcdserver: key is not provided"),
-        ("kv/put", "{\"key\":", 3, "no JSON"),
+        ("kv/put", "{\"key\":", 3, "not valid JSON"),
         (
             "kv/put",
             "{\"key\":\"not base64!\"}",
             3,
-            "key: base64 is expected",
+            "key: expected base64",
         ),
         (
             "kv/range",
@@ -313,7 +313,7 @@ fn with_tls_a_certificate_names_the_user_and_plain_text_gets_nothing() {
     until(|| {
         ensemble
             .log(1)
-            .contains("it does not speak TLS")
+            .contains("not using TLS")
             .then_some(())
             .ok_or("it is not logged")
     });

@@ -158,7 +158,11 @@ fn a_torn_write_is_cut_off_and_loses_nothing() {
             *scene.ensemble.launch(ID) = Launch::default();
             scene.recover();
         }
-        let torn = scene.ensemble.log(ID).matches("cut off a write").count();
+        let torn = scene
+            .ensemble
+            .log(ID)
+            .matches("truncated an incomplete write")
+            .count();
         say(&format!("{torn} of 8 were torn in the log"));
         assert!(torn > 0, "nothing was torn");
     });

@@ -152,7 +152,7 @@ fn a_data_directory_that_is_a_file_is_refused() {
     let mut node = Node::new();
     fs::write(node.data_dir(), b"precious").unwrap();
     let folder = node.data_dir().display().to_string();
-    refuses_data(&mut node, &[&folder, "not a folder"]);
+    refuses_data(&mut node, &[&folder, "not a directory"]);
     assert_eq!(fs::read(node.data_dir()).unwrap(), b"precious");
 }
 
@@ -169,7 +169,7 @@ fn a_data_directory_that_cannot_be_written_is_refused() {
         return skip("it takes root and mount namespaces to make a folder read-only");
     }
     node.launch().wrapper = program;
-    let words = [&*folder, "cannot write", "mounted for reading only"];
+    let words = [&*folder, "cannot write", "mounted read-only"];
     refuses_data(&mut node, &words);
     node.launch().wrapper.clear();
     node.start();

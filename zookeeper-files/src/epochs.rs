@@ -39,7 +39,7 @@ fn read_one(file: &Path) -> Result<Option<i64>, LoadError> {
         None => Err(LoadError::Damaged {
             file: file.to_owned(),
             offset: 0,
-            what: "it holds no number".to_owned(),
+            what: "the file does not contain a number".to_owned(),
         }),
     }
 }

@@ -12,7 +12,7 @@ use crate::input::InputError;
 #[non_exhaustive]
 pub enum LoadError {
     /// The system does not let a file or folder be read.
-    #[error("{} cannot be read: {source}: give this user access to it, or see to its disk", file.display())]
+    #[error("cannot read {}: {source}: give this user access to it, or check the disk", file.display())]
     Io {
         /// The file or folder.
         file: PathBuf,
@@ -35,9 +35,9 @@ pub enum LoadError {
     },
     /// A log goes on behind a damaged record.
     #[error(
-        "{} is damaged at byte {offset}, and whole transactions follow at byte {next}: copy ZooKeeper's data \
-         from another server of the ensemble, or from a backup; or give up what follows: \
-         truncate --size={offset} {}",
+        "{} is damaged at byte {offset}, and complete transactions follow at byte {next}: copy ZooKeeper's data \
+         from another server of the ensemble, or from a backup; or discard the later transactions: truncate \
+         --size={offset} {}",
         file.display(), file.display()
     )]
     DamagedWithin {
@@ -50,7 +50,7 @@ pub enum LoadError {
     },
     /// A file holds something that no known version writes.
     #[error(
-        "{} has {what} at byte {offset}, which ZooKeeper 3.4 to 3.9 does not write: run a newer Quorate, or \
+        "{} contains {what} at byte {offset}, which ZooKeeper 3.4 to 3.9 does not write: run a newer Quorate, or \
          take a snapshot with ZooKeeper 3.9",
         file.display()
     )]
@@ -64,7 +64,7 @@ pub enum LoadError {
     },
     /// Transactions are missing between two files.
     #[error(
-        "transactions are missing: {} begins with {next}, and what comes before it ends with {last}: put the \
+        "transactions are missing: {} begins with {next}, but the preceding data ends with {last}: put the \
          missing files back, or copy ZooKeeper's data from another server of the ensemble",
         file.display()
     )]
@@ -78,8 +78,8 @@ pub enum LoadError {
     },
     /// There are logs, and no snapshot to begin with.
     #[error(
-        "{} holds no snapshot, and {} does not begin with the first transaction: put the snapshots back; if \
-         there never was one, start ZooKeeper once with -Dzookeeper.snapshot.trust.empty=true, which writes one",
+        "{} contains no snapshot, and {} does not begin with the first transaction: put the snapshots back; if \
+         there never was one, start ZooKeeper once with -Dzookeeper.snapshot.trust.empty=true to write one",
         folder.display(), log.display()
     )]
     NoSnapshot {
@@ -91,8 +91,8 @@ pub enum LoadError {
     /// A snapshot is not whole, and the logs do not have all that it had. A server that was far behind its
     /// leader gets a snapshot, and not the transactions.
     #[error(
-        "{} is damaged at byte {offset} ({what}), and the logs do not have what it had after {last}: copy \
-         ZooKeeper's data from another server of the ensemble, or from a backup",
+        "{} is damaged at byte {offset} ({what}), and the transaction logs do not cover its changes after \
+         {last}: copy ZooKeeper's data from another server of the ensemble, or from a backup",
         file.display()
     )]
     SnapshotLost {
@@ -107,9 +107,9 @@ pub enum LoadError {
     },
     /// The snapshot was written while transactions came in, and the logs do not have them all.
     #[error(
-        "{} holds parts of transactions up to {newest}, and the logs end with {last}: put the logs beside it, or \
-         copy ZooKeeper's data from another server; or start and stop ZooKeeper on it once, which makes do \
-         with the parts",
+        "{} is a fuzzy snapshot with parts of transactions up to {newest}, but the transaction logs end with \
+         {last}: put the missing logs back, or copy ZooKeeper's data from another server; or start and stop \
+         ZooKeeper on it once, which accepts the partial transactions",
         file.display()
     )]
     LogsTooShort {
@@ -123,8 +123,8 @@ pub enum LoadError {
     /// With `dataLogDir` set, snapshots belong into one folder and logs into the other. ZooKeeper does
     /// not start either.
     #[error(
-        "{} is in the wrong folder: snapshots belong into dataDir, logs into dataLogDir: see to it that \
-         both are set as they were for ZooKeeper, and move away what is left from before",
+        "{} is in the wrong directory: snapshots belong in dataDir and transaction logs in dataLogDir: set both \
+         as they were for ZooKeeper, and move leftover files away",
         file.display()
     )]
     Misplaced {

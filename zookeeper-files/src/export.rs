@@ -49,7 +49,7 @@ pub struct Exported {
 #[non_exhaustive]
 pub enum ExportError {
     /// The system refuses.
-    #[error("{} cannot be written: {source}: give this user access to it, or make room", file.display())]
+    #[error("cannot write {}: {source}: give this user access to it, or free some disk space", file.display())]
     Io {
         /// The file or folder.
         file: PathBuf,
@@ -57,13 +57,13 @@ pub enum ExportError {
         source: io::Error,
     },
     /// Whatever is there is not touched.
-    #[error("{} is not empty: name another folder", folder.display())]
+    #[error("{} is not empty: specify another directory", folder.display())]
     NotEmpty {
         /// The folder.
         folder: PathBuf,
     },
     /// A path or data longer than ZooKeeper's format can say.
-    #[error("{path} does not fit into ZooKeeper's format: {error}")]
+    #[error("{path} cannot be represented in ZooKeeper's format: {error}")]
     TooLong {
         /// The znode.
         path: String,

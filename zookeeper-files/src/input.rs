@@ -30,7 +30,7 @@ pub(crate) struct Input<R> {
 pub(crate) enum InputError {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("it ends early")]
+    #[error("unexpected end of file")]
     Short,
     #[error("{0}")]
     Jute(jute::Error),

@@ -129,7 +129,7 @@ pub fn load(folders: &Folders, progress: &dyn Fn(u64, u64)) -> Result<Option<Res
                 return Err(LoadError::Damaged {
                     file: snapshot.path.clone(),
                     offset: 0,
-                    what: format!("znodes have the ACL number {number}, which is not there"),
+                    what: format!("znodes refer to ACL number {number}, which does not exist"),
                 });
             }
         }

@@ -59,7 +59,7 @@ impl<'a> Log<'a> {
             return Err(LoadError::Damaged {
                 file: path,
                 offset: 0,
-                what: "it does not begin like a transaction log".to_owned(),
+                what: "invalid transaction log header".to_owned(),
             });
         }
         if header.version != VERSION {

@@ -160,13 +160,13 @@ pub(crate) enum Change<'a> {
 /// Why the bytes of a transaction say nothing.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TxnError {
-    #[error("a transaction does not decode: {0}")]
+    #[error("cannot decode a transaction: {0}")]
     Jute(#[from] jute::Error),
     #[error("a transaction of session 0")]
     NoSession,
     #[error("a transaction of type {0}")]
     Kind(i32),
-    #[error("a transaction of type {kind} with {left} more bytes")]
+    #[error("a transaction of type {kind} with {left} trailing bytes")]
     Longer { kind: i32, left: usize },
 }
 

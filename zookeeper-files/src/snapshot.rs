@@ -124,9 +124,7 @@ impl<R: Read> Reader<R> {
     fn read(&mut self) -> Result<(), Problem> {
         let header: FileHeader = self.input.decode()?;
         if header.magic != FileHeader::SNAPSHOT {
-            return Err(Problem::Wrong(
-                "it does not begin like a snapshot".to_owned(),
-            ));
+            return Err(Problem::Wrong("invalid snapshot header".to_owned()));
         }
         if header.version != VERSION {
             let what = format!("format version {}", header.version);
@@ -227,7 +225,7 @@ impl<R: Read> Reader<R> {
         let computed = self.input.checksum();
         let (written, path): (i64, String) = self.input.decode()?;
         if written != i64::from(computed) || path != "/" {
-            return Err(Problem::Wrong("its checksum is wrong".to_owned()));
+            return Err(Problem::Wrong("checksum mismatch".to_owned()));
         }
         Ok(())
     }
@@ -254,7 +252,9 @@ impl<R: Read> Reader<R> {
         }
         match self.input.peek(1).map_err(InputError::Io)? {
             [] => Ok(()),
-            _ => Err(Problem::Unknown("more than a snapshot".to_owned())),
+            _ => Err(Problem::Unknown(
+                "data after the end of the snapshot".to_owned(),
+            )),
         }
     }
 }

@@ -278,7 +278,7 @@ fn given(leader: Option<LeaderKey>) -> Result<LeaderKey, Status> {
 fn watch(watcher: &Watcher<'_>, id: i64, keys: Keys, start: i64) -> Result<i64, Status> {
     let added = watcher.add(id, keys, start);
     added.ok_or_else(|| {
-        Status::resource_exhausted("quorate: this server has as many watches as it takes")
+        Status::resource_exhausted("quorate: this server has reached its watch limit")
     })
 }
 

@@ -84,7 +84,7 @@ pub(super) async fn range_stream(
         || (range.mod_revisions, range.create_revisions) != ((0, 0), (0, 0))
     {
         return Err(Status::unimplemented(
-            "RangeStream neither sorts nor filters by revision: use Range",
+            "RangeStream does not support sorting or revision filters: use Range",
         ));
     }
     // The pairs share their memory with the store, so only the part that is being sent is a copy.
@@ -209,7 +209,7 @@ fn op_of(op: RequestOp) -> Result<Op, Status> {
         (None, None, Some(delete), None) => Ok(Op::Delete(delete_of(delete))),
         (None, None, None, Some(txn)) => txn_of(txn).map(Op::Txn),
         (None, None, None, None) => Err(refused(Error::KeyNotFound)),
-        _ => Err(invalid("an operation of a txn has more than one request")),
+        _ => Err(invalid("a txn operation contains more than one request")),
     }
 }
 
@@ -217,14 +217,14 @@ fn compare_of(compare: wire::Compare) -> Result<Compare, Status> {
     use Relation::*;
     let relation = one_of(&[Equal, Greater, Less, NotEqual], compare.result);
     Ok(Compare {
-        relation: relation.ok_or_else(|| invalid("invalid result of a comparison"))?,
+        relation: relation.ok_or_else(|| invalid("invalid compare result"))?,
         target: match compare.target {
             0 => Target::Version(compare.version),
             1 => Target::Create(compare.create_revision),
             2 => Target::Mod(compare.mod_revision),
             3 => Target::Value(compare.value),
             4 => Target::Lease(compare.lease),
-            _ => return Err(invalid("invalid target of a comparison")),
+            _ => return Err(invalid("invalid compare target")),
         },
         keys: keys(compare.key, compare.range_end),
     })

@@ -105,7 +105,8 @@ pub(super) async fn alarm(call: Call, request: AlarmRequest) -> Result<AlarmResp
         }
         (1, 2) => {
             return Err(Status::unimplemented(
-                "quorate: a server whose state differs stops serving by itself",
+                "quorate: raising the CORRUPT alarm is not supported: a server whose state diverges stops serving \
+                 automatically",
             ));
         }
         _ => false,

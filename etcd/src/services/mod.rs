@@ -99,9 +99,9 @@ pub(crate) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
 pub(crate) fn unimplemented(path: &str) -> Status {
     let has = |word| path.to_ascii_lowercase().contains(word);
     let instead = match () {
-        () if has("member") => ": members are changed by the server.N lines, or by reconfig",
+        () if has("member") => ": change the membership with the server.N lines or with reconfig",
         () if has("snapshot") => {
-            ": 'quorate snapshot save' makes a backup, of keys and znodes together"
+            ": use 'quorate snapshot save', which backs up both keys and znodes"
         }
         () => "",
     };

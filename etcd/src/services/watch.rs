@@ -190,7 +190,7 @@ impl Stream<'_> {
             id => id,
         };
         let revision = self.watcher.add(id, keys, request.start_revision);
-        let revision = revision.ok_or("quorate: this server has as many watches as it takes")?;
+        let revision = revision.ok_or("quorate: this server has reached its watch limit")?;
         let options = Options {
             puts: !request.filters.contains(&NO_PUT),
             deletes: !request.filters.contains(&NO_DELETE),

@@ -27,7 +27,7 @@ pub(super) struct Fields(Map<String, Value>);
 impl Fields {
     pub(super) fn of(value: Value) -> Result<Self, String> {
         let Value::Object(fields) = value else {
-            return Err("an object is expected".to_owned());
+            return Err("expected an object".to_owned());
         };
         let given = fields.into_iter().filter(|(_, value)| !value.is_null());
         Ok(Self(
@@ -56,7 +56,7 @@ fn number<T: std::str::FromStr>(value: Value) -> Result<T, String> {
         other => other.to_string(),
     };
     let number = text.parse();
-    number.map_err(|_| "a whole number is expected".to_owned())
+    number.map_err(|_| "expected an integer".to_owned())
 }
 
 impl Json for i64 {
@@ -101,7 +101,7 @@ impl Json for i32 {
     fn from_json(value: Value, names: &[&str]) -> Result<Self, String> {
         match (0..).zip(names).find(|(_, name)| value == ***name) {
             Some((number, _)) => Ok(number),
-            None => number(value).map_err(|_| format!("one of {} is expected", names.join(", "))),
+            None => number(value).map_err(|_| format!("expected one of {}", names.join(", "))),
         }
     }
 }
@@ -113,7 +113,7 @@ impl Json for bool {
 
     fn from_json(value: Value, _: &[&str]) -> Result<Self, String> {
         let switch = value.as_bool();
-        switch.ok_or_else(|| "true or false is expected".to_owned())
+        switch.ok_or_else(|| "expected true or false".to_owned())
     }
 }
 
@@ -125,7 +125,7 @@ impl Json for String {
     fn from_json(value: Value, _: &[&str]) -> Result<Self, String> {
         match value {
             Value::String(text) => Ok(text),
-            _ => Err("a string is expected".to_owned()),
+            _ => Err("expected a string".to_owned()),
         }
     }
 }
@@ -147,7 +147,7 @@ impl Json for Bytes {
         let bytes = BASE64_STANDARD_NO_PAD.decode(letters.collect::<Vec<u8>>());
         bytes
             .map(Self::from)
-            .map_err(|_| "base64 is expected".to_owned())
+            .map_err(|_| "expected base64".to_owned())
     }
 }
 
@@ -172,7 +172,7 @@ impl<T: Json> Json for Vec<T> {
 
     fn from_json(value: Value, names: &[&str]) -> Result<Self, String> {
         let Value::Array(items) = value else {
-            return Err("a list is expected".to_owned());
+            return Err("expected a list".to_owned());
         };
         items
             .into_iter()

@@ -87,7 +87,7 @@ impl Word {
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
 /// Why a server that has not started serves nobody.
-const STARTING: &str = "it has not started yet: it reads its data, or waits for the other servers";
+const STARTING: &str = "the server is starting: it is loading its data or waiting for its peers";
 
 /// The answer to `word`; `None` while more of the command (`stmk`'s mask, the number) is to come.
 pub fn answer(server: &Services, word: Word, number: Option<i64>) -> Option<String> {

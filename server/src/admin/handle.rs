@@ -70,7 +70,7 @@ impl AdminHandle {
         query: &str,
         authorization: &str,
     ) -> Result<(), String> {
-        let command = commands::find(name).ok_or("there is no such command")?;
+        let command = commands::find(name).ok_or("unknown admin command")?;
         let request = Request::builder().uri(format!("/?{query}"));
         let request = request
             .header(header::AUTHORIZATION, authorization)

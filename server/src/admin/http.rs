@@ -86,7 +86,7 @@ pub async fn serve(listener: Listener, router: Router, idle: Duration, stop: Can
         let (stream, address) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::debug!(%error, "accepting an HTTP connection failed");
+                tracing::debug!(%error, "cannot accept an HTTP connection");
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -156,7 +156,7 @@ async fn converse(
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(peer = %address, %error, "an HTTP connection ended early");
+        tracing::debug!(peer = %address, %error, "HTTP connection closed with an error");
     }
 }
 

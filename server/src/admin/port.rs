@@ -129,7 +129,7 @@ impl AdminPort {
         if let Some(task) = self.task.take()
             && task.await.is_err()
         {
-            tracing::warn!("the admin port did not end by itself");
+            tracing::warn!("the admin listener did not shut down cleanly");
         }
     }
 }
@@ -146,7 +146,7 @@ async fn serve(shared: Arc<Shared>, pages: Router, address: SocketAddr, stop: Ca
         () = stop.cancelled() => return,
     };
     if let Ok(address) = listener.local_addr() {
-        tracing::info!(%address, "administrators and probes are answered");
+        tracing::info!(%address, "serving the admin port");
         *shared.address.lock() = Some(address);
         shared.leave_key();
     }
@@ -163,9 +163,8 @@ async fn listen(address: SocketAddr) -> Listener {
             Err(error) if !is_told => {
                 tracing::warn!(
                     %address,
-                    "the port for administrators and probes cannot be used ({error}): clients are served all the \
-                     same, and it is tried again; admin.serverPort names another, admin.enableServer=false does \
-                     without"
+                    "cannot bind the admin port ({error}), retrying; clients are unaffected; change \
+                     admin.serverPort or set admin.enableServer=false"
                 );
                 is_told = true;
             }
@@ -198,9 +197,9 @@ impl Shared {
         match &*self.phase.lock() {
             Phase::Running(services) => Ok(Arc::clone(services)),
             Phase::Starting => {
-                Err("it has not started yet: it reads its data, or waits for the other servers")
+                Err("the server is starting: it is loading its data or waiting for its peers")
             }
-            Phase::Stopping => Err("it is stopping"),
+            Phase::Stopping => Err("the server is shutting down"),
         }
     }
 
@@ -212,7 +211,7 @@ impl Shared {
         if let Err(error) = self.key.write(&self.data_dir, address) {
             tracing::warn!(
                 %error,
-                "no key for this machine's administrators: quorate drain and move-leader need credentials"
+                "cannot write the local admin key to dataDir; quorate drain and move-leader will need credentials"
             );
         }
     }
@@ -353,7 +352,7 @@ async fn other(
         }
         None => {
             let text = format!(
-                "nothing is here: try /console/, {}, /livez, /readyz or /metrics\n",
+                "not found: try /console/, {}, /livez, /readyz or /metrics\n",
                 shared.config.command_url
             );
             (StatusCode::NOT_FOUND, Body::from(text)).into_response()

@@ -33,9 +33,9 @@ const DRAIN_PATIENCE_MAX: Duration = Duration::from_secs(600);
 const CHUNK_BYTES: usize = 256 * 1024;
 
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
-const NO_RESTORE: &str = "A running ensemble is not replaced: its zxids would go back, and its servers would differ. To \
-     begin anew with a backup, stop the servers and use `quorate snapshot restore`, or for a snapshot of \
-     ZooKeeper's put it into version-2 of an empty dataDir and start with that; to add a tree to this one, use \
+const NO_RESTORE: &str = "Cannot restore into a running ensemble: its zxids would go backwards and its servers would diverge. To \
+     restore a backup, stop the servers and run `quorate snapshot restore`. To restore a ZooKeeper snapshot, put \
+     it in version-2 of an empty dataDir and start the server there. To add a tree to the running ensemble, use \
      `quorate import`.";
 
 /// What becomes of a command.
@@ -86,8 +86,8 @@ pub(super) async fn answer(
         false => Outcome::Failed(
             StatusCode::METHOD_NOT_ALLOWED,
             match command.method {
-                Method::Get => "ask for this command with GET",
-                Method::Post => "ask for this command with POST",
+                Method::Get => "this command requires the GET method",
+                Method::Post => "this command requires the POST method",
             }
             .to_owned(),
         ),
@@ -184,7 +184,7 @@ pub(super) async fn run(
 fn disabled(by: &str) -> Outcome {
     Outcome::Failed(
         StatusCode::SERVICE_UNAVAILABLE,
-        format!("turned off by {by}"),
+        format!("this command is disabled by {by}"),
     )
 }
 
@@ -205,10 +205,10 @@ pub(super) async fn note(
         server.metrics.auth_failed.fetch_add(1, Relaxed);
         server.failures.note(ip, server.clock.monotonic_ms());
         if let Some(left_out) = shared.refusals.next() {
-            tracing::warn!(command, peer = %peer.address, %refusal, left_out, "a command was refused");
+            tracing::warn!(command, peer = %peer.address, %refusal, left_out, "admin command denied");
         }
     } else {
-        tracing::info!(command, peer = %peer.address, "an administrator's command");
+        tracing::info!(command, peer = %peer.address, "admin command accepted");
     }
     let address = [Id::ip(ip)];
     server.audit.add(Record {
@@ -236,7 +236,9 @@ async fn take_snapshot(shared: &Arc<Shared>, server: &Arc<Services>, query: &Que
     }
     let too_soon = || {
         let ms = shared.config.rate_limit_ms;
-        let text = format!("one snapshot in {ms} ms, as admin.rateLimiterIntervalInMS says");
+        let text = format!(
+            "rate limited: admin.rateLimiterIntervalInMS allows one snapshot every {ms} ms"
+        );
         Outcome::Failed(StatusCode::TOO_MANY_REQUESTS, text)
     };
     let Ok(mut last) = shared.snapshot.try_lock() else {
@@ -261,7 +263,7 @@ async fn take_snapshot(shared: &Arc<Shared>, server: &Arc<Services>, query: &Que
         Ok(Err(error)) => error.to_string(),
         Err(error) => error.to_string(),
     };
-    tracing::warn!("no snapshot for an administrator: {failure}");
+    tracing::warn!("the admin snapshot command failed: {failure}");
     Outcome::Failed(StatusCode::INTERNAL_SERVER_ERROR, failure)
 }
 
@@ -303,7 +305,7 @@ fn with_figures(mut response: Response, (last_zxid, bytes): (Zxid, u64)) -> Resp
 async fn move_leader(server: &Services, query: &Query) -> Outcome {
     let to = match query.value("to").map(str::parse::<u64>) {
         Some(Err(_)) => {
-            let text = "to= is the number of a server, as in its server.N line".to_owned();
+            let text = "to= must be a server id, the N of a server.N line".to_owned();
             return Outcome::Failed(StatusCode::BAD_REQUEST, text);
         }
         to => to.and_then(Result::ok),
@@ -317,7 +319,7 @@ async fn move_leader(server: &Services, query: &Query) -> Outcome {
 /// `session=0x100000000001f`.
 async fn end_session(server: &Services, query: &Query) -> Outcome {
     let Some(session) = query.value("session").and_then(sessions::parse) else {
-        let text = "session= is the id of a session, such as 0x100000000001f".to_owned();
+        let text = "session= must be a session id, such as 0x100000000001f".to_owned();
         return Outcome::Failed(StatusCode::BAD_REQUEST, text);
     };
     match sessions::end(server, session).await {
@@ -327,7 +329,7 @@ async fn end_session(server: &Services, query: &Query) -> Outcome {
         ]),
         Ok(None) => Outcome::Failed(
             StatusCode::NOT_FOUND,
-            format!("there is no session {session}"),
+            format!("session {session} does not exist"),
         ),
         Err(error) => Outcome::Failed(StatusCode::GATEWAY_TIMEOUT, error),
     }
@@ -340,7 +342,7 @@ async fn drain(server: &Services, query: &Query) -> Outcome {
     let patience = seconds.map_or(DRAIN_PATIENCE, Duration::from_secs);
     let is_forced = query.value("force").is_some_and(|value| value != "false");
     if !is_forced && let Some(why) = server.consensus.why_needed().await {
-        let text = format!("{why}: start those first, or use force");
+        let text = format!("{why}: start those servers first, or use force");
         return Outcome::Failed(StatusCode::CONFLICT, text);
     }
     match is_forced {
@@ -352,11 +354,11 @@ async fn drain(server: &Services, query: &Query) -> Outcome {
         return Outcome::Said(vec![("drained".to_owned(), Json::from(true))]);
     }
     let leads = match left.leads {
-        true => "it still leads, as no other server could take over; ",
+        true => "this server is still the leader because no peer could take over; ",
         false => "",
     };
     let text = format!(
-        "not drained yet: {leads}{} clients are connected; it goes on",
+        "not drained yet: {leads}{} clients are still connected; draining continues",
         left.connections
     );
     Outcome::Failed(StatusCode::GATEWAY_TIMEOUT, text)

@@ -80,7 +80,7 @@ pub(super) fn parse(text: &str) -> Option<SessionId> {
 /// if there is no such session.
 pub(super) async fn end(server: &Services, session: SessionId) -> Result<Option<usize>, String> {
     let ended = tokio::time::timeout(PATIENCE, expire(server, session)).await;
-    ended.map_err(|_| "no majority has taken it in time: it may end yet, or not".to_owned())
+    ended.map_err(|_| "timed out waiting for a quorum: the session may or may not be closed; check, and retry if needed".to_owned())
 }
 
 async fn expire(server: &Services, session: SessionId) -> Option<usize> {

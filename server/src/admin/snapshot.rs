@@ -25,7 +25,7 @@ pub(super) struct Snapshot {
 pub(super) enum SnapshotError {
     #[error(transparent)]
     Export(#[from] ExportError),
-    #[error("the snapshot cannot be kept below dataDir: {0}")]
+    #[error("cannot store the snapshot in dataDir: {0}")]
     Folder(#[from] io::Error),
 }
 

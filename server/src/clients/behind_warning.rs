@@ -32,9 +32,9 @@ impl BehindWarning {
             client_zxid = %seen,
             server_zxid = %has,
             others,
-            "turned a client away that has seen later changes than this server has; if that goes on, \
-             this is not the ensemble that the client was connected to, or the data here are older: see which \
-             servers its connect string names, and where newer data are; a client that is started again is let in"
+            "rejected a client that has seen a later zxid than this server; if this persists, the client was \
+             connected to a different ensemble or this server's data is out of date: check the client's connect \
+             string, and whether newer data exists elsewhere; a restarted client is accepted"
         );
     }
 }

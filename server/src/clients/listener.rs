@@ -54,7 +54,7 @@ impl ClientPort {
         stop: CancellationToken,
     ) {
         let Some(handover) = handover.await else {
-            tracing::error!("the client port is lost: restart this server");
+            tracing::error!("the client listener has failed: restart this server");
             return;
         };
         let server = &self.shared.server;

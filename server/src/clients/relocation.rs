@@ -89,7 +89,7 @@ impl Relocation {
         if wanted.port == current.port() && ips.iter().any(is_there) {
             return None;
         }
-        let mut failure = "its host has no address".to_owned();
+        let mut failure = "the host name does not resolve".to_owned();
         for ip in ips {
             let config = Config {
                 client_address: SocketAddr::new(ip, wanted.port),
@@ -100,8 +100,8 @@ impl Relocation {
                     tracing::warn!(
                         from = %current,
                         to = %config.client_address,
-                        "a reconfig gave this server another address for clients: it listens there \
-                         now; say the same in its configuration file"
+                        "reconfig changed this server's client address; now listening on the new address; update \
+                         the configuration file to match"
                     );
                     return Some(listener);
                 }
@@ -111,8 +111,8 @@ impl Relocation {
         tracing::error!(
             host = wanted.host.as_deref().unwrap_or("any"),
             port = wanted.port,
-            "a reconfig gave this server an address for clients that it cannot listen on ({failure}); it \
-             still listens on {current}: free that address and restart this server, or reconfig again"
+            "reconfig gave this server a client address that it cannot listen on ({failure}); still listening on {current}: \
+             free the new address and restart this server, or run reconfig again"
         );
         None
     }

@@ -135,7 +135,7 @@ impl ClientSockets {
                 Ok((stream, peer)) => return NewConnection::new(stream, peer),
                 Err(error) => {
                     if let Some(left_out) = self.failures.next() {
-                        tracing::warn!(%error, left_out, "accepting a connection failed");
+                        tracing::warn!(%error, left_out, "cannot accept a client connection");
                     }
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
@@ -176,7 +176,7 @@ pub(super) struct NewConnection {
 impl NewConnection {
     pub(super) fn new(socket: Stream, peer: SocketAddr) -> Self {
         if let Err(error) = socket.prepare_for_client() {
-            tracing::debug!(%peer, %error, "a client's socket has not all the options it should");
+            tracing::debug!(%peer, %error, "cannot set all socket options on a client connection");
         }
         let (reader, writer) = socket.into_split();
         Self {

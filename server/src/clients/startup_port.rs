@@ -173,7 +173,7 @@ impl Responder {
                     }
                 }
                 Ok(Some(Greeting::Frame(_))) => {
-                    tracing::debug!(peer = %connection.peer, "turned away: the server has not started yet");
+                    tracing::debug!(peer = %connection.peer, "connection rejected: the server is still starting");
                     return Decision::Leaves;
                 }
                 Err(_) => return Decision::Leaves,

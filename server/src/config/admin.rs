@@ -54,7 +54,7 @@ pub(super) fn command_url(entry: &Entry) -> Checked {
     match is_path && !url.contains(['?', '#', '%']) {
         true => Ok((Value::Text(url.to_owned()), None)),
         false => Err(entry.invalid(format!(
-            "{} is not the beginning of a path, such as /commands",
+            "{} is not a valid URL path prefix, such as /commands",
             entry.quoted()
         ))),
     }

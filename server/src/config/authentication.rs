@@ -13,11 +13,10 @@ use super::tls::TlsConfig;
 use super::value::list;
 
 const JAAS_FILE: &str = "java.security.auth.login.config";
-const NO_SASL_FILE: &str = "name a file with users in java.security.auth.login.config";
+const NO_SASL_FILE: &str = "set java.security.auth.login.config to a JAAS file that defines users";
 
-const NO_TLS: &str =
-    "nobody could prove who they are by x509, as no port has TLS: add secureClientPort=2281";
-const NO_CERTIFICATES_ASKED: &str = "nobody could prove who they are by x509, as no client is asked for a certificate: remove \
+const NO_TLS: &str = "no client could authenticate with x509 because no client port uses TLS: add secureClientPort=2281";
+const NO_CERTIFICATES_ASKED: &str = "no client could authenticate with x509 because client certificates are not requested: remove \
      ssl.clientAuth=none";
 
 /// The schemes besides `ip`, and what is required of clients.
@@ -105,12 +104,15 @@ impl AuthenticationConfig {
             warnings.extend(users.notes.into_iter().map(|note| (place.clone(), note)));
             if let Some(why) = users.lack {
                 lack = format!("{}: {why}", path.display());
-                warnings.push((place, format!("nobody can log in by SASL: {why}")));
+                warnings.push((
+                    place,
+                    format!("no client can authenticate with SASL: {why}"),
+                ));
             }
             sasl_users = users.passwords;
         } else {
             let about_sasl = set.made.iter().filter(|setting| is_about_sasl(setting));
-            let note = format!("nobody can log in by SASL: {NO_SASL_FILE}");
+            let note = format!("no client can authenticate with SASL: {NO_SASL_FILE}");
             warnings.extend(about_sasl.map(|setting| (setting.place.clone(), note.clone())));
         }
         let mut users = sasl_users.iter_mut().flatten();
@@ -178,16 +180,16 @@ impl AuthenticationConfig {
         ];
         let is_served = |scheme: &String| served.contains(&(&**scheme, true));
         if schemes.is_empty() {
-            return Err(place.invalid("say which schemes: enforce.auth.schemes=sasl, for one"));
+            return Err(place.invalid("no authentication scheme is listed: set enforce.auth.schemes, for example enforce.auth.schemes=sasl"));
         }
         let mut note = None;
         for scheme in schemes.iter().filter(|scheme| !is_served(scheme)) {
             let reason = match (&**scheme, &tls.client) {
-                ("sasl", _) => format!("nobody could log in by SASL: {sasl_lack}"),
+                ("sasl", _) => format!("no client could authenticate with SASL: {sasl_lack}"),
                 ("x509", Some(_)) => NO_CERTIFICATES_ASKED.to_owned(),
                 ("x509", None) => NO_TLS.to_owned(),
                 _ => format!(
-                    "nobody can authenticate by the scheme \"{}\"",
+                    "no client can authenticate with the scheme \"{}\": it is unknown or disabled",
                     quotable(scheme)
                 ),
             };
@@ -223,7 +225,7 @@ pub(super) fn provider(entry: &Entry) -> Checked {
     let others = ["DigestAuthenticationProvider", "IPAuthenticationProvider"];
     match [SASL, X509, ENSEMBLE].contains(&class) || others.contains(&class) {
         true => Ok((Value::Text(class.to_owned()), None)),
-        false => idle("it names a Java class, and nobody can authenticate by it here"),
+        false => idle("custom Java authentication providers are not supported"),
     }
 }
 

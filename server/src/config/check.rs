@@ -136,7 +136,7 @@ fn data_dir(set: &Settings, file: Option<&Path>) -> Result<PathBuf, ConfigError>
         (Some(data_dir), _) => Ok(data_dir),
         (None, None) => Ok(PathBuf::from(DEFAULT_DATA_DIR)),
         (None, Some(path)) => {
-            let remedy = "name the directory for snapshots and myid";
+            let remedy = "set it to the directory for snapshots and myid";
             Err(missing(set, path, "dataDir", remedy))
         }
     }
@@ -146,8 +146,8 @@ fn data_dir(set: &Settings, file: Option<&Path>) -> Result<PathBuf, ConfigError>
 fn missing(set: &Settings, path: &Path, key: &'static str, remedy: &'static str) -> ConfigError {
     match set.misread(key) {
         Some(place) => place.invalid(format!(
-            "names {key} but does not set it, and no other line does: write {key}=... on a line of its own, and \
-             no backslash at the end of the line before"
+            "this line mentions {key} but does not set it, and no other line does: put {key}=... on its own \
+             line, and remove any backslash at the end of the previous line"
         )),
         None => ConfigError::Missing {
             path: path.to_owned(),
@@ -182,7 +182,7 @@ fn server_id(set: &mut Settings, file: Option<&Path>, data_dir: &Path) -> Result
                 .to_owned();
             // Notepad adds the extension, and Windows does not show it.
             if data_dir.join("myid.txt").exists() {
-                reason.push_str("; there is a myid.txt: rename it to myid");
+                reason.push_str("; found myid.txt: rename it to myid");
             }
             return Err(ConfigError::MyId { path, reason });
         }
@@ -197,14 +197,18 @@ fn server_id(set: &mut Settings, file: Option<&Path>, data_dir: &Path) -> Result
     {
         if !alone {
             if let Some(asked) = set.last("quorate.serverId") {
-                let reason = format!("there is no line server.{id}: change one of them");
+                let reason = format!(
+                    "there is no server.{id} line: correct the server id or the server.N lines"
+                );
                 return Err(asked.place.invalid(reason));
             }
-            let reason = format!("says {id}, but there is no line server.{id}: change one of them");
+            let reason = format!(
+                "contains {id}, but there is no server.{id} line: correct myid or the server.N lines"
+            );
             return Err(ConfigError::MyId { path, reason });
         }
         // ZooKeeper ignores a single line, whatever its number is.
-        let note = format!("myid says {id}, not {listed}: running as server {id}, alone");
+        let note = format!("myid contains {id}, not {listed}: running standalone as server {id}");
         set.warn(place, Note::Disagreement(note));
     }
     if let (false, Some((place, _)), Some(note)) = (alone, &first, about_number(participants)) {
@@ -213,7 +217,7 @@ fn server_id(set: &mut Settings, file: Option<&Path>, data_dir: &Path) -> Result
     if let (false, Some(path)) = (alone || set.members_overridden, file) {
         let mut limits = ["initLimit", "syncLimit"].into_iter();
         if let Some(key) = limits.find(|key| set.last(key).is_none()) {
-            let remedy = "an ensemble needs it, in ticks; initLimit=10 and syncLimit=5 are usual";
+            let remedy = "an ensemble requires it (in ticks); typical values are initLimit=10 and syncLimit=5";
             return Err(missing(set, path, key, remedy));
         }
     }
@@ -228,12 +232,12 @@ fn check_members(set: &Settings) -> Result<(), ConfigError> {
     {
         return Err(several
             .place
-            .invalid("several addresses need multiAddress.enabled=true"));
+            .invalid("multiple addresses require multiAddress.enabled=true"));
     }
     let votes = |at: &At<Member>| at.value.role == Role::Participant;
     match set.members.values().next() {
         Some(first) if !set.members.values().any(votes) => Err(first.place.invalid(
-            "observers without a participant cannot elect a leader: make one of them a participant",
+            "all servers are observers, so no leader can be elected: make at least one a participant",
         )),
         _ => Ok(()),
     }
@@ -245,8 +249,8 @@ fn about_number(voters: usize) -> Option<Note> {
     let more = if voters == 1 { 3 } else { voters + 1 };
     (voters.is_multiple_of(2) || voters == 1).then(|| {
         Note::Advice(format!(
-            "with {voters} voting servers the ensemble survives the loss of {survived}; with {more} it would \
-             survive {}",
+            "with {voters} voting servers the ensemble tolerates the loss of {survived}; with {more} it would \
+             tolerate {}",
             (more - 1) / 2
         ))
     })
@@ -258,7 +262,8 @@ fn warn_about_role(set: &mut Settings, id: u8) {
         && peer.value.text().and_then(Role::parse) != Some(member.value.role)
     {
         let place = &member.place;
-        let note = format!("the server line says otherwise, and counts ({place})");
+        let note =
+            format!("contradicts the role in the server.N line, which takes precedence ({place})");
         set.warn(&peer.place.clone(), Note::Disagreement(note));
     }
 }
@@ -279,7 +284,7 @@ fn client_address(
         && port != listed.port
     {
         return Err(place.invalid(format!(
-            "port {port} differs from port {} at {}: remove one of them",
+            "port {port} conflicts with port {} at {}: remove one of them",
             listed.port, member.place
         )));
     }
@@ -288,7 +293,7 @@ fn client_address(
         (None, Some(listed), _) => listed.port,
         (None, None, None) => DEFAULT_CLIENT_PORT,
         (None, None, Some(path)) => {
-            let remedy = "no client could connect; add clientPort=2181";
+            let remedy = "clients need a port to connect to; add clientPort=2181";
             return Err(missing(set, path, "clientPort", remedy));
         }
     };
@@ -325,8 +330,8 @@ fn check_client_ports(
     match secure.map(|secure| secure.port()) {
         Some(port) if port == plain.port() && port != 0 => {
             Err(set.place("clientPort").invalid(format!(
-                "{port} is the secureClientPort, too: choose another, or remove that line and set \
-                 client.portUnification=true, which has one port serve both"
+                "port {port} is also the secureClientPort: choose another port, or remove secureClientPort and \
+                 set client.portUnification=true to serve TLS and plaintext on one port"
             )))
         }
         _ => Ok(()),
@@ -365,7 +370,7 @@ pub(super) fn resolve(host: &str, place: &Place) -> Result<IpAddr, ConfigError> 
     let fail = |why: String| {
         let host = quotable(host);
         place.invalid(format!(
-            "\"{host}\" cannot be resolved ({why}): give an IP address of this machine"
+            "\"{host}\" cannot be resolved ({why}): use an IP address of this machine"
         ))
     };
     match (host, 0).to_socket_addrs() {

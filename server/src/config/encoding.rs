@@ -29,8 +29,8 @@ pub(super) fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
         None => Ok(text),
         Some(at) => Err(EncodingError {
             line: line_of(&text[..at]),
-            reason: "there is a zero byte, which no text has. PowerShell's >> adds UTF-16 to a file \
-                     that is not, and a crash can leave zeros: write the file again, as UTF-8",
+            reason: "the file contains a NUL byte (PowerShell's >> appends UTF-16, and a crash can leave zeros): \
+                 rewrite the file as UTF-8",
         }),
     }
 }
@@ -52,7 +52,7 @@ fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingErro
 fn broken_utf_16(before: &str) -> EncodingError {
     EncodingError {
         line: line_of(before),
-        reason: "the file begins in UTF-16 and does not go on in it: save it as UTF-8",
+        reason: "the file starts as UTF-16 but is not valid UTF-16 throughout: save it as UTF-8",
     }
 }
 

@@ -48,15 +48,15 @@ impl fmt::Display for Place {
 /// Why the server does not start. All of these have the exit code of a configuration error.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    #[error("{}: cannot be read ({source}): check path and permissions", path.display())]
+    #[error("{}: cannot be read ({source}): check the path and permissions", path.display())]
     Unreadable {
         path: PathBuf,
         source: std::io::Error,
     },
-    #[error("{}: is a directory: name the configuration file in it, such as {}",
+    #[error("{}: is a directory: pass the path of the configuration file, such as {}",
             path.display(), path.join("zoo.cfg").display())]
     IsDirectory { path: PathBuf },
-    #[error("{}: longer than {limit_bytes} bytes: is it a configuration file?", path.display())]
+    #[error("{}: larger than {limit_bytes} bytes: check that this is the configuration file", path.display())]
     TooLong { path: PathBuf, limit_bytes: u64 },
     #[error("{}:{line}: {reason}", path.display())]
     Malformed {
@@ -73,8 +73,8 @@ pub enum ConfigError {
         remedy: &'static str,
     },
     #[error(
-        "{place}: refused, as quorate never acknowledges what is not on disk: remove the line \
-         (writes that wait together share one disk sync)"
+        "{place}: rejected because Quorate never acknowledges a write that is not on disk: remove the line \
+         (concurrent writes share one fsync)"
     )]
     UnsafeSync { place: Place },
     #[error("{}: {key} is not set: {remedy}", path.display())]
@@ -84,8 +84,8 @@ pub enum ConfigError {
         remedy: &'static str,
     },
     #[error(
-        "the lowest session timeout, {min_ms} ms ({min_place}), is above the highest, {max_ms} ms \
-         ({max_place}): change one of them"
+        "the minimum session timeout, {min_ms} ms ({min_place}), exceeds the maximum, {max_ms} ms ({max_place}): \
+         change one of them"
     )]
     SessionTimeouts {
         min_ms: u32,
@@ -94,9 +94,8 @@ pub enum ConfigError {
         max_place: Place,
     },
     #[error(
-        "{place}: {bytes} bytes is less than the longest frame, {frame_bytes} bytes \
-             ({frame_place}), so such a request could never be served: raise the one or lower the \
-             other"
+        "{place}: {bytes} bytes is less than the maximum request size, {frame_bytes} bytes ({frame_place}), so \
+         the largest requests could never be served: raise this limit or lower the request size"
     )]
     BelowFrame {
         place: Place,
@@ -139,7 +138,7 @@ impl fmt::Display for ConfigWarning {
         match &self.note {
             Note::UnknownKey => write!(f, "{place}: unknown key, ignored"),
             Note::MisspeltKey { meant } => {
-                write!(f, "{place}: unknown key, ignored: is {meant} meant?")
+                write!(f, "{place}: unknown key, ignored: did you mean {meant}?")
             }
             Note::NoEffect(why) => write!(f, "{place}: no effect: {why}"),
             Note::Duplicate { later_line } => {

@@ -35,9 +35,7 @@ impl EtcdConfig {
             (Some(port), None) => Some(SocketAddr::new(clients.0.ip(), port)),
             (Some(_), Some(_)) => Some(set.address("etcdPortAddress", "etcdPort")?),
             (None, Some(host)) => {
-                return Err(host
-                    .place
-                    .invalid("there is no etcdPort for this address: add one"));
+                return Err(host.place.invalid("this address has no port: set etcdPort"));
             }
             (None, None) => None,
         };
@@ -53,7 +51,7 @@ impl EtcdConfig {
             set.last("etcdPort"),
         ) {
             return Err(line.place.invalid(format!(
-                "{port} is for ZooKeeper's clients: choose another, such as 2379"
+                "port {port} is already the ZooKeeper client port: choose another, such as 2379"
             )));
         }
         Ok(Self {
@@ -100,7 +98,7 @@ pub(super) fn url(entry: &Entry) -> Checked {
     match host.is_some_and(|host| !host.is_empty() && !host.contains([',', '/', ' '])) {
         true => Ok((Value::Text(url.to_owned()), None)),
         false => Err(entry.invalid(format!(
-            "{} is not one URL, such as http://zk1:2379",
+            "{} is not a single URL, such as http://zk1:2379",
             entry.quoted()
         ))),
     }

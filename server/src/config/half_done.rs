@@ -10,19 +10,19 @@ type Wish = (&'static [&'static str], fn(&Config) -> bool, &'static str);
 #[rustfmt::skip]
 const WISHES: &[Wish] = &[
     (&["ssl.keyStore.location", "ssl.trustStore.location"], |config| config.tls.client.is_some(),
-        "clients are served in plain text: add secureClientPort=2281, or client.portUnification=true"),
+        "client connections are not encrypted: add secureClientPort=2281, or client.portUnification=true"),
     (&["ssl.quorum.keyStore.location", "ssl.quorum.trustStore.location"], |config| config.tls.peers.is_some(),
-        "the servers talk to each other in plain text: set portUnification=true on all of them, and then sslQuorum=true"),
+        "peer connections are not encrypted: set portUnification=true on all servers, and then sslQuorum=true"),
     (&["enforce.auth.schemes"], |config| !config.authentication.required_schemes.is_empty(),
-        "clients need not prove who they are: add enforce.auth.enabled=true"),
+        "authentication is not enforced: add enforce.auth.enabled=true"),
     (&["X509AuthenticationProvider.superUser"], |config| config.tls.certificates_are_asked_for(),
-        "no client can show a certificate: that takes a secureClientPort, and no ssl.clientAuth=none"),
+        "no client can present a certificate: set secureClientPort, and do not set ssl.clientAuth=none"),
     (&["quorate.auditLog", "quorate.auditLogBytes", "quorate.auditLogsKept"], |config| config.authentication.audit.is_some(),
-        "nothing is recorded: add audit.enable=true"),
+        "audit logging is disabled: add audit.enable=true"),
     (&["quorate.backupIntervalMs", "quorate.backupsKept"], |config| config.backup_dir.is_some(),
-        "there are no backups: name a folder for them in quorate.backupDir"),
+        "scheduled backups are disabled: set quorate.backupDir"),
     (&["metricsProvider.httpHost", "metricsProvider.httpPort"], |config| config.monitoring.address.is_some(),
-        "there is no port for metrics: add \
+        "the metrics port is disabled: add \
          metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"),
 ];
 

@@ -53,16 +53,17 @@ pub fn parse(text: &str) -> Result<Vec<Section>, JaasError> {
     loop {
         while reader.skip(';')? {}
         let line = reader.line;
-        let Some(name) = reader.word("the name of a section, such as Server")? else {
+        let Some(name) = reader.word("a section name, such as Server")? else {
             return Ok(sections);
         };
         if sections.iter().any(|section| section.name == name) {
             let name = name.escape_debug();
-            let reason = format!("there are two sections {name}: put their users into one");
+            let reason =
+                format!("section {name} is defined twice: merge the users into one section");
             return Err(JaasError { line, reason });
         }
         if !reader.skip('{')? {
-            return Err(reader.error("expected { behind the name of the section"));
+            return Err(reader.error("expected { after the section name"));
         }
         let mut modules = Vec::new();
         while !reader.skip('}')? {
@@ -73,26 +74,26 @@ pub fn parse(text: &str) -> Result<Vec<Section>, JaasError> {
 }
 
 fn module(reader: &mut Reader<'_>) -> Result<Module, JaasError> {
-    const ENDS: &str = "the file ends within a section: a } is missing";
-    let class = reader.word("the class of a login module, or }")?;
+    const ENDS: &str = "the file ends inside a section: a } is missing";
+    let class = reader.word("a login module class, or }")?;
     let class = class.ok_or_else(|| reader.error(ENDS))?;
-    let flag = reader.word("required behind the class of the login module")?;
+    let flag = reader.word("'required' after the login module class")?;
     if !flag.is_some_and(|flag| FLAGS.iter().any(|known| known.eq_ignore_ascii_case(&flag))) {
-        return Err(reader.error("expected required behind the class of the login module"));
+        return Err(reader.error("expected 'required' after the login module class"));
     }
     let mut options = Vec::new();
     while !reader.skip(';')? && reader.next != Some(Token::Sign('}')) {
-        let key = reader.word("an option, or ; behind the last one")?;
+        let key = reader.word("an option, or ; after the last option")?;
         let key = key.ok_or_else(|| reader.error(ENDS))?;
         let shown = key.escape_debug();
         if !reader.skip('=')? {
-            return Err(reader.error(format!("expected = behind the option {shown}")));
+            return Err(reader.error(format!("expected = after the option {shown}")));
         }
-        let value = reader.word(&format!("a value in quotes for the option {shown}"))?;
+        let value = reader.word(&format!("a quoted value for the option {shown}"))?;
         let value = value.unwrap_or_default();
         if value.contains("${") {
             return Err(reader.error(format!(
-                "the value of {shown} has a ${{: nothing is filled in here, write the value itself"
+                "the value of {shown} contains ${{, but variables are not expanded: write the literal value"
             )));
         }
         options.push((key, value));
@@ -130,7 +131,7 @@ impl Reader<'_> {
             Some(sign @ ('{' | '}' | '=' | ';')) => Token::Sign(sign),
             Some(quote @ ('"' | '\'')) => {
                 let word = quoted(&mut chars, quote);
-                Token::Word(word.ok_or_else(|| self.error("a quote is not closed on its line"))?)
+                Token::Word(word.ok_or_else(|| self.error("unterminated quote on this line"))?)
             }
             Some(_) => {
                 let ends = |c: char| c.is_whitespace() || "{}=;\"'".contains(c);
@@ -295,24 +296,28 @@ mod tests {
         let begin = format!("Server {{\n  {DIGEST} required\n");
         for (text, line, words) in [
             ("Server".to_owned(), 1, "expected {"),
-            ("Server { x; };".to_owned(), 1, "expected required"),
-            ("= {".to_owned(), 1, "the name of a section"),
-            (format!("{begin} user_a=\"secret\n\";}};"), 3, "not closed"),
+            ("Server { x; };".to_owned(), 1, "expected 'required'"),
+            ("= {".to_owned(), 1, "a section name"),
+            (
+                format!("{begin} user_a=\"secret\n\";}};"),
+                3,
+                "unterminated quote",
+            ),
             (
                 format!("{begin} user_a \"secret\";}};"),
                 3,
-                "= behind the option user_a",
+                "= after the option user_a",
             ),
             (
                 format!("{begin} user_a=\"${{secret}}\";}};"),
                 3,
-                "nothing is filled in",
+                "not expanded",
             ),
             (format!("{begin} user_a=\"secret\";\n"), 4, "a } is missing"),
             (
                 format!("{begin};}};\n{begin};}};"),
                 4,
-                "two sections Server",
+                "section Server is defined twice",
             ),
         ] {
             let found = error(&text);

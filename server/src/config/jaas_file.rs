@@ -36,7 +36,7 @@ pub(super) fn users(path: &Path, place: &Place, section: &str) -> Result<Users, 
         let others = match names.join(", ") {
             names if names.is_empty() => names,
             names => format!(
-                ", but {names}: rename the one with the users, or name it in sasl.serverconfig"
+                ", only {names}: rename the section that defines the users, or select it with sasl.serverconfig"
             ),
         };
         users.lack = Some(format!("the file has no section {section}{others}"));
@@ -45,9 +45,9 @@ pub(super) fn users(path: &Path, place: &Place, section: &str) -> Result<Users, 
     let mut modules = found.modules.iter();
     if modules.any(|module| module.class.ends_with("Krb5LoginModule")) {
         return Err(place.invalid(format!(
-            "the section {section} is for Kerberos, which is not supported: have clients log in with \
-             org.apache.zookeeper.server.auth.DigestLoginModule and a user_NAME=\"password\" for each, or by \
-             certificate"
+            "section {section} configures Kerberos, which is not supported: use \
+             org.apache.zookeeper.server.auth.DigestLoginModule with a user_NAME=\"password\" option for each \
+             user, or use client certificates"
         )));
     }
     let mut passwords: Vec<(String, Secret)> = Vec::new();
@@ -59,14 +59,14 @@ pub(super) fn users(path: &Path, place: &Place, section: &str) -> Result<Users, 
                 passwords.push((name.to_owned(), Secret::new(password)));
             }
             None => users.notes.push(format!(
-                "the option {} of the section {section} has no effect: a user is user_NAME=\"password\"",
+                "option {} in section {section} has no effect: define users as user_NAME=\"password\"",
                 quotable(&key)
             )),
         }
     }
     if passwords.is_empty() {
         users.lack = Some(format!(
-            "the section {section} has no user_NAME=\"password\""
+            "section {section} defines no users: add user_NAME=\"password\""
         ));
     }
     users.passwords = Some(passwords);
@@ -79,7 +79,7 @@ fn readable_by_all(path: &Path) -> Option<String> {
     let mode = std::fs::metadata(path).ok()?.permissions().mode();
     (mode & OTHERS_READ != 0).then(|| {
         format!(
-            "every user of this machine can read the passwords in {}: take that right away (chmod o-r)",
+            "the passwords in {} are world-readable: restrict the file (chmod o-r)",
             path.display()
         )
     })

@@ -67,8 +67,8 @@ impl Member {
         let (peers, client) = match text.split_once(';') {
             // ZooKeeper 3.10 has a second one there.
             Some((_, client)) if client.contains(';') => {
-                return Err("a port for clients with TLS is not set here, but by \
-                            secureClientPort on that server: remove it"
+                return Err("a TLS client port cannot be set in a server.N line: remove it, and set secureClientPort on \
+                     that server"
                     .to_owned());
             }
             Some((peers, client)) => (peers, Some(ClientAddress::parse(client.trim())?)),
@@ -81,7 +81,7 @@ impl Member {
             if let (Some(role), Some(its_role)) = (role, its_role)
                 && role != its_role
             {
-                return Err("all addresses of a server have the same role".to_owned());
+                return Err("all addresses of a server must have the same role".to_owned());
             }
             role = role.or(its_role);
             addresses.push(address);
@@ -106,9 +106,9 @@ impl PeerAddress {
         };
         let role = match parts.next() {
             None => None,
-            Some(role) => Some(
-                Role::parse(role.trim()).ok_or("the role is neither participant nor observer")?,
-            ),
+            Some(role) => {
+                Some(Role::parse(role.trim()).ok_or("the role must be participant or observer")?)
+            }
         };
         if parts.next().is_some() {
             return Err(FORM.to_owned());
@@ -145,9 +145,9 @@ fn split_host(text: &str) -> Result<(String, Option<&str>), String> {
         Some(bracketed) => {
             let (host, rest) = bracketed
                 .split_once(']')
-                .ok_or("a bracket is not closed: [::1]:2888:3888")?;
+                .ok_or("unclosed bracket: write an IPv6 address as in [::1]:2888:3888")?;
             if host.parse::<std::net::Ipv6Addr>().is_err() {
-                return Err("the brackets hold no IPv6 address".to_owned());
+                return Err("the brackets do not contain a valid IPv6 address".to_owned());
             }
             (host, rest.strip_prefix(':'))
         }
@@ -168,7 +168,7 @@ fn split_host(text: &str) -> Result<(String, Option<&str>), String> {
 
 fn port(text: &str) -> Result<u16, String> {
     match text.trim().parse() {
-        Ok(0) | Err(_) => Err(format!("{FORM}; a port is a number from 1 to 65535")),
+        Ok(0) | Err(_) => Err(format!("{FORM}; a port must be a number from 1 to 65535")),
         Ok(port) => Ok(port),
     }
 }

@@ -45,7 +45,7 @@ impl MonitoringConfig {
 
 pub(super) fn provider(entry: &Entry) -> Checked {
     let is_ours = entry.value == PROMETHEUS || WITHOUT_PORT.contains(&entry.value.as_str());
-    let other = "this server has ZooKeeper's provider for Prometheus and no other";
+    let other = "only ZooKeeper's Prometheus metrics provider is supported";
     let note = (!is_ours).then_some(Note::NoEffect(other));
     Ok((Value::Text(entry.value.clone()), note))
 }

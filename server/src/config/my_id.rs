@@ -32,14 +32,14 @@ pub(super) fn read_my_id(path: &Path) -> Result<Option<u8>, ConfigError> {
     let line = text.lines().map(str::trim).find(|line| !line.is_empty());
     let Some(line) = line else {
         return Err(fail(
-            "holds nothing: write the N of this server's server.N line into it, from 0 to 254"
+            "is empty: write this server's id (the N of its server.N line, 0 to 254) to the file"
                 .to_owned(),
         ));
     };
     match bare(line).parse::<u8>() {
         Ok(id) if id <= SERVER_ID_MAX => Ok(Some(id)),
         _ => Err(fail(format!(
-            "holds \"{}\", not a server id: write a number from 0 to 254, and nothing else",
+            "contains \"{}\", which is not a server id: the file must contain only a number from 0 to 254",
             quotable(line)
         ))),
     }

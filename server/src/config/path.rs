@@ -39,25 +39,28 @@ impl Entry {
         }
         if path.contains('\0') {
             return Err(self.invalid(format!(
-                "{} holds a zero byte, which no path can",
+                "{} is not a valid path: it contains a NUL byte",
                 self.quoted()
             )));
         }
-        let taken_as = |why: &str| format!("taken as {}: {why}", quotable(path));
+        let taken_as = |why: &str| format!("interpreted as {}: {why}", quotable(path));
         let note = if is_there {
             Some(taken_as(
-                "there is such a name, quotes or comment included; rename it, and write it without them",
+                "a path with this literal name exists, including the quotes or comment; rename it, and remove \
+                 them from this line",
             ))
         } else if inner != written {
             Some(taken_as(
-                "quotes, and comments behind a value, are no part of this file format",
+                "this file format does not support quotes or trailing comments",
             ))
         } else if self.lost_backslash {
             Some(taken_as(
-                "a backslash is an escape character in this file format; write / instead",
+                "a backslash is an escape character in this file format; use / instead",
             ))
         } else if path.starts_with('~') || path.contains("${") || path.contains("{{") {
-            Some(taken_as("nothing is filled in here; write the path itself"))
+            Some(taken_as(
+                "variables and ~ are not expanded; write the literal path",
+            ))
         } else {
             None
         };

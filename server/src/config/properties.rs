@@ -93,7 +93,7 @@ fn with_txt(path: &Path, error: io::Error) -> io::Error {
     if error.kind() != io::ErrorKind::NotFound || !Path::new(&name).exists() {
         return error;
     }
-    let text = format!("{error}, but there is {}", Path::new(&name).display());
+    let text = format!("{error}, but {} exists", Path::new(&name).display());
     io::Error::new(error.kind(), text)
 }
 

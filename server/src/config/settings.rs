@@ -112,9 +112,7 @@ impl Settings {
         let has_dynamic_file = entries.iter().any(|e| plain(&e.key) == "dynamicConfigFile");
         for entry in &entries {
             if has_dynamic_file && is_membership(plain(&entry.key)) {
-                return Err(
-                    entry.invalid("dynamicConfigFile is set, so this line belongs in that file")
-                );
+                return Err(entry.invalid("dynamicConfigFile is set: move this line to that file"));
             }
             self.set(entry)?;
         }
@@ -135,8 +133,8 @@ impl Settings {
         for entry in &self.read_entries(path)? {
             if !is_membership(&entry.key) && entry.key != "version" {
                 return Err(entry.invalid(
-                    "a dynamicConfigFile holds server.N, group.N, weight.N and version only: \
-                     move the line to the main file",
+                    "a dynamicConfigFile may contain only server.N, group.N, weight.N and version: move this \
+                     line to the main file",
                 ));
             }
             if entry.key != "version" {
@@ -191,12 +189,11 @@ impl Settings {
                 if written.contains(&key) {
                     self.warn(
                         &entry.place,
-                        Note::Disagreement(format!("ignored: {key} is set, too")),
+                        Note::Disagreement(format!("ignored because {key} is also set")),
                     );
                     continue;
                 }
-                let note =
-                    format!("taken as {key}; ZooKeeper ignores a key that is not written so");
+                let note = format!("interpreted as {key}; ZooKeeper would ignore this spelling");
                 self.warn(&entry.place, Note::Advice(note));
                 // A spreadsheet may have put quotes around the whole line.
                 if entry.key.starts_with('"') && !entry.key.ends_with('"') {
@@ -244,11 +241,11 @@ impl Settings {
         // ZooKeeper accepts such a value, which then grants nothing.
         let grants_nothing = has_more && row.grants && !matches!(row.kind, Kind::Switch);
         if grants_nothing {
-            let note = "quotes, and comments behind a value, are part of it in this file format, so \
-                        this does not do what it seems to: remove them";
+            let note = "this file format treats quotes and trailing comments as part of the value, so this line does \
+                 not have the intended effect: remove them";
             self.warn(&entry.place, Note::Advice(note.to_owned()));
         } else if has_more && key == "4lw.commands.whitelist" {
-            let note = "taken without quotes and comment; ZooKeeper does not know such words";
+            let note = "quotes and trailing comment ignored; ZooKeeper would treat them as part of the command names";
             self.warn(&entry.place, Note::Advice(note.to_owned()));
         }
         let entry = match grants_nothing || row.counts_as_written() {
@@ -315,7 +312,7 @@ impl Settings {
             && Member::parse(id, &entry.value).is_ok()
         {
             return Err(entry.invalid(format!(
-                "no key, but its value names a server: is server.{id} meant?"
+                "unknown key, but its value is a server address: did you mean server.{id}?"
             )));
         }
         let note = match spelling::meant(key) {

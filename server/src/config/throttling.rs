@@ -71,7 +71,8 @@ impl ThrottlingConfig {
 
 /// To ZooKeeper all but one word means yes.
 pub(super) fn leader_serves(entry: &Entry) -> Checked {
-    let advice = "means yes, as in ZooKeeper: write no if the leader is to serve no clients";
+    let advice =
+        "interpreted as yes, as in ZooKeeper: write no to stop the leader from serving clients";
     let note = (entry.value == "false").then(|| Note::Advice(advice.to_owned()));
     Ok((Value::Is(entry.value != "no"), note))
 }
@@ -82,6 +83,6 @@ pub(super) fn millionths(entry: &Entry) -> Checked {
     match share.filter(|share| (0.0..=1.0).contains(share)) {
         #[expect(clippy::cast_possible_truncation, reason = "it is from 0 to a million")]
         Some(share) => Ok((Value::Number((share * 1e6).round() as i64), None)),
-        None => Err(entry.invalid(format!("{} is not a share from 0 to 1", entry.quoted()))),
+        None => Err(entry.invalid(format!("{} is not a fraction from 0 to 1", entry.quoted()))),
     }
 }

@@ -123,7 +123,7 @@ impl TlsConfig {
         let port = set.last("secureClientPort").map(|port| &port.place);
         let host = set.last("secureClientPortAddress");
         if let (None, Some(host)) = (port, host) {
-            let reason = "there is no secureClientPort for this address: add one";
+            let reason = "this address has no port: set secureClientPort";
             return Err(host.place.invalid(reason));
         }
         let secure = |_| set.address("secureClientPortAddress", "secureClientPort");
@@ -153,12 +153,16 @@ impl TlsSettings {
         let missing = |name: &str, what: &str| {
             let key = key(name);
             place.invalid(format!(
-                "needs {key}.location, {what}; 'quorate certs init' makes files for a trial"
+                "needs {key}.location, {what}; 'quorate certs init' generates files for testing"
             ))
         };
         let key_store = Store::new(set, &key("keyStore"));
-        let key_store = key_store
-            .ok_or_else(|| missing("keyStore", "the file of this server's certificate and key"))?;
+        let key_store = key_store.ok_or_else(|| {
+            missing(
+                "keyStore",
+                "the file with this server's certificate and private key",
+            )
+        })?;
         let trust_store = Store::new(set, &key("trustStore"));
         let client_auth = match set.text(&key("clientAuth")).as_str() {
             "want" => ClientAuth::Want,
@@ -168,10 +172,10 @@ impl TlsSettings {
         if trust_store.is_none() && client_auth != ClientAuth::None {
             let what = match port {
                 TlsPort::Client => {
-                    "the file of the certificates that clients are believed by (or ssl.clientAuth=none, which \
-                     asks clients for none)"
+                    "the file with the CA certificates for verifying clients (or set ssl.clientAuth=none to \
+                     request no client certificates)"
                 }
-                TlsPort::Peer => "the file of the certificates that other servers are believed by",
+                TlsPort::Peer => "the file with the CA certificates for verifying peers",
             };
             return Err(missing("trustStore", what));
         }
@@ -215,8 +219,7 @@ impl Store {
 
 const TLS_1_2: &str = "TLSv1.2";
 const TLS_1_3: &str = "TLSv1.3";
-const TOO_OLD: &str =
-    "TLSv1.2 and TLSv1.3 are spoken, as what is older is not safe: write one of them";
+const TOO_OLD: &str = "older TLS versions are insecure and not supported: use TLSv1.2 or TLSv1.3";
 
 /// The name of a Java context, which speaks the version it is named after and those before it.
 pub(super) fn protocol(entry: &Entry) -> Checked {
@@ -224,7 +227,7 @@ pub(super) fn protocol(entry: &Entry) -> Checked {
         TLS_1_2 => TLS_1_2.to_owned(),
         TLS_1_3 | "TLS" | "Default" | "" => [TLS_1_2, TLS_1_3].join(","),
         "TLSv1.1" | "TLSv1" | "SSL" | "SSLv3" | "SSLv2" => return Err(entry.invalid(TOO_OLD)),
-        _ => return Err(entry.invalid(format!("{} is no version of TLS", entry.quoted()))),
+        _ => return Err(entry.invalid(format!("{} is not a TLS version", entry.quoted()))),
     };
     Ok((Value::Text(spoken), None))
 }
@@ -234,12 +237,12 @@ pub(super) fn enabled_protocols(entry: &Entry) -> Checked {
     let (spoken, others): (Vec<String>, Vec<String>) = list(&entry.value).partition(is_spoken);
     let old = ["TLSv1.1", "TLSv1", "SSLv3", "SSLv2Hello", "SSLv2"];
     if !others.iter().all(|name| old.contains(&name.as_str())) {
-        return Err(entry.invalid(format!("{} has no version of TLS in it", entry.quoted())));
+        return Err(entry.invalid(format!("{} contains no TLS version", entry.quoted())));
     }
     if spoken.is_empty() {
         return Err(entry.invalid(TOO_OLD));
     }
-    let advice = "only TLSv1.2 and TLSv1.3 are spoken: what is older is not safe";
+    let advice = "only TLSv1.2 and TLSv1.3 are enabled: older versions are insecure";
     let note = (!others.is_empty()).then(|| Note::Advice(advice.to_owned()));
     Ok((Value::Text(spoken.join(",")), note))
 }
@@ -247,7 +250,10 @@ pub(super) fn enabled_protocols(entry: &Entry) -> Checked {
 pub(super) fn client_auth(entry: &Entry) -> Checked {
     match entry.value.to_ascii_lowercase().as_str() {
         asked @ ("need" | "want" | "none" | "") => Ok((Value::Text(asked.to_owned()), None)),
-        _ => Err(entry.invalid(format!("{} is none of need, want and none", entry.quoted()))),
+        _ => Err(entry.invalid(format!(
+            "{} is not one of need, want or none",
+            entry.quoted()
+        ))),
     }
 }
 
@@ -255,7 +261,7 @@ pub(super) fn client_auth(entry: &Entry) -> Checked {
 pub(super) fn peer_auth(entry: &Entry) -> Checked {
     match client_auth(entry)? {
         (Value::Text(asked), _) if ["want", "none"].contains(&asked.as_str()) => {
-            Err(entry.refused("servers without a certificate are", "remove the line"))
+            Err(entry.refused("peers without a certificate are", "remove the line"))
         }
         need => Ok(need),
     }
@@ -263,10 +269,13 @@ pub(super) fn peer_auth(entry: &Entry) -> Checked {
 
 /// A file says itself what it is, and better than its name or this line does.
 pub(super) fn store_type(entry: &Entry) -> Checked {
-    const CONVERT: &str = "convert the file by keytool -importkeystore -deststoretype pkcs12";
+    const CONVERT: &str = "convert the file with keytool -importkeystore -deststoretype pkcs12";
     match entry.value.to_ascii_uppercase().as_str() {
         "PEM" | "PKCS12" | "JKS" | "" => Ok((Value::Is(true), None)),
-        "BCFKS" => Err(entry.refused("stores of Bouncy Castle are", CONVERT)),
-        _ => Err(entry.invalid(format!("{} is none of PEM, PKCS12 and JKS", entry.quoted()))),
+        "BCFKS" => Err(entry.refused("Bouncy Castle (BCFKS) stores are", CONVERT)),
+        _ => Err(entry.invalid(format!(
+            "{} is not one of PEM, PKCS12 or JKS",
+            entry.quoted()
+        ))),
     }
 }

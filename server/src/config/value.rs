@@ -198,7 +198,7 @@ pub(super) fn super_digest(entry: &Entry) -> Checked {
 /// With smaller segments, allocating them would be most of the work.
 const SEGMENT_BYTES: RangeInclusive<i64> = 1 << 20..=4 << 30;
 
-const SEGMENTS: &str = "bytes: log segments have 1 MiB to 4 GiB";
+const SEGMENTS: &str = "the log segment size in bytes is limited to between 1 MiB and 4 GiB";
 
 pub(super) fn segment_bytes(entry: &Entry) -> Checked {
     Ok(within(
@@ -241,13 +241,13 @@ pub(super) fn server_id(entry: &Entry) -> Checked {
 /// `text` is a part of the entry.
 pub(super) fn parse_server_id(entry: &Entry, text: &str) -> Result<u8, ConfigError> {
     let id = text.trim().parse().ok().filter(|id| *id <= SERVER_ID_MAX);
-    id.ok_or_else(|| entry.invalid("server ids are numbers from 0 to 254"))
+    id.ok_or_else(|| entry.invalid("a server id must be a number from 0 to 254"))
 }
 
 pub(super) fn role(entry: &Entry) -> Checked {
     match Role::parse(&entry.value) {
         Some(_) => Ok((Value::Text(entry.value.clone()), None)),
-        None => Err(entry.invalid("neither participant nor observer")),
+        None => Err(entry.invalid("expected participant or observer")),
     }
 }
 
@@ -258,11 +258,12 @@ pub(super) fn force_sync(entry: &Entry) -> Checked {
         "no" | "false" => Err(ConfigError::UnsafeSync {
             place: entry.place.clone(),
         }),
-        _ => Err(entry.invalid("expected yes (no is refused)")),
+        _ => Err(entry.invalid("expected yes (no is rejected)")),
     }
 }
 
-pub(super) const NO_GROUPS: &str = "majorities are counted by servers, without groups and weights";
+pub(super) const NO_GROUPS: &str =
+    "hierarchical quorums are not supported: a quorum is a simple majority of the voting servers";
 
 pub(super) fn group(entry: &Entry) -> Checked {
     let mut ids = entry.value.split(':');

@@ -9,65 +9,66 @@ pub enum Disconnect {
     SessionClosed,
     #[error("the session expired")]
     SessionExpired,
-    #[error("the session is unknown, has expired, or the password is wrong")]
+    #[error("the session is unknown or expired, or the session password is wrong")]
     SessionRefused,
     #[error("the session moved to another connection")]
     SessionMoved,
     #[error("the client has seen a later zxid than this server")]
     ServerBehind,
-    #[error("client and server do not agree on TLS")]
+    #[error("the TLS handshake failed")]
     NoTls,
     #[error(
-        "the client speaks TLS, and this port does not: give it the secureClientPort, or set client.portUnification"
+        "the client uses TLS on a plaintext port: connect to secureClientPort, or set client.portUnification"
     )]
     UnexpectedTls,
     #[error(
-        "the client asks for a framing of ClickHouse Keeper's, which this server does not have: turn off use_xid_64 and pass_opentelemetry_tracing_context there"
+        "the client requested a ClickHouse Keeper protocol extension that is not supported: disable use_xid_64 \
+         and pass_opentelemetry_tracing_context in ClickHouse"
     )]
     KeeperHandshake,
-    #[error("no session was opened in time")]
+    #[error("the client did not open a session in time")]
     HandshakeTimeout,
     #[error("the request is malformed")]
     Malformed,
-    #[error("a frame's length is negative or above jute.maxbuffer")]
+    #[error("the request length is negative or exceeds jute.maxbuffer")]
     BadFrame,
     #[error("authentication failed")]
     AuthFailed,
-    #[error("the client asks for something before it has authenticated, which is required")]
+    #[error("authentication is required, and the client sent a request before authenticating")]
     NotAuthenticated,
-    #[error("the client looks for an ensemble of another name")]
+    #[error("the client requested a different ensemble name (ensembleAuthName)")]
     OtherEnsemble,
-    #[error("the client has proved more identities than one connection may have")]
+    #[error("the client exceeded the limit on authenticated identities per connection")]
     TooManyIdentities,
-    #[error("the client does not read what it is sent")]
+    #[error("the client is not reading its responses")]
     SlowReader,
-    #[error("the client is slow to bring a large request, and others wait")]
+    #[error("the client is sending a large request too slowly and is blocking other clients")]
     SlowWriter,
-    #[error("the client watches more paths than one connection may")]
+    #[error("the client exceeded the limit on watched paths per connection")]
     TooManyWatches,
-    #[error("an answer does not fit a frame")]
+    #[error("a response exceeds the maximum frame size")]
     ResponseTooLarge,
-    #[error("the socket failed")]
+    #[error("socket error")]
     Socket,
     #[error("a four-letter word was answered")]
     FourLetterWord,
-    #[error("the disk of the log is full: clients find room at other servers")]
+    #[error("the log disk is full: clients must use other servers")]
     NoSpace,
-    #[error("this server has heard of no majority for too long")]
+    #[error("this server has lost contact with a quorum")]
     NoQuorum,
     #[error("the state was replaced by a snapshot from another server")]
     StateReplaced,
-    #[error("a majority is heard again, and the session was for reading without one")]
+    #[error("quorum is restored, so the read-only session is closed")]
     QuorumBack,
-    #[error("the leader was lost while it changed the members: nobody knows what became of it")]
+    #[error("the leader was lost during a reconfig: the outcome is unknown")]
     OutcomeUnknown,
     #[error(transparent)]
     OutOfService(OutOfService),
-    #[error("more clients come at once than connection_throttle_tokens allows")]
+    #[error("the connection rate exceeds connection_throttle_tokens")]
     Throttled,
-    #[error("this server is being drained, and clients go to others")]
+    #[error("this server is draining: clients must use other servers")]
     Draining,
-    #[error("this server leads, and serves no clients (leaderServes=no)")]
+    #[error("this server is the leader and does not serve clients (leaderServes=no)")]
     LeaderServesNot,
     #[error("the server is shutting down")]
     Shutdown,
@@ -102,11 +103,12 @@ impl Disconnect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OutOfService {
     #[error(
-        "this server was removed from the ensemble: clients find the others in their own configuration"
+        "this server was removed from the ensemble: clients must use the other servers in their connect string"
     )]
     Removed,
     #[error(
-        "this server's state differs from that of the majority: copy its dataDir elsewhere, as it may have what the others lack, and start it with an empty one"
+        "this server's state differs from that of the majority: keep a copy of its dataDir, which may hold data \
+         that its peers lack, then restart it with an empty dataDir"
     )]
     Differs,
 }

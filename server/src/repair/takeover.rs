@@ -33,25 +33,25 @@ const TAKEN_UPTO: &str = "up to ";
 const LARGE_BYTES: u64 = 256 << 20;
 
 /// What to do where a part of ZooKeeper's data was missing at the first start.
-const TO_BEGIN_AGAIN: &str = "to go on from all of ZooKeeper's data, stop this server before clients write, as that is \
-                              lost then, mount the log or set dataLogDir, move all but version-2 and myid out of dataDir \
-                              and dataLogDir, and start it again";
+const TO_BEGIN_AGAIN: &str = "to migrate all of ZooKeeper's data: stop this server before clients write (their writes would be lost), \
+     mount the log volume or set dataLogDir, move everything except version-2 and myid out of dataDir and \
+     dataLogDir, and restart";
 
 /// Why ZooKeeper's data are not taken over. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum TakeoverError {
     #[error(
-        "ZooKeeper's data cannot be taken over: {0}; only if nobody needs them, begin with an empty tree, with \
-         --ignore-zookeeper-data (QUORATE_IGNORE_ZOOKEEPER_DATA=true, or quorate.ignoreZookeeperData=true in \
-         zoo.cfg)"
+        "cannot migrate ZooKeeper's data: {0}; only if the data is not needed, start with an empty tree by \
+         passing --ignore-zookeeper-data (QUORATE_IGNORE_ZOOKEEPER_DATA=true, or \
+         quorate.ignoreZookeeperData=true in zoo.cfg)"
     )]
     Load(#[from] LoadError),
     /// What was written after its last snapshot would be lost.
     #[error(
-        "ZooKeeper has left snapshots in {}, and its log must be in another folder than {}: mount the volume that \
-         holds it there, or set dataLogDir as it was for ZooKeeper (ZOO_DATA_LOG_DIR in a container); only if what was \
-         written after the snapshot may be lost, go on from that alone, which has {}, with \
-         quorate.ignoreMissingZookeeperLog=true in zoo.cfg (or ZOO_CFG_EXTRA)",
+        "found ZooKeeper snapshots in {}, but the transaction log is not in {}: mount the log volume there, or \
+         set dataLogDir as it was for ZooKeeper (ZOO_DATA_LOG_DIR in a container); only if losing all later \
+         writes is acceptable, migrate the snapshot alone ({}) by setting quorate.ignoreMissingZookeeperLog=true \
+         in zoo.cfg (or ZOO_CFG_EXTRA)",
         data_dir.display(), log_dir.display(), count(*znodes)
     )]
     LogElsewhere {
@@ -64,8 +64,9 @@ pub enum TakeoverError {
     },
     /// See the module's header.
     #[error(
-        "what this server has written since it took over from ZooKeeper is gone: put its files back, or restore \
-         a backup; only if all of it may be lost, begin once more with ZooKeeper's old data: delete {}",
+        "the data that this server wrote after migrating from ZooKeeper is missing: put its files back, or \
+         restore a backup; only if losing all of it is acceptable, migrate ZooKeeper's old data again by \
+         deleting {}",
         mark.display()
     )]
     Stale {
@@ -73,7 +74,7 @@ pub enum TakeoverError {
         mark: PathBuf,
     },
     /// For [`crate::Server`], which begins anew then.
-    #[error("ZooKeeper has gone on from this server's data, up to {last_zxid}")]
+    #[error("ZooKeeper has continued from this server's exported data, up to zxid {last_zxid}")]
     WentOn {
         /// ZooKeeper's last write, as far as known.
         last_zxid: Zxid,
@@ -82,9 +83,9 @@ pub enum TakeoverError {
     },
     /// Nobody but an operator can choose.
     #[error(
-        "ZooKeeper and this server have both gone on since the data were given back: ZooKeeper up to \
-         {zookeeper}, this server up to {own}; to keep ZooKeeper's, move all but myid and version-2 out of {}; to \
-         keep this server's, start it with --ignore-zookeeper-data",
+        "both ZooKeeper and this server have written since the data was exported: ZooKeeper up to {zookeeper}, \
+         this server up to {own}; to keep ZooKeeper's data, move everything except myid and version-2 out of {}; \
+         to keep this server's data, start it with --ignore-zookeeper-data",
         data_dir.display()
     )]
     BothWentOn {
@@ -97,7 +98,7 @@ pub enum TakeoverError {
     },
     /// Its files grow while they are read.
     #[error(
-        "ZooKeeper still runs on {}: stop it first, if this server is to take its place; otherwise give this one \
+        "ZooKeeper is still running on {}: stop it first if this server replaces it; otherwise give this server \
          another dataDir",
         folder.display()
     )]
@@ -108,7 +109,8 @@ pub enum TakeoverError {
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The mark was changed.
-    #[error("{} does not say what it should: restore it from a backup, or delete it to go on from ZooKeeper's data", mark.display())]
+    #[error("the migration marker {} is not valid: restore it from a backup, or delete it to migrate ZooKeeper's \
+         data again", mark.display())]
     Mark {
         /// The file.
         mark: PathBuf,
@@ -156,10 +158,10 @@ impl fmt::Display for Strays {
         let Self { taken_upto, newest } = self;
         write!(
             f,
-            "ZooKeeper has written here up to {newest} at least, and was taken over up to {taken_upto}: if it was started \
-             by mistake since, what clients wrote to it then is in its files alone, and not in this server's data; to \
-             read that, copy version-2, and dataLogDir's, to an empty folder, and run `quorate serve --data-dir` on the \
-             copy; once nobody needs it, move version-2 away"
+            "ZooKeeper's files contain writes up to at least {newest}, but the migration ended at {taken_upto}: \
+             if ZooKeeper was started by mistake afterwards, those writes are not in this server's data; to read \
+             them, copy version-2 from dataDir and dataLogDir to an empty directory and run `quorate serve \
+             --data-dir` on the copy; when they are no longer needed, move version-2 away"
         )
     }
 }
@@ -230,7 +232,7 @@ impl ZookeeperData {
         let restored = load_all(folders, is_log_ignored, &|read, all| {
             let quarter = read * 4 / all.max(1);
             if all >= LARGE_BYTES && quarter > said.get() {
-                tracing::info!("ZooKeeper's data: {} % read", quarter * 25);
+                tracing::info!("loading ZooKeeper's data: {} % read", quarter * 25);
                 said.set(quarter);
             }
         })?;
@@ -441,8 +443,8 @@ fn load_all(
             });
         }
         tracing::warn!(
-            "ZooKeeper's log is not here, and is ignored, as quorate.ignoreMissingZookeeperLog says: its snapshot has {}, \
-             and all that came after it is missing; {TO_BEGIN_AGAIN}, without that key",
+            "ZooKeeper's transaction log is missing and quorate.ignoreMissingZookeeperLog is set: migrating only \
+             the snapshot ({}), without any later writes; {TO_BEGIN_AGAIN} without that key",
             count(znodes)
         );
     }
@@ -452,9 +454,9 @@ fn load_all(
 /// How many znodes a snapshot has, for a sentence.
 fn count(znodes: Option<u64>) -> String {
     match znodes {
-        Some(0) => "no znodes of any client".to_owned(),
+        Some(0) => "no client znodes".to_owned(),
         Some(znodes) => format!("{znodes} znodes"),
-        None => "what can be read of it".to_owned(),
+        None => "its readable part".to_owned(),
     }
 }
 
@@ -481,14 +483,14 @@ fn report(folders: &Folders, restored: &Restored, is_log_ignored: bool) {
         tracing::warn!(
             file = %snapshot.file.display(),
             offset = snapshot.offset,
-            "a snapshot of ZooKeeper's is not whole ({}): going on from an older one, and the logs", snapshot.what
+            "a ZooKeeper snapshot is incomplete ({}): using an older snapshot and the transaction logs", snapshot.what
         );
     }
     if let Some((file, offset)) = &restored.torn {
         tracing::info!(
             file = %file.display(),
             offset,
-            "ZooKeeper's log ends in a write that was never completed, nor acknowledged"
+            "ZooKeeper's transaction log ends with an incomplete write that was never acknowledged; ignoring it"
         );
     }
     let logs = folders.logs.join(SUBFOLDER);
@@ -497,8 +499,8 @@ fn report(folders: &Folders, restored: &Restored, is_log_ignored: bool) {
         fs::read_dir(&logs).is_ok_and(|mut all| all.any(|entry| entry.is_ok_and(has_log)));
     if !has_logs && !is_log_ignored {
         tracing::warn!(
-            "there is a snapshot of ZooKeeper's with {} znodes, and no transaction log in {}: if ZooKeeper had another \
-             dataLogDir, all that came after the snapshot is missing; {TO_BEGIN_AGAIN}",
+            "found a ZooKeeper snapshot with {} znodes, but no transaction log in {}: if ZooKeeper used another \
+             dataLogDir, all writes after the snapshot are missing; {TO_BEGIN_AGAIN}",
             restored.znodes,
             logs.display()
         );
@@ -507,7 +509,7 @@ fn report(folders: &Folders, restored: &Restored, is_log_ignored: bool) {
         znodes = restored.znodes,
         sessions = restored.sessions,
         last_zxid = %restored.summary.last_zxid,
-        "ZooKeeper has left its data in {}",
+        "found ZooKeeper's data in {}",
         folders.data.display()
     );
 }

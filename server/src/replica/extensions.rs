@@ -128,7 +128,8 @@ impl Extensions {
                         session = %reader.session,
                         path,
                         left_out,
-                        "an answer would be too large, and is refused: list in pages, read less at once, or raise quorate.answerBytesMax"
+                        "rejected a request whose response would be too large: list in pages, read less per \
+                         request, or raise quorate.answerBytesMax"
                     );
                 }
                 Err(OpError::AnswerTooLarge)

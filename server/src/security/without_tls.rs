@@ -15,7 +15,7 @@ use crate::system::network::tls::{CertificateDer, ServerConfig};
 /// Why a server does not start.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "this server was built without TLS: add the feature `tls`, or remove the settings that ask for it"
+    "this server was built without TLS: rebuild it with the `tls` feature, or remove the TLS settings"
 )]
 pub struct TlsError;
 

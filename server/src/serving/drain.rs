@@ -61,8 +61,10 @@ impl Drain {
             .is_draining
             .send_if_modified(|before| std::mem::replace(before, is_draining) != is_draining);
         match (changed, is_draining) {
-            (true, true) => tracing::info!("draining: leadership and clients go to other servers"),
-            (true, false) => tracing::info!("no longer draining: clients are served"),
+            (true, true) => {
+                tracing::info!("draining: moving leadership and clients to other servers")
+            }
+            (true, false) => tracing::info!("no longer draining: serving clients"),
             _ => {}
         }
     }
@@ -155,7 +157,7 @@ pub(crate) async fn run(server: Arc<Services>, stop: CancellationToken) {
         if is_draining && moving.are_others_due() && server.left_to_drain().connections == 0 {
             let is_forced = server.drain.is_forced.load(Relaxed);
             if !is_forced && server.consensus.is_last_to_serve().await {
-                tracing::warn!("all other servers are drained or cannot be reached");
+                tracing::warn!("drain cancelled: all other servers are drained or unreachable");
                 server.drain.set(false);
                 continue;
             }
@@ -163,7 +165,7 @@ pub(crate) async fn run(server: Arc<Services>, stop: CancellationToken) {
         if is_draining && moving.is_leader_due() && server.consensus.role() == Role::Leader {
             tokio::select! {
                 result = server.consensus.step_down() => if let Err(why) = result {
-                    tracing::warn!(%why, "this server is being drained, and still leads");
+                    tracing::warn!(%why, "this server is draining but is still the leader");
                 },
                 () = stop.cancelled() => return,
             }

@@ -19,7 +19,7 @@ const LIBRARY_LOST: Duration = Duration::from_secs(30);
 /// Elections take a fifth of that. During one nobody should take a server out of service.
 const LEADER_PATIENCE: Duration = Duration::from_secs(2);
 /// What a server says whose log has no room for more.
-const FULL: &str = "the disk of the log is full";
+const FULL: &str = "the log disk is full";
 /// Probes usually wait for a second.
 const LIBRARY_PATIENCE: Duration = Duration::from_millis(500);
 
@@ -119,13 +119,13 @@ impl Facts {
         let mut checks = vec![
             check("disk", disk.is_some(), || {
                 format!(
-                    "a write to the log has taken {:.0?} so far",
+                    "a log write has been stalled for {:.0?}",
                     disk.unwrap_or_default()
                 )
             }),
             check("engine", library.is_some(), || {
                 format!(
-                    "the Raft engine has not answered for {:.1?}",
+                    "the Raft engine has not responded for {:.1?}",
                     library.unwrap_or_default()
                 )
             }),
@@ -134,26 +134,27 @@ impl Facts {
         if !is_rollout && question != Question::Alive || is_rollout && !self.awaits_listing {
             checks.extend([
                 check("space", !self.has_space, || {
-                    format!("{FULL}: free some space there, and it goes on")
+                    format!("{FULL}: free some space; the server resumes automatically")
                 }),
                 check("data", !self.is_settled, || {
-                    "it has not caught up with what was written before its start".to_owned()
+                    "the server has not caught up with the writes committed before it started"
+                        .to_owned()
                 }),
                 check("leader", !self.has_leader, || {
-                    "no leader with a majority is heard".to_owned()
+                    "no contact with a leader that has a quorum".to_owned()
                 }),
                 Check {
                     name: "serving",
                     problem: self.not_serving.clone(),
                 },
                 check("drain", self.is_draining, || {
-                    "it is being drained: its clients go to other servers".to_owned()
+                    "the server is draining: its clients are moving to other servers".to_owned()
                 }),
             ]);
         }
         if is_rollout || question == Question::Voting {
             checks.push(check("vote", self.awaits_vote, || {
-                "it has no vote yet: it catches up with the others".to_owned()
+                "the server is not a voter yet: it is catching up with its peers".to_owned()
             }));
         }
         Report(checks)
@@ -187,17 +188,17 @@ fn cannot_write(server: &Services) -> Option<String> {
     match members.out_of_service() {
         Some(why) => Some(why.to_string()),
         None if server.writes() == Writes::Elsewhere => Some(format!(
-            "{FULL}: its clients are served by the others; free some space there, and it goes on"
+            "{FULL}: other servers are serving the clients; free some space; the server resumes automatically"
         )),
         None if consensus.may_serve() => None,
         None if !consensus.has_space() => {
-            Some(format!("{FULL}: free some space there, and it goes on"))
+            Some(format!("{FULL}: free some space; the server resumes automatically"))
         }
         None if members.others_could_be_an_ensemble() => Some(
-            "its server.N lines name servers that are yet to join it: its log says what that waits for"
+            "the server.N lines list servers that have not joined yet: the server's log shows what it is waiting for"
                 .to_owned(),
         ),
-        None => Some("no majority of the ensemble is heard".to_owned()),
+        None => Some("no quorum: the server cannot reach a majority of the ensemble".to_owned()),
     }
 }
 

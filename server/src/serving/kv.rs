@@ -34,18 +34,18 @@ const UNIT_BYTES: usize = 4_096;
 pub enum KvError {
     #[error(transparent)]
     Refused(kv::Error),
-    #[error("etcd's API is not open yet: {0}")]
+    #[error("the etcd API is not available yet: {0}")]
     NotOpen(String),
     #[error("this server is out of service: {0}")]
     OutOfService(String),
-    #[error("the disk of the log is full: free some space there")]
+    #[error("the log disk is full: free some space")]
     DiskFull,
-    #[error("too many writes wait at this server: send fewer at once")]
+    #[error("too many writes are in flight on this server: reduce concurrency and retry")]
     Busy,
     /// A write may yet be applied.
-    #[error("no majority has answered in time")]
+    #[error("timed out waiting for a quorum")]
     TimedOut,
-    #[error("this server has fallen behind, and cannot tell whether the write was applied")]
+    #[error("this server fell behind and cannot tell whether the write was applied")]
     Unknown,
 }
 
@@ -70,7 +70,7 @@ impl KvRequests {
             sequence: AtomicU64::new(0),
             read_indexes: AtomicU64::new(0),
             confirmed: tokio::sync::Mutex::new((0, Zxid::ZERO)),
-            why_not_open: Mutex::new("this server waits for a majority of its ensemble".to_owned()),
+            why_not_open: Mutex::new("this server is waiting for a quorum".to_owned()),
         }
     }
 }
@@ -248,7 +248,7 @@ impl Services {
             return Some(Request::Open { secret });
         };
         if std::mem::replace(&mut *self.kv.why_not_open.lock(), why.clone()) != why {
-            tracing::warn!("etcd's API is not open yet: {why}");
+            tracing::warn!("the etcd API is not available yet: {why}");
         }
         None
     }

@@ -67,13 +67,13 @@ pub(crate) async fn watch(server: Arc<Services>, stop: CancellationToken) {
         let before = server.others.0.send_replace(others);
         match others {
             _ if others == before => {}
-            None => tracing::info!("the disk of the log has room again: clients are served"),
+            None => tracing::info!("the log disk has free space again: serving clients"),
             Some(true) => tracing::error!(
-                "the disk of the log is full: clients go to the other servers until there is room; free some"
+                "the log disk is full: sending clients to other servers until space is available; free some space"
             ),
             Some(false) => tracing::error!(
-                "the disk of the log is full, and nobody else could take clients that write: writes are refused \
-                 until there is room; free some"
+                "the log disk is full and no other server can take over the clients: rejecting writes until \
+                 space is available; free some space"
             ),
         }
         tokio::select! {

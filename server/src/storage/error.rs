@@ -13,13 +13,13 @@ use thiserror::Error;
 #[derive(Clone, Debug, Error)]
 pub enum StorageError {
     /// The path is no directory.
-    #[error("{path} is not a folder; name a folder, or move the file away")]
+    #[error("{path} is not a directory; specify a directory, or move the file away")]
     NotAFolder {
         /// The path.
         path: PathBuf,
     },
     /// The directory is not writable.
-    #[error("cannot write in {path} ({source}); {}", advice(source))]
+    #[error("cannot write to {path} ({source}); {}", advice(source))]
     NotWritable {
         /// The directory.
         path: PathBuf,
@@ -28,8 +28,8 @@ pub enum StorageError {
     },
     /// Another process uses the directory.
     #[error(
-        "{path} is in use by {holder}: a server runs there already, and goes on; stop it first only if its files \
-         are needed for this, or use another folder"
+        "{path} is in use by {holder}: a server is already running there and is unaffected; use another \
+         directory, or stop that server if you need its files"
     )]
     Locked {
         /// The directory.
@@ -39,8 +39,8 @@ pub enum StorageError {
     },
     /// Written by a later release.
     #[error(
-        "{path} has format version {found}, this program reads up to {supported}; \
-         run the release that wrote it, or a later one"
+        "{path} has format version {found}, but this release reads up to {supported}; run the release that wrote \
+         it, or a later one"
     )]
     NewerFormat {
         /// The file.
@@ -76,8 +76,8 @@ pub enum StorageError {
     },
     /// The file belongs to another server or ensemble.
     #[error(
-        "{path} belongs to server {found_server} of ensemble {found_cluster:016x}, not to server \
-         {server} of {cluster:016x}; check the configured folders and server id"
+        "{path} belongs to server {found_server} of ensemble {found_cluster:016x}, not to server {server} of \
+         {cluster:016x}; check the configured directories and server id"
     )]
     Foreign {
         /// The file.
@@ -93,8 +93,8 @@ pub enum StorageError {
     },
     /// The snapshot belongs to another ensemble.
     #[error(
-        "{path} belongs to ensemble {found_cluster:016x}, not to {cluster:016x}; check the configured \
-         folder, and move the file away only if that is right"
+        "{path} belongs to ensemble {found_cluster:016x}, not to {cluster:016x}; check the configured directory, \
+         and move the file away only if the directory is correct"
     )]
     ForeignSnapshot {
         /// The file.
@@ -106,9 +106,9 @@ pub enum StorageError {
     },
     /// A file that the server has open was deleted, moved or replaced.
     #[error(
-        "{path} is no longer the file that this server writes to: its folder was deleted, moved or \
-         replaced, or its volume unmounted; nothing more is written, as no later start would find it. \
-         Put it back, or rebuild this server from its peers or a backup"
+        "{path} is no longer the file that this server has open: its directory was deleted, moved or replaced, \
+         or its volume was unmounted; writing has stopped because a restart would not find the data. Put it \
+         back, or rebuild this server from its peers or a backup"
     )]
     Gone {
         /// Where it should be.
@@ -144,7 +144,7 @@ pub enum StorageError {
         limit: usize,
     },
     /// The log was closed.
-    #[error("the log is closed; start the server again to use it")]
+    #[error("the log is closed; restart the server")]
     Closed,
 }
 
@@ -198,26 +198,26 @@ pub(crate) fn is_no_space(error: &io::Error) -> bool {
 fn advice(error: &io::Error) -> &'static str {
     match error.kind() {
         // A server that runs goes on by itself then.
-        _ if is_no_space(error) => "free some space on its disk, or enlarge it",
+        _ if is_no_space(error) => "free some space on the disk, or enlarge it",
         _ if is_out_of_descriptors(error) => {
-            "allow the server more open files (LimitNOFILE, ulimit -n)"
+            "raise the server's limit on open files (LimitNOFILE, ulimit -n)"
         }
         io::ErrorKind::NotFound => {
-            "its folder was deleted or moved, or its volume unmounted: put it back, or rebuild this \
+            "its directory was deleted or moved, or its volume was unmounted: put it back, or rebuild this \
              server from its peers or a backup"
         }
         io::ErrorKind::PermissionDenied => {
-            "the disk is well: give the server's user access to it (chown, chmod), then start the \
-             server again"
+            "this is a permission problem, not a disk fault: give the server's user access (chown, chmod), then \
+             restart the server"
         }
         io::ErrorKind::ReadOnlyFilesystem => {
-            "its file system is mounted for reading only: the kernel's log says why; mount it for \
-             writing, then start the server again"
+            "the file system is mounted read-only: check the kernel log for the cause, remount it read-write, \
+             then restart the server"
         }
         io::ErrorKind::StaleNetworkFileHandle => {
-            "the file server has lost it: mount the file system anew, then start the server again"
+            "the file server reports a stale file handle: remount the file system, then restart the server"
         }
-        _ => "check the disk, then start the server again",
+        _ => "check the disk, then restart the server",
     }
 }
 

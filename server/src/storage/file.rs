@@ -88,7 +88,7 @@ pub fn write_all_at(file: &dyn File, mut bytes: &[u8], mut offset: u64) -> io::R
             Ok(0) => {
                 return Err(io::Error::new(
                     io::ErrorKind::WriteZero,
-                    "the disk took no bytes",
+                    "the write returned zero bytes",
                 ));
             }
             Ok(written) => {

@@ -199,7 +199,7 @@ impl Folders<'_> {
                 self.sync(&next)?;
             }
             if let Err(error) = self.disk.remove_folder(&next) {
-                tracing::debug!(%error, folder = %next.display(), "an empty folder stays behind");
+                tracing::debug!(%error, folder = %next.display(), "cannot remove an empty directory");
             }
         }
         Ok(())

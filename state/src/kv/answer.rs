@@ -113,19 +113,20 @@ pub enum Error {
     #[error("permission is not granted to the role")]
     PermissionNotGranted,
     #[error(
-        "keys are being imported: clients are served when 'quorate import --from-etcd' has ended"
+        "an import is in progress: clients are served once 'quorate import --from-etcd' has finished"
     )]
     Importing,
     #[error(
-        "this store has had keys or leases, of clients or of an import: only a store that was never used takes an import"
+        "this store has already held keys or leases, from clients or an import: import requires a store that was \
+         never used"
     )]
     NotEmpty,
-    #[error("another import has begun since")]
+    #[error("another import has started and superseded this one")]
     ImportReplaced,
     #[error("the revisions of the import are out of order")]
     ImportOutOfOrder,
     #[error(
-        "the ranges of this transaction return the same keys too often: ask for them one after the other"
+        "the ranges in this transaction return the same keys too many times: request them separately"
     )]
     AnswerTooLarge,
 }

@@ -259,7 +259,7 @@ impl Store {
         match written.and_then(|()| Self::load(&mut rmp_serde::Deserializer::new(&stored[..]))) {
             Err(error) => Some(error.to_string()),
             Ok(anew) if sums(&anew) != sums(self) => {
-                Some("its sums are not those of its keys".to_owned())
+                Some("the store's totals do not match its keys".to_owned())
             }
             Ok(anew) if anew.lease_keys != self.lease_keys => {
                 Some("a lease does not list its keys".to_owned())

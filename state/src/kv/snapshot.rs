@@ -57,7 +57,7 @@ impl Store {
         for _ in 0..versions {
             if !store.versions.restore(Version::deserialize(&mut *records)?) {
                 return Err(SnapshotError::Contradiction(
-                    "a version of a key is out of order",
+                    "a key's versions are out of order",
                 ));
             }
         }
@@ -66,7 +66,7 @@ impl Store {
             .restore_counters(header.counters, header.events)
         {
             return Err(SnapshotError::Contradiction(
-                "the revision does not fit the keys",
+                "the revision does not match the keys",
             ));
         }
         let all = store
@@ -77,7 +77,9 @@ impl Store {
             .filter(|version| version.lease != 0);
         for pair in leased.map(Version::pair).collect::<Vec<_>>() {
             if !store.leases.contains_key(&pair.lease) {
-                return Err(SnapshotError::Contradiction("a key has no lease"));
+                return Err(SnapshotError::Contradiction(
+                    "a key refers to a lease that does not exist",
+                ));
             }
             store.move_key(&pair.key, 0, pair.lease);
         }

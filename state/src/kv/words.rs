@@ -92,9 +92,9 @@ impl Display for Request {
                 Step::Leases(leases) => write!(f, "import {} leases", leases.len()),
                 Step::Finish { revision } => write!(f, "finish an import at revision {revision}"),
             },
-            Self::Sweep => write!(f, "free what is compacted"),
-            Self::Alarm { is_full: true } => write!(f, "raise the alarm NOSPACE"),
-            Self::Alarm { is_full: false } => write!(f, "disarm the alarm NOSPACE"),
+            Self::Sweep => write!(f, "free compacted revisions"),
+            Self::Alarm { is_full: true } => write!(f, "raise the NOSPACE alarm"),
+            Self::Alarm { is_full: false } => write!(f, "disarm the NOSPACE alarm"),
             Self::Open { .. } => write!(f, "open the store"),
             Self::Announce { server, url } => write!(f, "server {server} is at {url}"),
         }

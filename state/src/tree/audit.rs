@@ -46,7 +46,7 @@ impl DataTree {
         for (depth, id) in self.nodes.subtree(NodeId::ROOT) {
             // The root counts twice.
             if sums.znodes >= self.totals.znodes || flaws.is_full() {
-                flaws.add("tree", "there are more znodes than the tree counts");
+                flaws.add("tree", "the tree has more znodes than its counter shows");
                 return sums.digest;
             }
             let depth = depth as usize;
@@ -65,7 +65,7 @@ impl DataTree {
             flaws.check(
                 self.find(&quota::limits_path(quota_path)).is_some(),
                 quota_path,
-                "a quota is counted that nobody has set",
+                "usage is tracked for a quota that is not set",
             );
         }
         self.audit_totals(&sums, flaws);
@@ -99,19 +99,23 @@ impl DataTree {
         };
         let length = path.len();
         let shown: &str = if length == 0 { "/" } else { path };
-        flaws.check(slot.parent == parent, shown, "its parent is another");
+        flaws.check(slot.parent == parent, shown, "its parent link is wrong");
         flaws.check(
             name.is_empty() == (id == NodeId::ROOT) && !name.contains(['/', '\0']),
             shown,
-            "its name is none",
+            "its name is not valid",
         );
         let found = self.find(shown).map(|found| found.id);
-        flaws.check(found == Some(id), shown, "its path leads elsewhere");
+        flaws.check(
+            found == Some(id),
+            shown,
+            "its path resolves to another znode",
+        );
         let latest = znode.czxid.max(znode.mzxid);
         flaws.check(
             znode.czxid <= znode.mzxid && latest <= last_zxid.0,
             shown,
-            "it was changed before it was created, or by a command that is yet to come",
+            "its mzxid is before its czxid or after the last applied zxid",
         );
         let child_list = self.nodes.child_list(id);
         let children = child_list.map_or(0, |child_list| child_list.children);
@@ -121,7 +125,7 @@ impl DataTree {
                 owner.get()
             );
             flaws.check(sessions.get(owner).is_some(), shown, &owner_text);
-            flaws.check(children == 0, shown, "an ephemeral has children");
+            flaws.check(children == 0, shown, "an ephemeral znode has children");
             let listed = self.ephemerals.get(&owner);
             flaws.check(
                 listed.is_some_and(|ids| ids.contains(&id)),
@@ -141,7 +145,7 @@ impl DataTree {
             flaws.check(
                 child_list.pzxid <= last_zxid.0,
                 shown,
-                "its children were changed by a command that is yet to come",
+                "its pzxid is after the last applied zxid",
             );
         }
         steps.push(Step {
@@ -166,24 +170,24 @@ impl DataTree {
         flaws.check(
             child_list.children == step.children,
             shown,
-            "it counts another number of children than it has",
+            "its child count does not match its children",
         );
         flaws.check(
             child_list.created >= u64::from(step.created),
             shown,
-            "it has more children than it has ever seen, so its numbers would repeat",
+            "it has more children than were ever created under it, so sequence numbers would repeat",
         );
         flaws.check(
             step.children == 0 || child_list.pzxid >= step.newest_child,
             shown,
-            "a child is newer than the last change of its children",
+            "a child is newer than its parent's pzxid",
         );
         let first =
             self.nodes.slot(step.id).child_list != Slot::CHILDLESS && child_list.first.exists();
         flaws.check(
             first == (step.children > 0),
             shown,
-            "its list of children does not fit their number",
+            "its child list does not match its child count",
         );
         path.truncate(steps.last().map_or(0, |parent| parent.length));
     }
@@ -193,22 +197,22 @@ impl DataTree {
         flaws.check(
             totals.znodes == sums.znodes + 1,
             "tree",
-            "there are fewer znodes than the tree counts",
+            "the tree has fewer znodes than its counter shows",
         );
         flaws.check(
             totals.ephemerals == sums.ephemerals,
             "tree",
-            "the number of ephemerals is another",
+            "the ephemeral count is wrong",
         );
         flaws.check(
             totals.bytes == sums.bytes,
             "tree",
-            "paths and data are longer or shorter than the tree counts",
+            "the total size of paths and data does not match its counter",
         );
         flaws.check(
             totals.digest == sums.digest,
             "tree",
-            "znodes and quotas do not add up to their part of the digest",
+            "the znodes and quotas do not match their part of the digest",
         );
         let listed = self
             .ephemerals
@@ -217,12 +221,12 @@ impl DataTree {
         flaws.check(
             listed.eq(sums.by_owner.iter().map(|(owner, count)| (*owner, *count))),
             "ephemerals",
-            "the sessions list others than there are",
+            "the sessions' ephemeral lists do not match the tree",
         );
         flaws.check(
             self.due.len() == sums.reapable,
             "tree",
-            "containers and TTL znodes are listed that are not there, or not listed",
+            "the index of container and TTL znodes does not match the tree",
         );
     }
 }
@@ -313,7 +317,7 @@ mod tests {
             ("its session does not list it", |state| {
                 state.tree.ephemerals.clear();
             }),
-            ("the sessions list others", |state| {
+            ("ephemeral lists", |state| {
                 let session = state.sessions().next().expect("it was opened").0;
                 let other = id(state, "/c");
                 state
@@ -323,26 +327,30 @@ mod tests {
                     .or_default()
                     .insert(other);
             }),
-            ("its numbers would repeat", |state| {
+            ("numbers would repeat", |state| {
                 let child_list = state.tree.nodes.slot(id(state, "/a")).child_list;
                 state.tree.nodes.child_lists.get_mut(child_list).created = 1;
             }),
-            ("newer than the last change", |state| {
+            ("newer than its parent's pzxid", |state| {
                 let child_list = state.tree.nodes.slot(id(state, "/a")).child_list;
                 state.tree.nodes.child_lists.get_mut(child_list).pzxid = 2;
             }),
-            ("another number of children", |state| {
+            ("child count does not match", |state| {
                 let child_list = state.tree.nodes.slot(id(state, "/a")).child_list;
                 state.tree.nodes.child_lists.get_mut(child_list).children += 1;
             }),
-            ("its path leads elsewhere", |state| {
+            ("resolves to another znode", |state| {
                 let wrong = id(state, "/c");
                 state.tree.index.remove(&state.tree.nodes, wrong);
             }),
-            ("yet to come", |state| state.last_zxid = Zxid(3)),
-            ("add up to", |state| state.tree.totals.digest ^= 1),
-            ("longer or shorter", |state| state.tree.totals.bytes += 1),
-            ("containers and TTL znodes", |state| {
+            ("after the last applied zxid", |state| {
+                state.last_zxid = Zxid(3)
+            }),
+            ("part of the digest", |state| state.tree.totals.digest ^= 1),
+            ("total size of paths and data", |state| {
+                state.tree.totals.bytes += 1
+            }),
+            ("container and TTL znodes", |state| {
                 state.tree.due = super::super::DueList::default();
             }),
         ];

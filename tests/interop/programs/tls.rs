@@ -67,7 +67,7 @@ fn what_java_programs_create_with_a_certificate_is_refused_to_others() {
         if server.product() == Product::Quorate {
             until(|| {
                 let log = server.log();
-                let says_why = log.contains("it shows no certificate");
+                let says_why = log.contains("presented no certificate");
                 says_why.then_some(()).ok_or(log)
             });
         }

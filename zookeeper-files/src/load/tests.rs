@@ -373,7 +373,7 @@ fn a_snapshot_that_is_not_whole_is_passed_over_if_the_logs_have_everything() {
 
     server.write("log.2", &log(&txns[..1]));
     let error = server.refusal();
-    assert!(error.contains("what it had after 0x2"), "{error}");
+    assert!(error.contains("its changes after 0x2"), "{error}");
 
     // It came from a leader of epoch 5, with transactions that are in no log.
     let epoch = 5 << 32;
@@ -385,7 +385,7 @@ fn a_snapshot_that_is_not_whole_is_passed_over_if_the_logs_have_everything() {
     )
     .unwrap();
     let error = server.refusal();
-    assert!(error.contains("what it had after 0x2"), "{error}");
+    assert!(error.contains("its changes after 0x2"), "{error}");
     fs::rename(
         server.path(&format!("snapshot.{epoch:x}")),
         server.path("snapshot.3"),
@@ -406,7 +406,7 @@ fn a_snapshot_with_more_than_the_logs_is_refused() {
     server.write("snapshot.2", &bytes);
     let error = server.refusal();
     assert!(
-        error.contains("up to 0x3, and the logs end with 0x2"),
+        error.contains("up to 0x3, but the transaction logs end with 0x2"),
         "{error}"
     );
     server.write("log.3", &log(&[create(3, "/a", 1)]));
@@ -481,10 +481,10 @@ fn snapshots_of_every_version_and_compression_are_read() {
 fn what_no_known_version_writes_is_refused() {
     for (record, part) in [
         (txn(1, 99, &1), "type 99 at byte 16"),
-        (txn(1, 2, &("/a", 1)), "4 more bytes"),
-        (txn(1, 2, &1), "does not decode"),
-        (txn(1, 2, "/zookeeper"), "can neither be deleted"),
-        (txn(1, 2, "/"), "its path is none"),
+        (txn(1, 2, &("/a", 1)), "4 trailing bytes"),
+        (txn(1, 2, &1), "cannot decode"),
+        (txn(1, 2, "/zookeeper"), "a system znode"),
+        (txn(1, 2, "/"), "its path is not valid"),
     ] {
         let server = Server::new();
         server.write("log.1", &log(&[record]));

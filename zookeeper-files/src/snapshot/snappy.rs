@@ -39,7 +39,7 @@ impl<R: Read> Decoder<R> {
         let mut header = [0; HEADER_BYTES];
         self.inner.read_exact(&mut header)?;
         if !header.starts_with(&MAGIC) {
-            return Err(damaged("it does not begin like a Snappy stream"));
+            return Err(damaged("invalid Snappy stream header"));
         }
         self.has_begun = true;
         Ok(())
@@ -67,7 +67,7 @@ impl<R: Read> Decoder<R> {
         }
         let bytes = snap::raw::decompress_len(&self.block).map_err(damaged)?;
         if bytes > self.block.len().saturating_mul(RATIO_MAX) {
-            return Err(damaged("a Snappy block announces more than it can hold"));
+            return Err(damaged("a Snappy block declares an impossible length"));
         }
         self.bytes.resize(bytes, 0);
         self.given = 0;

@@ -81,27 +81,27 @@ fn gauges(server: &Services, sheet: &mut Sheet) {
     let latency = metrics.latency();
     sheet.gauge(
         "avg_latency",
-        "Mean time from a request to its answer, in milliseconds, since the start or srst.",
+        "Mean request latency in milliseconds, since startup or the last srst.",
         Number::Real(latency.mean() / 1000.0),
     );
     sheet.gauge(
         "max_latency",
-        "Longest time from a request to its answer, in milliseconds, since the start or srst.",
+        "Maximum request latency in milliseconds, since startup or the last srst.",
         latency.max() / 1000,
     );
     sheet.gauge(
         "min_latency",
-        "Shortest time from a request to its answer, in milliseconds, since the start or srst.",
+        "Minimum request latency in milliseconds, since startup or the last srst.",
         latency.min() / 1000,
     );
     sheet.gauge(
         "packets_received",
-        "Requests received, since the start or srst.",
+        "Requests received since startup or the last srst.",
         metrics.packets_received.load(Relaxed),
     );
     sheet.gauge(
         "packets_sent",
-        "Answers sent, since the start or srst.",
+        "Responses sent since startup or the last srst.",
         latency.count,
     );
     sheet.gauge(
@@ -111,7 +111,7 @@ fn gauges(server: &Services, sheet: &mut Sheet) {
     );
     sheet.gauge(
         "outstanding_requests",
-        "Writes of this server's clients on their way through the log.",
+        "Writes from this server's clients that are in flight.",
         server.proposal_budget.outstanding(),
     );
     sheet.gauge(
@@ -128,32 +128,44 @@ fn gauges(server: &Services, sheet: &mut Sheet) {
         ]
     };
     let [znodes, ephemerals, bytes, sessions] = server.replica.inspect(counts);
-    sheet.gauge("znode_count", "Znodes, with the root twice.", znodes);
+    sheet.gauge(
+        "znode_count",
+        "Number of znodes; the root is counted twice.",
+        znodes,
+    );
     let watches = server
         .replica
         .inspect_watches(quorate_state::WatchTable::watch_count);
-    sheet.gauge("watch_count", "Watches of this server's clients.", watches);
+    sheet.gauge(
+        "watch_count",
+        "Watches registered by this server's clients.",
+        watches,
+    );
     sheet.gauge(
         "ephemerals_count",
-        "Ephemeral znodes, of all sessions.",
+        "Ephemeral znodes across all sessions.",
         ephemerals,
     );
     sheet.gauge(
         "approximate_data_size",
-        "Bytes of all paths and data.",
+        "Total size of all znode paths and data, in bytes.",
         bytes,
     );
-    sheet.gauge("global_sessions", "Sessions of the ensemble.", sessions);
+    sheet.gauge(
+        "global_sessions",
+        "Open sessions in the ensemble.",
+        sessions,
+    );
     sheet.gauge(
         "local_sessions",
-        "Always 0: every session is known to all servers.",
+        "Always 0: there are no local sessions; every session is replicated.",
         Number::Whole(0),
     );
     if let Some(open) = process::open_descriptors() {
-        sheet.gauge("open_file_descriptor_count", "Open descriptors.", open);
+        sheet.gauge("open_file_descriptor_count", "Open file descriptors.", open);
     }
     if let Some(max) = process::max_descriptors() {
-        let help = "How many descriptors may be open.";
+        let help = "Limit on open file descriptors.";
         sheet.gauge("max_file_descriptor_count", help, max);
     }
     sheet.sizes(
@@ -162,17 +174,17 @@ fn gauges(server: &Services, sheet: &mut Sheet) {
             "max_client_response_size",
             "min_client_response_size",
         ],
-        "Bytes of an answer to a client; -1 before the first.",
+        "Size of a client response in bytes (last, maximum or minimum); -1 before the first response.",
         &metrics.responses,
     );
     sheet.gauge(
         "connection_drop_probability",
-        "The share of clients that connection_throttle_* turn away by chance.",
+        "Probability that the connection throttle (connection_throttle_*) rejects a client.",
         Number::Real(server.session_throttle.drop_probability()),
     );
     sheet.gauge(
         "auth_failed_count",
-        "Clients that have failed to prove who they are.",
+        "Failed client authentication attempts.",
         metrics.auth_failed.load(Relaxed),
     );
 }
@@ -182,7 +194,7 @@ fn ensemble(server: &Services, sheet: &mut Sheet) {
     let members = server.consensus.members();
     sheet.gauge(
         "quorum_size",
-        "Servers that vote, of which a majority has to be up.",
+        "Number of voting servers; a majority of them must be up.",
         members.quorum_size(),
     );
     let Some(followers) = members.followers() else {
@@ -190,27 +202,27 @@ fn ensemble(server: &Services, sheet: &mut Sheet) {
     };
     sheet.gauge(
         "learners",
-        "Other servers that this leader hears.",
+        "Peers in contact with this leader.",
         followers.connected,
     );
     sheet.gauge(
         "synced_followers",
-        "Of these, voters that have caught up.",
+        "Voting followers that have caught up with this leader.",
         followers.synced_voters,
     );
     sheet.gauge(
         "synced_non_voting_followers",
-        "Of these, servers that join or leave and have caught up.",
+        "Joining or leaving servers that have caught up with this leader.",
         followers.synced_others,
     );
     sheet.gauge(
         "synced_observers",
-        "Of these, observers that have caught up.",
+        "Observers that have caught up with this leader.",
         followers.synced_observers,
     );
     sheet.gauge(
         "pending_syncs",
-        "Always 0: a sync waits on the server that was asked.",
+        "Always 0: a sync request waits on the server that received it, not on the leader.",
         Number::Whole(0),
     );
     sheet.gauge(
@@ -224,7 +236,7 @@ fn ensemble(server: &Services, sheet: &mut Sheet) {
             "max_proposal_size",
             "min_proposal_size",
         ],
-        "Bytes of a command in the log; -1 before the first.",
+        "Size of a proposal in bytes (last, maximum or minimum); -1 before the first proposal.",
         &server.metrics.commands,
     );
 }
@@ -234,13 +246,13 @@ fn counters(server: &Services, sheet: &mut Sheet) {
     for (name, help, value) in [
         (
             "digest_mismatches_count",
-            "How often this server's state was found to differ from that of the majority.",
+            "Times that this server's state digest differed from the majority's.",
             &metrics.digest_mismatches,
         ),
         ("commit_count", "Log entries applied.", &metrics.commits),
         (
             "proposal_count",
-            "Writes that this server has proposed, for its clients or by itself.",
+            "Writes proposed by this server, for its clients or for internal tasks.",
             &metrics.proposals,
         ),
         (
@@ -250,12 +262,12 @@ fn counters(server: &Services, sheet: &mut Sheet) {
         ),
         (
             "learner_commit_received_count",
-            "Log entries of another leader applied.",
+            "Log entries applied while another server was the leader.",
             &metrics.commits_of_leader,
         ),
         (
             "snap_count",
-            "Snapshots sent to servers that were too far behind for the log.",
+            "Snapshots sent to servers that were too far behind to catch up from the log.",
             &metrics.snapshots_sent,
         ),
         (
@@ -265,37 +277,37 @@ fn counters(server: &Services, sheet: &mut Sheet) {
         ),
         (
             "looking_count",
-            "How often this server was without a leader.",
+            "Times that this server was without a leader.",
             &metrics.searches,
         ),
         (
             "connection_request_count",
-            "Clients that were given a session, or the one they had.",
+            "Sessions opened or resumed on this server.",
             &metrics.connections_accepted,
         ),
         (
             "connection_revalidate_count",
-            "Clients that came back to a session they had.",
+            "Sessions resumed by reconnecting clients.",
             &metrics.sessions_resumed,
         ),
         (
             "connection_rejected",
-            "Connections refused because there were too many.",
+            "Connections rejected because a connection limit was reached.",
             &metrics.connections_rejected,
         ),
         (
             "connection_drop_count",
-            "Connections that have ended, whatever the reason.",
+            "Connections closed, for any reason.",
             &metrics.connections_dropped,
         ),
         (
             "sessionless_connections_expired",
-            "Connections that asked for no session in time.",
+            "Connections closed because they did not request a session in time.",
             &metrics.sessionless_expired,
         ),
         (
             "stale_sessions_expired",
-            "Sessions that have expired, of the whole ensemble.",
+            "Sessions expired across the ensemble.",
             &metrics.sessions_expired,
         ),
         (
@@ -319,17 +331,17 @@ fn counters(server: &Services, sheet: &mut Sheet) {
     );
     sheet.add(
         "unsuccessful_handshake",
-        "Clients that speak no TLS, or with whom there was no agreement.",
+        "Connections that did not use TLS where it is required, or whose TLS handshake failed.",
         Samples::Counter(metrics.connection_ends.of(Disconnect::NoTls)),
     );
     let by_name = metrics.answers.operations();
     sheet.add(
         "op_count_total",
-        "Requests answered.",
+        "Requests completed.",
         Samples::Counter(by_name.values().sum()),
     );
     for (name, number) in by_name {
-        let help = "Requests of this kind answered.";
+        let help = "Requests of this type completed.";
         sheet.add(name, help, Samples::Counter(number));
     }
 }
@@ -342,57 +354,59 @@ fn summaries(server: &Services, sheet: &mut Sheet) {
     for (name, help, times) in [
         (
             "readlatency",
-            "Time from a request that this server answered by itself to the answer, in milliseconds.",
+            "Latency of requests that this server handled locally, such as reads, in milliseconds.",
             reads,
         ),
         (
             "updatelatency",
-            "Time from a write until a majority had it on disk, in milliseconds.",
+            "Time from the arrival of a write until a quorum had it on disk, in milliseconds.",
             updates,
         ),
         (
             "quorum_ack_latency",
-            "The same while this server leads others.",
+            "Time from the arrival of a write until a quorum had it on disk, while this server led an ensemble, \
+             in milliseconds.",
             metrics.quorum_acks.read(),
         ),
         (
             "propagation_latency",
-            "Time from the leader's proposal until it was applied here, in milliseconds, by both servers' clocks.",
+            "Time from the leader's proposal until this server applied it, in milliseconds; includes clock skew \
+             between the two.",
             metrics.propagation.read(),
         ),
         (
             "fsynctime",
-            "Time that a sync of the log took, in milliseconds.",
+            "Duration of a log fsync, in milliseconds.",
             log.syncs,
         ),
         (
             "sync_processor_queue_flush_time_ms",
-            "The same: whatever is queued is written and synced at once.",
+            "Equal to fsynctime: all queued entries are written and synced together.",
             log.syncs,
         ),
         (
             "snapshottime",
-            "Time that writing a snapshot took, in milliseconds.",
+            "Time to write a snapshot, in milliseconds.",
             metrics.snapshot_times.read(),
         ),
         (
             "election_time",
-            "Time from the loss of a leader until there was one, in milliseconds.",
+            "Time from losing a leader until a leader was known again, in milliseconds.",
             elections,
         ),
         (
             "unavailable_time",
-            "The same: there is no other phase before a server serves.",
+            "Equal to election_time: a server has no separate sync phase before it serves.",
             elections,
         ),
         (
             "leader_unavailable_time",
-            "The same, of the elections that this server has won.",
+            "Duration of the elections that this server won, in milliseconds.",
             metrics.elections_won.read(),
         ),
         (
             "jvm_pause_time_ms",
-            "Time that the process stood still for more than a tick, in milliseconds.",
+            "Duration of process pauses longer than one tick, in milliseconds.",
             metrics.pauses.read(),
         ),
     ] {
@@ -400,7 +414,7 @@ fn summaries(server: &Services, sheet: &mut Sheet) {
     }
     sheet.numbers(
         "sync_processor_batch_size",
-        "Log entries that shared a sync.",
+        "Log entries per fsync.",
         log.entries,
     );
     let loading = metrics.loading.get().copied();
@@ -412,12 +426,12 @@ fn summaries(server: &Services, sheet: &mut Sheet) {
         ("node_changed_watch_count", watchers.changed),
         ("node_children_watch_count", watchers.children),
     ] {
-        let help = "Clients that one change of this kind was told to.";
+        let help = "Clients notified per change of this type.";
         sheet.numbers(name, help, numbers);
     }
     sheet.add(
         "watch_bytes",
-        "Bytes of the events that watches have fired.",
+        "Bytes of watch events fired.",
         Samples::Counter(watchers.bytes),
     );
 }
@@ -433,23 +447,23 @@ fn loaded(loading: Option<Loading>, sheet: &mut Sheet) {
     };
     sheet.times(
         "dbinittime",
-        "Time that reading snapshot and log took at the start, in milliseconds.",
+        "Time to load the snapshot and the log at startup, in milliseconds.",
         time(|loading| loading.all),
     );
     sheet.times(
         "startup_snap_load_time",
-        "Time that reading the snapshot took at the start, in milliseconds.",
+        "Time to load the snapshot at startup, in milliseconds.",
         time(|loading| loading.snapshot),
     );
     sheet.times(
         "startup_txns_load_time",
-        "Time that reading the log took at the start, in milliseconds.",
+        "Time to load the log at startup, in milliseconds.",
         time(|loading| loading.all.saturating_sub(loading.snapshot)),
     );
     let mut entries = Summary::NONE;
     if let Some(loading) = &loading {
         entries.record(loading.entries);
     }
-    let help = "Log entries found behind the snapshot at the start.";
+    let help = "Log entries found after the snapshot at startup.";
     sheet.numbers("startup_txns_loaded", help, entries);
 }

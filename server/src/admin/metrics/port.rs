@@ -43,7 +43,7 @@ pub(crate) async fn serve(server: Arc<Services>, address: SocketAddr, stop: Canc
         () = stop.cancelled() => return,
     };
     if let Ok(address) = listener.local_addr() {
-        tracing::info!(%address, "metrics are at /metrics");
+        tracing::info!(%address, "serving metrics at /metrics");
     }
     let shared = Shared {
         server,
@@ -51,7 +51,7 @@ pub(crate) async fn serve(server: Arc<Services>, address: SocketAddr, stop: Canc
     };
     let router = Router::new()
         .route("/metrics", get(metrics))
-        .fallback(async || (StatusCode::NOT_FOUND, "nothing is here: try /metrics\n"))
+        .fallback(async || (StatusCode::NOT_FOUND, "not found: try /metrics\n"))
         .with_state(shared);
     http::serve(listener, router, IDLE, stop).await;
 }
@@ -75,8 +75,8 @@ async fn listen(address: SocketAddr) -> Listener {
             Err(error) if !is_told => {
                 tracing::warn!(
                     %address,
-                    "the port for metrics cannot be used ({error}): clients are served all the same, and it is \
-                     tried again; metricsProvider.httpPort names another"
+                    "cannot bind the metrics port ({error}), retrying; clients are unaffected; free the port or \
+                     change metricsProvider.httpPort"
                 );
                 is_told = true;
             }

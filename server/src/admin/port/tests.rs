@@ -108,7 +108,7 @@ async fn a_probe_has_a_true_answer_in_every_phase() {
     assert_eq!(node.get("/livez").await.status, 200);
     let early = node.get("/readyz").await;
     assert_eq!(early.status, 503);
-    assert!(early.text().contains("has not started yet"), "{early:?}");
+    assert!(early.text().contains("is starting"), "{early:?}");
     let ruok = node.get("/commands/ruok").await;
     assert_eq!(ruok.status, 200);
     assert!(ruok.error().contains("not currently serving"));

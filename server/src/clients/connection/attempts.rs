@@ -26,7 +26,7 @@ pub(super) async fn settle(shared: &Shared, outbox: &Outbox, attempt: Attempt, i
         && let Some(left_out) = shared.login_refusals.next()
     {
         let peer = outbox.peer();
-        tracing::info!(%peer, %fault, left_out, "a login by SASL has failed");
+        tracing::info!(%peer, %fault, left_out, "SASL authentication failed");
     }
     if has_failed {
         server.metrics.on_auth_failed(scheme);

@@ -198,7 +198,7 @@ impl Connection {
                     Err(error) if tls::is_refusal(&error) => {
                         if let Some(left_out) = shared.tls_refusals.next() {
                             let peer = self.outbox.peer();
-                            tracing::info!(%peer, %error, left_out, "TLS was refused");
+                            tracing::info!(%peer, %error, left_out, "TLS handshake failed");
                         }
                         shared.server.metrics.on_auth_failed("x509");
                         return Disconnect::NoTls;

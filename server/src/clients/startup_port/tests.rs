@@ -59,7 +59,7 @@ async fn before_the_start_every_word_is_answered_as_by_a_zookeeper_that_serves_n
         let why = answer
             .strip_prefix(NOT_SERVING)
             .expect("the sentence first");
-        assert!(why.contains("has not started"), "{why}");
+        assert!(why.contains("is starting"), "{why}");
         assert!(!answer.contains("Mode:"), "{answer}");
     }
     let envi = word(address, "envi").await;

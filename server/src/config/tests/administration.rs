@@ -20,8 +20,8 @@ fn administrators_are_answered_on_loopback_unless_the_operator_says_otherwise() 
 fn an_admin_port_that_is_not_what_was_asked_for_is_refused() {
     for (line, word) in [
         "admin.forceHttps=true => TLS on the admin port",
-        "admin.commandURL=commands => beginning of a path",
-        "admin.commandURL=/a?b => beginning of a path",
+        "admin.commandURL=commands => URL path prefix",
+        "admin.commandURL=/a?b => URL path prefix",
         "admin.serverPort=70000 => from 0 to 65535",
     ]
     .map(case)

@@ -76,7 +76,7 @@ fn a_server_without_users_starts_and_says_so() {
     ] {
         let warnings = Files::with(&format!("{line}\n")).warnings();
         let warning = only(&warnings);
-        let words = "nobody can log in by SASL: name a file with users";
+        let words = "SASL: set java.security.auth.login.config";
         has(warning, words);
         assert!(!warning.contains("secret"), "{warning}");
     }
@@ -89,9 +89,9 @@ fn a_server_without_users_starts_and_says_so() {
     let config = alone.load().unwrap().0.authentication;
     assert!(config.sasl_enabled && config.sasl_users.is_none());
     for (text, warning) in [
-        " => nobody can log in by SASL: the file has no section Server",
-        "Serber { x required; }; => the file has no section Server, but Serber: rename",
-        "Server { x required; }; => has no user_NAME=",
+        " => SASL: the file has no section Server",
+        "Serber { x required; }; => the file has no section Server, only Serber: rename",
+        "Server { x required; }; => defines no users: add user_NAME=",
     ]
     .map(case)
     {
@@ -104,13 +104,10 @@ fn a_server_without_users_starts_and_says_so() {
 fn a_file_that_cannot_be_used_stops_the_server_with_what_to_do() {
     let kerberos = "Server { com.sun.security.auth.module.Krb5LoginModule required; };";
     for (text, words) in [
-        (
-            kerberos,
-            "Kerberos, which is not supported: have clients log in with",
-        ),
+        (kerberos, "Kerberos, which is not supported: use"),
         (
             "Server {\n x required user_a=\"secret\n",
-            "jaas.conf:2: a quote is not closed",
+            "jaas.conf:2: unterminated quote",
         ),
     ] {
         let error = with_jaas(text, "").error();
@@ -165,20 +162,20 @@ fn what_is_required_has_to_be_possible() {
         "enforce.auth.enabled=true\nenforce.auth.schemes=digest\nDigestAuthenticationProvider.enabled=false\n",
     ] {
         let error = required(lines).unwrap_err().to_string();
-        has(&error, "nobody can authenticate by the scheme");
+        has(&error, "no client can authenticate with the scheme");
     }
     let nobody = with_jaas(
         "Server { x required; };",
         "sessionRequireClientSASLAuth=true\n",
     )
     .error();
-    has(&nobody, "nobody could log in by SASL");
+    has(&nobody, "no client could authenticate with SASL");
     let misnamed = with_jaas(
         "Serber { x required user_a=\"b\"; };",
         "sessionRequireClientSASLAuth=true\n",
     )
     .error();
-    let words = "by SASL: jaas.conf: the file has no section Server, but Serber";
+    let words = "with SASL: jaas.conf: the file has no section Server, only Serber";
     has(&misnamed, words);
 }
 
@@ -187,10 +184,13 @@ fn certificates_are_required_only_where_clients_can_show_them() {
     let x509 = "enforce.auth.enabled=true\nenforce.auth.schemes=x509\n";
     let port = "secureClientPort=2281\nssl.keyStore.location=/k\nssl.trustStore.location=/t\n";
     for (lines, reason) in [
-        ("", "by x509, as no port has TLS: add secureClientPort"),
+        (
+            "",
+            "x509 because no client port uses TLS: add secureClientPort",
+        ),
         (
             &*format!("{port}ssl.clientAuth=none\n"),
-            "by x509, as no client is asked for a certificate: remove ssl.clientAuth=none",
+            "x509 because client certificates are not requested: remove ssl.clientAuth=none",
         ),
     ] {
         let error = Files::with(&format!("{x509}{lines}")).error();
@@ -211,10 +211,7 @@ fn an_option_that_makes_nobody_a_user_is_named_without_its_value() {
     let text = format!("Server {{ {DIGEST} user_a=\"1\" usr_bob=\"secret\"; }};");
     let warnings = with_jaas(&text, "").warnings();
     let warning = only(&warnings);
-    has(
-        warning,
-        "the option usr_bob of the section Server has no effect",
-    );
+    has(warning, "usr_bob in section Server has no effect");
     assert!(!warning.contains("secret"), "{warning}");
 }
 

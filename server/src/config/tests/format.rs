@@ -74,7 +74,7 @@ fn unknown_keys_are_named_one_by_one_without_their_values() {
     assert_eq!(
         files.warnings(),
         [
-            "zoo.cfg:3: tikcTime: unknown key, ignored: is tickTime meant?",
+            "zoo.cfg:3: tikcTime: unknown key, ignored: did you mean tickTime?",
             "zoo.cfg:5: foo.bar: unknown key, ignored",
             "zoo.cfg:6: odd\\nkey: unknown key, ignored",
             "zoo.cfg:7: : unknown key, ignored",
@@ -161,7 +161,7 @@ fn a_file_is_read_up_to_a_bound() {
 fn an_empty_file_asks_for_the_data_directory() {
     assert_eq!(
         Files::raw(b"").error(),
-        "zoo.cfg: dataDir is not set: name the directory for snapshots and myid"
+        "zoo.cfg: dataDir is not set: set it to the directory for snapshots and myid"
     );
     has(
         &Files::raw(b"\xff\xfe\x00\x01\n\x00").error(),

@@ -6,8 +6,8 @@ use super::*;
 fn what_a_line_asks_for_and_another_would_turn_on_is_missed_aloud() {
     let stores = "ssl.keyStore.location=/k\nssl.trustStore.location=/t\n";
     let peer_stores = stores.replace("ssl.", "ssl.quorum.");
-    let in_plain_text = "clients are served in plain text";
-    let peers_in_plain_text = "the servers talk to each other in plain text";
+    let in_plain_text = "client connections are not encrypted";
+    let peers_in_plain_text = "peer connections are not encrypted";
     let prometheus = "metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
     let audit = "quorate.auditLog=/a\nquorate.auditLogsKept=3\n";
     let schemes = "enforce.auth.schemes=digest\n";
@@ -19,16 +19,16 @@ fn what_a_line_asks_for_and_another_would_turn_on_is_missed_aloud() {
         (&peer_stores, peers_in_plain_text, "portUnification=true"),
         (
             schemes,
-            "clients need not prove",
+            "authentication is not enforced",
             "enforce.auth.enabled=true",
         ),
-        (audit, "nothing is recorded", "audit.enable=true"),
+        (audit, "audit logging is disabled", "audit.enable=true"),
         (
             "quorate.backupsKept=3\n",
-            "there are no backups",
+            "scheduled backups are disabled",
             "quorate.backupDir=/b",
         ),
-        (port, "there is no port for metrics", prometheus),
+        (port, "the metrics port is disabled", prometheus),
     ] {
         let warnings = Files::with(asks).warnings();
         let warning = only(&warnings);
@@ -42,7 +42,7 @@ fn what_a_line_asks_for_and_another_would_turn_on_is_missed_aloud() {
     let superuser = "X509AuthenticationProvider.superUser=CN=root\n";
     has(
         &Files::with(superuser).warnings()[0],
-        "no client can show a certificate",
+        "no client can present a certificate",
     );
     let served = format!("{superuser}{stores}secureClientPort=2281\n");
     assert_eq!(Files::with(&served).warnings(), [""; 0]);

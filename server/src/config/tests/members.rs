@@ -82,7 +82,7 @@ fn a_port_in_both_places_must_be_the_same_one() {
     let error = Files::with("server.1=a:1:2;2182\n").error();
     assert_eq!(
         error,
-        "zoo.cfg:2: clientPort: port 2181 differs from port 2182 at zoo.cfg:3: server.1: remove one \
+        "zoo.cfg:2: clientPort: port 2181 conflicts with port 2182 at zoo.cfg:3: server.1: remove one \
          of them"
     );
     Files::with("server.1=a:1:2;2181\n").config();
@@ -125,7 +125,8 @@ fn myid_tells_a_server_who_it_is() {
         let files = Files::with("");
         files.write("data/myid", text.as_bytes());
         let error = files.error();
-        begins(&error, "data/myid: holds ");
+        begins(&error, "data/myid: ");
+        has(&error, "0 to 254");
         assert!(!error.contains('\n'), "{error}");
     }
 }
@@ -147,7 +148,7 @@ fn a_lone_server_line_for_somebody_else_is_left_out_of_account() {
     assert_eq!(config.client_address.port(), 2181);
     assert_eq!(
         texts(&files, &warnings),
-        ["zoo.cfg:3: server.1: myid says 2, not 1: running as server 2, alone"]
+        ["zoo.cfg:3: server.1: myid contains 2, not 1: running standalone as server 2"]
     );
 }
 
@@ -205,13 +206,16 @@ fn servers_named_by_flags_replace_those_of_the_file() {
     let unlisted = [server("7=x:1:2"), server("8=y:1:2"), id("9")];
     assert_eq!(
         error(&unlisted),
-        "--server-id: there is no line server.9: change one of them"
+        "--server-id: there is no server.9 line: correct the server id or the server.N lines"
     );
     begins(
         &error(&[server("x:1:2")]),
         "--server: expected 1=host:2888:3888",
     );
-    has(&error(&[id("255")]), "server ids are numbers from 0 to 254");
+    has(
+        &error(&[id("255")]),
+        "a server id must be a number from 0 to 254",
+    );
 }
 
 #[test]
@@ -239,15 +243,13 @@ fn a_number_of_servers_that_is_worth_no_more_than_a_lower_one_is_named() {
     assert_eq!(
         advice(2),
         [
-            "--server: with 2 voting servers the ensemble survives the loss of 0; with 3 it would \
-          survive 1"
+            "--server: with 2 voting servers the ensemble tolerates the loss of 0; with 3 it would tolerate 1"
         ]
     );
     assert_eq!(
         advice(4),
         [
-            "--server: with 4 voting servers the ensemble survives the loss of 1; with 5 it would \
-          survive 2"
+            "--server: with 4 voting servers the ensemble tolerates the loss of 1; with 5 it would tolerate 2"
         ]
     );
 }
@@ -262,17 +264,17 @@ fn an_ensemble_must_be_complete() {
     begins(&Files::with(THREE).error(), "data/myid: is missing");
     begins(
         &with_id(THREE, "4"),
-        "data/myid: says 4, but there is no line server.4",
+        "data/myid: contains 4, but there is no server.4 line",
     );
     let no_init = THREE.replace("initLimit=10\n", "");
     begins(&with_id(&no_init, "1"), "zoo.cfg: initLimit is not set");
     let no_sync = THREE.replace("syncLimit=5\n", "");
     begins(&with_id(&no_sync, "1"), "zoo.cfg: syncLimit is not set");
     for (lines, words) in [
-        "server.1=a:1:2:observer\nserver.2=b:1:2:observer => observers without a participant",
+        "server.1=a:1:2:observer\nserver.2=b:1:2:observer => all servers are observers",
         "server.1=a:1:2\nserver.01=b:1:2 => server 1 is already defined",
-        "server.255=a:1:2 => server ids are numbers from 0 to 254",
-        "server.one=a:1:2 => server ids are numbers from 0 to 254",
+        "server.255=a:1:2 => a server id must be a number from 0 to 254",
+        "server.one=a:1:2 => a server id must be a number from 0 to 254",
         "server.1=a:1:2|b:1:2 => multiAddress.enabled",
     ]
     .map(case)
@@ -334,7 +336,7 @@ fn members_may_stand_in_a_dynamic_file() {
     files.write("dynamic", b"server.1=a:1:2;1\ntickTime=5\n");
     begins(
         &files.error(),
-        "dynamic:2: tickTime: a dynamicConfigFile holds",
+        "dynamic:2: tickTime: a dynamicConfigFile may contain only",
     );
     files.write("dynamic", b"server.1=a:1\n");
     begins(&files.error(), "dynamic:1: server.1: expected host");
@@ -346,7 +348,7 @@ fn members_may_stand_in_a_dynamic_file() {
 fn a_server_line_with_a_misspelt_key_is_refused_and_others_are_not() {
     for key in ["sever.2", "servre.2", "server2", "Sevrer_2", "serverr.2"] {
         let error = Files::with(&format!("server.1=a:1:2\n{key}=b:1:2\n")).error();
-        has(&error, "is server.2 meant?");
+        has(&error, "did you mean server.2?");
     }
     let group = Files::with("server.1=a:1:2\ngroup.2=1:2:3\n");
     let (config, _) = Config::load(Some(&group.path("zoo.cfg")), &[]).unwrap();

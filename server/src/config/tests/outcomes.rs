@@ -82,7 +82,7 @@ ssl.[quorum.]trustStore.type=BCFKS => NotSupported
 client.certReload=false => reload_on_change: false
 sslQuorumReloadCertFiles=false => reload_on_change: false
 ssl.clientAuth=want => client_auth: Want
-ssl.quorum.clientAuth=none => servers without a certificate
+ssl.quorum.clientAuth=none => peers without a certificate
 ssl.[quorum.]hostnameVerification=false => hostname_verification: false
 ssl.quorum.clientHostnameVerification=false => client_hostname_verification: false
 ssl.clientHostnameVerification=true => NotSupported
@@ -129,21 +129,21 @@ readonlymode.enabled=true => read_only_mode_enabled: true
 standaloneEnabled=false => standalone_enabled: false
 quorumListenOnAllIPs=true => quorum_listen_on_all_ips: true
 multiAddress.enabled=x => neither true nor false
-peerType=x => neither participant nor observer
-electionAlg=2 => there is only algorithm 3
+peerType=x => expected participant or observer
+electionAlg=2 => only algorithm 3
 quorate.rejoin=true => rejoin: true
 DigestAuthenticationProvider.superDigest=super:x= => super_digest: Some(
 DigestAuthenticationProvider.enabled=false => digest_disabled: true
 DigestAuthenticationProvider.digestAlg=SHA-256 => digest_algorithm: Sha256
 java.security.auth.login.config=/nowhere => Unreadable { path: "/nowhere"
-sasl.serverconfig=Mine => nobody can log in by SASL
-SASLAuthenticationProvider.superPassword=x => nobody can log in by SASL
+sasl.serverconfig=Mine => no client can authenticate with SASL
+SASLAuthenticationProvider.superPassword=x => no client can authenticate with SASL
 superUser=root => sasl_superusers: {"root"}
 X509AuthenticationProvider.superUser=CN=root => x509_superuser: Some("CN=root")
-ssl.authProvider=x => certificates are judged by x509 alone
-enforce.auth.enabled=true => say which schemes
+ssl.authProvider=x => only the x509 provider
+enforce.auth.enabled=true => set enforce.auth.schemes
 enforce.auth.schemes=digest => add enforce.auth.enabled=true
-sessionRequireClientSASLAuth=true => nobody could log in by SASL
+sessionRequireClientSASLAuth=true => no client could authenticate with SASL
 allowSaslFailedClients=true => sasl_failures_allowed: true
 ensembleAuthName=a, b => ensemble_names: Some({"a", "b"})
 audit.enable=false => audit: None

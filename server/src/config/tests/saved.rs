@@ -67,7 +67,7 @@ fn text_in_two_encodings_is_refused_with_the_line_where_the_second_begins() {
     bytes.extend(utf_16("tickTime=2000\r\n", "", u16::to_le_bytes));
     files.write("zoo.cfg", &bytes);
     let error = files.error();
-    begins(&error, "zoo.cfg:3: there is a zero byte");
+    begins(&error, "zoo.cfg:3: the file contains a NUL byte");
     assert!(
         error.contains("UTF-16") && error.contains("UTF-8"),
         "{error}"
@@ -76,7 +76,7 @@ fn text_in_two_encodings_is_refused_with_the_line_where_the_second_begins() {
     let mut bytes = utf_16("dataDir=/d\n", "\u{feff}", u16::to_le_bytes);
     bytes.extend(b"clientPort=1\n");
     let error = Files::raw(&bytes).error();
-    begins(&error, "zoo.cfg:2: the file begins in UTF-16");
+    begins(&error, "zoo.cfg:2: the file starts as UTF-16");
 
     files.write("zoo.cfg", b"dataDir=d\nclientPort=1\n");
     files.write("data/myid", b"\0\0");
@@ -84,16 +84,16 @@ fn text_in_two_encodings_is_refused_with_the_line_where_the_second_begins() {
         "zoo.cfg",
         format!("dataDir={}\nclientPort=1", files.path("data").display()).as_bytes(),
     );
-    begins(&files.error(), "data/myid: there is a zero byte");
+    begins(&files.error(), "data/myid: the file contains a NUL byte");
 }
 
 #[test]
 fn a_name_that_notepad_has_made_longer_is_found_and_named() {
     let files = Files::with("initLimit=1\nsyncLimit=1\nserver.1=a:1:2\nserver.2=b:1:2\n");
     files.write("data/myid.txt", b"1");
-    ends(&files.error(), "there is a myid.txt: rename it to myid");
+    ends(&files.error(), "found myid.txt: rename it to myid");
     fs::rename(files.path("zoo.cfg"), files.path("zoo.cfg.txt")).unwrap();
-    has(&files.error(), "but there is zoo.cfg.txt");
+    has(&files.error(), "but zoo.cfg.txt exists");
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn a_path_in_quotes_is_the_one_between_them_unless_one_with_quotes_is_there() {
         assert_eq!(config.data_dir, files.path("a b"), "{value}");
         let warnings = texts(&files, &warnings);
         assert_eq!(warnings.len(), 1);
-        begins(&warnings[0], "zoo.cfg:2: dataDir: taken as a b: ");
+        begins(&warnings[0], "zoo.cfg:2: dataDir: interpreted as a b: ");
     }
     // The folder where ZooKeeper has kept its data.
     let written = format!("{folder} # here");
@@ -189,9 +189,9 @@ fn a_path_that_is_not_what_it_looks_like_is_named() {
     for (written, taken_as, why) in [
         ("C:\\zookeeper\\data", "C:zookeeperdata", "escape character"),
         ("/var\\log", "/varlog", "escape character"),
-        ("/d/${DATA}", "/d/${DATA}", "nothing is filled in"),
-        ("{{ data }}", "{{ data }}", "nothing is filled in"),
-        ("~/data", "~/data", "nothing is filled in"),
+        ("/d/${DATA}", "/d/${DATA}", "not expanded"),
+        ("{{ data }}", "{{ data }}", "not expanded"),
+        ("~/data", "~/data", "not expanded"),
     ] {
         let files = Files::raw(format!("clientPort=1\ndataDir={written}\n").as_bytes());
         let (config, warnings) = files.load().unwrap();
@@ -220,7 +220,7 @@ fn a_key_in_another_letter_case_or_in_quotes_counts_with_a_warning() {
     assert_eq!(warnings.len(), 6, "{warnings:?}");
     assert_eq!(
         warnings[0],
-        "zoo.cfg:1: datadir: taken as dataDir; ZooKeeper ignores a key that is not written so"
+        "zoo.cfg:1: datadir: interpreted as dataDir; ZooKeeper would ignore this spelling"
     );
 }
 
@@ -231,7 +231,7 @@ fn a_key_as_zookeeper_writes_it_counts_more_than_another_spelling() {
     assert_eq!(config.tick_ms, 700);
     assert_eq!(
         texts(&files, &warnings),
-        ["zoo.cfg:4: ticktime: ignored: tickTime is set, too"]
+        ["zoo.cfg:4: ticktime: ignored because tickTime is also set"]
     );
 }
 
@@ -247,7 +247,7 @@ fn what_lets_people_do_more_to_the_data_counts_only_as_it_is_written() {
     let warnings = texts(&files, &warnings);
     assert_eq!(
         warnings[0],
-        "zoo.cfg:3: skipacl: unknown key, ignored: is skipACL meant?"
+        "zoo.cfg:3: skipacl: unknown key, ignored: did you mean skipACL?"
     );
     assert_eq!(warnings.len(), 3);
     assert!(!warnings.concat().contains("c2VjcmV0"));
@@ -279,10 +279,10 @@ fn a_whitelist_in_quotes_or_with_a_comment_allows_the_words_in_it() {
 #[test]
 fn a_key_that_is_missed_is_looked_for_in_lines_that_seem_to_set_it() {
     for (text, place) in [
-        "clientPort=1\ndata_dir=/d\n => zoo.cfg:2: data_dir: names dataDir",
-        "clientPort=1\ndataDir;/d\n => zoo.cfg:2: dataDir;/d: names dataDir",
-        "clientPort=1\nexport dataDir=/d\n => zoo.cfg:2: export: names dataDir",
-        "dataDir=C:\\zk\\\nclientPort=1\n => zoo.cfg:1: dataDir: names clientPort",
+        "clientPort=1\ndata_dir=/d\n => zoo.cfg:2: data_dir: this line mentions dataDir",
+        "clientPort=1\ndataDir;/d\n => zoo.cfg:2: dataDir;/d: this line mentions dataDir",
+        "clientPort=1\nexport dataDir=/d\n => zoo.cfg:2: export: this line mentions dataDir",
+        "dataDir=C:\\zk\\\nclientPort=1\n => zoo.cfg:1: dataDir: this line mentions clientPort",
         "dataDir=/d\nclientPortAddress=::1\n => zoo.cfg: clientPort is not set",
     ]
     .map(case)

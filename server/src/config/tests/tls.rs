@@ -79,7 +79,7 @@ fn versions_of_tls_are_named_as_in_java() {
     }
     let files = Files::with("ssl.enabledProtocols=TLSv1.1,TLSv1.2\n");
     let warnings = files.warnings();
-    has(&warnings[0], "only TLSv1.2 and TLSv1.3 are spoken");
+    has(&warnings[0], "only TLSv1.2 and TLSv1.3 are enabled");
 }
 
 #[test]
@@ -96,19 +96,19 @@ fn passwords_count_as_they_are_written() {
 #[test]
 fn what_would_leave_the_server_more_open_than_asked_is_refused() {
     for (lines, reason) in [
-        "ssl.crl=true => whether certificates are revoked is not",
-        "ssl.ocsp=true => whether certificates are revoked is not",
+        "ssl.crl=true => certificate revocation is not",
+        "ssl.ocsp=true => certificate revocation is not",
         "ssl.quorum.crl=true => not supported yet",
         "ssl.clientHostnameVerification=true => not supported yet",
-        "ssl.quorum.clientAuth=none => servers without a certificate",
+        "ssl.quorum.clientAuth=none => peers without a certificate",
         "ssl.context.supplier.class=a.B => a Java class",
         "ssl.keyStore.type=BCFKS => Bouncy Castle",
-        "ssl.enabledProtocols=TLSv1.1 => TLSv1.2 and TLSv1.3 are spoken",
-        "ssl.protocol=TLSv1 => TLSv1.2 and TLSv1.3 are spoken",
-        "ssl.clientAuth=maybe => none of need, want and none",
-        "secureClientPortAddress=127.0.0.1 => no secureClientPort",
+        "ssl.enabledProtocols=TLSv1.1 => use TLSv1.2 or TLSv1.3",
+        "ssl.protocol=TLSv1 => use TLSv1.2 or TLSv1.3",
+        "ssl.clientAuth=maybe => need, want or none",
+        "secureClientPortAddress=127.0.0.1 => set secureClientPort",
         "ssl.keyStore.location=/k\nsecureClientPort=2281 => needs ssl.trustStore.location",
-        "ssl.keyStore.location=/k\nssl.clientAuth=none\nsecureClientPort=2181 => 2181 is the secureClientPort, too",
+        "ssl.keyStore.location=/k\nssl.clientAuth=none\nsecureClientPort=2181 => 2181 is also the secureClientPort",
     ].map(case) {
         let error = Files::with(&format!("{lines}\n")).error();
         has(&error, reason);

@@ -19,7 +19,7 @@ fn bad_values_stop_the_server_with_file_line_and_key() {
         // This fails without asking a name server, as a label has at most 63 letters.
         "clientPortAddress=aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa.invalid => cannot be resolved",
         "dataDir= => the path is empty",
-        "dataLogDir=a\\u0000b => \"a\\0b\" holds a zero byte",
+        "dataLogDir=a\\u0000b => \"a\\0b\" is not a valid path",
         "minSessionTimeout=-2 => \"-2\" is not",
         "minSessionTimeout=0 => \"0\" is not",
         "maxSessionTimeout=2147483648 => \"2147483648\" is not",
@@ -35,18 +35,18 @@ fn bad_values_stop_the_server_with_file_line_and_key() {
         "skipACL=true => neither yes nor no",
         "enforceQuota=yes => neither true nor false",
         "extendedTypesEnabled= => neither true nor false",
-        "electionAlg=0 => there is only algorithm 3",
-        "peerType=boss => neither participant nor observer",
+        "electionAlg=0 => only algorithm 3",
+        "peerType=boss => expected participant or observer",
         "forceSync=maybe => expected yes",
-        "forceSync=no => never acknowledges what is not on disk",
-        "zookeeper.forceSync=No => never acknowledges what is not on disk",
-        "secureClientPort=2281 => needs ssl.keyStore.location, the file of this server's certificate and key",
+        "forceSync=no => never acknowledges a write that is not on disk",
+        "zookeeper.forceSync=No => never acknowledges a write that is not on disk",
+        "secureClientPort=2281 => needs ssl.keyStore.location, the file with this server's certificate",
         "client.portUnification=true => needs ssl.keyStore.location",
         "sslQuorum=true => needs ssl.quorum.keyStore.location",
         "portUnification=true => needs ssl.quorum.keyStore.location",
         "quorum.auth.enableSasl=true => SASL between servers is not supported yet",
-        "sessionRequireClientSASLAuth=true => nobody could log in by SASL",
-        "enforce.auth.enabled=true => say which schemes",
+        "sessionRequireClientSASLAuth=true => no client could authenticate with SASL",
+        "enforce.auth.enabled=true => set enforce.auth.schemes",
         "DigestAuthenticationProvider.enabled=no => neither true nor false",
         "DigestAuthenticationProvider.digestAlg=MD2 => expected SHA1, SHA-256",
         "quorate.auditLogBytes=10 => from 65536",
@@ -74,7 +74,7 @@ fn switches_that_ask_for_what_is_so_anyway_pass_without_a_word() {
 
 #[test]
 fn a_client_port_must_be_given_by_someone() {
-    let remedy = "clientPort is not set: no client could connect; add clientPort=2181";
+    let remedy = "clientPort is not set: clients need a port to connect to; add clientPort=2181";
     assert_eq!(
         Files::raw(b"dataDir=/d\n").error(),
         format!("zoo.cfg: {remedy}")
@@ -110,12 +110,12 @@ fn a_name_with_addresses_of_both_kinds_is_listened_on_at_the_one_java_takes() {
 fn the_lowest_session_timeout_may_not_exceed_the_highest() {
     assert_eq!(
         Files::with("minSessionTimeout=5000\nmaxSessionTimeout=4999\n").error(),
-        "the lowest session timeout, 5000 ms (zoo.cfg:3: minSessionTimeout), is above the highest, \
+        "the minimum session timeout, 5000 ms (zoo.cfg:3: minSessionTimeout), exceeds the maximum, \
          4999 ms (zoo.cfg:4: maxSessionTimeout): change one of them"
     );
     assert_eq!(
         Files::with("tickTime=100\nminSessionTimeout=5000\n").error(),
-        "the lowest session timeout, 5000 ms (zoo.cfg:4: minSessionTimeout), is above the highest, \
+        "the minimum session timeout, 5000 ms (zoo.cfg:4: minSessionTimeout), exceeds the maximum, \
          2000 ms (maxSessionTimeout (default)): change one of them"
     );
     let equal = Files::with("minSessionTimeout=5000\nmaxSessionTimeout=5000\n").config();
@@ -132,9 +132,9 @@ fn values_below_zookeepers_minimum_are_raised_with_a_warning() {
     assert_eq!(
         texts(&files, &warnings),
         [
-            "zoo.cfg:3: autopurge.snapRetainCount: using 3: the lowest number of snapshots to keep",
-            "zoo.cfg:4: snapCount: using 2: the lowest number of entries between snapshots",
-            "zoo.cfg:5: preAllocSize: using 1048576: bytes: log segments have 1 MiB to 4 GiB",
+            "zoo.cfg:3: autopurge.snapRetainCount: using 3: the minimum number of snapshots to keep",
+            "zoo.cfg:4: snapCount: using 2: the minimum number of entries between snapshots",
+            "zoo.cfg:5: preAllocSize: using 1048576: the log segment size in bytes is limited to between 1 MiB and 4 GiB",
         ]
     );
 }
@@ -178,7 +178,7 @@ fn bounds_in_bytes_hold_at_least_one_frame() {
         begins(
             &error,
             &format!(
-                "zoo.cfg:4: {key}: 4999 bytes is less than the longest frame, 5000 bytes \
+                "zoo.cfg:4: {key}: 4999 bytes is less than the maximum request size, 5000 bytes \
                  (zoo.cfg:3: jute.maxbuffer)"
             ),
         );

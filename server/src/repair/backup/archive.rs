@@ -31,15 +31,17 @@ const BLOCK: u64 = 512;
 pub enum ArchiveError {
     #[error("cannot read {path} ({source})")]
     Read { path: PathBuf, source: io::Error },
-    #[error("{path} is no backup of Quorate's: {why}")]
+    #[error("{path} is not a Quorate backup: {why}")]
     Foreign { path: PathBuf, why: String },
-    #[error("{path} is incomplete: it was cut off when it was written or copied; use another one")]
+    #[error(
+        "{path} is incomplete: it was truncated while being written or copied; use another backup"
+    )]
     Incomplete { path: PathBuf },
-    #[error("{path} is damaged: {what}; use another one")]
+    #[error("{path} is damaged: {what}; use another backup")]
     Damaged { path: PathBuf, what: String },
     #[error(
-        "{path} has format version {found}, this program reads up to {FORMAT_VERSION}: use the release that \
-         made it, or a later one"
+        "{path} has format version {found}, but this release reads up to {FORMAT_VERSION}: use the release that \
+         wrote it, or a later one"
     )]
     NewerFormat { path: PathBuf, found: u64 },
     #[error("stopped")]
@@ -75,17 +77,19 @@ impl Archive {
         let file = fs::File::open(path).map_err(failed)?;
         let found = file.metadata().map_err(failed)?;
         if !found.is_file() {
-            return Err(foreign("name a file"));
+            return Err(foreign("it is not a regular file"));
         }
         let mut begin = [0; IDENTITY_FILE.len()];
         let read = file.read_at(&mut begin, 0).map_err(failed)?;
         match read {
             0 => return Err(incomplete()),
             _ if begin.starts_with(&[0x1f, 0x8b]) => {
-                return Err(foreign("it is compressed; unpack it with gunzip first"));
+                return Err(foreign("it is compressed; decompress it with gunzip first"));
             }
             _ if begin.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]) => {
-                return Err(foreign("it is compressed; unpack it with zstd -d first"));
+                return Err(foreign(
+                    "it is compressed; decompress it with zstd -d first",
+                ));
             }
             _ => {}
         }
@@ -116,7 +120,7 @@ impl Archive {
         if !is_whole || !found.keys().all(|name| is_listed(name)) {
             return Err(ArchiveError::Damaged {
                 path: path.to_owned(),
-                what: "its files are not those that were written".to_owned(),
+                what: "its files do not match the manifest".to_owned(),
             });
         }
         Ok(Self {
@@ -167,7 +171,7 @@ impl Archive {
             if reader.into_inner().crc32c != file.crc32c {
                 return Err(ArchiveError::Damaged {
                     path: path(),
-                    what: format!("the checksum of {} does not hold", file.name),
+                    what: format!("checksum mismatch in {}", file.name),
                 });
             }
         }
@@ -221,7 +225,7 @@ fn parts(file: &fs::File, length: u64) -> io::Result<BTreeMap<String, Part>> {
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
         if !is_ours || parts.len() == FILES_MAX || parts.insert(name, part).is_some() {
             return Err(io::Error::other(
-                "it was packed by another program: unpack it, and use `quorate recover` on the folder",
+                "it was repacked by another program: extract it, and run `quorate recover` on the directory",
             ));
         }
         expect_zeros(file, before)?;
@@ -238,7 +242,7 @@ fn expect_zeros(file: &fs::File, (mut from, to): (u64, u64)) -> io::Result<()> {
         let bytes = &mut piece[..left.min(4096)];
         file.read_exact_at(bytes, from)?;
         if bytes.iter().any(|byte| *byte != 0) {
-            let what = format!("something was written between its files, after byte {from}");
+            let what = format!("unexpected data between its files, after byte {from}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }
         from += bytes.len() as u64;
@@ -258,14 +262,15 @@ fn read_manifest(path: &Path, part: &Part) -> Result<Manifest, ArchiveError> {
         what: format!("{} {what}", manifest::NAME),
     };
     if part.stored > manifest::BYTES_MAX {
-        return Err(damaged("is too long"));
+        return Err(damaged("is too large"));
     }
     let mut text = vec![0; usize::try_from(part.stored).unwrap_or(0)];
     read_exact_at(part, &mut text, 0).map_err(|source| ArchiveError::Read {
         path: path.to_owned(),
         source,
     })?;
-    let version: Version = serde_json::from_slice(&text).map_err(|_| damaged("cannot be read"))?;
+    let version: Version =
+        serde_json::from_slice(&text).map_err(|_| damaged("cannot be parsed"))?;
     if version.quorate_backup > u64::from(FORMAT_VERSION) {
         return Err(ArchiveError::NewerFormat {
             path: path.to_owned(),
@@ -273,9 +278,9 @@ fn read_manifest(path: &Path, part: &Part) -> Result<Manifest, ArchiveError> {
         });
     }
     let manifest: Manifest =
-        serde_json::from_slice(&text).map_err(|_| damaged("cannot be read"))?;
+        serde_json::from_slice(&text).map_err(|_| damaged("cannot be parsed"))?;
     match manifest.is_whole() && manifest.encode() == text {
         true => Ok(manifest),
-        false => Err(damaged("is not as it was written")),
+        false => Err(damaged("has been modified")),
     }
 }

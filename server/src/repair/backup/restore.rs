@@ -21,8 +21,8 @@ const CLOCK_SLACK_MS: i64 = 60_000;
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     #[error(
-        "{data_dir} holds the data of server {server} of ensemble {ensemble:016x}: name an empty folder, or move \
-         its files away first"
+        "{data_dir} already holds the data of server {server} of ensemble {ensemble:016x}: restore into an empty \
+         directory, or move the existing files away first"
     )]
     Occupied {
         data_dir: PathBuf,
@@ -30,8 +30,8 @@ pub enum RestoreError {
         ensemble: u64,
     },
     #[error(
-        "this machine's clock is {behind_ms} ms behind the time at which the backup was made: set it first, as \
-         zxids follow it, and clients refuse lower ones than they have seen"
+        "this machine's clock is {behind_ms} ms behind the time of the backup: correct the clock first, because \
+         new zxids are derived from it and clients reject zxids lower than those they have seen"
     )]
     Clock { behind_ms: i64 },
     #[error(transparent)]

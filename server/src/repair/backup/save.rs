@@ -27,24 +27,21 @@ const OVERHEAD_BYTES: u64 = 1 << 20;
 /// Why there is no backup.
 #[derive(Debug, thiserror::Error)]
 pub enum SaveError {
-    #[error(
-        "{data_dir} belongs to no server, so there is nothing to save: name the data directory of one"
-    )]
+    #[error("{data_dir} contains no server data to back up: specify a server's data directory")]
     Nobodys { data_dir: PathBuf },
     #[error(
-        "the server of {data_dir} is still joining its ensemble and does not have its data yet: save another \
-         server's, or wait"
+        "the server in {data_dir} is still joining its ensemble and has no data yet: back up another server, or wait"
     )]
     Joining { data_dir: PathBuf },
     #[error(transparent)]
     Storage(#[from] StorageError),
-    #[error("{path} exists: choose another name, or say --force to replace it")]
+    #[error("{path} exists: choose another name, or pass --force to replace it")]
     Exists { path: PathBuf },
-    #[error("another process is writing {path}: wait for it")]
+    #[error("another process is writing {path}: wait for it to finish")]
     Busy { path: PathBuf },
     #[error(
-        "no room in {folder}: the backup takes {needed} bytes, and {free} are free{}",
-        if *.is_with_data { "; as many have to stay free there for the server's own data" } else { "" }
+        "not enough space in {folder}: the backup needs {needed} bytes, and {free} are free{}",
+        if *.is_with_data { "; the same amount again must stay free for the server's own data" } else { "" }
     )]
     NoRoom {
         folder: PathBuf,
@@ -52,13 +49,11 @@ pub enum SaveError {
         free: u64,
         is_with_data: bool,
     },
-    #[error(
-        "cannot write {path} ({source}): check the folder, which has to exist, and its permissions"
-    )]
+    #[error("cannot write {path} ({source}): check that the directory exists and is writable")]
     Write { path: PathBuf, source: io::Error },
-    #[error("what was written is not what came back from the disk: {0}")]
+    #[error("the backup failed verification after it was written: {0}")]
     ReadBack(#[from] ArchiveError),
-    #[error("stopped before the backup was complete")]
+    #[error("interrupted before the backup was complete")]
     Stopped,
 }
 

@@ -78,16 +78,16 @@ impl Schedule {
             pause = match made.await {
                 Ok(Ok((path, manifest))) => {
                     let zxid = format_args!("{:#x}", manifest.zxid);
-                    tracing::info!(path = %path.display(), %zxid, "made a backup");
+                    tracing::info!(path = %path.display(), %zxid, "scheduled backup completed");
                     schedule.interval
                 }
                 Ok(Err(SaveError::Stopped)) => return,
                 Ok(Err(error)) => {
-                    tracing::error!(%error, "no backup was made");
+                    tracing::error!(%error, "scheduled backup failed");
                     schedule.interval.min(RETRY_MAX)
                 }
                 Err(error) => {
-                    tracing::error!(%error, "no backup was made");
+                    tracing::error!(%error, "scheduled backup failed");
                     schedule.interval.min(RETRY_MAX)
                 }
             };
@@ -162,7 +162,7 @@ impl Schedule {
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(%error, "a backup is left alone, as it cannot be read");
+                    tracing::warn!(%error, "keeping an unreadable backup instead of deleting it");
                 }
             }
         }

@@ -66,7 +66,7 @@ impl Source {
             match Self::find(folders) {
                 // What a server writes or removes meanwhile may look like damage. Real damage looks the same again.
                 Err(SaveError::Storage(error)) if error.to_string() != before => {
-                    tracing::debug!(%error, "is that damage, or does the server write?");
+                    tracing::debug!(%error, "cannot read the data, possibly because the server is writing; retrying");
                     before = error.to_string();
                 }
                 found => return found,
@@ -91,14 +91,14 @@ impl Source {
             .open_latest(|last| last.map(|last| last.index) >= purged)?;
         let base = match &snapshot {
             Some(snapshot) => ZxidBase::of_snapshot(snapshot).ok_or_else(|| {
-                let what = "it does not say which zxid it begins with";
+                let what = "the snapshot does not record its base zxid";
                 StorageError::damaged(snapshot.path(), 0, what)
             })?,
             None if purged.is_none() => ZxidBase::new(0),
             None => {
                 return Err(SaveError::Storage(StorageError::Missing {
                     path: data_dir,
-                    what: "a snapshot of what the log no longer has".to_owned(),
+                    what: "a snapshot that covers the purged log entries".to_owned(),
                 }));
             }
         };

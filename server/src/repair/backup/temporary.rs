@@ -55,7 +55,7 @@ impl Drop for Temporary {
         if !self.is_done
             && let Err(error) = fs::remove_file(&self.path)
         {
-            tracing::warn!(%error, path = %self.path.display(), "a temporary file stays behind");
+            tracing::warn!(%error, path = %self.path.display(), "cannot remove a temporary file");
         }
     }
 }

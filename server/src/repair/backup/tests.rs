@@ -245,8 +245,8 @@ fn a_backup_that_lacks_its_last_byte_or_any_more_or_has_another_byte_anywhere_is
     for (text, said) in [
         (&b""[..], "incomplete"),
         (b"\x1f\x8b\x08\x00", "gunzip"),
-        (b"no archive at all", "no backup"),
-        (&later, "format version 2, this program reads up to 1"),
+        (b"no archive at all", "not a Quorate backup"),
+        (&later, "format version 2, but this release reads up to 1"),
     ] {
         fs::write(&spoilt, text).unwrap();
         let error = whole(&spoilt).unwrap_err().to_string();

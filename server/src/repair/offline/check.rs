@@ -265,8 +265,8 @@ fn check_return(folders: &Folders, report: &mut Report) {
     }
     if let Ok(Some(left)) = takeover::preview(folders.data(), folders.log()) {
         takes_over(&left, report);
-        let note =
-            "ZooKeeper has gone on from these data: they are old, and a start sets them aside";
+        let note = "this data is out of date because ZooKeeper has run since it was exported: the next startup sets it \
+             aside";
         report.notes.push(note.to_owned());
     }
 }
@@ -278,8 +278,9 @@ fn takes_over(left: &Restored, report: &mut Report) {
         sessions: left.sessions,
     };
     if let Some(lost) = &left.epochs_lost {
-        let note =
-            format!("a server alone starts without it, and one of an ensemble does not: {lost}");
+        let note = format!(
+            "a standalone server can start without this epoch file, but an ensemble member cannot: {lost}"
+        );
         report.notes.push(note);
     }
 }
@@ -287,7 +288,7 @@ fn takes_over(left: &Restored, report: &mut Report) {
 /// Checks directories without an identity: a start begins without data, unless there are some.
 fn check_nobodys(folders: &Folders, report: &mut Report) -> Result<(), StorageError> {
     if let Some(path) = folders.stray_snapshot()? {
-        let what = "this snapshot holds data, but the folder's identity file is missing";
+        let what = "this snapshot holds data, but the directory's identity file is missing";
         refuse(report, &StorageError::damaged(&path, 0, what));
         return Ok(());
     }
@@ -412,7 +413,7 @@ fn note_scan(outlook: &Outlook, scanned: &[Scanned], report: &mut Report) {
     };
     for path in outlook.useless.iter().filter(|path| !is_spare(path)) {
         report.notes.push(format!(
-            "{} holds nothing that counts: a start removes it",
+            "{} contains no live entries: the next startup removes it",
             path.display()
         ));
     }
@@ -437,7 +438,7 @@ fn check_entries(folder: &Path, entries: &[LogEntry], report: &mut Report) {
     }
     if steps_back > 0 {
         report.notes.push(format!(
-            "the leaders' clocks went back {steps_back} times from one entry to the next"
+            "leader timestamps went backwards {steps_back} times between consecutive entries"
         ));
     }
 }
@@ -455,7 +456,7 @@ fn check_steps(
         };
         if !holds(entries, from.index + 1, upto.index) {
             report.notes.push(format!(
-                "the log does not reach back to {}: the next snapshot cannot be compared",
+                "the log does not reach back to {}, so the next snapshot cannot be verified against it",
                 older.path().display()
             ));
             continue;
@@ -473,7 +474,8 @@ fn check_steps(
                 path: newer.path().to_owned(),
                 offset: None,
                 what: format!(
-                    "its digest is {:#018x}, but the snapshot before it and the log lead to {:#018x}",
+                    "the snapshot's digest is {:#018x}, but replaying the log on the previous snapshot gives \
+                     {:#018x}",
                     expected.digest(),
                     state.digest()
                 ),
@@ -491,14 +493,14 @@ fn check_overruled(
 ) {
     if let Some(from) = replay::overruled_from(log, entries, applied) {
         report.notes.push(format!(
-            "a leader has overruled the entries from {from} on with a snapshot: a start drops them"
+            "a snapshot from a leader superseded the entries from {from} onward: the next startup discards them"
         ));
     }
     if let Some(applied) = applied
         && log.last.is_none_or(|last| last.index < applied.index)
     {
         report.notes.push(format!(
-            "the newest snapshot goes up to entry {}, further than the log: it came from a leader",
+            "the newest snapshot ends at entry {}, beyond the end of the log: it was received from a leader",
             applied.index
         ));
     }
@@ -529,7 +531,7 @@ fn check_end(
     let unknown = unknown.count();
     if unknown > 0 {
         report.notes.push(format!(
-            "of the last {unknown} entries it does not say whether they are committed: the ensemble decides"
+            "the last {unknown} entries are not known to be committed: the ensemble decides their outcome"
         ));
     }
 }
@@ -573,7 +575,7 @@ fn note_temporaries(folders: &Folders, notes: &mut Vec<String>) {
         names.sort();
         for name in names {
             let path = folder.join(name);
-            let note = format!("{} was never finished: it does not count", path.display());
+            let note = format!("{} is unfinished and is ignored", path.display());
             if !notes.contains(&note) {
                 notes.push(note);
             }
@@ -585,7 +587,9 @@ fn note_temporaries(folders: &Folders, notes: &mut Vec<String>) {
 fn problem(error: &StorageError) -> Problem {
     let (path, offset, what) = match error {
         StorageError::Damaged { path, offset, what } => (path, Some(*offset), what.clone()),
-        StorageError::Missing { path, what } => (path, None, format!("it is missing: {what}")),
+        StorageError::Missing { path, what } => {
+            (path, None, format!("the file is missing: {what}"))
+        }
         StorageError::NewerFormat { path, .. }
         | StorageError::Foreign { path, .. }
         | StorageError::ForeignSnapshot { path, .. }

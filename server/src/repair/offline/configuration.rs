@@ -65,7 +65,7 @@ pub fn check(file: &Path) -> Verdict {
     if let Some(folder) = config.backup_dir.as_ref().filter(|folder| !folder.is_dir()) {
         let folder = folder.display();
         verdict.warnings.push(format!(
-            "quorate.backupDir: {folder} is no folder: there would be no backups"
+            "quorate.backupDir: {folder} is not a directory, so scheduled backups would fail: create it"
         ));
     }
     verdict.error = errors.into_iter().next();
@@ -120,7 +120,7 @@ fn clashes(ports: &[Port]) -> impl Iterator<Item = (bool, String)> {
         let meet = a.ip() == b.ip() || a.ip().is_unspecified() || b.ip().is_unspecified();
         (a.port() == b.port() && a.port() != 0 && meet).then(|| {
             let what = format!(
-                "{} and {} are both port {}: choose another for one of them",
+                "{} and {} both use port {}: change one of them",
                 one.key,
                 other.key,
                 a.port()
@@ -139,7 +139,7 @@ fn not_ours(port: &Port) -> Option<(bool, String)> {
     let ip = port.address.ip();
     let error = TcpListener::bind((ip, 0)).err()?;
     (error.kind() == io::ErrorKind::AddrNotAvailable).then(|| {
-        let what = format!("{}: {ip} is no address of this machine", port.key);
+        let what = format!("{}: {ip} is not an address of this machine", port.key);
         (port.is_needed, what)
     })
 }
@@ -179,7 +179,7 @@ fn unknown_names(config: &Config, names: &BTreeMap<String, Vec<IpAddr>>) -> Vec<
     let unknown = hosts.filter(|(_, host)| names.get(*host).is_none_or(Vec::is_empty));
     let unknown = unknown.map(|(id, host)| {
         format!(
-            "server.{id}: \"{}\" cannot be resolved from here",
+            "server.{id}: \"{}\" cannot be resolved from this machine",
             host.escape_debug()
         )
     });
@@ -212,14 +212,14 @@ mod tests {
         assert_eq!(verdict("").error, None);
         for (lines, words) in [
             ("tickTime=soon\n", "is not a whole number"),
-            (THREE, "there is no line server.1"),
+            (THREE, "there is no server.1 line"),
             (
                 &format!("{THREE}server.1=127.0.0.1:24100:1\n"),
-                "clientPort and server.1 are both port 24100",
+                "clientPort and server.1 both use port 24100",
             ),
             (
                 "clientPortAddress=192.0.2.1\n",
-                "192.0.2.1 is no address of this machine",
+                "192.0.2.1 is not an address of this machine",
             ),
             (
                 "secureClientPort=24103\nssl.keyStore.location=/nowhere.pem\nssl.trustStore.location=/nowhere.pem\n",
@@ -239,9 +239,9 @@ mod tests {
             ("clientport=1\n", "clientport"),
             (
                 "admin.serverPort=24100\n",
-                "clientPort and admin.serverPort are both port 24100",
+                "clientPort and admin.serverPort both use port 24100",
             ),
-            (folder, "there would be no backups"),
+            (folder, "scheduled backups would fail"),
             (&nobody, "server.4: \"nobody.invalid\" cannot be resolved"),
         ] {
             let Verdict {

@@ -48,7 +48,7 @@ impl Part {
 }
 
 fn refused<T>() -> io::Result<T> {
-    let text = "this program only reads";
+    let text = "the data directory is open read-only";
     Err(io::Error::new(io::ErrorKind::PermissionDenied, text))
 }
 

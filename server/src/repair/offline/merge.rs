@@ -137,7 +137,7 @@ impl fmt::Display for Difference {
             Self::Zxids { servers: (a, b) } => {
                 write!(
                     f,
-                    "servers {a} and {b} give the same entries different zxids"
+                    "servers {a} and {b} assign different zxids to the same entries"
                 )
             }
         }
@@ -151,13 +151,15 @@ pub enum MergeError {
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// A directory without an identity.
-    #[error("{path} belongs to no server: name the folders of servers that have been started")]
+    #[error(
+        "{path} contains no server data: specify the data directories of servers that have run"
+    )]
     Nobodys {
         /// The directory.
         path: PathBuf,
     },
     /// The same server twice.
-    #[error("{path} is another folder of server {server}: name each server once")]
+    #[error("{path} is a second directory of server {server}: specify each server once")]
     Twice {
         /// The directory.
         path: PathBuf,
@@ -166,7 +168,7 @@ pub enum MergeError {
     },
     /// Different ensembles.
     #[error(
-        "{path} belongs to ensemble {found:016x}, not to {expected:016x}: name servers of one ensemble"
+        "{path} belongs to ensemble {found:016x}, not to {expected:016x}: specify servers of a single ensemble"
     )]
     Foreign {
         /// The directory.

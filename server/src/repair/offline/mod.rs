@@ -169,7 +169,7 @@ impl Folders {
     pub fn whole_log(&self) -> Result<Outlook, StorageError> {
         self.outlook()?.ok_or_else(|| StorageError::Missing {
             path: self.log().to_owned(),
-            what: "there is no log in this folder".to_owned(),
+            what: "this directory contains no log".to_owned(),
         })
     }
 

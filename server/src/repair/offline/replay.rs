@@ -16,7 +16,7 @@ use crate::storage::log::{EntryId, LogEntry, LogState};
 
 /// An entry that cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("entry {index} of the log cannot be applied: {what}; was it written by a later release?")]
+#[error("cannot apply log entry {index}: {what}; a later release may have written it")]
 pub struct Unreadable {
     /// Its index.
     pub index: u64,

@@ -176,7 +176,7 @@ fn a_snapshot_that_the_log_does_not_lead_to_is_found() {
     maker.snapshot();
     let report = look(&maker.close());
     assert_eq!(report.problems.len(), 1, "{report:#?}");
-    assert!(report.problems[0].what.contains("lead to"), "{report:#?}");
+    assert!(report.problems[0].what.contains("digest"), "{report:#?}");
     assert_eq!(report.start, Start::Starts);
 }
 

@@ -40,7 +40,7 @@ const DEFAULT_FILE: [&str; 2] = ["audit", "audit.log"];
 
 /// Why a server that is to keep an audit log does not start.
 #[derive(Debug, thiserror::Error)]
-#[error("the audit log {} cannot be written ({source}): make its folder writable, or set quorate.auditLog", path.display())]
+#[error("cannot write the audit log {} ({source}): make its directory writable, or set quorate.auditLog", path.display())]
 pub struct AuditError {
     pub path: PathBuf,
     pub source: std::io::Error,
@@ -167,7 +167,7 @@ impl AuditLog {
             && shared.queue.send(Message::End).is_ok()
             && writer.join().is_err()
         {
-            tracing::error!("the audit log's thread has failed");
+            tracing::error!("the audit log thread has failed");
         }
     }
 }
@@ -227,7 +227,7 @@ impl Writer {
             {
                 self.complained_ms = Some(now_ms);
                 let path = self.file.path().display();
-                tracing::error!(%error, lost = lost + count, "the audit log {path} cannot be written: records are lost");
+                tracing::error!(%error, lost = lost + count, "cannot write the audit log {path}: records are being lost");
             }
         }
         batch.clear();

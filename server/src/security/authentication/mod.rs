@@ -49,10 +49,10 @@ pub struct Proved {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// To the client this is final.
-    #[error("nothing was proved by it")]
+    #[error("the credentials were not accepted")]
     Failed,
     /// The client is to try another server.
-    #[error("the client looks for another ensemble")]
+    #[error("the client requested a different ensemble name")]
     OtherEnsemble,
 }
 

@@ -20,13 +20,17 @@ use crate::config::Secret;
 pub(crate) enum SaslError {
     #[error("the user {user:?} is unknown, or the password is wrong")]
     WrongPassword { user: String },
-    #[error("the client does not keep to DIGEST-MD5 or SCRAM-SHA-256")]
+    #[error("the client's message is not valid DIGEST-MD5 or SCRAM-SHA-256")]
     Malformed,
-    #[error("the client offers Kerberos, which is not served: give it a user and a password")]
+    #[error(
+        "the client requested Kerberos, which is not supported: configure it with a user name and password"
+    )]
     Kerberos,
-    #[error("this server has no users: name a file with them in java.security.auth.login.config")]
+    #[error(
+        "no SASL users are defined: set java.security.auth.login.config to a JAAS file that defines them"
+    )]
     NoUsers,
-    #[error("the client has failed before on this connection")]
+    #[error("authentication has already failed on this connection")]
     Again,
 }
 

@@ -20,7 +20,8 @@ pub enum TlsError {
         fault: StoreFault,
     },
     /// No client could agree with this server on one.
-    #[error("{}ciphersuites: none of them is safe and supported: remove the line, or use some of {supported}", port.prefix())]
+    #[error("{}ciphersuites: none of the listed cipher suites is secure and supported: remove the line, or choose \
+         from {supported}", port.prefix())]
     CipherSuites { port: TlsPort, supported: String },
     /// The TLS library finds something else.
     #[error("{}*: {source}", port.prefix())]
@@ -51,62 +52,63 @@ impl std::fmt::Display for Role {
 /// What is wrong with a file of keys or certificates. None shows a password or a part of a key.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreFault {
-    #[error("cannot be read ({0}): check path and permissions")]
+    #[error("cannot be read ({0}): check the path and permissions")]
     Unreadable(io::Error),
-    #[error("the password in {} cannot be read ({source}): check path and permissions", path.display())]
+    #[error("cannot read the password file {} ({source}): check the path and permissions", path.display())]
     PasswordUnreadable { path: PathBuf, source: io::Error },
-    #[error("is longer than {limit_bytes} bytes: is it a file of keys or certificates?")]
+    #[error("is larger than {limit_bytes} bytes: check that it is a key store or certificate file")]
     TooLong { limit_bytes: u64 },
     #[error("is empty")]
     Empty,
     #[error(
-        "is neither PEM, PKCS12 nor JKS: convert it by keytool -importkeystore -deststoretype pkcs12"
+        "is not in PEM, PKCS12 or JKS format: convert it with keytool -importkeystore -deststoretype pkcs12"
     )]
     UnknownKind,
-    #[error("is a damaged {kind} file: has it been copied as a whole?")]
+    #[error("is a damaged {kind} file: check that it was copied completely")]
     Damaged { kind: &'static str },
     #[error("the password is wrong: check {0}.password or {0}.passwordPath")]
     WrongPassword(Role),
-    #[error("a password is needed: set {0}.password or {0}.passwordPath")]
+    #[error("a password is required: set {0}.password or {0}.passwordPath")]
     PasswordNeeded(Role),
-    #[error("is encrypted in a way that is not supported: convert it by {0}")]
+    #[error("uses an unsupported encryption scheme: convert it with {0}")]
     UnknownEncryption(&'static str),
-    #[error("there is no certificate in it")]
+    #[error("contains no certificate")]
     NoCertificate,
     #[error(
-        "there are only certificates with a key in it, and none to believe others by: name the file of the \
-         authority's, or import that by keytool -importcert"
+        "contains only private key entries and no trusted certificate: use the CA certificate file, or import \
+         the CA certificate with keytool -importcert"
     )]
     NothingTrusted,
-    #[error("there is no private key in it{0}")]
+    #[error("contains no private key{0}")]
     NoKey(String),
     #[error(
-        "the key is damaged or of a kind that is not supported: RSA of 2048 bits and more, ECDSA on P-256, \
-         P-384 and P-521, and Ed25519 are"
+        "the private key is damaged or of an unsupported type: use RSA (2048 bits or more), ECDSA (P-256, P-384 \
+         or P-521) or Ed25519"
     )]
     UnsupportedKey,
-    #[error("there is no certificate for the key in it: are key and certificate of one another?")]
+    #[error(
+        "no certificate matches the private key: check that the key and the certificate belong together"
+    )]
     KeyMismatch,
     #[error("the certificate is damaged")]
     BadCertificate,
-    #[error("the certificate has expired {} ago: renew it", duration(*seconds))]
+    #[error("the certificate expired {} ago: renew it", duration(*seconds))]
     Expired { seconds: i64 },
     #[error(
-        "the certificates of all its keys have expired ({certificates}, the last one {} ago): add one that is valid",
+        "the certificates of all its keys have expired ({certificates}; the latest {} ago): add a valid one",
         duration(*seconds)
     )]
     AllExpired { certificates: usize, seconds: i64 },
     #[error(
-        "the certificate of {subject} expires in {}, and should have been renewed by now: put a new one into its \
-         place, which needs no restart",
+        "the certificate of {subject} expires in {} and is due for renewal: replace the file; no restart is needed",
         duration(*seconds)
     )]
     ExpiresSoon { subject: String, seconds: i64 },
-    #[error("the certificate is valid only in {}: is the clock right?", duration(*seconds))]
+    #[error("the certificate is not valid for another {}: check the clock", duration(*seconds))]
     NotYetValid { seconds: i64 },
     #[error(
-        "the certificate is for {}, and the other servers look for this one as {}: they will refuse it; make one \
-         with that among its subjectAltNames",
+        "the certificate is valid for {}, but peers connect to this server as {} and will reject it: reissue it \
+         with that name in its subjectAltNames",
         one_or_more(has),
         one_or_more(hosts)
     )]
@@ -115,13 +117,13 @@ pub enum StoreFault {
         has: Vec<String>,
     },
     #[error(
-        "the certificate is not for servers, so whoever connects will refuse it: make one with serverAuth in its \
-         extendedKeyUsage, or without that extension"
+        "the certificate is not valid for servers, so clients and peers will reject it: reissue it with \
+         serverAuth in its extendedKeyUsage, or without that extension"
     )]
     NotForServers,
     #[error(
-        "this server would not believe the certificate itself ({0}), so the others will refuse it: have all servers trust \
-         its authority first"
+        "this server does not trust its own certificate ({0}), so its peers will reject it: add the CA to the \
+         trust store of every server first"
     )]
     NotBelieved(String),
 }

@@ -211,7 +211,7 @@ impl InForce {
             let (key, left_out) = (settings.port.prefix(), trust.left_out());
             tracing::warn!(
                 left_out,
-                "{key}trustStore.location: certificates in it cannot be read"
+                "{key}trustStore.location: some certificates in the trust store cannot be parsed"
             );
         }
         if trust_store.is_some() && trust.is_empty() {
@@ -252,7 +252,7 @@ impl InForce {
             let path = settings.key_store.path.display();
             let key = settings.port.prefix();
             tracing::warn!(
-                "{key}keyStore.location: {path}: everybody on this machine can read the key: chmod 600"
+                "{key}keyStore.location: {path}: the private key is world-readable: run chmod 600 on the file"
             );
         }
     }

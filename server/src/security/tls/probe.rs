@@ -88,7 +88,7 @@ fn explain(error: io::Error) -> io::Error {
     match (take(inner), inner) {
         (Some(refusal), _) => io::Error::other(refusal),
         (None, rustls::Error::AlertReceived(alert)) => io::Error::other(format!(
-            "the server does not take the certificate that it was shown ({alert:?}): its log says why"
+            "the server rejected the presented certificate ({alert:?}): see the server's log for the reason"
         )),
         _ => error,
     }

@@ -47,13 +47,15 @@ pub async fn follow(credentials: Arc<Credentials>, stop: CancellationToken) {
         match outcome {
             Ok(true) => {
                 trouble = None;
-                tracing::info!("certificates and keys have changed, and count for new connections");
+                tracing::info!("reloaded certificates and keys; new connections use them");
             }
             Ok(false) => trouble = None,
             Err(error) => {
                 let error = error.to_string();
                 if trouble.as_ref() != Some(&error) {
-                    tracing::warn!("{error}; those read before stay in use");
+                    tracing::warn!(
+                        "{error}; the previously loaded certificates and keys remain in use"
+                    );
                     trouble = Some(error);
                 }
             }

@@ -221,7 +221,11 @@ pub(crate) fn sequences(disk: &dyn Disk, folder: &Path) -> Result<Vec<u64>, Stor
 
 fn contents(segment: &Segment) -> Result<Vec<u8>, StorageError> {
     let length = usize::try_from(segment.length).map_err(|_| {
-        StorageError::damaged(&segment.path, 40, "it is longer than this machine's memory")
+        StorageError::damaged(
+            &segment.path,
+            40,
+            "the file is too large to load into memory",
+        )
     })?;
     let mut contents = vec![0; length];
     read_exact_at(&*segment.file, &mut contents, 0)
@@ -260,12 +264,12 @@ impl Scan<'_> {
         let end = offset.saturating_add(header.length_on_disk());
         let bytes = self.contents.get(offset..end);
         let Some(bytes) = bytes.filter(|_| header.segment == self.segment.sequence) else {
-            self.damage(offset, "a batch belongs elsewhere");
+            self.damage(offset, "a batch header does not match its position");
             *self.chain = None;
             return offset + SECTOR;
         };
         let Some(records) = header.records(bytes.to_vec()) else {
-            self.damage(offset, "a batch's checksum does not hold");
+            self.damage(offset, "batch checksum mismatch");
             *self.chain = None;
             return offset + SECTOR;
         };
@@ -273,14 +277,14 @@ impl Scan<'_> {
             .chain
             .is_some_and(|expected| expected != (header.sequence, header.previous))
         {
-            self.damage(offset, "a batch does not continue the one before it");
+            self.damage(offset, "a batch is not contiguous with the previous batch");
         }
         *self.chain = Some((header.sequence.saturating_add(1), header.checksum));
         let mut items = Vec::new();
         for record in records {
             match record {
                 Ok(record) => items.push(self.item(record)),
-                Err(_) => self.damage(offset, "a batch has a record that makes no sense"),
+                Err(_) => self.damage(offset, "a batch contains an invalid record"),
             }
         }
         self.result.batches += 1;
@@ -325,7 +329,10 @@ impl Scan<'_> {
             let at = offset + number * SECTOR;
             if BatchHeader::decode(sector, self.seed).is_some() {
                 self.stretch(wrong);
-                self.damage(offset, "the log does not go on here, but does later");
+                self.damage(
+                    offset,
+                    "the log has a gap: it stops here and continues later",
+                );
                 *self.chain = None;
                 return at;
             }
@@ -339,7 +346,7 @@ impl Scan<'_> {
 
     fn stretch(&mut self, wrong: Option<usize>) {
         if let Some(at) = wrong {
-            self.damage(at, "there is neither a batch nor free space");
+            self.damage(at, "expected a batch or free space");
         }
     }
 

@@ -54,13 +54,12 @@ use signal::Signal;
 use view::{Run, View};
 
 /// Of a log whose server has no data. Most often those are somewhere else.
-pub(crate) const DATA_GONE: &str = "this log segment holds data, but dataDir has no identity file; if that has a folder or \
-                                    volume of its own, mount it, and name it as before (dataDir; in a container \
-                                    ZOO_DATA_DIR, which is /data unless it is set)";
+pub(crate) const DATA_GONE: &str = "this log segment holds data, but dataDir has no identity file; if dataDir is on a separate directory or \
+     volume, mount it and configure the same path as before (dataDir; in a container ZOO_DATA_DIR, default /data)";
 /// Of a server that has data, and whose log is not where it should be. Most often it is somewhere else.
-pub(crate) const LOG_GONE: &str = "this server has data, and its log was here; if that has a folder or volume of its own, \
-                                   mount it, and name it as before (dataLogDir; in a container ZOO_DATA_LOG_DIR, which is \
-                                   /datalog unless it is set)";
+pub(crate) const LOG_GONE: &str = "this server has data, but its log is not in this directory; if the log is on a separate directory or \
+     volume, mount it and configure the same path as before (dataLogDir; in a container ZOO_DATA_LOG_DIR, \
+     default /datalog)";
 
 /// Fits 32 bits easily. Client requests are far smaller.
 pub const ENTRY_BYTES_MAX: usize = 256 << 20;
@@ -537,7 +536,7 @@ impl Log {
         // The writer ends first, and with it the preparer.
         for thread in threads.drain(..) {
             if thread.join().is_err() {
-                tracing::error!("a thread of the log panicked");
+                tracing::error!("a log thread panicked");
             }
         }
     }
@@ -598,7 +597,7 @@ impl Shared {
         };
         let emptied = reserve::empty(&*self.disk, &self.folder, &*file);
         if let Err(error) = &emptied {
-            tracing::warn!(%error, "the room that was kept back is not free");
+            tracing::warn!(%error, "cannot release the reserved disk space");
         }
         emptied.is_ok()
     }

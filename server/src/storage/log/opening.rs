@@ -110,7 +110,7 @@ impl Log {
             tracing::warn!(
                 folder = %folder.display(),
                 bytes = recovered.torn_bytes(),
-                "cut off a write that never finished and was never acknowledged"
+                "truncated an incomplete write that was never acknowledged"
             );
         }
         let (position, view, files) = writer::Position::from_recovered(recovered);

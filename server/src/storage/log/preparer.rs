@@ -191,7 +191,7 @@ impl Preparer {
                 tracing::warn!(
                     folder = %folder.display(),
                     free_mib = room.free >> 20,
-                    "the disk will be full in {} hours if it goes on like this: free some space, or enlarge it",
+                    "the disk will be full in {} hours at the current rate: free some space, or enlarge it",
                     left.as_secs() / 3600
                 );
             }
@@ -248,14 +248,14 @@ impl Preparer {
                 self.wanted = None;
                 inner.spare = Some(segment);
                 if inner.full.take().is_some() {
-                    tracing::info!("there is space for the log again");
+                    tracing::info!("disk space for the log is available again");
                 }
             }
             Err(StorageError::Closed) => return Ok(()),
             Err(error) if error.is_no_space() || error.is_out_of_descriptors() => {
                 // What follows from that is said by those who serve clients.
                 if inner.full.is_none() {
-                    tracing::warn!(%error, "no space for the next log segment");
+                    tracing::warn!(%error, "no disk space for the next log segment");
                 }
                 inner.full = Some(error);
             }

@@ -26,7 +26,7 @@ impl Shared {
             Ok(is_there) => !is_there,
             // Whoever may not look, or cannot at the moment, knows nothing.
             Err(error) => {
-                tracing::debug!(%error, path = %path.display(), "cannot look after a file");
+                tracing::debug!(%error, path = %path.display(), "cannot check that a file still exists");
                 false
             }
         };
@@ -50,7 +50,7 @@ impl Shared {
         match room.is_some_and(|room| room.is_read_only) {
             true => {
                 let error = std::io::ErrorKind::ReadOnlyFilesystem.into();
-                Err(StorageError::io("write in", &self.folder, error))
+                Err(StorageError::io("write to", &self.folder, error))
             }
             false => Ok(()),
         }

@@ -122,7 +122,7 @@ struct Rest {
     has_later_batch: bool,
 }
 
-const OUT_OF_TURN: &str = "a batch does not continue the one before it";
+const OUT_OF_TURN: &str = "a batch is not contiguous with the previous batch";
 
 /// Reads all segments in `folder`. `None` if there is no batch at all. The newest entries, about `cache_bytes_max` bytes
 /// of them, stay in memory; to read those before them once more costs a start less than memory for all.
@@ -296,7 +296,7 @@ impl Walk {
                 if is_zero(first_sector) || is_incomplete_header(first_sector) {
                     Next::Nothing
                 } else {
-                    let what = "there is neither a batch nor free space";
+                    let what = "expected a batch or free space";
                     Next::Bad(Found::Nonsense(what))
                 },
             );
@@ -304,7 +304,9 @@ impl Walk {
         let length = header.length_on_disk();
         let end = offset + length as u64;
         if header.segment != segment.sequence || end > segment.length {
-            return Ok(Next::Bad(Found::Nonsense("a batch belongs elsewhere")));
+            return Ok(Next::Bad(Found::Nonsense(
+                "a batch header does not match its position",
+            )));
         }
         if let Some(expected) = self.expected
             && expected != (header.sequence, header.previous)
@@ -336,7 +338,7 @@ impl Walk {
         let mut truncates = false;
         let first_in_segment = offset == SEGMENT_HEADER;
         for (number, record) in records.enumerate() {
-            let record = record.map_err(|_| damaged("a batch has a record that makes no sense"))?;
+            let record = record.map_err(|_| damaged("a batch contains an invalid record"))?;
             if first_in_segment && number == 0 && !matches!(record, Record::Checkpoint(_)) {
                 return Err(damaged("a segment does not begin with its checkpoint"));
             }
@@ -357,7 +359,7 @@ impl Walk {
                         return Err(damaged("a truncation follows entries in one batch"));
                     }
                     if !self.view.may_truncate(last) {
-                        return Err(damaged("a truncation to where the log does not reach"));
+                        return Err(damaged("a truncation record points outside the log"));
                     }
                     let next = last.map_or(0, |last| last.index + 1);
                     self.missing_upto = match next.checked_sub(1) {
@@ -375,7 +377,7 @@ impl Walk {
                 Record::Checkpoint(checkpoint) if self.last_batch.is_none() => {
                     self.view = View::from_checkpoint(&checkpoint);
                     if !self.view.is_possible() {
-                        return Err(damaged("a checkpoint ends before what was purged"));
+                        return Err(damaged("a checkpoint ends before the purge point"));
                     }
                     self.missing_upto = (checkpoint.last != checkpoint.purged)
                         .then_some(checkpoint.last)
@@ -405,7 +407,7 @@ impl Walk {
             self.view.keep_newest(self.cache_bytes_max);
         }
         let next = header.sequence.checked_add(1);
-        let next = next.ok_or_else(|| damaged("a batch has a number that is never reached"))?;
+        let next = next.ok_or_else(|| damaged("a batch has an out-of-range number"))?;
         self.expected = Some((next, header.checksum));
         self.last_batch = Some(LastBatch {
             segment: segment.sequence,
@@ -469,7 +471,7 @@ impl Walk {
                 Some(Found::Zeros { upto: None, .. }),
                 Found::Zeros { .. } | Found::BadBody { .. } | Found::Nonsense(_),
             ) => {
-                let what = "a batch is missing or changed, and later ones exist";
+                let what = "a batch is missing or modified, but later batches exist";
                 StorageError::damaged(&segment.path, offset, what)
             }
             _ => self.damaged_at_stop(),
@@ -477,7 +479,7 @@ impl Walk {
     }
 
     fn damaged_at_stop(&self) -> StorageError {
-        let what = "the log does not go on here, but does later";
+        let what = "the log has a gap: it stops here and continues later";
         match &self.stop {
             Some(stop) => StorageError::damaged(&stop.path, stop.offset, what),
             None => StorageError::damaged(Path::new("log"), 0, what),
@@ -501,7 +503,7 @@ impl Walk {
                 is_incomplete: true,
             } => Some(covered.clone()),
             Found::BadBody { .. } => {
-                return damaged("a batch was written whole and has changed since");
+                return damaged("a batch was modified after it was completely written");
             }
             Found::OutOfTurn => return damaged(OUT_OF_TURN),
             Found::Nonsense(what) => return damaged(what),
@@ -514,7 +516,7 @@ impl Walk {
         let first = log.first().map_or(0, |segment| segment.sequence);
         let what = match self.missing_upto {
             Some(upto) => format!("it held entries up to {upto} that were not purged"),
-            None => "there are segments before and after it".to_owned(),
+            None => "earlier and later segments exist".to_owned(),
         };
         StorageError::Missing {
             path: folder.join(segment::name(first.saturating_sub(1))),

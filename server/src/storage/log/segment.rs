@@ -186,7 +186,7 @@ pub(crate) fn open(
     read_exact_at(&*file, &mut header, 0).map_err(failed("read"))?;
     let length = check_header(&header, &path, sequence, identity)?;
     if actual != length {
-        let what = format!("the file is {actual} bytes long, but was made with {length}");
+        let what = format!("the file is {actual} bytes long, but was created with {length}");
         return Err(StorageError::damaged(&path, actual.min(length), what));
     }
     Ok(Segment {
@@ -221,11 +221,7 @@ fn check_header(
     if &header[0..8] != MAGIC
         || crc32c::crc32c(&header[..CHECKSUM_AT]) != u32_at(header, CHECKSUM_AT)
     {
-        return Err(StorageError::damaged(
-            path,
-            0,
-            "the header is not one of a log segment",
-        ));
+        return Err(StorageError::damaged(path, 0, "invalid log segment header"));
     }
     let found = u32_at(header, 8);
     if found > FORMAT_VERSION {
@@ -239,7 +235,7 @@ fn check_header(
     identity.check(path, u64_at(header, 16), u64_at(header, 24))?;
     if u64_at(header, 32) != sequence {
         let what = format!(
-            "it is segment {:016x} under a wrong name",
+            "the file contains segment {:016x}, which does not match its name",
             u64_at(header, 32)
         );
         return Err(StorageError::damaged(path, 32, what));

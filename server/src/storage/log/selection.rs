@@ -51,7 +51,7 @@ impl Selection {
         for (file, run) in &self.on_disk {
             let path = self.folder.join(segment::name(run.segment));
             let Some(file) = file else {
-                let what = format!("entries {} to {} are in it", run.first, run.last);
+                let what = format!("it held entries {} to {}", run.first, run.last);
                 return Err(StorageError::Missing { path, what });
             };
             read_run(&**file, &path, *run, self.seed, &mut entries)?;
@@ -86,7 +86,7 @@ fn read_run(
     entries: &mut Vec<LogEntry>,
 ) -> Result<(), StorageError> {
     let length = usize::try_from(run.length)
-        .map_err(|_| StorageError::damaged(path, run.offset, "too long to read"))?;
+        .map_err(|_| StorageError::damaged(path, run.offset, "too large to read"))?;
     let mut bytes = vec![0; length];
     read_exact_at(file, &mut bytes, run.offset).map_err(StorageError::during("read", path))?;
     let mut next = run.first;
@@ -113,7 +113,7 @@ fn read_run(
         return Err(StorageError::damaged(
             path,
             run.offset,
-            format!("entry {next} is not there"),
+            format!("entry {next} is missing"),
         ));
     }
     Ok(())

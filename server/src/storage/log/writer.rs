@@ -256,7 +256,7 @@ impl Shared {
         }
         let is_first = !std::mem::replace(&mut self.inner.lock().lacks_room, true);
         if is_first {
-            tracing::error!(%error, "the log waits for room");
+            tracing::error!(%error, "log writes are waiting for free disk space");
         }
         if self.give_back() {
             return Ok(());

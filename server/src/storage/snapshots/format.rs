@@ -235,7 +235,7 @@ pub(crate) fn read_header(
     read_exact_at(file, &mut header, 0).map_err(StorageError::during("read", path))?;
     let length = u32_at(&header, 12);
     if &header[0..8] != MAGIC || !(HEADER_BYTES_MIN..=HEADER_BYTES_MAX).contains(&length) {
-        return Err(damaged("the header is not one of a snapshot"));
+        return Err(damaged("invalid snapshot header"));
     }
     if file_length < u64::from(length) {
         return Err(cut());
@@ -244,7 +244,7 @@ pub(crate) fn read_header(
     header.resize(length, 0);
     read_exact_at(file, &mut header, 0).map_err(StorageError::during("read", path))?;
     if crc32c::crc32c(&header[..length - 4]) != u32_at(&header, length - 4) {
-        return Err(damaged("the header's checksum does not hold"));
+        return Err(damaged("header checksum mismatch"));
     }
     let found = u32_at(&header, 8);
     if found > FORMAT_VERSION {
@@ -264,7 +264,7 @@ pub(crate) fn read_header(
     }
     let membership = header.get(HEADER_FIXED..HEADER_FIXED + u32_at(&header, 28) as usize);
     let membership = membership
-        .ok_or_else(|| damaged("the header contradicts itself"))?
+        .ok_or_else(|| damaged("the header is inconsistent"))?
         .to_vec();
     let last = EntryId {
         term: u64_at(&header, 32),
@@ -378,7 +378,7 @@ impl SnapshotReader {
             _ => return self.check_end(start, true),
         }
         if self.raw.len() != block.raw_length {
-            return Err(self.damaged(start, "a block has not the length it says"));
+            return Err(self.damaged(start, "a block does not have its declared length"));
         }
         self.summary.add_block(block.raw_length, block.checksum);
         self.summary.add_raw(&self.raw);
@@ -407,7 +407,7 @@ impl SnapshotReader {
             _ => false,
         };
         if !possible {
-            return Err(self.damaged(start, "there is no block"));
+            return Err(self.damaged(start, "expected a block"));
         }
         if left < (BLOCK_HEADER + stored_length) as u64 {
             return Err(cut());
@@ -418,7 +418,7 @@ impl SnapshotReader {
             .map_err(StorageError::during("read", &self.path))?;
         self.offset += stored_length as u64;
         if block_checksum(self.seed, self.summary.blocks, &header, &self.stored) != checksum {
-            return Err(self.damaged(start, "a block's checksum does not hold"));
+            return Err(self.damaged(start, "block checksum mismatch"));
         }
         Ok(Block {
             raw_length,
@@ -442,7 +442,7 @@ impl SnapshotReader {
             || u64_at(&self.stored, 16) != self.length
             || self.offset != self.length
         {
-            return Err(self.damaged(start, "the end block does not fit what is before it"));
+            return Err(self.damaged(start, "the end block does not match the preceding blocks"));
         }
         self.at_end = true;
         Ok(())

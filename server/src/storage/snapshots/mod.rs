@@ -146,7 +146,7 @@ impl SnapshotStore {
                 }
                 Ok(_) => {}
                 Err(error @ StorageError::Damaged { .. }) => {
-                    tracing::error!(%error, "a snapshot cannot be used");
+                    tracing::error!(%error, "skipping an unusable snapshot");
                     damage = damage.or(Some(error));
                 }
                 Err(error) => return Err(error),
@@ -365,7 +365,7 @@ impl Temporary {
         let mut reader = written.read()?;
         reader.skip_to_end()?;
         if expected.is_some_and(|expected| expected != reader.summary()) {
-            let what = "it reads back differently from what was written";
+            let what = "the data read back differs from the data written";
             return Err(StorageError::damaged(&self.path, 0, what));
         }
         let index = written.info.last.map_or(0, |last| last.index);
@@ -385,7 +385,7 @@ impl Drop for Temporary {
         if !self.done
             && let Err(error) = self.store.disk.remove(&self.path)
         {
-            tracing::warn!(%error, path = %self.path.display(), "a temporary file stays behind");
+            tracing::warn!(%error, path = %self.path.display(), "cannot remove a temporary file");
         }
     }
 }

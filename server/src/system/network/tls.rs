@@ -125,7 +125,7 @@ impl TlsSocket {
                         }
                         (_, PlainClients::Served) => State::Plain,
                         (_, PlainClients::Refused) => {
-                            return Poll::Ready(Err(refused("it does not speak TLS")));
+                            return Poll::Ready(Err(refused("the remote side is not using TLS")));
                         }
                     };
                 }
@@ -359,10 +359,10 @@ fn disagreement(error: rustls::Error) -> io::Error {
     match error {
         // Java keeps its certificate back if the server names other authorities than its own.
         rustls::Error::NoCertificatesPresented => refused(
-            "it shows no certificate: it has none, or none of an authority in the trust store",
+            "the remote side presented no certificate: it has none, or none issued by a CA in the trust store",
         ),
         rustls::Error::AlertReceived(alert) if is_about_certificate(alert) => refused(format!(
-            "it does not believe the certificate of this server ({alert:?}): its log says why"
+            "the remote side rejected this server's certificate ({alert:?}): see its log for the reason"
         )),
         error => match quorate_certificates::take(&error) {
             Some(refusal) => refused(refusal),

@@ -16,13 +16,13 @@ enum Kind {
 }
 
 /// Why there is nothing to count.
-const QUEUES: &str = "Always 0: requests pass no such stage here; see quorate_write_seconds.";
-const FOLLOWING: &str = "Always 0: a server that comes back gets the log like all others.";
-const WATCHES: &str = "Always 0: watches go with their connection.";
-const CACHE: &str = "Always 0: answers are made anew, without a cache.";
-const THROTTLE: &str = "Always 0: nothing of the kind is refused or put off here.";
-const TLS: &str = "Always 0: no connection is counted so here.";
-const ELSE: &str = "Always 0: this cannot happen here.";
+const QUEUES: &str = "Always 0: Quorate has no such request stage; see quorate_write_seconds.";
+const FOLLOWING: &str = "Always 0: a returning server catches up through ordinary log replication.";
+const WATCHES: &str = "Always 0: watches are removed when their connection closes.";
+const CACHE: &str = "Always 0: Quorate has no response cache.";
+const THROTTLE: &str = "Always 0: Quorate does not reject or defer requests in this way.";
+const TLS: &str = "Always 0: Quorate does not count connections in this category.";
+const ELSE: &str = "Always 0: this condition cannot occur in Quorate.";
 
 const ABSENT: &[(&str, Kind, &[&str])] = &[
     (

@@ -27,12 +27,12 @@ pub(super) fn add(server: &Services, sheet: &mut Sheet) {
     for (name, help, value) in [
         (
             "etcd_server_has_leader",
-            "1 if this server knows a leader.",
+            "1 if this server knows the current leader, otherwise 0.",
             (leadership != Leadership::Unknown).into(),
         ),
         (
             "etcd_server_is_leader",
-            "1 if this server leads.",
+            "1 if this server is the leader, otherwise 0.",
             matches!(leadership, Leadership::Mine { .. }).into(),
         ),
         (
@@ -42,42 +42,42 @@ pub(super) fn add(server: &Services, sheet: &mut Sheet) {
         ),
         (
             "etcd_mvcc_db_total_size_in_bytes",
-            "All versions of all keys, and the leases.",
+            "Size of all key versions and leases, in bytes.",
             bytes,
         ),
         (
             "etcd_mvcc_db_total_size_in_use_in_bytes",
-            "The same: there is nothing to defragment.",
+            "Equal to the total size: the store needs no defragmentation.",
             bytes,
         ),
         (
             "etcd_debugging_mvcc_keys_total",
-            "Keys that exist now.",
+            "Current number of keys.",
             keys,
         ),
         (
             "etcd_debugging_mvcc_current_revision",
-            "The store's revision.",
+            "Current revision of the store.",
             revision,
         ),
         (
             "etcd_debugging_mvcc_compact_revision",
-            "The oldest revision that can be read.",
+            "Oldest revision that can still be read.",
             compacted,
         ),
-        ("quorate_etcd_leases", "Leases that have not ended.", leases),
+        ("quorate_etcd_leases", "Active leases.", leases),
     ] {
         sheet.add(name, help, Samples::Gauges(alone(value)));
     }
     for (name, help, value) in [
         (
             "etcd_server_leader_changes_seen_total",
-            "Leaders that this server has come to know.",
+            "Leader changes seen by this server.",
             &metrics.leaders_seen,
         ),
         (
             "etcd_server_proposals_failed_total",
-            "Writes of etcd's clients that have timed out.",
+            "etcd client writes that timed out.",
             &metrics.kv_writes_failed,
         ),
     ] {
@@ -109,7 +109,7 @@ pub(super) fn add(server: &Services, sheet: &mut Sheet) {
     });
     sheet.add(
         "grpc_server_handled_total",
-        "Calls of etcd's clients that were answered.",
+        "etcd client calls completed.",
         Samples::Counters(calls.collect()),
     );
 }

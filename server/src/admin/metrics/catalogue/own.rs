@@ -15,7 +15,7 @@ pub(super) fn add(server: &Services, sheet: &mut Sheet) {
     ];
     sheet.add(
         "quorate_build_info",
-        "Always 1: the labels say which version this server is, and which commit.",
+        "Always 1; the labels give this server's version and commit.",
         Samples::Gauges(vec![(build, Number::Whole(1))]),
     );
     stages(server, sheet);
@@ -39,7 +39,8 @@ fn stages(server: &Services, sheet: &mut Sheet) {
     let stages = stages.map(|(stage, times)| (labels("stage", stage), in_seconds(&times)));
     sheet.add(
         "quorate_write_seconds",
-        "Time from the arrival of a write until it was on its way to the log, on disk on a majority, visible here, and answered.",
+        "Time from the arrival of a write until it reached each stage: proposed, committed by a quorum, applied \
+         here, and answered.",
         Samples::Histograms(stages.into()),
     );
     let applying_us = metrics
@@ -47,7 +48,7 @@ fn stages(server: &Services, sheet: &mut Sheet) {
         .load(std::sync::atomic::Ordering::Relaxed);
     sheet.add(
         "quorate_apply_seconds_total",
-        "Time spent applying writes. One thread does that, and reads wait meanwhile.",
+        "Time spent applying writes. A single thread applies them, and reads wait while it does.",
         Samples::Counters(vec![(
             Labels::new(),
             Number::Real(as_f64(applying_us) / 1e6),
@@ -56,12 +57,12 @@ fn stages(server: &Services, sheet: &mut Sheet) {
     for (name, help, times) in [
         (
             "quorate_read_seconds",
-            "Time from a request that this server answered by itself to the answer.",
+            "Latency of requests that this server handled locally, such as reads.",
             metrics.answers.reads(),
         ),
         (
             "quorate_fsync_seconds",
-            "Time that a sync of the log took.",
+            "Duration of a log fsync.",
             server.log.stats().syncs,
         ),
     ] {
@@ -78,12 +79,12 @@ fn clients(server: &Services, sheet: &mut Sheet) {
         .map(|(reason, number)| (labels("reason", reason), number.into()));
     sheet.add(
         "quorate_connections_ended_total",
-        "Connections that have ended, by reason.",
+        "Connections closed, by reason.",
         Samples::Counters(ends.collect()),
     );
     sheet.counter(
         "quorate_sessions_near_expiry_total",
-        "Sessions heard from again when more than two thirds of their timeout were over.",
+        "Times that a session was renewed after more than two thirds of its timeout had elapsed.",
         &metrics.sessions_near_expiry,
     );
     let failures = [
@@ -97,12 +98,12 @@ fn clients(server: &Services, sheet: &mut Sheet) {
     });
     sheet.add(
         "quorate_auth_failed_total",
-        "Clients that have failed to prove who they are, by scheme.",
+        "Failed client authentication attempts, by scheme.",
         Samples::Counters(failures.into()),
     );
     sheet.counter(
         "quorate_auth_delayed_total",
-        "Answers about passwords that were held back, as many had been wrong.",
+        "Authentication responses delayed after repeated wrong passwords.",
         &metrics.auth_delayed,
     );
     if let Leadership::Mine { term } | Leadership::Other { term, .. } =
@@ -110,25 +111,25 @@ fn clients(server: &Services, sheet: &mut Sheet) {
     {
         sheet.gauge(
             "quorate_term",
-            "The term of the present leader: each election begins another.",
+            "Raft term of the current leader; every election starts a new term.",
             term,
         );
     }
     let serves = server.not_serving().is_none();
     sheet.gauge(
         "quorate_serving",
-        "1 while this server serves clients; 0 without a majority, and while its disk is full and others serve them.",
+        "1 while this server serves clients; 0 without a quorum, or while its disk is full and its peers serve them.",
         Number::Whole(serves.into()),
     );
     sheet.gauge(
         "quorate_disk_full",
-        "1 while the disk of the log has no room, so that this server takes no writes of clients.",
+        "1 while the log disk is full and this server rejects client writes.",
         Number::Whole((!server.consensus.has_space()).into()),
     );
     if let Some(free) = server.log.stats().disk_free {
         sheet.gauge(
             "quorate_disk_free_bytes",
-            "What is free on the disk of the log or that of the snapshots, whichever has less.",
+            "Free space on the log disk or the snapshot disk, whichever has less.",
             free,
         );
     }
@@ -146,7 +147,7 @@ fn clocks(server: &Services, sheet: &mut Sheet) {
     });
     sheet.add(
         "quorate_clock_ahead_seconds",
-        "How far the clock of each other server is ahead of that of this one, which leads, at least; below 0 it is behind.",
+        "Lower bound on how far each peer's clock is ahead of this leader's clock; negative if it is behind.",
         Samples::Gauges(ahead.collect()),
     );
 }
@@ -156,14 +157,15 @@ fn certificates(server: &Services, sheet: &mut Sheet) {
     if let Some(expires_at) = server.tls.expires_at() {
         sheet.gauge(
             "quorate_certificate_expires_seconds",
-            "When the first certificate of this server expires, in seconds since 1970.",
+            "Earliest expiry time of this server's certificates, in seconds since the Unix epoch.",
             Number::Whole(expires_at),
         );
     }
     if let Some(due_at) = server.tls.renewal_due_at() {
         sheet.gauge(
             "quorate_certificate_renewal_due_seconds",
-            "When the first certificate of this server should have been renewed, in seconds since 1970.",
+            "Earliest time at which one of this server's certificates is due for renewal, in seconds since the \
+             Unix epoch.",
             Number::Whole(due_at),
         );
     }
@@ -180,12 +182,12 @@ fn locks(server: &Services, sheet: &mut Sheet) {
     };
     sheet.add(
         "quorate_lock_contenders",
-        "Contenders for a lock or an election, the holder included.",
+        "Contenders for a lock or an election, including the holder.",
         Samples::Gauges(each(|contention| contention.contenders.into())),
     );
     sheet.add(
         "quorate_lock_handovers_total",
-        "How often the first in line has left, and another has followed.",
+        "Times that a lock or leadership passed from its holder to the next contender.",
         Samples::Counters(each(|contention| contention.handovers.into())),
     );
     let waits = directories.iter().map(|(path, contention)| {
@@ -200,19 +202,21 @@ fn locks(server: &Services, sheet: &mut Sheet) {
     });
     sheet.add(
         "quorate_lock_wait_seconds",
-        "How long contenders have waited to be the first in line.",
+        "Time that contenders waited to acquire a lock or leadership.",
         Samples::Histograms(waits.collect()),
     );
     sheet.add(
         "quorate_lock_contenders_unfollowed_total",
-        "Contenders that came to a directory without metrics of its own: metricsProvider.lockDirectories bounds their number.",
+        "Contenders in directories that have no metrics of their own because metricsProvider.lockDirectories was \
+         reached.",
         Samples::Counter(unfollowed),
     );
     let left = locks.numbers().left();
     let directory = left.directory.unwrap_or_default();
     sheet.add(
         "quorate_sequence_numbers_left",
-        "Numbers that sequential znodes can still get in the directory that has used most; it is named once that is half of them.",
+        "Sequence numbers left in the directory that has used the most; the directory label is set once half are \
+         used.",
         Samples::Gauges(vec![(labels("directory", &directory), left.numbers.into())]),
     );
 }
@@ -228,19 +232,19 @@ fn of_the_process(server: &Services, sheet: &mut Sheet) {
     let started = *started_ms as f64 / 1000.0;
     sheet.gauge(
         "process_start_time_seconds",
-        "When this process started, in seconds since 1970.",
+        "Start time of this process, in seconds since the Unix epoch.",
         Number::Real(started),
     );
     sheet.add(
         "process_cpu_seconds_total",
-        "Processor time that this process has used.",
+        "CPU time used by this process.",
         Samples::Counters(vec![(Labels::new(), Number::Real(process::cpu_seconds()))]),
     );
     if let Some(open) = process::open_descriptors() {
-        sheet.gauge("process_open_fds", "Open descriptors.", open);
+        sheet.gauge("process_open_fds", "Open file descriptors.", open);
     }
     if let Some(max) = process::max_descriptors() {
-        let help = "How many descriptors may be open.";
+        let help = "Limit on open file descriptors.";
         sheet.gauge("process_max_fds", help, max);
     }
     let Some(status) = process::status() else {
@@ -249,17 +253,17 @@ fn of_the_process(server: &Services, sheet: &mut Sheet) {
     for (name, help, value) in [
         (
             "process_virtual_memory_bytes",
-            "Address space of this process.",
+            "Virtual memory size of this process.",
             status.virtual_bytes,
         ),
         (
             "process_resident_memory_bytes",
-            "Memory of this process.",
+            "Resident memory size of this process.",
             status.resident_bytes,
         ),
         (
             "jvm_threads_current",
-            "Threads of this process, which is no JVM.",
+            "Threads in this process (Quorate has no JVM).",
             status.threads,
         ),
     ] {
@@ -269,19 +273,19 @@ fn of_the_process(server: &Services, sheet: &mut Sheet) {
         "jvm_gc_collection_seconds_sum",
         "jvm_gc_collection_seconds_count",
     ] {
-        let help = "Always 0: there is no garbage to collect.";
+        let help = "Always 0: Quorate has no garbage collector.";
         sheet.add(name, help, Samples::Counter(0));
     }
     let heap = |bytes: u64| Samples::Gauges(vec![(labels("area", "heap"), bytes.into())]);
     sheet.add(
         "jvm_memory_bytes_used",
-        "Memory of this process that no file stands for, which is no JVM's.",
+        "Anonymous (not file-backed) memory of this process (Quorate has no JVM).",
         heap(status.anonymous_bytes),
     );
     if let Some(limit) = process::memory_limit_bytes() {
         sheet.add(
             "jvm_memory_bytes_max",
-            "Memory that this process may take, by its control group or by what the machine has.",
+            "Memory available to this process: its cgroup limit, or the machine's memory.",
             heap(limit),
         );
     }

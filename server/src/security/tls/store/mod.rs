@@ -128,9 +128,11 @@ impl Files {
             return Err(match faults.into_iter().find_map(Result::err) {
                 Some(fault) => self.explain(fault, kind, Role::KeyStore),
                 None if is_pem => {
-                    StoreFault::NoKey(format!(", nor in {} beside it", beside.display()))
+                    StoreFault::NoKey(format!(", and neither does {}", beside.display()))
                 }
-                None => StoreFault::NoKey(": was it made as a trust store?".to_owned()),
+                None => StoreFault::NoKey(
+                    ": check that it is a key store, not a trust store".to_owned(),
+                ),
             });
         }
         if contents.certificates.is_empty() {
@@ -236,8 +238,12 @@ fn password_in(path: &Path) -> Result<String, StoreFault> {
         Err(StoreFault::Unreadable(source)) => return Err(unreadable(source)),
         Err(_) => return Err(unreadable(io::ErrorKind::FileTooLarge.into())),
     };
-    let text = String::from_utf8(bytes)
-        .map_err(|_| unreadable(io::Error::new(io::ErrorKind::InvalidData, "it is no UTF-8")))?;
+    let text = String::from_utf8(bytes).map_err(|_| {
+        unreadable(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "it is not valid UTF-8",
+        ))
+    })?;
     let line = text.strip_suffix('\n').unwrap_or(&text);
     Ok(line.strip_suffix('\r').unwrap_or(line).to_owned())
 }

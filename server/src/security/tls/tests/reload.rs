@@ -35,8 +35,8 @@ fn what_cannot_be_used_leaves_the_old_files_in_use_until_it_can() {
     for (text, reason) in [
         ("", "is empty"),
         (&good[..good.len() / 2], "ssl.quorum.keyStore.location"),
-        (&expired, "the certificate has expired"),
-        (&early, "the certificate is valid only in"),
+        (&expired, "the certificate expired"),
+        (&early, "the certificate is not valid for another"),
     ] {
         folder.write("server.pem", text);
         for _ in 0..2 {
@@ -65,8 +65,8 @@ fn a_new_certificate_that_others_refuse_leaves_the_old_one_in_use() {
     let other = folder.authority.issue("other.example", NOW);
     let for_clients = [ExtendedKeyUsagePurpose::ClientAuth];
     let for_clients = folder.authority.issue_for("localhost", NOW, &for_clients);
-    let is_other = "is for other.example, and the other servers look for this one as localhost:";
-    let is_clients = "the certificate is not for servers";
+    let is_other = "is valid for other.example, but peers connect to this server as localhost ";
+    let is_clients = "the certificate is not valid for servers";
     let here = || vec!["localhost:2888".to_owned()];
     for (settings, addresses, text, reason) in [
         (folder.settings(), here(), &other, Some(is_other)),
@@ -109,7 +109,10 @@ fn between_servers_a_certificate_of_a_new_authority_counts_once_that_is_trusted(
     let credentials = Credentials::load(&folder.settings()).unwrap();
     folder.write("server.pem", &new.authority.issue("localhost", NOW));
     let error = credentials.reload().unwrap_err().to_string();
-    assert!(error.contains("trust its authority first"), "{error}");
+    assert!(
+        error.contains("does not trust its own certificate"),
+        "{error}"
+    );
     folder.write(
         "ca.pem",
         &(folder.authority.pem.clone() + &new.authority.pem),
@@ -161,7 +164,7 @@ fn a_certificate_that_is_replaced_before_its_key_waits_for_it() {
     let key = replace(&["crt"]);
     let error = credentials.reload().unwrap_err().to_string();
     assert!(
-        error.contains("there is no certificate for the key"),
+        error.contains("no certificate matches the private key"),
         "{error}"
     );
     folder.write("tls.key", &key);

@@ -81,37 +81,37 @@ fn a_file_that_cannot_be_used_is_named_with_the_reason() {
         (own("absent.pem"), "", "cannot be read (No such file"),
         (own(""), "", "cannot be read (is a directory"),
         (own("empty.pem"), "", "is empty"),
-        (own("notes.txt"), "", "is neither PEM, PKCS12 nor JKS"),
+        (own("notes.txt"), "", "is not in PEM, PKCS12 or JKS format"),
         (own("half.p12"), PASSWORD, "is a damaged PKCS12 file"),
         (own("half.jks"), PASSWORD, "is a damaged JKS file"),
         (own("half.pem"), "", "is a damaged PEM file"),
         (
             own("strangers.pem"),
             "",
-            "there is no certificate for the key",
+            "no certificate matches the private key",
         ),
-        (own("key.pem"), "", "there is no certificate in it"),
-        (own("ca.pem"), "", "there is no private key in it, nor in "),
+        (own("key.pem"), "", "contains no certificate"),
         (
-            sample("keytool-trust.jks"),
-            PASSWORD,
-            "was it made as a trust store?",
+            own("ca.pem"),
+            "",
+            "contains no private key, and neither does ",
         ),
-        (sample("keytool.jceks"), PASSWORD, "convert it by keytool"),
+        (sample("keytool-trust.jks"), PASSWORD, "not a trust store"),
+        (sample("keytool.jceks"), PASSWORD, "convert it with keytool"),
         (
             sample("scrypt.pem"),
             PASSWORD,
-            "convert it by openssl pkcs8",
+            "convert it with openssl pkcs8",
         ),
         (
             sample("rfc1421.pem"),
             PASSWORD,
-            "convert it by openssl pkcs8",
+            "convert it with openssl pkcs8",
         ),
         (
             sample("aes.pem"),
             "",
-            "a password is needed: set ssl.quorum.keyStore.password or ssl.quorum.keyStore.passwordPath",
+            "a password is required: set ssl.quorum.keyStore.password or ssl.quorum.keyStore.passwordPath",
         ),
         (
             sample("aes.pem"),
@@ -121,7 +121,7 @@ fn a_file_that_cannot_be_used_is_named_with_the_reason() {
         (sample("keytool.p12"), "wrong", "the password is wrong"),
         (sample("openssl1.p12"), "wrong", "the password is wrong"),
         (sample("keytool.jks"), "wrong", "the password is wrong"),
-        (sample("keytool.jks"), "", "a password is needed"),
+        (sample("keytool.jks"), "", "a password is required"),
     ] {
         let text = refusal(&settings(store(&path, password), store(own("ca.pem"), "")));
         let begin = format!("ssl.quorum.keyStore.location: {}: ", path.display());
@@ -134,11 +134,11 @@ fn a_file_that_cannot_be_used_is_named_with_the_reason() {
     }
     for (path, password, reason) in [
         (own("absent.pem"), "", "cannot be read (No such file"),
-        (own("key.pem"), "", "there are only certificates with a key"),
+        (own("key.pem"), "", "contains only private key entries"),
         (
             sample("keytool.p12"),
             PASSWORD,
-            "there are only certificates with a key",
+            "contains only private key entries",
         ),
         (
             sample("keytool-trust.jks"),
@@ -173,7 +173,7 @@ fn a_password_is_read_from_its_file_without_the_line_break() {
         ..store(sample("keytool.jks"), "")
     };
     let text = refusal(&settings(key_store, store(sample("ca.pem"), "")));
-    assert!(text.contains("the password in "), "{text}");
+    assert!(text.contains("the password file "), "{text}");
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn a_store_in_which_all_certificates_have_expired_says_so() {
     folder.write("server.pem", &both);
     let credentials = Credentials::load(&folder.settings()).unwrap();
     let warning = credentials.warning().unwrap().to_string();
-    let said = "the certificates of all its keys have expired (2, the last one ";
+    let said = "the certificates of all its keys have expired (2; the latest ";
     assert!(warning.contains(said), "{warning}");
     let key = "ssl.quorum.keyStore.location: ";
     assert!(warning.starts_with(key), "{warning}");

@@ -134,7 +134,7 @@ async fn a_client_without_tls_is_refused_at_its_first_byte_or_served_where_both_
     client.write_all(b"ruok").await.expect("it is sent");
     let error = echo(accepted).await.expect_err("it speaks no TLS");
     assert!(is_refusal(&error), "{error}");
-    assert_eq!(error.to_string(), "it does not speak TLS");
+    assert_eq!(error.to_string(), "the remote side is not using TLS");
 
     let (mut client, accepted) = ends.connect(PlainClients::Served).await;
     let echoing = tokio::spawn(echo(accepted));
@@ -154,13 +154,13 @@ async fn a_side_that_does_not_trust_the_other_says_so_on_both() {
     let error = strangers.shake_hands(client).await.expect_err("a stranger");
     assert!(is_refusal(&error), "{error}");
     let (begin, error) = (
-        "the certificate of CN=rcgen self signed cert is ",
+        "the certificate of CN=rcgen self signed cert ",
         error.to_string(),
     );
     assert!(error.starts_with(begin), "{error}");
     let error = echoing.await.expect("no panic").expect_err("it is left");
     assert!(is_refusal(&error), "{error}");
-    let begin = "it does not believe the certificate of this server (UnknownCA)";
+    let begin = "the remote side rejected this server's certificate (UnknownCA)";
     assert!(error.to_string().starts_with(begin), "{error}");
 }
 
