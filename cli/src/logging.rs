@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::value_parser;
 use tracing_subscriber::EnvFilter;
@@ -34,15 +34,17 @@ pub(crate) const FILE_VARIABLE: &str = "QUORATE_LOG_FILE";
 const WAITING_MAX: usize = 4096;
 /// How long the end of the process waits for what is still to be written.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// Extra time for the write that is in progress when [`PATIENCE`] runs out.
+const LAST_WRITE: Duration = Duration::from_millis(250);
 
 /// The way to the thread that writes, for signals.
 static LINES: OnceLock<SyncSender<Entry>> = OnceLock::new();
 
 #[derive(clap::Args)]
-#[command(next_help_heading = "Log lines")]
+#[command(next_help_heading = "Logging")]
 #[group(skip)]
 pub(crate) struct Options {
-    /// error, warn, info, debug, trace, or a filter as in RUST_LOG [default: info]
+    /// Log level: error, warn, info, debug, trace, or a RUST_LOG filter [default: info]
     #[arg(
         long,
         value_name = "FILTER",
@@ -50,16 +52,16 @@ pub(crate) struct Options {
         hide_env_values = true
     )]
     log_level: Option<String>,
-    /// Lines for people, or one JSON object a line
+    /// Log format; json writes one object per line
     #[arg(long, value_name = "FORMAT", env = "QUORATE_LOG_FORMAT", hide_env_values = true, value_parser = ["text", "json"], default_value = "text")]
     log_format: String,
-    /// Write them to this file, which SIGHUP opens again [default: standard error]
+    /// Log to this file, which is reopened on SIGHUP [default: standard error]
     #[arg(long, value_name = "FILE", env = FILE_VARIABLE, hide_env_values = true)]
     log_file: Option<PathBuf>,
-    /// At this size the file becomes FILE.1, and another is begun
+    /// Rotate the log file to FILE.1 at this size
     #[arg(long, value_name = "BYTES", env = "QUORATE_LOG_FILE_BYTES_MAX", hide_env_values = true, value_parser = value_parser!(u64).range(1..), default_value = "67108864")]
     log_file_bytes_max: u64,
-    /// Old files to keep, FILE.1 to FILE.N
+    /// Number of rotated log files to keep, FILE.1 to FILE.N
     #[arg(long, value_name = "N", env = "QUORATE_LOG_FILES_KEPT", hide_env_values = true, value_parser = value_parser!(u32).range(0..=1000), default_value = "9")]
     log_files_kept: u32,
 }
@@ -94,10 +96,8 @@ pub(crate) fn start(options: &Options) -> Result<Flush, Failure> {
         is_failing: false,
     };
     let is_terminal = output.file.is_none() && io::stderr().is_terminal();
-    thread::Builder::new()
-        .name("log-lines".to_owned())
-        .spawn(move || write_all(&waiting, output, &left_out))
-        .map_err(|error| failure!(Other: "logging: no thread: {error}"))?;
+    let flush = spawn_writer(queue.clone(), waiting, output, left_out)
+        .map_err(|error| failure!(Other: "cannot start the logging thread: {error}"))?;
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(sink)
@@ -110,8 +110,8 @@ pub(crate) fn start(options: &Options) -> Result<Flush, Failure> {
     match started {
         Ok(()) => {
             // It is called once.
-            let _ = LINES.set(queue.clone());
-            Ok(Flush(queue))
+            let _ = LINES.set(queue);
+            Ok(flush)
         }
         Err(error) => Err(failure!(Other: "logging: {error}")),
     }
@@ -127,21 +127,51 @@ pub(crate) fn reopen() {
 
 enum Entry {
     Line(Vec<u8>),
-    /// All lines before it have been written.
-    Mark(SyncSender<()>),
+    /// The process is exiting: the writer stops here.
+    End,
     Reopen,
 }
 
-/// Waits, when dropped, until the lines so far are written; not for ever.
-pub(crate) struct Flush(SyncSender<Entry>);
+/// When dropped, writes the queued lines and stops the writer thread, within a bounded time.
+///
+/// Other threads keep logging until the process exits. A writer that was still running then could be killed
+/// halfway through a line, or between creating a file and writing to it.
+pub(crate) struct Flush {
+    queue: SyncSender<Entry>,
+    /// Once set, the writer stops at this time, or earlier if the queue is empty.
+    deadline: Arc<OnceLock<Instant>>,
+    stopped: Receiver<()>,
+}
 
 impl Drop for Flush {
     fn drop(&mut self) {
-        let (done, is_done) = sync_channel(1);
-        if self.0.try_send(Entry::Mark(done)).is_ok() {
-            let _ = is_done.recv_timeout(PATIENCE);
-        }
+        let _ = self.deadline.set(Instant::now() + PATIENCE);
+        // If the queue is full, the writer is awake and will see the deadline.
+        let _ = self.queue.try_send(Entry::End);
+        let _ = self.stopped.recv_timeout(PATIENCE + LAST_WRITE);
     }
+}
+
+fn spawn_writer(
+    queue: SyncSender<Entry>,
+    waiting: Receiver<Entry>,
+    output: Output,
+    left_out: Arc<AtomicU64>,
+) -> io::Result<Flush> {
+    let (has_stopped, stopped) = sync_channel(1);
+    let deadline = Arc::new(OnceLock::new());
+    let writers_deadline = Arc::clone(&deadline);
+    thread::Builder::new()
+        .name("log-lines".to_owned())
+        .spawn(move || {
+            write_all(waiting, output, &left_out, &writers_deadline);
+            let _ = has_stopped.send(());
+        })?;
+    Ok(Flush {
+        queue,
+        deadline,
+        stopped,
+    })
 }
 
 /// Puts lines on their way to [`write_all`].
@@ -196,7 +226,7 @@ impl Output {
                         let path = file.path().display();
                         let _ = writeln!(
                             errors,
-                            "quorate: log file {path}: {error}: log lines come here until it can be written"
+                            "quorate: log file {path}: {error}: logging to standard error until the file is writable"
                         );
                     }
                     errors.write_all(line)
@@ -206,13 +236,21 @@ impl Output {
     }
 }
 
-fn write_all(queue: &Receiver<Entry>, mut output: Output, left_out: &AtomicU64) {
-    for entry in queue {
+fn write_all(
+    queue: Receiver<Entry>,
+    mut output: Output,
+    left_out: &AtomicU64,
+    deadline: &OnceLock<Instant>,
+) {
+    let next = move || match deadline.get() {
+        None => queue.recv().ok(),
+        Some(deadline) if Instant::now() < *deadline => queue.try_recv().ok(),
+        Some(_) => None,
+    };
+    for entry in std::iter::from_fn(next) {
         match entry {
             Entry::Line(line) => output.write(&line),
-            Entry::Mark(done) => {
-                let _ = done.send(());
-            }
+            Entry::End => return,
             Entry::Reopen => {
                 if let Some(file) = &mut output.file {
                     file.reopen();
@@ -221,8 +259,39 @@ fn write_all(queue: &Receiver<Entry>, mut output: Output, left_out: &AtomicU64) 
         }
         let left_out = left_out.swap(0, Relaxed);
         if left_out > 0 {
-            let line = format!("{left_out} log lines were left out: nobody read them\n");
+            let line = format!(
+                "{left_out} log lines were dropped because the log output could not keep up\n"
+            );
             output.write(line.as_bytes());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::TrySendError;
+
+    use super::*;
+
+    /// With a capacity of 3 the queue is full at first, and may have no room for [`Entry::End`].
+    #[test]
+    fn flush_writes_the_queued_lines_and_stops_the_writer() {
+        for capacity in [3, WAITING_MAX] {
+            let folder = tempfile::tempdir().unwrap();
+            let path = folder.path().join("log");
+            let output = Output {
+                file: Some(LogFile::new(path.clone(), 1024, 1)),
+                is_failing: false,
+            };
+            let line = |text: &str| Entry::Line(text.into());
+            let (queue, waiting) = sync_channel(capacity);
+            for text in ["a\n", "b\n", "c\n"] {
+                queue.send(line(text)).unwrap();
+            }
+            drop(spawn_writer(queue.clone(), waiting, output, Arc::default()).unwrap());
+            let late = queue.try_send(line("late\n"));
+            assert!(matches!(late, Err(TrySendError::Disconnected(_))));
+            assert_eq!(std::fs::read_to_string(path).unwrap(), "a\nb\nc\n");
         }
     }
 }
