@@ -25,7 +25,7 @@ use crate::{Exit, Failure};
 /// With ZooKeeper's usual 2181, 2888 and 3888 come of these.
 const PEER_PORT_OFFSET: u16 = 707;
 const ELECTION_PORT_OFFSET: u16 = 1_707;
-/// With 2181 it comes to 8080. Where that is beyond the last port, any free one will do.
+/// With 2181 it comes to 8080. If that port is taken or out of range, any free one will do.
 const ADMIN_PORT_OFFSET: u16 = 5_899;
 /// So that all ports are ports.
 const CLIENT_PORT_MAX: i64 = 63_000;
@@ -48,22 +48,28 @@ const RESTART_AFTER: Duration = Duration::from_secs(3);
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 const STOP_LOOK: Duration = Duration::from_millis(10);
 
-/// Run an ensemble on this machine, for development
+/// Run a local ensemble for development
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
-    quorate dev                 three servers until Ctrl-C, and no trace of them after it\n  \
+    quorate dev                     run three servers until Ctrl-C, then delete their data\n  \
+    quorate dev --etcd-port 2379    also serve the etcd API\n  \
     quorate dev --dir ./ensemble --servers 5\n\n\
-    A server that is killed is started again after 3 seconds.")]
+    The command prints the connect string and the URL of the web console. All servers listen on 127.0.0.1. A server \
+    that is killed restarts after 3 seconds.")]
 pub(crate) struct Dev {
-    /// How many servers
+    /// Number of servers
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=7), default_value = "3")]
     servers: u16,
-    /// Keep the data here, for a later run to go on with [default: a temporary folder]
+    /// Keep the data in this directory for later runs [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Client port of the first server; the others have the next ones
+    /// Client port of the first server; the other servers use the following ports
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..=CLIENT_PORT_MAX), default_value = "2181")]
     client_port: u16,
+    /// Serve the etcd API on this port of the first server; the other servers use the following ports [default:
+    /// disabled]
+    #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..=CLIENT_PORT_MAX))]
+    etcd_port: Option<u16>,
 }
 
 pub(crate) fn run(given: &Dev) -> Result<Exit, Failure> {
@@ -71,18 +77,26 @@ pub(crate) fn run(given: &Dev) -> Result<Exit, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| failure!(Other: "no runtime: {error}"))?;
-    runtime.block_on(watch(&folder, given.servers, given.client_port))
+        .map_err(|error| failure!(Other: "cannot start the async runtime: {error}"))?;
+    runtime.block_on(watch(&folder, given))
 }
 
 /// Starts the servers, tells who leads, and stops them at a signal.
-async fn watch(folder: &Folder, count: u16, client_port: u16) -> Result<Exit, Failure> {
+async fn watch(folder: &Folder, given: &Dev) -> Result<Exit, Failure> {
     let mut stop = Signals::new(false)?;
-    let servers: Vec<Server> = (1..=count)
-        .map(|id| Server::new(&folder.path, id, client_port))
+    let mut servers: Vec<Server> = (1..=given.servers)
+        .map(|id| Server::new(&folder.path, id, given))
         .collect();
+    // All ports are held together, so that one that is needed twice is noticed too.
+    let mut reserved = Vec::new();
     for server in &servers {
-        server.check_ports()?;
+        server.reserve_ports(&mut reserved)?;
+    }
+    for server in &mut servers {
+        server.choose_admin_port(&mut reserved)?;
+    }
+    drop(reserved);
+    for server in &servers {
         server.configure(&servers)?;
     }
     let mut ensemble = Ensemble {
@@ -108,7 +122,7 @@ async fn watch(folder: &Folder, count: u16, client_port: u16) -> Result<Exit, Fa
 
 fn failure(doing: &str, path: &Path, error: &io::Error) -> Failure {
     let path = path.display();
-    failure!(DataDirectory: "{path}: {doing}: {error}: check path and permissions, or use another --dir")
+    failure!(DataDirectory: "{path}: {doing}: {error}: check the path and its permissions, or use another --dir")
 }
 
 /// Where everything is kept; removed in the end, if it is ours alone.
@@ -157,7 +171,7 @@ impl Ensemble {
             server.start()?;
         }
         let fate = match folder.is_temporary {
-            true => "removed in the end",
+            true => "deleted on exit",
             false => "kept",
         };
         say!(std: "data: {} ({fate})", folder.path.display());
@@ -168,7 +182,16 @@ impl Ensemble {
         let addresses = self.servers.iter().map(|s| s.client_address().to_string());
         let addresses: Vec<String> = addresses.collect();
         say!(std: "connect string: {}", addresses.join(","));
-        say!(std: "Ctrl-C stops them all");
+        let etcd_ports = self.servers.iter().filter_map(|server| server.etcd_port);
+        let endpoints: Vec<String> = etcd_ports
+            .map(|port| format!("http://127.0.0.1:{port}"))
+            .collect();
+        if !endpoints.is_empty() {
+            say!(std: "etcd endpoints: {}", endpoints.join(","));
+        }
+        let consoles: Vec<String> = self.servers.iter().map(Server::console).collect();
+        say!(std: "console: {}", consoles.join(" "));
+        say!(std: "press Ctrl-C to stop all servers");
         Ok(())
     }
 
@@ -217,18 +240,23 @@ struct Server {
     id: u16,
     folder: PathBuf,
     client_port: u16,
+    etcd_port: Option<u16>,
+    /// Set by [`Self::choose_admin_port`].
+    admin_port: u16,
     process: Option<Child>,
     /// It has ended, and is started again at this time.
     restart_at: Option<Instant>,
 }
 
 impl Server {
-    fn new(folder: &Path, id: u16, first_client_port: u16) -> Self {
+    fn new(folder: &Path, id: u16, given: &Dev) -> Self {
         Self {
             id,
             folder: folder.join(format!("server{id}")),
             // Both are bounded: see CLIENT_PORT_MAX.
-            client_port: first_client_port + (id - 1),
+            client_port: given.client_port + (id - 1),
+            etcd_port: given.etcd_port.map(|first| first + (id - 1)),
+            admin_port: 0,
             process: None,
             restart_at: None,
         }
@@ -242,8 +270,8 @@ impl Server {
         [PEER_PORT_OFFSET, ELECTION_PORT_OFFSET].map(|offset| self.client_port + offset)
     }
 
-    fn admin_port(&self) -> u16 {
-        self.client_port.checked_add(ADMIN_PORT_OFFSET).unwrap_or(0)
+    fn console(&self) -> String {
+        format!("http://127.0.0.1:{}/console/", self.admin_port)
     }
 
     fn log(&self) -> PathBuf {
@@ -255,14 +283,29 @@ impl Server {
     }
 
     /// Before anything is started: three servers that fail to start, one by one, explain less.
-    fn check_ports(&self) -> Result<(), Failure> {
+    fn reserve_ports(&self, reserved: &mut Vec<TcpListener>) -> Result<(), Failure> {
         let [peer, election] = self.peer_ports();
-        for port in [self.client_port, peer, election] {
-            TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(|error| {
-                failure!(Bind: "server {} needs 127.0.0.1:{port}: {error}: choose other ports with --client-port",
+        let ports = [self.client_port, peer, election].map(|port| (port, "--client-port"));
+        let etcd_port = self.etcd_port.map(|port| (port, "--etcd-port"));
+        for (port, flag) in ports.into_iter().chain(etcd_port) {
+            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(|error| {
+                failure!(Bind: "server {} needs 127.0.0.1:{port}: {error}: choose other ports with {flag}",
                     self.id)
             })?;
+            reserved.push(listener);
         }
+        Ok(())
+    }
+
+    /// Another program often has 8080, and the console's printed URL must not lead there.
+    fn choose_admin_port(&mut self, reserved: &mut Vec<TcpListener>) -> Result<(), Failure> {
+        let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
+        let failed =
+            |error| failure!(Bind: "server {} cannot bind an admin port: {error}", self.id);
+        let usual = self.client_port.checked_add(ADMIN_PORT_OFFSET).unwrap_or(0);
+        let listener = bind(usual).or_else(|_| bind(0)).map_err(failed)?;
+        self.admin_port = listener.local_addr().map_err(failed)?.port();
+        reserved.push(listener);
         Ok(())
     }
 
@@ -286,8 +329,8 @@ impl Server {
         match fs::read_to_string(&path) {
             Ok(known) if known == text || known == without_client_ports => return Ok(()),
             Ok(_) => {
-                bail!(Usage: "{}: is of an ensemble with other servers or ports: use the --servers and --client-port \
-                    of that time, or another --dir", path.display());
+                bail!(Usage: "{} belongs to an ensemble with different servers or ports: pass the original --servers \
+                    and --client-port, or use another --dir", path.display());
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(failure("cannot be read", &path, &error)),
@@ -309,16 +352,19 @@ impl Server {
             for variable in OWN_VARIABLES {
                 command.env_remove(variable);
             }
+            command.args(["serve", "zoo.cfg", STOP_WITH_STDIN]);
+            if let Some(port) = self.etcd_port {
+                command.args(["--etcd-port", &port.to_string()]);
+            }
             command
-                .args(["serve", "zoo.cfg", STOP_WITH_STDIN])
-                .args(["--admin-port", &self.admin_port().to_string()])
+                .args(["--admin-port", &self.admin_port.to_string()])
                 .current_dir(&self.folder)
                 .stdin(Stdio::piped())
                 .stdout(output.try_clone()?)
                 .stderr(output)
                 .spawn()
         };
-        let process = spawn().map_err(|error| failure("server cannot be started", &log, &error))?;
+        let process = spawn().map_err(|error| failure("cannot start the server", &log, &error))?;
         self.process = Some(process);
         self.restart_at = None;
         Ok(())
@@ -332,9 +378,9 @@ impl Server {
                 .into_iter()
                 .find(|exit| status.code() == Some(i32::from(exit.code())));
             if let Some(exit) = hopeless {
-                bail!((exit): "server {} has ended: {}", self.id, self.last_words());
+                bail!((exit): "server {} exited: {}", self.id, self.last_words());
             }
-            say!(std: "server {}: ended ({status}), is started again in {} s", self.id, RESTART_AFTER.as_secs());
+            say!(std: "server {}: exited ({status}), restarting in {} s", self.id, RESTART_AFTER.as_secs());
             self.restart_at = Some(Instant::now() + RESTART_AFTER);
         }
         if self.restart_at.is_some_and(|at| at <= Instant::now()) {
@@ -354,7 +400,7 @@ impl Server {
 
     fn last_words(&self) -> String {
         let log = fs::read_to_string(self.log()).unwrap_or_default();
-        let line = log.lines().last().unwrap_or("without a word");
+        let line = log.lines().last().unwrap_or("its log is empty");
         line.strip_prefix("quorate: ").unwrap_or(line).to_owned()
     }
 

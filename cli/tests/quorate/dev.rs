@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
+use crate::run::{free_port, quorate, said, until};
+
 /// For anything that must come about in the end, on a machine that has other things to do.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Between two looks at what gives no notice.
@@ -173,7 +175,7 @@ fn ask(address: &str, word: &str) -> String {
 
 /// A client port, with which all ports of three servers are free. Not one of those the system gives
 /// to outgoing connections, and another one for each test and process.
-fn free_ports() -> u16 {
+pub(crate) fn free_ports() -> u16 {
     static NEXT: std::sync::atomic::AtomicU16 = std::sync::atomic::AtomicU16::new(0);
     let begin = 20_000 + u16::try_from(std::process::id() % 250).expect("it is small") * 40;
     loop {
@@ -261,4 +263,61 @@ fn a_port_that_is_taken_is_named() {
     let words = format!("quorate: server 2 needs 127.0.0.1:{}: ", ports + 708);
     assert!(error.starts_with(&words), "{error}");
     assert_eq!(error.lines().count(), 1, "{error}");
+}
+
+#[test]
+fn the_printed_console_url_works_even_if_the_usual_admin_port_is_taken() {
+    let ports = free_ports();
+    // If this fails, another program has the port, which serves the test as well.
+    let _taken = TcpListener::bind(("127.0.0.1", ports + 5_899));
+    let mut dev = Dev::start_at(&["--servers", "1"], &ports.to_string());
+    dev.wait_for_start();
+    let mut lines = dev.said.iter();
+    let url = lines.find_map(|line| line.strip_prefix("console: http://"));
+    let url = url.expect("the console's URL");
+    let (address, path) = url.split_at(url.find('/').expect("a path"));
+    assert_ne!(address, format!("127.0.0.1:{}", ports + 5_899));
+    until("the admin port is open", || {
+        TcpStream::connect(address).is_ok()
+    });
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    until("the console shows the ensemble", || {
+        let page = ask(address, &request);
+        page.starts_with("HTTP/1.1 200") && page.contains("console.css")
+    });
+}
+
+#[test]
+fn every_server_serves_the_etcd_api_at_its_printed_endpoint() {
+    let (ports, etcd_port) = (free_ports(), free_ports());
+    let mut dev = Dev::start_at(&["--etcd-port", &etcd_port.to_string()], &ports.to_string());
+    dev.wait_for_start();
+    let mut lines = dev.said.iter();
+    let endpoints = lines.find_map(|line| line.strip_prefix("etcd endpoints: "));
+    let endpoints: Vec<&str> = endpoints.expect("the endpoints").split(',').collect();
+    assert_eq!(endpoints.len(), 3, "{endpoints:?}");
+    assert_eq!(endpoints[0], format!("http://127.0.0.1:{etcd_port}"));
+    until("a key is written", || {
+        let put = quorate(&["kv", "put", "colour", "blue", "--endpoint", endpoints[0]]);
+        put.status.success()
+    });
+    for endpoint in endpoints {
+        until("the key is read", || {
+            let read = quorate(&["kv", "get", "colour", "--endpoint", endpoint]);
+            read.stdout.trim_ascii() == b"blue"
+        });
+    }
+}
+
+#[test]
+fn an_etcd_port_that_is_taken_or_needed_twice_is_named_with_its_flag() {
+    let (ports, taken) = (free_ports(), free_port());
+    let _taken = TcpListener::bind(("127.0.0.1", taken)).expect("it is free");
+    let client_port = ports.to_string();
+    for port in [taken, ports].map(|port| port.to_string()) {
+        let arguments = ["dev", "--client-port", &client_port, "--etcd-port", &port];
+        let error = said(&quorate(&arguments), 4);
+        assert!(error.contains(&format!("127.0.0.1:{port}")), "{error}");
+        assert!(error.contains("--etcd-port"), "{error}");
+    }
 }

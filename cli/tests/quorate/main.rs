@@ -19,4 +19,5 @@ mod serve;
 mod snapshot;
 mod supervisor;
 mod takeover;
+mod tutorial;
 mod zkserver;
