@@ -85,7 +85,7 @@ fn huge_pages_are_allowed() -> bool {
 fn allow_huge_pages(allowed: bool) {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(!allowed) {
-        tracing::debug!(%error, "huge pages are as the system has them");
+        tracing::debug!(%error, "cannot change the transparent huge page setting; keeping the system default");
     }
     #[cfg(not(target_os = "linux"))]
     let _ = allowed;

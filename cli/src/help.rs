@@ -10,11 +10,11 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Znodes", &["get", "set", "create", "rm", "ls", "stat", "edit", "acl", "quota", "txn", "sync"]),
     ("Subtrees", &["tree", "find", "grep", "du", "cp", "diff", "watch"]),
     ("Locks and elections", &["lock", "elect", "who", "step-down", "transfer", "revoke"]),
-    ("etcd's keys", &["kv"]),
+    ("etcd API", &["kv"]),
     ("The ensemble", &["status", "health", "members", "sessions", "top", "move-leader", "drain", "undrain"]),
     ("Servers", &["serve", "dev", "container", "certs"]),
     ("Data on disk", &["check", "snapshot", "export", "import", "log", "recover"]),
-    ("This program", &["shell", "contexts", "completions"]),
+    ("Shell and setup", &["shell", "contexts", "completions"]),
 ];
 
 /// Has the paragraphs of the help, also of commands within a command, end where the terminal does and not where a
@@ -66,12 +66,24 @@ pub(crate) fn group(command: Command) -> Command {
         .filter(|name| !GROUPS.iter().any(|(_, names)| names.contains(name)))
         .collect();
     if !others.is_empty() {
-        list("Others", &others);
+        list("Other commands", &others);
     }
     command.help_template(format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{listing}Options:\n{{options}}{{after-help}}"
     ))
 }
+
+/// The command for a task that people look for under another name.
+pub(crate) fn meant_by(verb: &str) -> Option<&'static str> {
+    match verb {
+        "backup" => Some("snapshot save"),
+        "restore" => Some("snapshot restore"),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod reference;
 
 #[cfg(test)]
 mod tests {

@@ -91,11 +91,11 @@ enum Exit {
 impl Exit {
     /// For the help of `serve`, in order of their numbers.
     const OF_A_SERVER: [(Self, &'static str); 6] = [
-        (Self::Graceful, "stopped as asked"),
-        (Self::Other, "failed for a reason not listed here"),
-        (Self::Usage, "bad arguments or configuration"),
+        (Self::Graceful, "clean shutdown"),
+        (Self::Other, "any other failure"),
+        (Self::Usage, "invalid arguments or configuration"),
         (Self::DataDirectory, "data directory unusable"),
-        (Self::Bind, "client address unavailable"),
+        (Self::Bind, "cannot bind a listening address"),
         (Self::Storage, "storage failed while running"),
     ];
 
@@ -245,7 +245,7 @@ enum Verb {
     Import(import::Import),
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
-    /// Run a server as ZooKeeper's container image does, by ZOO_MY_ID, ZOO_SERVERS ...
+    /// Run a server configured like ZooKeeper's container image (ZOO_* variables)
     Container(serve::Serve),
     Zkserver(zkserver::Zkserver),
     Manual(manual::Manual),
@@ -260,17 +260,18 @@ fn command() -> clap::Command {
     let command = clap::Command::new("quorate")
         .version(env!("CARGO_PKG_VERSION"))
         .long_version(env!("QUORATE_LONG_VERSION"))
-        .about("A coordination service that ZooKeeper clients use as they are")
+        .about("A replicated coordination service for ZooKeeper and etcd clients")
         .arg_required_else_help(true)
         .subcommand_required(true)
         .disable_help_subcommand(true)
         .after_help(
             "Examples:\n  \
-             quorate serve                       one server on 127.0.0.1:2181, data in ./quorate-data\n  \
-             quorate dev                         three servers on this machine, until Ctrl-C\n  \
-             quorate ls / -s zk1:2181,zk2:2181   of servers elsewhere, Apache ZooKeeper's as well\n  \
-             quorate lock /locks/job -- ./job    one at a time, wherever it is started\n\n\
-             'quorate COMMAND --help' has arguments, examples and exit codes.",
+             quorate serve                       run one server on 127.0.0.1:2181, data in ./quorate-data\n  \
+             quorate dev                         run three local servers until Ctrl-C\n  \
+             quorate ls / -s zk1:2181,zk2:2181   list znodes on a remote Quorate or ZooKeeper ensemble\n  \
+             quorate lock /locks/job -- ./job    run ./job on one machine at a time\n\n\
+             Each server has a web console on its admin port, by default http://127.0.0.1:8080/console/\n\n\
+             Run 'quorate COMMAND --help' for a command's arguments, examples and exit codes.",
         );
     let command =
         Verb::augment_subcommands(command).mut_subcommands(|command| match command.get_name() {
@@ -300,6 +301,11 @@ fn answer_or_refuse(verb: &str, error: &clap::Error) -> Result<Exit, Failure> {
 
 /// What clap says, and where to read more.
 fn one_line(verb: &str, error: &clap::Error) -> String {
+    if let Some(meant) = help::meant_by(verb) {
+        return format!(
+            "'{verb}' is not a command: use 'quorate {meant}'; see 'quorate {meant} --help'"
+        );
+    }
     let help = match command().find_subcommand(verb) {
         Some(command) => format!("quorate {} --help", command.get_name()),
         None => "quorate --help".to_owned(),

@@ -172,7 +172,7 @@ fn tell(change: impl FnOnce(&mut Unsent)) {
         let begun = begin(address.as_bytes());
         let warn = |error: &io::Error| {
             let address = address.display();
-            tracing::warn!(%address, %error, "{SOCKET_VARIABLE}: nobody is told when the server is ready");
+            tracing::warn!(%address, %error, "{SOCKET_VARIABLE}: cannot send readiness notifications to systemd");
         };
         begun.inspect_err(warn).ok()
     });
@@ -200,7 +200,7 @@ fn begin(address: &[u8]) -> io::Result<&'static Outbox> {
                 let message = outbox.wait();
                 // It waits while the queue is full.
                 while let Err(error) = socket.send_to_addr(message.as_bytes(), &address) {
-                    tracing::debug!(%error, message, "systemd was not told yet");
+                    tracing::debug!(%error, message, "cannot notify systemd, retrying");
                     std::thread::sleep(RETRY);
                 }
             }

@@ -71,11 +71,11 @@ fn a_server_that_is_alone_has_a_row_and_is_healthy() {
         assert_begins(row["zxid"].as_str().unwrap(), "0x");
 
         let health = said(&server, "health --require-all");
-        let expected = "healthy: the server is alone, none may fail; a write took ";
+        let expected = "healthy: standalone server, none may fail; a write took ";
         assert_begins(&health, expected);
         let members = quorate(&server, "members");
         assert_eq!((members.code, &*members.stdout), (Some(0), ""));
-        assert_has(&members.stderr, "alone has no members");
+        assert_has(&members.stderr, "standalone server has no members");
     });
 }
 
@@ -120,7 +120,7 @@ fn one_that_is_down_is_a_row_that_says_so(ensemble: &mut Ensemble) {
         &servers,
         "health --timeout 1500ms",
         1,
-        "no answer within 750ms",
+        "no response within 750ms",
     );
     ensemble.kill(follower);
     let other = ensemble.leader().unwrap();
@@ -147,10 +147,10 @@ fn members_change_if_somebody_agrees(ensemble: &mut Ensemble) {
     let id = ensemble.follower().unwrap();
     let asked = at(&servers, format!("members remove {id}"));
     assert_eq!(asked.code, Some(2), "{asked:?}");
-    let warning = "2 voting servers are left then, and none may fail. Nobody can answer";
+    let warning = "2 voting servers would remain, and none may fail. Cannot prompt";
     assert_has(&asked.stderr, warning);
     let missing = at(&servers, "members remove 9 -y");
-    let expected = "quorate: there is no member 9: there are 1, 2, 3\n";
+    let expected = "quorate: no member has ID 9: the members are 1, 2, 3\n";
     assert_eq!((missing.code, &*missing.stderr), (Some(6), expected));
 
     let left = at(&servers, format!("members remove {id} -y -o json"));
@@ -189,7 +189,7 @@ fn sessions_are_listed_with_what_they_hold() {
 
         let (code, reason) = match server.product() {
             Product::Quorate => (2, "--admin"),
-            Product::ApacheZookeeper => (1, "ZooKeeper has no way to end"),
+            Product::ApacheZookeeper => (1, "ZooKeeper cannot end"),
         };
         let complaint = refused(&server, format!("sessions end {session} -y"), code);
         assert_has(&complaint, reason);
@@ -216,7 +216,7 @@ fn any_server_ends_a_session_and_its_ephemerals_go() {
         let place = ensemble.data_dir(asked);
         let servers = ensemble.address(asked).to_string();
         let end = format!("sessions end {session} --admin {}", place.display());
-        until_said(&servers, &end, 2, "Its ephemeral znode is deleted.");
+        until_said(&servers, &end, 2, "Its ephemeral znode will be deleted.");
         let ended = at(&servers, format!("{end} -y"));
         assert_eq!((ended.code, &*ended.stderr), (Some(0), ""));
         assert_eq!(at(&servers, format!("get {path}")).code, Some(6));

@@ -54,7 +54,7 @@ fn a_context_that_is_not_there_is_refused_with_those_that_are() {
     let folder = contexts("[dev]\nserver = \"127.0.0.1:1\"\n");
     let done = with(&folder, "get / --context prod", &[]);
     assert_eq!((done.code, &*done.stdout), (Some(2), ""));
-    let reason = "there is no context prod: it has dev\n";
+    let reason = "no context named prod: the file defines dev\n";
     assert!(done.stderr.ends_with(reason), "{}", done.stderr);
 }
 
@@ -73,6 +73,6 @@ fn what_is_said_more_directly_decides_which_servers_are_meant() {
         let get = format!("get / --timeout 100ms {flags}");
         let done = with(&folder, &get, variables);
         assert_eq!(done.code, Some(8), "nobody is there: {}", done.stderr);
-        assert_has(&done.stderr, &format!("is 127.0.0.1:{port} right"));
+        assert_has(&done.stderr, &format!("running at 127.0.0.1:{port},"));
     }
 }

@@ -15,7 +15,7 @@ use crate::run::{LIMIT, Running, Words, program, quorate, quorate_fed, refused, 
 /// With a short `--wait` a session has only a second to be opened: again, if the machine was too busy for that.
 fn impatient(server: &Server, line: &str) -> Finished {
     until(|| match quorate(server, line) {
-        done if done.stderr.contains("does a server run there") => Err(done.stderr),
+        done if done.stderr.contains("check that a server is running") => Err(done.stderr),
         done => Ok(done),
     })
 }
@@ -99,7 +99,7 @@ fn who_waits_is_seen_and_gives_its_place_up_when_told() {
         let holder = holding(&server, format!("lock {path} --id one -- sh -c {script}"));
         let complaint = not_obtained(&server, "lock /lock/wait --wait 0 -- true");
         assert_eq!(complaint, "quorate: /lock/wait is held by one\n");
-        let expected = "quorate: /lock/wait was not obtained within 200ms: one holds it\n";
+        let expected = "quorate: could not acquire /lock/wait within 200ms: one holds it\n";
         // Where the session takes all of that time, it is as above.
         until(|| {
             let complaint = not_obtained(&server, "lock /lock/wait --wait 200ms -- true");
@@ -187,18 +187,18 @@ fn a_revoked_lock_is_given_back_with_the_reason_in_the_last_words() {
         let holder = holding(&server, line);
         let line = "revoke /lock/revoke --reason 'disk\u{1b}[31m full'";
         let said_so = said(&server, line);
-        assert!(said_so.ends_with(" has given it back\n"), "{said_so}");
+        assert!(said_so.ends_with(" has released it\n"), "{said_so}");
         let (code, why) = holder.end();
         assert_eq!(code, Some(123));
         let reason = "it was revoked: disk\\x1b[31m full: the command was stopped";
         assert_has(&why, reason);
         let complaint = refused(&server, "revoke /lock/revoke", 6);
-        assert_eq!(complaint, "quorate: nobody holds /lock/revoke\n");
+        assert_eq!(complaint, "quorate: /lock/revoke is not held\n");
 
         let deaf = "echo held; trap '' TERM; sleep 60";
         let holder = holding(&server, ("lock /lock/revoke -- sh -c", deaf));
         let complaint = refused(&server, "revoke /lock/revoke --force", 2);
-        assert_has(&complaint, "Its process may go on working");
+        assert_has(&complaint, "Its process may keep running");
         said(&server, "revoke /lock/revoke --force --yes");
         let (code, why) = holder.end();
         assert_eq!(code, Some(123), "{why}");
@@ -220,7 +220,7 @@ fn so_many_hold_a_semaphore() {
         let complaint = refused(&server, "lock /lock/many --limit 3 -- true", 125);
         assert_has(&complaint, "/lock/many has 2 permits, not 3");
         let complaint = refused(&server, "revoke /lock/many", 2);
-        assert_has(&complaint, "name one by --id: one, two");
+        assert_has(&complaint, "choose one with --id: one, two");
         said(&server, "revoke /lock/many --id two");
         assert_eq!(two.end().0, Some(123));
         terminate(one);
@@ -258,7 +258,8 @@ fn a_leader_hands_over_steps_down_and_stands_again() {
         let mut two = start("two");
         wait_for_queue(&server, path, &["one", "two"]);
         let complaint = refused(&server, format!("transfer {path} --to three"), 6);
-        let expected = "quorate: three does not stand for /elect/billing: these stand: two\n";
+        let expected =
+            "quorate: three is not a candidate in /elect/billing: the candidates are two\n";
         assert_eq!(complaint, expected);
         let moved = said(&server, format!("transfer {path} --to two"));
         assert_eq!(moved, "two leads\n");
@@ -286,8 +287,24 @@ fn a_leader_that_is_told_to_end_while_it_steps_down_does_not_stand_again() {
         leader.signal(Signal::TERM);
         let (code, said) = leader.end();
         assert_eq!(code, Some(128 + 15), "{said}");
-        assert!(!said.contains("stands again"), "{said}");
+        assert!(!said.contains("rejoining the election"), "{said}");
         assert_eq!(asks.end().0, Some(0));
+    });
+}
+
+#[test]
+fn elect_without_a_command_campaigns_and_observe_does_not() {
+    each_product_shared(|server| {
+        let path = "/elect/bare";
+        let mut observer = Running::start(&server, format!("elect {path} --observe -o json"));
+        assert_has(&observer.line(), "\"event\":\"vacant\"");
+        let mut leader = Running::start(&server, format!("elect {path} --id me"));
+        let token: u64 = leader.line().parse().unwrap();
+        assert_has(&observer.line(), &format!("\"token\":{token}"));
+        wait_for_queue(&server, path, &["me"]);
+        leader.signal(Signal::TERM);
+        assert_eq!(leader.end().0, Some(0));
+        assert_has(&observer.line(), "\"event\":\"vacant\"");
     });
 }
 
@@ -374,10 +391,10 @@ fn who_tells_holder_from_waiter_in_a_directory_with_data_and_ends_where_two_reci
 fn who_says_what_is_there_instead_of_a_lock() {
     each_product_shared(|server| {
         let complaint = refused(&server, "who /nowhere", 6);
-        let expected = "quorate: nobody holds /nowhere: there is no such znode\n";
+        let expected = "quorate: /nowhere is not held: no such znode\n";
         assert_eq!(complaint, expected);
         let complaint = refused(&server, "who /zookeeper", 6);
-        let reason = "is no lock: it has 0 bytes of data and children: config, quota";
+        let reason = "is not a lock: it has 0 bytes of data and children: config, quota";
         assert_eq!(complaint, format!("quorate: /zookeeper {reason}\n"));
     });
 }
@@ -424,7 +441,7 @@ fn ctrl_z_does_not_stop_a_holder_and_ctrl_c_ends_it() {
             keys.write_all(key).unwrap();
         };
         press(b"\x1a", "ready");
-        press(b"\x03", "it goes on: Ctrl-C ends it");
+        press(b"\x03", "cannot be suspended");
         assert_eq!(terminal.wait().unwrap().code(), Some(130));
     });
 }

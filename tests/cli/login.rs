@@ -77,13 +77,10 @@ fn a_server_is_not_unhealthy_because_it_wants_a_login() {
     let (settings, file) = strict(&folder);
     each_product(&settings, |server| {
         let health = said(&server, "health");
-        assert!(
-            health.starts_with("healthy: the server is alone"),
-            "{health}"
-        );
+        assert!(health.starts_with("healthy: standalone server"), "{health}");
         assert_has(
             &health,
-            "note: a session was opened, and no read or write was tried",
+            "note: a session was opened, but reads and writes were not tested",
         );
         assert_has(
             &said(&server, format!("health --auth @{file}")),

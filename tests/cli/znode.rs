@@ -97,7 +97,7 @@ fn set_without_data_and_without_a_pipe_says_so_instead_of_waiting() {
         let done = set.stdin(Stdio::null()).output().unwrap();
         assert_eq!(done.status.code(), Some(2));
         let complaint = String::from_utf8_lossy(&done.stderr);
-        assert_has(&complaint, "no data: give them behind the path");
+        assert_has(&complaint, "no data: give it after the path");
         assert_eq!(said(&server, "get /kept"), "data");
     });
 }
@@ -108,7 +108,8 @@ fn of_two_who_set_the_same_version_one_is_refused() {
         said(&server, "create /cas a");
         said(&server, "set /cas b --if-version 0");
         let complaint = refused(&server, "set /cas c --if-version 0", 7);
-        let expected = "quorate: set /cas: the znode has another version: it has 1\n";
+        let expected =
+            "quorate: set /cas: the znode has another version: the current version is 1\n";
         assert_eq!(complaint, expected);
         assert_eq!(said(&server, "get /cas"), "b");
         assert_eq!(json(&server, "set /cas -5")["version"], 2);
@@ -173,7 +174,7 @@ fn an_ephemeral_znode_is_there_as_long_as_its_command() {
         said(&server, "rm /held-3");
         let (code, complaint) = by_other.end();
         assert_eq!(code, Some(6));
-        assert_has(&complaint, "somebody has deleted it");
+        assert_has(&complaint, "deleted by another client");
     });
 }
 
@@ -201,7 +202,7 @@ fn what_servers_need_is_not_deleted_whatever_is_asked() {
     each_product_shared(|server| {
         for path in ["/", "/zookeeper", "/zookeeper/quota"] {
             let complaint = refused(&server, format!("rm -r -y -f {path}"), 2);
-            assert_has(&complaint, "whatever is asked");
+            assert_has(&complaint, "cannot delete");
         }
         refused(&server, "rm /", 2);
     });
@@ -274,7 +275,7 @@ fn stat_shows_every_field_with_its_meaning() {
     each_product_shared(|server| {
         said(&server, "create /stat 12345");
         let text = said(&server, "stat /stat");
-        assert_has(&text, "how often its data were set");
+        assert_has(&text, "number of data changes");
         assert_eq!(said(&server, "stat /stat --field version"), "0\n");
         let fields = json(&server, "stat /stat");
         assert_eq!(fields["data_length"], 5);
@@ -313,7 +314,7 @@ fn an_acl_is_written_as_zkcli_has_it_and_keeps_others_out() {
         assert_eq!(value["aversion"], 3);
         let old = format!("acl set /acl/below world:anyone:cdrwa --if-version 1 {ANN}");
         let complaint = refused(&server, old, 7);
-        assert_has(&complaint, "its ACL has 3");
+        assert_has(&complaint, "ACL version is 3");
     });
 }
 
@@ -322,7 +323,7 @@ fn an_acl_that_locks_everybody_out_needs_a_yes() {
     each_product_shared(|server| {
         said(&server, "create /locked");
         let complaint = refused(&server, "acl set /locked world:anyone:r", 2);
-        assert_has(&complaint, "Only a superuser could change the ACL");
+        assert_has(&complaint, "only a superuser could change the ACL");
         let complaint = refused(&server, "acl set /locked digest:ann:secret:cdrwa", 2);
         assert_has(&complaint, "quorate acl digest");
         assert_eq!(said(&server, "acl get /locked"), "world:anyone:cdrwa\n");
@@ -373,9 +374,9 @@ fn a_quota_is_the_same_for_zkcli() {
 
         refused(&server, "quota set /quota --count 5", 7);
         let complaint = refused(&server, "quota set /quota/a/b --count 5", 7);
-        assert_has(&complaint, "/quota/a has one already");
+        assert_has(&complaint, "/quota/a already has a quota");
         let complaint = refused(&server, "quota get /quota/a/b", 6);
-        assert_has(&complaint, "it counts for that of /quota/a");
+        assert_has(&complaint, "it counts towards the quota of /quota/a");
         refused(&server, "quota set / --count 5", 2);
         said(&server, "quota rm --count /quota/a");
         let ours = json(&server, "quota get /quota/a");
@@ -417,7 +418,7 @@ fn a_transaction_does_all_or_says_what_stood_in_the_way() {
         assert_eq!(said(&server, "get /txn/a /txn"), "two wordsnew");
         let done = quorate_fed(&server, "txn", lines);
         assert_eq!((done.code, &*done.stdout), (Some(7), ""));
-        let expected = "quorate: txn: line 2, check /txn 0: the znode has another version: it has 1: nothing was done\n";
+        let expected = "quorate: txn: line 2, check /txn 0: the znode has another version: the current version is 1: nothing was changed\n";
         assert_eq!(done.stderr, expected);
         let complaint = refused(&server, "txn 'delete /txn/a' 'create /txn/none/b'", 6);
         assert_has(&complaint, "operation 2, create /txn/none/b: its parent");

@@ -14,23 +14,23 @@ use crate::online::Auth;
 use crate::print;
 
 const EXIT_CODES: &str = "Exit codes:\n  \
-     0  done\n  \
-     1  not done, for the reason that is printed\n  \
-     2  bad arguments or configuration\n  \
-     3  no server runs there, or this user may not read its files\n  \
-     8  no answer from the http:// address\n  \
-     9  --auth is missing there, or not enough";
+    0  success\n  \
+    1  the operation failed; the reason is printed\n  \
+    2  invalid arguments or configuration\n  \
+    3  no server is running on that data directory, or this user cannot read its files\n  \
+    8  no response from the http:// address\n  \
+    9  --auth is missing or lacks permission";
 
-const ELSEWHERE: &str = "A server on another machine is named by its port for administrators, which has to be open to this \
-     one (admin.serverAddress). It takes the superuser, or whom the ACL of / gives everything by name; the \
-     password travels in the clear:\n  \
-     quorate ";
+const ELSEWHERE: &str = "To reach a server on another machine, give the URL of its admin port, which must be reachable \
+    from here (admin.serverAddress). Authenticate as the superuser, or as a user to whom the ACL of / grants all \
+    permissions by name. The password is sent unencrypted:\n  \
+    quorate ";
 
 /// Which server is asked, and who asks.
 #[derive(clap::Args)]
 #[group(skip)]
 struct Server {
-    /// The server's data directory or zoo.cfg on this machine, or http://HOST:PORT of one elsewhere
+    /// Data directory or zoo.cfg of a local server, or http://HOST:PORT of a remote server's admin port
     #[arg(id = "DIR")]
     place: PathBuf,
     #[command(flatten)]
@@ -41,24 +41,24 @@ fn help(name: &str, examples: &str) -> String {
     format!("{examples}\n\n{ELSEWHERE}{name} http://zk1:8080 --auth @credentials\n\n{EXIT_CODES}")
 }
 
-/// Have a server hand over leadership and clients, before it is stopped
+/// Move leadership and clients off a server before stopping it
 #[derive(clap::Args)]
 #[command(after_help = help("drain", "Examples:\n  \
     quorate drain /etc/quorate/zoo.cfg && systemctl stop quorate\n\n\
-    Sessions go on elsewhere. The server turns new clients away, and /readyz says no, until it is started again \
-    or `quorate undrain` takes it back. It needs admin.enableServer, which is on by default."))]
+    Clients keep their sessions and reconnect to other servers. The drained server rejects new clients and fails \
+    /readyz until you restart it or run 'quorate undrain'. Requires admin.enableServer, which is on by default."))]
 pub(crate) struct Drain {
     #[command(flatten)]
     server: Server,
-    /// How long to wait until all have gone
+    /// How long to wait for clients to disconnect
     #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u16).range(0..=600), default_value = "20")]
     wait: u16,
-    /// Also if the ensemble has no majority without this server
+    /// Drain even if the ensemble has no quorum without this server
     #[arg(long)]
     force: bool,
 }
 
-/// Take a drain back: the server serves clients again
+/// Undo a drain, so that the server accepts clients again
 #[derive(clap::Args)]
 #[command(after_help = help("undrain", "Examples:\n  quorate undrain /etc/quorate/zoo.cfg"))]
 pub(crate) struct Undrain {
@@ -66,16 +66,16 @@ pub(crate) struct Undrain {
     server: Server,
 }
 
-/// Have another server lead the ensemble
+/// Transfer leadership of the ensemble to another server
 #[derive(clap::Args)]
 #[command(after_help = help("move-leader", "Examples:\n  \
     quorate move-leader /etc/quorate/zoo.cfg\n  \
     quorate move-leader /etc/quorate/zoo.cfg --to 3\n\n\
-    Any server of the ensemble can be asked."))]
+    You can send the request to any server in the ensemble."))]
 pub(crate) struct MoveLeader {
     #[command(flatten)]
     server: Server,
-    /// Which one, by its server.N line [default: the one that has the most data, but the leader]
+    /// ID of the new leader, as in its server.N line [default: the most up-to-date follower]
     #[arg(long, value_name = "N", value_parser = value_parser!(u8).range(0..=254))]
     to: Option<u8>,
 }
@@ -90,7 +90,7 @@ pub(crate) fn drain(given: &Drain) -> Result<(), Failure> {
 
 pub(crate) fn undrain(given: &Undrain) -> Result<(), Failure> {
     given.server.post("undrain", DEFAULT_LIMIT)?;
-    print::out(|out| writeln!(out, "the server serves clients again"))
+    print::out(|out| writeln!(out, "the server is accepting clients again"))
 }
 
 pub(crate) fn move_leader(given: &MoveLeader) -> Result<(), Failure> {
@@ -99,7 +99,7 @@ pub(crate) fn move_leader(given: &MoveLeader) -> Result<(), Failure> {
         .server
         .post(&format!("move_leader{query}"), DEFAULT_LIMIT)?;
     let leader = &answer["leader_id"];
-    print::out(|out| writeln!(out, "server {leader} leads"))
+    print::out(|out| writeln!(out, "server {leader} is the leader"))
 }
 
 impl Server {

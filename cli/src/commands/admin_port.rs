@@ -69,7 +69,7 @@ impl AdminPort {
         identities: &[(String, String)],
     ) -> Result<Self, Failure> {
         if scheme != "http" {
-            bail!(Usage: "{scheme}://{rest}: the port for administrators speaks http://");
+            bail!(Usage: "{scheme}://{rest}: the admin port supports only http://");
         }
         let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let path = match path.trim_end_matches('/') {
@@ -78,7 +78,7 @@ impl AdminPort {
         };
         let is_odd = |letter: char| letter.is_whitespace() || letter.is_control() || letter == '@';
         if host.is_empty() || rest.contains(is_odd) {
-            bail!(Usage: "http://HOST:PORT is expected; who asks is said by --auth");
+            bail!(Usage: "expected http://HOST:PORT; pass credentials with --auth");
         }
         let has_port = host
             .rsplit_once(':')
@@ -89,7 +89,7 @@ impl AdminPort {
         };
         let addresses = name
             .to_socket_addrs()
-            .map_err(|error| failure!(Unavailable: "{name} cannot be resolved: {error}"))?;
+            .map_err(|error| failure!(Unavailable: "cannot resolve {name}: {error}"))?;
         let password = identities.iter().find(|(scheme, _)| scheme == "digest");
         Ok(Self {
             addresses: addresses.collect(),
@@ -110,7 +110,7 @@ impl AdminPort {
         let Self { name, path, .. } = self;
         let authorization = match &self.authorization {
             Some(shown) if shown.contains(['\r', '\n']) => {
-                bail!(Usage: "--auth: a password has one line");
+                bail!(Usage: "--auth: the password must not contain a line break");
             }
             Some(shown) => format!("Authorization: {shown}\r\n"),
             None => String::new(),
@@ -124,19 +124,20 @@ impl AdminPort {
             false => Exit::DataDirectory,
         };
         let answer = self.exchange(&request, limit).map_err(|error| {
-            failure!((unavailable): "no answer from the server at {name} ({error}): does it run, and is \
-                admin.enableServer on?")
+            failure!((unavailable): "no response from the server at {name} ({error}): check that it is running and \
+                that admin.enableServer is on")
         })?;
         let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
         let answer: Value = serde_json::from_str(body).map_err(|_| {
-            failure!((unavailable): "{name} is not a Quorate server: has it been stopped, and its port taken?")
+            failure!((unavailable): "{name} is not a Quorate server: the server may have stopped, and another process \
+                may be using its port")
         })?;
         let status = head.split(' ').nth(1).unwrap_or_default();
         match answer["error"].as_str() {
             None => Ok(answer),
             Some(error) if self.is_elsewhere && matches!(status, "401" | "403") => Err(
-                failure!(Denied: "{name}: {error}: --auth digest:user:password has to name the superuser, or \
-                    somebody to whom the ACL of / gives everything"),
+                failure!(Denied: "{name}: {error}: pass --auth digest:user:password for the superuser, or for a user \
+                    to whom the ACL of / grants all permissions"),
             ),
             Some(error) if status == "404" => Err(Failure::new(Exit::NotFound, error)),
             Some(error) => Err(Failure::new(Exit::Other, error)),
@@ -172,15 +173,15 @@ fn access(places: &Places) -> Result<(SocketAddr, String), Failure> {
     let unusable = |why: &str| failure!(DataDirectory: "{}: {why}", path.display());
     let text = fs::read_to_string(&path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => {
-            failure!(DataDirectory: "no server runs on {}, or it has no port for administrators: its log says why, \
-                if that is not admin.enableServer=false", places.data.display())
+            failure!(DataDirectory: "no server is running on {}, or its admin port is not open: check \
+                admin.enableServer and the server's log", places.data.display())
         }
         io::ErrorKind::PermissionDenied => {
-            unusable("only the user that the server runs as may read it, and root: ask as one of them")
+            unusable("permission denied: run this command as root or as the server's user")
         }
         _ => unusable(&error.to_string()),
     })?;
     let parts = text.trim().split_once(' ');
     let parts = parts.and_then(|(address, key)| Some((address.parse().ok()?, key.to_owned())));
-    parts.ok_or_else(|| unusable("is damaged: the server writes it again when it is started again"))
+    parts.ok_or_else(|| unusable("the file is corrupt: restart the server to rewrite it"))
 }

@@ -28,29 +28,29 @@ const CLIENT: &str = "client";
 const AUTHORITY_DAYS: u32 = 3650;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Make certificates for a trial of TLS
+/// Generate certificates for testing TLS
 #[derive(clap::Subcommand)]
 #[command(disable_help_subcommand = true)]
 pub(crate) enum Certs {
     Init(Init),
 }
 
-/// Make an authority, and certificates for servers and a client
+/// Generate a CA, server certificates and a client certificate
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate certs init\n  \
     quorate certs init zk1.example.com zk2.example.com,10.0.0.2\n\n\
-    Each file ends in .pem, and holds a certificate and its key; a server or a client needs its own, and ca.pem. \
-    ca.key signs all of them: keep it away from servers. Files that are there already stay as they are, so another \
-    server gets its certificate by the same command, and an expired one is made anew when its file is gone.")]
+    Each server and the client get one .pem file with a certificate and its private key, and also need ca.pem. ca.key \
+    signs all certificates: do not copy it to the servers. Existing files are never overwritten. To add a server, \
+    rerun the command with its name. To renew a certificate, delete its file and rerun the command.")]
 pub(crate) struct Init {
-    /// The host of a server as in its server.N line, and other names of it behind commas
+    /// Host of a server as in its server.N line, optionally followed by comma-separated alternative names
     #[arg(id = "SERVER", default_value = "localhost,127.0.0.1")]
     servers: Vec<String>,
-    /// Where to put the files
+    /// Output directory
     #[arg(long, value_name = "DIR", default_value = "certs")]
     dir: PathBuf,
-    /// For how long the certificates are valid
+    /// Validity period of the certificates
     #[arg(long, value_name = "DAYS", value_parser = value_parser!(u32).range(1..=i64::from(AUTHORITY_DAYS)), default_value = "365")]
     days: u32,
 }
@@ -67,7 +67,7 @@ fn init(given: &Init) -> Result<(), Failure> {
         .collect::<Result<_, _>>()?;
     let mut names: BTreeSet<&str> = [AUTHORITY, CLIENT].into();
     if let Some(twice) = servers.iter().find(|hosts| !names.insert(&hosts[0])) {
-        bail!(Usage: "{}: there would be two files of this name", twice[0]);
+        bail!(Usage: "{}: duplicate file name: list each server once, and do not name one \"ca\" or \"client\"", twice[0]);
     }
 
     let is_new = !dir.exists();
@@ -101,7 +101,7 @@ fn hosts(names: &str) -> Result<Vec<String>, Failure> {
     match names.iter().find(|name| !is_host(name)) {
         None => Ok(names),
         Some(name) => Err(
-            failure!(Usage: "{name:?} is neither a host name nor an address: write them as in server.N lines, \
+            failure!(Usage: "{name:?} is not a valid host name or IP address: use the hosts from the server.N lines, \
                 without ports"),
         ),
     }
@@ -115,8 +115,8 @@ fn authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, Failure> {
         Ok(text) => KeyPair::from_pem(&text).map_err(|error| failed(&key_file, &error))?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             if certificate_file.exists() {
-                bail!(Usage: "{}: there is no ca.key beside it to sign more certificates with: bring it back, or \
-                    name another folder by --dir", certificate_file.display());
+                bail!(Usage: "{}: cannot sign more certificates because ca.key is missing: restore ca.key, or choose \
+                    another directory with --dir", certificate_file.display());
             }
             let key = KeyPair::generate().map_err(|error| failed(&key_file, &error))?;
             write_new(&key_file, &key.serialize_pem())?;
@@ -216,7 +216,11 @@ fn explain(
     servers: &[Vec<String>],
 ) -> io::Result<()> {
     for (is_new, file) in made {
-        let what = if *is_new { "made" } else { "left as it was" };
+        let what = if *is_new {
+            "made"
+        } else {
+            "already exists, unchanged"
+        };
         say!(out: "{}: {what}", file.display());
     }
     let host = &servers[0][0];
@@ -225,8 +229,11 @@ fn explain(
     let ca = ca.display();
     let client = dir.join("client.pem");
     let client = client.display();
-    say!(out: "\nzoo.cfg of {host}; other servers have their own file in the place of \
-        {host}.pem:\n\nsecureClientPort=2281\nssl.keyStore.location={own}\nssl.trustStore.location={ca}");
+    say!(out: "\n\
+        zoo.cfg for {host} (on other servers, replace {host}.pem with their own file):\n\n\
+        secureClientPort=2281\n\
+        ssl.keyStore.location={own}\n\
+        ssl.trustStore.location={ca}");
     if servers.len() > 1 {
         say!(out: "sslQuorum=true\nssl.quorum.keyStore.location={own}\nssl.quorum.trustStore.location={ca}");
     }

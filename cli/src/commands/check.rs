@@ -41,31 +41,32 @@ pub(crate) fn with_folders(arguments: impl Iterator<Item = OsString>) -> Vec<OsS
     arguments
 }
 
-/// Check a server's configuration and its files, or with perf how fast disk and servers are
+/// Validate a server's configuration and data files, or measure performance
 #[derive(clap::Args)]
 #[command(
     args_conflicts_with_subcommands = true,
     subcommand_negates_reqs = true,
     disable_help_subcommand = true,
     after_help = "Examples:\n  \
-    quorate check /var/lib/quorate\n  \
-    quorate check zoo.cfg --format json\n  \
-    quorate check perf --dir /var/lib/quorate\n\n\
-    Of a zoo.cfg it says what a start would: keys, values, ports, server lines, and the files for TLS and passwords. \
-    Flags and variables of 'quorate serve' are not looked at.\n\n\
-    Then it looks at every checksum of the files, loads every snapshot, and has the log lead from each to the next. \
-    Nothing is changed. A server that was cut off in the middle of a write is sound: it starts without that write, \
-    which nobody was told of. While a server runs, only its configuration is checked.\n\n\
-    Exit codes:\n  \
-    0  all is sound; there may be warnings\n  \
-    2  bad arguments or configuration\n  \
-    3  something is wrong with the files, or a server uses the folder that was named"
+        quorate check /var/lib/quorate\n  \
+        quorate check zoo.cfg --format json\n  \
+        quorate check perf --dir /var/lib/quorate\n\n\
+        Given a zoo.cfg, the command runs the same validation as server startup: keys, values, ports, server.N lines, \
+        and TLS and password files. It ignores the flags and environment variables of 'quorate serve'.\n\n\
+        It then verifies every checksum, loads every snapshot, and replays the log from each snapshot to the next. \
+        Nothing is modified. An incomplete final write after a crash is not an error: that write was never \
+        acknowledged, and the server discards it at startup. If the server is running, only its configuration is \
+        checked.\n\n\
+        Exit codes:\n  \
+        0  no problems found; there may be warnings\n  \
+        2  invalid arguments or configuration\n  \
+        3  the data files have problems, or DIR is a data directory that a server is using"
 )]
 pub(crate) struct Check {
-    /// The data directory, or the zoo.cfg that names it
+    /// Data directory, or the zoo.cfg that names it
     #[arg(id = "DIR", required = true)]
     dir: Option<PathBuf>,
-    /// Where the log is, if not with the snapshots
+    /// Log directory, if separate from the data directory
     #[arg(long, value_name = "DIR")]
     log_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -183,7 +184,7 @@ fn check_files(place: &Place) -> Result<Result<Report, String>, Failure> {
     let places = place.find()?;
     if !places.data.exists() {
         let what = format!(
-            "{} is not there yet: a start makes it",
+            "{} does not exist yet: the server creates it at startup",
             places.data.display()
         );
         return Ok(Err(what));
@@ -206,10 +207,10 @@ fn print_findings(findings: &Findings, out: &mut dyn Write) -> io::Result<()> {
     }
     // The error goes to where errors are.
     if configuration.error.is_none() {
-        say!(out: "{}: the configuration is good", configuration.file.display());
+        say!(out: "{}: the configuration is valid", configuration.file.display());
     }
     if let Some(why) = &findings.unchecked {
-        say!(out: "the files were not looked at: {why}");
+        say!(out: "the data files were not checked: {why}");
     }
     match &findings.files {
         Some(report) => print(report, out),
@@ -223,7 +224,7 @@ fn print(report: &Report, out: &mut dyn Write) -> io::Result<()> {
             say!(out: "server {} of ensemble {:016x}, data incarnation {:016x}", owner.server,
             owner.cluster, owner.incarnation);
         }
-        None => say!(out: "{} belongs to no server yet", report.data_dir.display()),
+        None => say!(out: "{} has not been initialised by a server yet", report.data_dir.display()),
     }
     if let Some(log) = &report.log {
         print_log(log, out)?;
@@ -287,7 +288,7 @@ fn print_log(log: &LogSummary, out: &mut dyn Write) -> io::Result<()> {
         }
     }
     if let Some(vote) = log.vote {
-        let elected = if vote.elected { ", who leads" } else { "" };
+        let elected = if vote.elected { ", elected" } else { "" };
         write!(
             out,
             ", vote for server {} in term {}{elected}",
@@ -299,23 +300,23 @@ fn print_log(log: &LogSummary, out: &mut dyn Write) -> io::Result<()> {
 
 fn print_start(report: &Report, out: &mut dyn Write) -> io::Result<()> {
     match &report.start {
-        Start::New => say!(out: "a server would start with nothing"),
+        Start::New => say!(out: "a server would start with an empty tree"),
         Start::TakesOver {
             last_zxid,
             znodes,
             sessions,
         } => {
-            say!(out: "a server would go on from what ZooKeeper has left: {znodes} znodes, {sessions} sessions, \
-            last zxid {last_zxid:#x}");
+            say!(out: "a server would take over ZooKeeper's data: {znodes} znodes, {sessions} sessions, last zxid \
+                {last_zxid:#x}");
         }
-        Start::Starts => say!(out: "a server would start with all of it"),
+        Start::Starts => say!(out: "a server would start with all of this data"),
         Start::CutsOff {
             path,
             offset,
             bytes,
         } => {
-            say!(out: "a server would start, and cut off {bytes} bytes at byte {offset} of {}: a write that never \
-            finished, of which nobody was told", path.display());
+            say!(out: "a server would start, and truncate {bytes} bytes at byte {offset} of {}: an incomplete write \
+                that was never acknowledged", path.display());
         }
         Start::Refuses { why } => {
             say!(out: "a server would refuse to start: {why}");
@@ -323,14 +324,14 @@ fn print_start(report: &Report, out: &mut dyn Write) -> io::Result<()> {
             if report.problems.is_empty() {
                 return Ok(());
             }
-            say!(out: "repair: if this is one of several servers and the others are well, move {} away, but for \
-                myid, and start it: the others give it theirs. If it is alone, restore a backup, or see what \
-                `quorate recover --dry-run` can save", report.data_dir.display());
+            say!(out: "repair: if the rest of the ensemble is healthy, move everything in {} except myid elsewhere and \
+                start the server, which then copies the data from its peers. For a standalone server, restore a \
+                backup, or run `quorate recover --dry-run` to see what can be recovered", report.data_dir.display());
         }
     }
     if !report.problems.is_empty() && !matches!(report.start, Start::Refuses { .. }) {
-        say!(out: "repair: what is wrong is in nothing that a start needs; move those files away once newer \
-            snapshots are there");
+        say!(out: "repair: the server does not need the damaged files to start; move them elsewhere once newer \
+            snapshots exist");
     }
     Ok(())
 }
@@ -361,7 +362,7 @@ impl fmt::Display for State<'_> {
         )?;
         match state.keys.zip(state.revision) {
             Some((keys, revision)) => {
-                write!(f, "; {keys} keys of etcd's clients at revision {revision}")
+                write!(f, "; {keys} etcd keys at revision {revision}")
             }
             None => Ok(()),
         }

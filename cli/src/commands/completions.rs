@@ -5,14 +5,14 @@ use clap_complete::Shell;
 use crate::Failure;
 use crate::print;
 
-/// Print what a shell needs to complete commands and flags
+/// Print a shell completion script
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate completions bash > ~/.local/share/bash-completion/completions/quorate\n  \
     quorate completions fish > ~/.config/fish/completions/quorate.fish\n  \
     quorate completions zsh  > ~/.zfunc/_quorate   (with fpath+=~/.zfunc before compinit)")]
 pub(crate) struct Completions {
-    /// For which one
+    /// Shell to generate the script for
     #[arg(id = "SHELL")]
     shell: Shell,
 }

@@ -49,15 +49,15 @@ pub(crate) fn run(given: &Serve) -> Result<Exit, Failure> {
     if own_id()?.is_some() && !my_id.exists() {
         write_my_id(&my_id, loaded.0.server_id).map_err(|error| {
             let path = my_id.display();
-            let advice = "the folder has to belong to the user of this process";
+            let advice = "the directory must be owned by the user that runs this process";
             failure!(DataDirectory: "{path}: {error}: {advice}")
         })?;
     }
     warn_about_other_id(&my_id, loaded.0.server_id)?;
     if is_log_left_behind(&loaded.0, &mounts()) {
         tracing::warn!(
-            "{} is on no volume of yours: the log goes with this container, and the last writes with it; mount a \
-             volume there",
+            "{} is not on a volume that you mounted: removing this container deletes the log and the most recent \
+             writes; mount a volume there",
             loaded.0.log_dir.display()
         );
     }
@@ -72,8 +72,8 @@ fn warn_about_other_id(my_id: &Path, is: u8) -> Result<(), Failure> {
     };
     if let Some(id) = own_id()?.filter(|id| *id != is) {
         tracing::warn!(
-            "{says} says that this is server {id}, and it runs as server {is}, as {} or the configuration says: if the \
-             volume is another server's, stop this one, and mount its own",
+            "{says} identifies this as server {id}, but it is running as server {is} according to {} or the \
+             configuration: if the volume belongs to another server, stop this container and mount the correct volume",
             my_id.display()
         );
     }
@@ -118,7 +118,7 @@ pub(super) fn load(given: &Serve) -> Result<(Config, Vec<ConfigWarning>), Failur
 fn refuse(error: &ConfigError) -> Failure {
     let hint = match error {
         ConfigError::MyId { path, .. } if !path.exists() => {
-            "; or set ZOO_MY_ID, or give the container the host name of its server line"
+            "; or set ZOO_MY_ID, or give the container the host name from its server.N line"
         }
         _ => "",
     };
@@ -176,7 +176,8 @@ fn settings() -> Result<Vec<Override>, Failure> {
     for entry in variable(EXTRA).unwrap_or_default().split_whitespace() {
         let Some((key, value)) = entry.split_once('=') else {
             let entry = entry.escape_debug();
-            bail!(Usage: "{EXTRA}: \"{entry}\" is not key=value: separate entries by spaces, and have none in them");
+            bail!(Usage: "{EXTRA}: \"{entry}\" is not key=value: separate entries with spaces, and do not use spaces \
+                within an entry");
         };
         settings.push(setting(
             key.to_owned().leak(),
@@ -284,7 +285,7 @@ fn warn_about_unknown() {
         // Kubernetes sets these where a service is called `zoo`.
         let is_of_a_service = name.contains("_SERVICE_") || name.starts_with("ZOO_PORT");
         if name.starts_with("ZOO_") && !is_known && !is_of_a_service {
-            tracing::warn!("{name}: unknown variable, ignored: {EXTRA} takes any key of zoo.cfg");
+            tracing::warn!("{name}: unknown variable, ignored: use {EXTRA} to set any zoo.cfg key");
         }
     }
 }
@@ -297,7 +298,7 @@ fn warn_about_unused(file: &Path) {
         .collect();
     if !unused.is_empty() {
         let file = file.display();
-        tracing::warn!("{file} counts, and not {}", unused.join(", "));
+        tracing::warn!("{file} takes precedence; ignoring {}", unused.join(", "));
     }
 }
 
@@ -309,7 +310,9 @@ fn own_id() -> Result<Option<u8>, Failure> {
             Ok(id) if id < u8::MAX => Ok(Some(id)),
             _ => {
                 let id = id.escape_debug();
-                Err(failure!(Usage: "{MY_ID}: \"{id}\" is not a server id, a number from 0 to 254"))
+                Err(
+                    failure!(Usage: "{MY_ID}: \"{id}\" is not a valid server ID: expected a number from 0 to 254"),
+                )
             }
         };
     }

@@ -15,7 +15,7 @@ pub(super) fn take(config: &Config) {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::debug!(%error, "the limit of open files stays as it is");
+        tracing::debug!(%error, "cannot raise the open file limit");
     }
     let others = config.members.len() as u64;
     let clients = config
@@ -38,15 +38,14 @@ fn shortage(limit: u64, others: u64, clients: Option<u64>) -> Option<String> {
     }
     let room = limit.saturating_sub(own);
     let wanted = match clients {
-        Some(clients) => format!("maxCnxns lets {clients} in"),
-        None => "more are turned away".to_owned(),
+        Some(clients) => format!("maxCnxns allows {clients}"),
+        None => "further clients are rejected".to_owned(),
     };
     // A round number is what people write.
     let enough = needed.next_power_of_two().max(65_536);
     Some(format!(
-        "this process may open {limit} files and connections, which is enough for {room} clients, and {wanted}: set \
-         LimitNOFILE={enough} in the systemd unit, `ulimit -Hn {enough}` before the start, or ulimits: nofile: {enough} \
-         in compose.yaml"
+        "the open file limit is {limit}, which is enough for {room} clients, and {wanted}: set LimitNOFILE={enough} in \
+         the systemd unit, `ulimit -Hn {enough}` before startup, or ulimits: nofile: {enough} in compose.yaml"
     ))
 }
 
@@ -62,7 +61,7 @@ mod tests {
         assert!(told.contains("enough for 912 clients"), "{told}");
         assert!(told.contains("LimitNOFILE=65536"), "{told}");
         let told = shortage(65_536, 3, Some(100_000)).expect("maxCnxns does not fit");
-        assert!(told.contains("maxCnxns lets 100000 in"), "{told}");
+        assert!(told.contains("maxCnxns allows 100000"), "{told}");
         assert!(told.contains("LimitNOFILE=131072"), "{told}");
         assert!(shortage(20, 7, None).is_some_and(|told| told.contains("for 0 clients")));
     }

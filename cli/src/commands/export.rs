@@ -20,33 +20,34 @@ use crate::{Exit, Failure};
 /// The new files, until they are complete.
 const UNFINISHED: &str = "zookeeper-export.tmp";
 
-/// Give a server's data back to Apache ZooKeeper, or print them as lines
+/// Export a server's data for Apache ZooKeeper or as JSON Lines
 #[derive(clap::Args)]
-#[command(mut_arg("DIR", |dir| dir.help("The data directory, or the zoo.cfg that names it; for jsonl also a backup")), after_help = "Examples:\n  \
+#[command(mut_arg("DIR", |dir| dir.help("Data directory, or the zoo.cfg that names it; with --format jsonl, also a \
+    backup file")), after_help = "Examples:\n  \
     quorate export zoo.cfg\n  \
     quorate export /var/lib/quorate --to /var/lib/zookeeper\n  \
     quorate export zoo.cfg --format jsonl --path /app | diff yesterday.jsonl -\n\n\
-    For ZooKeeper: Stop all servers first, and export the data of each of them, as the user that ZooKeeper runs as. \
-    Then start ZooKeeper with the same zoo.cfg: clients go on with their sessions. What ZooKeeper had in version-2 \
-    before is kept beside it. `quorate serve zoo.cfg` takes over again, with all that ZooKeeper has written \
-    meanwhile.\n\n\
-    As lines, data can be exported while the server runs. Each has the path, data, ACL and Stat of a znode; data \
-    that are no text are in base64. `quorate import` reads them.\n\n\
+    To roll back to ZooKeeper, stop all servers, then export each server's data as the user that runs ZooKeeper. \
+    Start ZooKeeper with the same zoo.cfg; clients resume their sessions. The previous contents of version-2 are kept \
+    next to it. Running 'quorate serve zoo.cfg' later migrates the data again, including everything ZooKeeper has \
+    written since.\n\n\
+    --format jsonl also works while the server is running. Each line holds the path, data, ACL and stat of one znode; \
+    binary data is base64-encoded. 'quorate import' reads this format.\n\n\
     Exit codes:\n  \
-    0  done\n  \
-    2  bad arguments or configuration\n  \
-    3  the files cannot be used, or a server uses them")]
+    0  success\n  \
+    2  invalid arguments or configuration\n  \
+    3  the data files are unusable, or a server is using them")]
 pub(crate) struct Export {
     #[command(flatten)]
     place: Place,
-    /// An empty folder that is to be ZooKeeper's dataDir, instead of the present one; for jsonl a new file, instead of
-    /// standard output
+    /// Empty directory to use as ZooKeeper's dataDir instead of the current one; with --format jsonl, a new file to
+    /// write instead of standard output
     #[arg(long, value_name = "PLACE")]
     to: Option<PathBuf>,
-    /// A snapshot that ZooKeeper 3.5 to 3.9 starts from, or a line of JSON for each znode
+    /// zookeeper writes a snapshot for ZooKeeper 3.5 to 3.9; jsonl writes one JSON object per znode
     #[arg(long, value_name = "FORMAT", value_parser = ["zookeeper", "jsonl"], default_value = "zookeeper")]
     format: String,
-    /// For jsonl: only this znode and all below it
+    /// With --format jsonl, export only this subtree
     #[arg(long, value_name = "PATH", default_value = "/")]
     path: String,
 }
@@ -91,8 +92,9 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
         }
     };
     if let Some(keys) = keys {
-        say!(err: "quorate: {keys} keys of etcd's clients are not exported, nor their users and roles. Once ZooKeeper has \
-            written, etcd's API would open empty, at revision 1, and to everybody: 'quorate snapshot save' keeps them");
+        say!(err: "quorate: {keys} etcd keys are not exported, nor are etcd users and roles. If you return to Quorate \
+            after ZooKeeper has written, the etcd API starts empty, at revision 1, with authentication disabled: run \
+            'quorate snapshot save' to keep them");
     }
     print::out(|out| print(&exported, &replaced, out))
 }
@@ -136,19 +138,19 @@ fn replace(places: &Places, unfinished: &Path) -> Result<Vec<PathBuf>, Failure> 
 
 /// A file or folder cannot be moved for good.
 fn unmoved(path: &Path, error: &io::Error) -> Failure {
-    failure!(DataDirectory: "cannot move, sync or delete {} ({error}): do not start ZooKeeper yet, and export again",
+    failure!(DataDirectory: "cannot move, sync or delete {} ({error}): run the export again before you start ZooKeeper",
         path.display())
 }
 
 fn print(exported: &Exported, replaced: &[PathBuf], out: &mut dyn Write) -> io::Result<()> {
-    say!(out: "{} znodes and {} sessions, up to zxid {}, are in {}", exported.znodes, exported.sessions,
+    say!(out: "exported {} znodes and {} sessions, up to zxid {}, to {}", exported.znodes, exported.sessions,
         exported.last_zxid, exported.file.display());
     for folder in replaced {
-        say!(out: "ZooKeeper's former files are in {}", folder.display());
+        say!(out: "ZooKeeper's previous files are in {}", folder.display());
     }
     if exported.lost_sessions > 0 {
-        say!(out: "{} sessions were opened with Quorate, and ZooKeeper does not know their passwords: their clients \
-            get new ones", exported.lost_sessions);
+        say!(out: "{} sessions were opened on Quorate and cannot be resumed, because ZooKeeper does not know their \
+            passwords: their clients need new sessions", exported.lost_sessions);
     }
     if exported.ttl_znodes > 0 {
         say!(out: "{} TTL znodes: ZooKeeper keeps them only with -Dzookeeper.extendedTypesEnabled=true",

@@ -25,10 +25,10 @@ use crate::{Exit, Failure, OrFail as _};
 #[derive(clap::Args)]
 #[group(skip)]
 pub(crate) struct Place {
-    /// The data directory, or the zoo.cfg that names it
+    /// Data directory, or the zoo.cfg that names it
     #[arg(id = "DIR")]
     pub(crate) dir: PathBuf,
-    /// Where the log is, if not with the snapshots
+    /// Log directory, if separate from the data directory
     #[arg(long, value_name = "DIR")]
     pub(crate) log_dir: Option<PathBuf>,
 }
@@ -42,7 +42,7 @@ impl Place {
 #[derive(clap::Args)]
 #[group(skip)]
 pub(crate) struct Form {
-    /// Lines for people, or JSON
+    /// Output format
     #[arg(long, value_name = "FORMAT", value_parser = ["text", "json"], default_value = "text")]
     format: String,
 }
@@ -136,7 +136,7 @@ impl Places {
         // A server would look for its data where the configuration says, and find nothing.
         if self.config.is_none() && is_missing_file(&self.data) {
             let path = self.data.display();
-            bail!(Usage: "there is no {path}{}; for a new data directory of that name say {path}/",
+            bail!(Usage: "{path} does not exist{}; to create a data directory with that name, write {path}/",
                 meant(&self.data));
         }
         DataDir::open(&self.data, &self.log).map_err(unusable)
@@ -146,7 +146,7 @@ impl Places {
     pub(crate) fn check(&self) -> Result<(), Failure> {
         for folder in [&self.data, &self.log] {
             if !folder.exists() {
-                bail!(DataDirectory: "cannot read {}: there is no such file or directory{}", folder.display(),
+                bail!(DataDirectory: "cannot read {}: no such file or directory{}", folder.display(),
                     meant(folder));
             }
         }
@@ -213,7 +213,7 @@ fn as_owner(path: &Path) -> Option<String> {
     });
     let name = name.unwrap_or_else(|| format!("#{owner}"));
     (owner != geteuid().as_raw()).then(|| {
-        format!("it belongs to user {name}: run this as that user (sudo -u '{name}' quorate ...)")
+        format!("it is owned by user {name}: run this command as that user (sudo -u '{name}' quorate ...)")
     })
 }
 
@@ -260,8 +260,8 @@ pub(crate) fn refuse_old_unless(
     match takeover::gone_on(&places.data, &places.log, last.unwrap_or(Zxid(i64::MAX))) {
         Ok(None) => Ok(()),
         Ok(Some(newest)) => Err(failed(&format!(
-            "ZooKeeper has gone on from these data, up to {newest} at least, so they are old, and nothing was \
-             written: `quorate serve` goes on from ZooKeeper's{unless}"
+            "this data is stale, so nothing was written: ZooKeeper has since written up to at least {newest}. `quorate \
+             serve` takes over ZooKeeper's newer data{unless}"
         ))),
         Err(error) => Err(failed(&error)),
     }
@@ -296,6 +296,6 @@ mod tests {
             source: Arc::new(io::ErrorKind::PermissionDenied.into()),
         });
         let message = failure.message;
-        assert!(message.contains("run this as that user"), "{message}");
+        assert!(message.contains("sudo -u"), "{message}");
     }
 }

@@ -11,7 +11,7 @@ use super::files::Places;
 use super::lines;
 
 pub(crate) fn print(holdings: &Holdings, out: &mut dyn Write) -> io::Result<()> {
-    say!(out: "{}: the data of server {} of ensemble {:016x}", holdings.data_dir.display(), holdings.server,
+    say!(out: "{}: data of server {} of ensemble {:016x}", holdings.data_dir.display(), holdings.server,
         holdings.cluster);
     print_contents(holdings, out)
 }
@@ -22,9 +22,9 @@ pub(crate) fn print_contents(holdings: &Holdings, out: &mut dyn Write) -> io::Re
     say!(out: "{} znodes ({} ephemeral), open sessions: {}", holdings.znodes, holdings.ephemerals,
         holdings.sessions);
     if let Some(store) = holdings.store {
-        say!(out: "{} keys of etcd's clients at revision {}, leases: {}", store.keys, store.revision, store.leases);
+        say!(out: "{} etcd keys at revision {}, leases: {}", store.keys, store.revision, store.leases);
     }
-    say!(out: "members of that ensemble:");
+    say!(out: "ensemble members:");
     for member in &holdings.members {
         let role = if member.votes {
             "votes"
@@ -38,14 +38,14 @@ pub(crate) fn print_contents(holdings: &Holdings, out: &mut dyn Write) -> io::Re
         say!(out: "  server {}: {role}, {address}", member.server);
     }
     if holdings.uncertain_entries > 0 {
-        say!(out: "whether the last {} entries were committed is not known here: they are kept",
+        say!(out: "the last {} entries may not have been committed; they are kept",
             holdings.uncertain_entries);
     }
     match &holdings.end {
-        End::Whole => writeln!(out, "the log is whole to its end"),
+        End::Whole => writeln!(out, "the log is intact"),
         End::CutOff { path, offset } => writeln!(
             out,
-            "the log ends with a write that never finished, at byte {offset} of {}: nobody was told of it",
+            "the log ends with an incomplete write at byte {offset} of {}, which was never acknowledged",
             path.display()
         ),
         End::Damaged {
@@ -53,8 +53,8 @@ pub(crate) fn print_contents(holdings: &Holdings, out: &mut dyn Write) -> io::Re
             entries_left_out,
         } => writeln!(
             out,
-            "DAMAGED: {why}\nwhat the log held from there on is lost; {entries_left_out} entries after it \
-             can be read, but not used"
+            "DAMAGED: {why}\n\
+             the log is lost from that point on; {entries_left_out} later entries are readable but cannot be applied"
         ),
     }
 }
@@ -66,7 +66,7 @@ pub(crate) fn print_begun(
 ) -> io::Result<()> {
     writeln!(
         out,
-        "server {} is all of the new ensemble {:016x}, which begins with zxid {:#x}",
+        "server {} is the only member of the new ensemble {:016x}, which starts at zxid {:#x}",
         identity.server, identity.cluster, first_zxid.0
     )
 }
@@ -86,8 +86,8 @@ pub(crate) fn print_next(
     }
     writeln!(
         out,
-        "next: start this server with its own server.N line alone, and look whether all is there; then, unless it is \
-         a copy beside servers that go on, have others join it, each with a new data directory"
+        "next: start this server with only its own server.N line and verify the data; then, unless this is a copy of \
+         an ensemble that is still running, add the other servers with empty data directories"
     )
 }
 

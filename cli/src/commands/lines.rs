@@ -111,17 +111,15 @@ pub(crate) fn time(ms: i64) -> Option<SystemTime> {
 pub(crate) enum LineError {
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error(
-        "line 1 does not say that this is an export, which begins with {{\"quorate_tree\":{VERSION}"
-    )]
+    #[error("not a Quorate export: line 1 must begin with {{\"quorate_tree\":{VERSION}")]
     Foreign,
     #[error(
-        "it has format version {found}, and this program reads up to {VERSION}: use a later release"
+        "the export has format version {found}, but this release supports up to {VERSION}: use a newer release"
     )]
     NewerFormat { found: u32 },
     #[error("line {line}: {what}")]
     Bad { line: u64, what: String },
-    #[error("there is a zxid that no server has given: {zxid}")]
+    #[error("invalid zxid: {zxid}")]
     Zxid { zxid: Zxid },
 }
 
@@ -188,11 +186,11 @@ impl Line {
     /// Its data.
     pub(crate) fn data(&self) -> Result<Option<Vec<u8>>, String> {
         match (&self.text, &self.base64) {
-            (Some(_), Some(_)) => Err("it has both text and base64: keep one of them".to_owned()),
+            (Some(_), Some(_)) => Err("both text and base64 are set: keep only one".to_owned()),
             (Some(text), None) => Ok(Some(text.as_bytes().to_vec())),
             (None, Some(base64)) => match STANDARD.decode(base64) {
                 Ok(data) => Ok(Some(data)),
-                Err(error) => Err(format!("its base64 is none: {error}")),
+                Err(error) => Err(format!("invalid base64: {error}")),
             },
             (None, None) => Ok(None),
         }
@@ -202,7 +200,7 @@ impl Line {
     pub(crate) fn parse_acls(entries: &[String]) -> Result<Vec<Acl>, String> {
         match entries.is_empty() {
             true => {
-                Err("it has no ACL: world:anyone:cdrwa lets everybody do everything".to_owned())
+                Err("the ACL is empty: use world:anyone:cdrwa for unrestricted access".to_owned())
             }
             false => entries.iter().map(|text| parse_acl(text)).collect(),
         }
@@ -214,10 +212,10 @@ impl Line {
             (None, None | Some(false), None) => Ok(ZnodeKind::Persistent),
             (Some(owner), None | Some(false), None) => SessionId::new(owner.0)
                 .map(ZnodeKind::Ephemeral)
-                .ok_or_else(|| "there is no session 0x0".to_owned()),
+                .ok_or_else(|| "0x0 is not a valid session ID".to_owned()),
             (None, Some(true), None) => Ok(ZnodeKind::Container),
             (None, None | Some(false), Some(ttl)) if ttl > 0 => Ok(ZnodeKind::Ttl(ttl)),
-            _ => Err("it is of two kinds, or its time to live is none".to_owned()),
+            _ => Err("more than one of ephemeral_owner, container and ttl_ms is set, or ttl_ms is not positive".to_owned()),
         }
     }
 
@@ -303,10 +301,12 @@ impl<R: BufRead> Reader<R> {
         self.text.clear();
         let mut input = Read::take(&mut self.input, LINE_BYTES_MAX);
         match input.read_line(&mut self.text) {
-            Ok(read) if read as u64 == LINE_BYTES_MAX => Err(bad(self.number, "it is too long")),
+            Ok(read) if read as u64 == LINE_BYTES_MAX => {
+                Err(bad(self.number, "the line is too long"))
+            }
             Ok(read) => Ok(read > 0),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                Err(bad(self.number, "it is not UTF-8"))
+                Err(bad(self.number, "the line is not valid UTF-8"))
             }
             Err(error) => Err(error.into()),
         }
@@ -352,7 +352,7 @@ pub(crate) fn entry_text(entry: &AclEntry) -> String {
 pub(crate) fn parse_acl(text: &str) -> Result<Acl, String> {
     let wrong = || {
         format!(
-            "\"{}\" is no entry of an ACL: expected world:anyone:cdrwa",
+            "\"{}\" is not a valid ACL entry: expected SCHEME:ID:PERMISSIONS, such as world:anyone:cdrwa",
             text.escape_debug()
         )
     };

@@ -8,7 +8,7 @@ use clap_complete::Shell;
 
 use crate::Failure;
 
-/// Write man pages and completions into a folder
+/// Write man pages and completion scripts to a directory
 #[derive(clap::Args)]
 #[command(hide = true)]
 pub(crate) struct Manual {

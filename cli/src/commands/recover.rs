@@ -19,36 +19,35 @@ use super::holdings;
 use crate::print;
 use crate::{Exit, Failure};
 
-/// Make a new ensemble of one server's files, when a majority is lost for good
+/// Recover from permanent quorum loss, using one server's data
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate recover zoo.cfg --dry-run\n  \
     quorate recover /var/lib/quorate\n\n\
-    Use it only when the servers that are left cannot form a majority any more, or when there is nothing but one \
-    backup. Of several servers take the one with the highest zxid: what it lacks is lost. All that it has goes into \
-    the new ensemble, sessions and their ephemerals as well. The ensemble has a new id, this server as its only \
-    member, and zxids above all that clients have seen. The old files are set aside in the same folder, and never \
-    deleted.\n\n\
-    Then start this server with its own server.N line alone, and look whether all is there. The others join it with \
-    empty data directories. With --format json nothing is asked: it takes --yes or --dry-run.\n\n\
+    Use this command only when the remaining servers can no longer form a quorum, or when a single backup is all that \
+    is left. Choose the server with the highest zxid: writes that it lacks are lost. All of its data is kept, \
+    including sessions and ephemeral znodes. The new ensemble has a new ID, this server as its only member, and zxids \
+    higher than any that clients have seen. The old files are set aside in the same directory and never deleted.\n\n\
+    Afterwards, start this server with only its own server.N line and verify the data. Then add the other servers \
+    with empty data directories. --format json never prompts, so it requires --yes or --dry-run.\n\n\
     Exit codes:\n  \
-    0  done, or shown\n  \
-    1  the answer was no\n  \
-    2  bad arguments or configuration, or nobody to ask and no --yes: nothing was changed\n  \
-    3  the files cannot be used, a server uses them, or ZooKeeper has gone on from them: nothing was changed")]
+    0  success\n  \
+    1  you declined at the prompt\n  \
+    2  invalid arguments or configuration, or no terminal and no --yes; nothing was changed\n  \
+    3  the files are unusable, in use, or older than ZooKeeper's data; nothing was changed")]
 pub(crate) struct Recover {
     #[command(flatten)]
     place: Place,
-    /// Whose the files are to be: for a copy of another server's
+    /// Server ID to assign, when the files were copied from another server
     #[arg(long, value_name = "N", value_parser = value_parser!(u8).range(0..=254))]
     server_id: Option<u8>,
-    /// Show what is there, and change nothing
+    /// Show what would be recovered without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(long)]
     yes: bool,
-    /// Recover these files though ZooKeeper has gone on from them: what it wrote since is left out
+    /// Recover even though ZooKeeper has newer data, which is then left out
     #[arg(long)]
     ignore_zookeeper_data: bool,
     #[command(flatten)]
@@ -84,7 +83,7 @@ pub(crate) fn run(given: &Recover) -> Result<(), Failure> {
         if given.dry_run {
             return Ok(());
         }
-        bail!(Usage: "nothing was changed, as there is nobody to ask: say --yes to go on");
+        bail!(Usage: "nothing was changed: cannot prompt for confirmation; pass --yes to continue");
     }
 
     // Whoever has only looked until now must find folders, not make them.
@@ -119,8 +118,8 @@ fn server(given: &Recover, places: &Places, holdings: &Holdings) -> Result<u8, F
     let was = u8::try_from(holdings.server).unwrap_or_default();
     match places.server_id() {
         Some(is) if is != was => Err(
-            failure!(Usage: "these are the files of server {was}, and myid or zoo.cfg says {is}: say --server-id \
-                {is} if they are to be its files now, or correct that"),
+            failure!(Usage: "the files belong to server {was}, but myid or zoo.cfg specifies {is}: pass --server-id \
+                {is} to reassign them, or correct the configuration"),
         ),
         _ => Ok(was),
     }
@@ -131,8 +130,7 @@ fn refuse_old(given: &Recover, places: &Places, holdings: &Holdings) -> Result<(
     if given.ignore_zookeeper_data {
         return Ok(());
     }
-    let unless =
-        "; only if what ZooKeeper has written since may be left out, say --ignore-zookeeper-data";
+    let unless = "; to recover without ZooKeeper's newer writes, pass --ignore-zookeeper-data";
     files::refuse_old_unless(places, Some(Zxid(holdings.zxid)), unless)
 }
 
@@ -142,11 +140,11 @@ fn refuse(error: RenewError) -> Failure {
 
 /// Anything but a yes is a no.
 fn ask() -> Result<bool, Failure> {
-    let failed = |error| failure!(Other: "the terminal: {error}");
+    let failed = |error| failure!(Other: "cannot use the terminal: {error}");
     let mut terminal = io::stderr();
     write!(
         terminal,
-        "Make a new ensemble of it, with this server alone? (yes/no) "
+        "Create a new ensemble from this data, with this server as its only member? (yes/no) "
     )
     .and_then(|()| terminal.flush())
     .map_err(failed)?;
@@ -182,6 +180,6 @@ fn print_renewed(renewed: &Renewed, places: &Places, out: &mut dyn Write) -> io:
     if renewed.aside.log != renewed.aside.data {
         write!(out, " and {}", renewed.aside.log.display())?;
     }
-    say!(out: ": keep them until all is well");
+    say!(out: ": keep them until you have verified the recovery");
     holdings::print_next(renewed.identity, places, out)
 }

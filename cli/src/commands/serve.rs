@@ -39,7 +39,7 @@ pub(super) fn run_with(
 ) -> Result<Exit, Failure> {
     // The first line of a log: what the others are to be read by.
     let commit = build::commit().unwrap_or("unknown");
-    tracing::info!(version = build::VERSION, commit, "quorate starts");
+    tracing::info!(version = build::VERSION, commit, "quorate is starting");
     for warning in warnings {
         tracing::warn!("{warning}");
     }
@@ -47,7 +47,7 @@ pub(super) fn run_with(
     let runtime = threads::builder(threads(given, config.is_ensemble()))
         .on_thread_park(allocator::on_idle)
         .build()
-        .map_err(|error| failure!(Other: "no threads to run on: {error}"))?;
+        .map_err(|error| failure!(Other: "cannot start worker threads: {error}"))?;
     let ended = runtime.block_on(async {
         tokio::select! {
             ended = serve(config, given.stop_with_stdin) => ended,
@@ -85,8 +85,8 @@ async fn serve(config: Config, stop_with_stdin: bool) -> Result<Exit, Failure> {
         Duration::from_millis(u64::from(config.tick_ms) * u64::from(config.init_limit_ticks));
     let waits_for_others = config.is_ensemble() && !DataDir::is_used(&config.data_dir);
     let etcd = EtcdPort::open(&SystemNetwork, &config).map_err(|(address, error)| {
-        failure!(Bind: "etcd's clients cannot be served at {address} ({error}): stop what has that port, or name \
-            another by etcdPort or --etcd-port")
+        failure!(Bind: "cannot bind the etcd port {address} ({error}): stop the process that is using it, or choose \
+            another port with etcdPort or --etcd-port")
     })?;
     let admin = AdminPort::open_with(&config, |handle| console::pages(handle, &config));
     let start = on_its_own_thread(Server::start(config));
@@ -110,7 +110,7 @@ async fn serve(config: Config, stop_with_stdin: bool) -> Result<Exit, Failure> {
             restarted = restart => restarted,
             never = supervisor::starting(Some(patience)) => match never {},
             signal = stop.next() => {
-                tracing::info!(signal, "stopped while starting again");
+                tracing::info!(signal, "stopped while restarting");
                 return Ok(Exit::Graceful);
             }
         };
@@ -170,14 +170,14 @@ async fn attend(server: &Server, stop: &mut Signals, patience: Duration) -> Resu
 fn reload(server: &Server) {
     match server.reload_certificates() {
         Ok(true) => {
-            tracing::info!(
-                "SIGHUP: certificates and keys have changed, and count for new connections"
-            );
+            tracing::info!("SIGHUP: reloaded certificates and keys; they apply to new connections");
         }
         Ok(false) => tracing::info!(
-            "SIGHUP: certificates and keys are as before; a change of the configuration needs a restart"
+            "SIGHUP: certificates and keys are unchanged; configuration changes require a restart"
         ),
-        Err(error) => tracing::warn!("SIGHUP: {error}; those read before stay in use"),
+        Err(error) => {
+            tracing::warn!("SIGHUP: {error}; the previous certificates and keys remain in use")
+        }
     }
 }
 
@@ -188,8 +188,8 @@ async fn ready(server: &Server, patience: Duration) {
         .is_err()
     {
         tracing::warn!(
-            "not in service after {} ms (initLimit × tickTime), still trying: do a majority of the servers \
-             run, and reach each other?",
+            "not serving after {} ms (initLimit × tickTime), still trying: check that a majority of the servers are \
+             running and can reach each other",
             patience.as_millis()
         );
         supervisor::ready(supervisor::WAITING);
@@ -205,7 +205,7 @@ async fn end(server: Server, stop: &mut Signals) -> Result<Exit, Failure> {
             closed.or_fail(Exit::Storage)?;
             tracing::info!("stopped");
         }
-        signal = stop.next() => tracing::warn!(signal, "stopped at once; the log was not closed"),
+        signal = stop.next() => tracing::warn!(signal, "stopped immediately, without closing the log"),
     }
     Ok(Exit::Graceful)
 }

@@ -25,7 +25,7 @@ use super::progress::{Line, bar};
 use crate::print;
 use crate::{Exit, Failure, OrFail as _};
 
-/// Save a server's data while it runs, and restore them
+/// Back up a server's data, verify a backup, or restore one
 #[derive(clap::Subcommand)]
 #[command(disable_help_subcommand = true)]
 pub(crate) enum Snapshot {
@@ -34,24 +34,24 @@ pub(crate) enum Snapshot {
     Restore(Restore),
 }
 
-/// Write a backup of a server, which may be running
+/// Back up a running or stopped server
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate snapshot save /etc/quorate/zoo.cfg /backups\n  \
     quorate snapshot save /var/lib/quorate before-upgrade.tar\n  \
     kubectl exec zk-0 -- quorate snapshot save zoo.cfg - > backup.tar\n\n\
-    One server's backup has the whole tree. It has what that server has written by now; one that lags behind the \
-    others lacks their last writes. The file is read back before it gets its name, so one that has it was complete. \
-    What goes to standard output nobody has read back: verify it where it arrives.\n\n\
+    A backup of one server contains the whole tree, as far as that server has written it; a lagging server lacks the \
+    most recent writes. The file is read back before it gets its final name, so a file with that name is complete. A \
+    backup written to standard output is not read back: run 'quorate snapshot verify' at the destination.\n\n\
     Exit codes:\n  \
-    0  saved\n  \
+    0  success\n  \
     1  the backup cannot be written\n  \
-    2  bad arguments or configuration, or the file exists\n  \
-    3  the server's files are damaged, or there are none")]
+    2  invalid arguments or configuration, or the file already exists\n  \
+    3  the server's files are corrupt or missing")]
 pub(crate) struct Save {
     #[command(flatten)]
     place: Place,
-    /// Where to write it: a new file; a folder, where it gets a name; or - for standard output
+    /// Destination: a new file, a directory (the file name is generated), or - for standard output
     #[arg(id = "FILE")]
     file: PathBuf,
     /// Replace the file if it exists
@@ -61,47 +61,47 @@ pub(crate) struct Save {
     form: Form,
 }
 
-/// Check a backup as a restore would find it
+/// Check that a backup can be restored
 #[derive(clap::Args)]
 #[command(
-    after_help = "It compares every checksum, loads the snapshot, and applies the log to it.\n\n\
-    Exit codes:\n  \
-    0  all is sound\n  \
-    2  bad arguments\n  \
-    3  it is damaged, incomplete, or no backup"
+    after_help = "Verifies every checksum, loads the snapshot, and replays the log.\n\n\
+        Exit codes:\n  \
+        0  the backup is valid\n  \
+        2  invalid arguments\n  \
+        3  the file is corrupt, incomplete, or not a backup"
 )]
 pub(crate) struct Verify {
-    /// The backup
+    /// Backup file
     #[arg(id = "FILE")]
     file: PathBuf,
     #[command(flatten)]
     form: Form,
 }
 
-/// Begin a new ensemble with a backup, in an empty data directory
+/// Restore a backup into an empty data directory, as a new ensemble
 #[derive(clap::Args)]
-#[command(mut_arg("DIR", |dir| dir.help("The data directory to fill, or the zoo.cfg that names it")), after_help = "Examples:\n  \
+#[command(mut_arg("DIR", |dir| dir.help("Empty data directory to restore into, or the zoo.cfg that names it")), after_help = "Examples:\n  \
     quorate snapshot restore /backups/quorate-210cebda1f211be5-1-20261220T113417Z.tar zoo.cfg\n  \
     quorate snapshot restore backup.tar /srv/copy\n\n\
-    The ensemble has a new id, this server as its only member, and zxids above all that clients have \
-    seen. Sessions end, with their ephemerals, as their clients have gone on since the backup: they \
-    are told that their session has expired, and begin anew.\n\n\
-    Stop all servers of the old ensemble first. Then start this one with its own server.N line alone, \
-    look whether all is there, and let the others join it with empty data directories.\n\n\
+    The restored ensemble has a new ID, this server as its only member, and zxids higher than any that clients have \
+    seen. Sessions are expired and their ephemeral znodes deleted, because clients may have seen state that is newer \
+    than the backup. Clients are notified of the expiry and must open new sessions.\n\n\
+    Stop all servers of the old ensemble first. After the restore, start this server with only its own server.N line \
+    and verify the data. Then add the other servers with empty data directories.\n\n\
     Exit codes:\n  \
-    0  restored\n  \
-    2  bad arguments or configuration, or a clock that is behind: nothing was changed\n  \
-    3  the backup is damaged, or the folder has data: nothing was changed")]
+    0  success\n  \
+    2  invalid arguments or configuration, or the system clock is behind; nothing was changed\n  \
+    3  the backup is corrupt, or the directory is not empty; nothing was changed")]
 pub(crate) struct Restore {
-    /// The backup
+    /// Backup file
     #[arg(id = "FILE")]
     file: PathBuf,
     #[command(flatten)]
     place: Place,
-    /// Which server it is to be [default: what myid or zoo.cfg says, or whose backup it is]
+    /// Server ID to assign [default: from myid or zoo.cfg, otherwise from the backup]
     #[arg(long, value_name = "N", value_parser = value_parser!(u8).range(0..=254))]
     server_id: Option<u8>,
-    /// Have sessions go on: only if nothing was written after the backup
+    /// Keep sessions open; safe only if nothing was written after the backup
     #[arg(long)]
     keep_sessions: bool,
     #[command(flatten)]
@@ -132,7 +132,7 @@ fn run_save(given: &Save) -> Result<(), Failure> {
     let time_ms = SystemClock::new().wall_ms();
     if given.file.as_os_str() == "-" {
         if io::stdout().is_terminal() {
-            bail!(Usage: "a backup is nothing for a terminal: name a file, or send it on");
+            bail!(Usage: "refusing to write a backup to a terminal: give a file name, or redirect standard output");
         }
         let go_on = &mut |_| ControlFlow::Continue(());
         stream(&source, io::stdout().lock(), time_ms, go_on).map_err(not_saved)?;
@@ -235,7 +235,7 @@ fn run_verify(given: &Verify) -> Result<Exit, Failure> {
         say!(out: "{}: {}", backup.path.display(), Words(backup.manifest));
         if let Some(found) = found {
             holdings::print_contents(found, out)?;
-            return writeln!(out, "all is sound");
+            return writeln!(out, "the backup is valid");
         }
         super::check::print_problems(&report, out)
     })?;
@@ -314,10 +314,10 @@ fn print_restored(
     let found = &restored.found;
     holdings::print_contents(found, out)?;
     if sessions == Sessions::End && found.sessions > 0 {
-        say!(out: "those sessions have ended, with their ephemerals");
+        say!(out: "these sessions were expired and their ephemeral znodes deleted");
     }
     if sessions == Sessions::End && found.store.is_some_and(|store| store.leases > 0) {
-        say!(out: "those leases have ended, with their keys");
+        say!(out: "these leases were revoked and their keys deleted");
     }
     holdings::print_begun(restored.identity, restored.first_zxid, out)?;
     holdings::print_next(restored.identity, places, out)

@@ -38,7 +38,7 @@ const ANSWER_BYTES_MAX: u64 = 1 << 16;
 /// The name of the original.
 pub(crate) const SCRIPT: &str = "zkServer.sh";
 
-/// zkServer.sh: start, stop and look at a server as ZooKeeper's script does
+/// Start, stop or query a server like ZooKeeper's zkServer.sh
 #[derive(clap::Args)]
 #[command(hide = true)]
 pub(crate) struct Zkserver {
@@ -162,7 +162,7 @@ impl Place {
         let mut server = self.process(&output)?;
         let mut server = server
             .spawn()
-            .map_err(|error| failure!(Other: "the server was not started: {error}"))?;
+            .map_err(|error| failure!(Other: "cannot start the server: {error}"))?;
         if let Err(error) = fs::write(&pid_file, server.id().to_string()) {
             say!(std: "FAILED TO WRITE PID");
             // It would run where nobody finds it.
@@ -212,7 +212,7 @@ impl Place {
         print("Stopping zookeeper ... ");
         let Some(pid) = running(&pid_file) else {
             match pid_file.exists() {
-                true => say!(std: "no zookeeper to stop: the process has ended"),
+                true => say!(std: "no zookeeper to stop: the process has already exited"),
                 false => {
                     say!(std: "no zookeeper to stop (could not find file {})", pid_file.display());
                 }
@@ -255,7 +255,9 @@ impl Place {
             return Ok(Exit::Graceful);
         }
         match (answer.lines().last(), fault) {
-            (Some(why), _) => say!(std: "Error contacting service. It serves no clients: {why}"),
+            (Some(why), _) => {
+                say!(std: "Error contacting service. It is not serving clients: {why}")
+            }
             (None, Some(fault)) => say!(std: "Error contacting service: {fault}"),
             (None, None) => say!(std: "Error contacting service. It is probably not running."),
         }

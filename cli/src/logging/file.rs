@@ -76,7 +76,7 @@ impl LogFile {
             return Ok(self.open.insert(open));
         }
         if self.not_before.is_some_and(|then| Instant::now() < then) {
-            return Err(io::Error::other("it could not be opened a moment ago"));
+            return Err(io::Error::other("the last attempt to open the file failed"));
         }
         self.not_before = Some(Instant::now() + OPEN_AGAIN_AFTER);
         let file = OpenOptions::new()

@@ -123,14 +123,14 @@ impl Cli {
             return Ok(());
         }
         if !io::stdin().is_terminal() {
-            bail!(Usage: "{question} Nobody can answer here: add --yes to have it done");
+            bail!(Usage: "{question} Cannot prompt without a terminal: pass --yes to confirm");
         }
         let mut answer = String::new();
         let _ = write!(io::stderr(), "{question} [y/N] ");
         let _ = io::stdin().lock().read_line(&mut answer);
         match answer.trim().to_ascii_lowercase().as_str() {
             "y" | "yes" => Ok(()),
-            _ => Err(failure!(Other: "nothing was done")),
+            _ => Err(failure!(Other: "cancelled; nothing was changed")),
         }
     }
 }

@@ -157,7 +157,7 @@ fn tls(context: Context) -> Result<Option<TlsOptions>, Failure> {
         return match needs.into_iter().find(|(_, given)| *given) {
             None => Ok(None),
             Some((name, _)) => Err(
-                failure!(Usage: "--{name} is for TLS: name the authority's certificate by --ca, too"),
+                failure!(Usage: "--{name} requires TLS: also pass the CA certificate with --ca"),
             ),
         };
     };
@@ -165,7 +165,7 @@ fn tls(context: Context) -> Result<Option<TlsOptions>, Failure> {
     match (cert, key) {
         (None, None) => {}
         (None, Some(_)) => {
-            bail!(Usage: "--key without --cert: name the certificate, too");
+            bail!(Usage: "--key requires --cert");
         }
         (Some(cert), key) => {
             let key = key.unwrap_or_else(|| cert.clone());

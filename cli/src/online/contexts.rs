@@ -41,29 +41,29 @@ const FILE_VARIABLE: &str = "QUORATE_CONTEXTS";
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 #[command(next_help_heading = "Connection")]
 pub(super) struct Context {
-    /// Servers, and a path that all others are below: zk1:2181,zk2:2181/app [default: 127.0.0.1:2181]
+    /// Connect string, with an optional chroot: zk1:2181,zk2:2181/app [default: 127.0.0.1:2181]
     #[arg(long, short, value_name = "HOST:PORT,..", env = unless_empty("QUORATE_SERVER"), hide_env_values = true)]
     pub(super) server: Option<String>,
-    /// Take what is not given here from this context of contexts.toml
+    /// Take default connection settings from this context in contexts.toml
     #[arg(long, value_name = "NAME", env = unless_empty("QUORATE_CONTEXT"), hide_env_values = true)]
     #[serde(skip)]
     pub(super) context: Option<String>,
     #[command(flatten)]
     #[serde(default, deserialize_with = "one_or_more")]
     pub(super) auth: Auth,
-    /// Speak TLS, and trust the certificates in this PEM file
+    /// Connect with TLS and trust the CA certificates in this PEM file
     #[arg(long, value_name = "FILE", env = unless_empty("QUORATE_CA"), hide_env_values = true)]
     pub(super) ca: Option<PathBuf>,
-    /// Show servers this certificate (PEM)
+    /// Client certificate (PEM)
     #[arg(long, value_name = "FILE", env = unless_empty("QUORATE_CERT"), hide_env_values = true)]
     pub(super) cert: Option<PathBuf>,
-    /// Its key [default: in the same file]
+    /// Private key of the client certificate [default: read from the --cert file]
     #[arg(long, value_name = "FILE", env = unless_empty("QUORATE_KEY"), hide_env_values = true)]
     pub(super) key: Option<PathBuf>,
-    /// Expect the servers' certificates to be for this name
+    /// Verify server certificates against this host name
     #[arg(long, value_name = "NAME", env = unless_empty("QUORATE_SERVER_NAME"), hide_env_values = true)]
     pub(super) server_name: Option<String>,
-    /// Take any certificate that the authority has signed, whatever its name
+    /// Skip host name verification: accept any certificate that the CA signed
     #[arg(long)]
     #[serde(default)]
     pub(super) any_host_name: bool,
@@ -76,8 +76,8 @@ pub(super) struct Context {
 /// Who asks. Also of commands that ask a server's port for administrators.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Auth {
-    /// Who asks: digest:user:password, sasl:user:password to log in, or @FILE with such lines or a JAAS section Client,
-    /// which other users cannot read
+    /// Credentials: digest:user:password, sasl:user:password, or @FILE with such lines or a JAAS Client section. A
+    /// file keeps passwords out of the process list
     #[arg(long, value_name = "SCHEME:PROOF", env = unless_empty("QUORATE_AUTH"), hide_env_values = true, help_heading = "Connection")]
     pub(super) auth: Vec<String>,
 }
@@ -126,10 +126,10 @@ pub(super) fn named(name: &str) -> Result<Context, Failure> {
     }
     let names: Vec<_> = file.contexts.keys().map(String::as_str).collect();
     let known = match names.is_empty() {
-        true => "it has none".to_owned(),
-        false => format!("it has {}", names.join(", ")),
+        true => "the file defines no contexts".to_owned(),
+        false => format!("the file defines {}", names.join(", ")),
     };
-    Err(failure!(Usage: "{}: there is no context {name}: {known}", path.display()))
+    Err(failure!(Usage: "{}: no context named {name}: {known}", path.display()))
 }
 
 /// The one that counts where none is named, which may be none.

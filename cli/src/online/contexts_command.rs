@@ -8,23 +8,23 @@ use super::contexts;
 use super::output::{Row, cell, columns};
 use crate::Failure;
 
-/// List named contexts, or choose the one that counts
+/// List named connection contexts, or select the current one
 #[derive(clap::Args)]
 #[command(
-    after_help = "They are in ~/.config/quorate/contexts.toml (or where QUORATE_CONTEXTS says), for you to write:\n\n  \
-    current = \"dev\"\n\n  \
-    [dev]\n  \
-    server = \"127.0.0.1:2181\"\n\n  \
-    [prod]\n  \
-    server = \"zk1:2281,zk2:2281,zk3:2281/app\"\n  \
-    ca = \"~/prod/ca.pem\"\n  \
-    cert = \"~/prod/me.pem\"\n  \
-    auth = \"@~/prod/credentials\"\n\n\
-    An entry may have server, auth, ca, cert, key, server-name and any-host-name, which mean what the flags \
-    mean."
+    after_help = "Define contexts in ~/.config/quorate/contexts.toml, or in the file that QUORATE_CONTEXTS names:\n\n  \
+        current = \"dev\"\n\n  \
+        [dev]\n  \
+        server = \"127.0.0.1:2181\"\n\n  \
+        [prod]\n  \
+        server = \"zk1:2281,zk2:2281,zk3:2281/app\"\n  \
+        ca = \"~/prod/ca.pem\"\n  \
+        cert = \"~/prod/me.pem\"\n  \
+        auth = \"@~/prod/credentials\"\n\n\
+        A context accepts the keys server, auth, ca, cert, key, server-name and any-host-name, which correspond to \
+        the flags of the same names."
 )]
 pub(crate) struct Contexts {
-    /// Have this one count where neither --server nor --context is given
+    /// Make this the current context, used when neither --server nor --context is given
     #[arg(long, value_name = "NAME")]
     r#use: Option<String>,
 }
@@ -50,7 +50,7 @@ pub(super) fn run(cli: &Cli, given: &Contexts) -> Result<(), Failure> {
     }
     let (path, file) = contexts::read()?;
     if file.contexts.is_empty() {
-        bail!(NotFound: "{} has no contexts: 'quorate contexts --help' shows how to write one", path.display());
+        bail!(NotFound: "{} defines no contexts: see 'quorate contexts --help' for an example", path.display());
     }
     let current = file.current;
     let lines: Vec<_> = file

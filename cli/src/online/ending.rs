@@ -88,7 +88,8 @@ impl Ending {
         let timeout = client.session_timeout();
         let closed = tokio::time::timeout(limit, client.close()).await;
         if closed.is_err() && self.holds.load(Relaxed) {
-            say!(err: "quorate: no server answers: ephemeral znodes go when the session times out, after {}",
+            say!(err: "quorate: no server is reachable: ephemeral znodes will be deleted when the session times out, \
+                after {}",
                 humantime::format_duration(timeout));
         }
     }

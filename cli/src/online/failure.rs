@@ -31,10 +31,15 @@ impl From<Error> for Failure {
         };
         let mut message = escaped(&words(&error)).into_owned();
         if error.is(Reason::Unimplemented) && message.contains("ACL") {
-            message.push_str(": inherit: takes servers of Quorate that are all upgraded, without quorate.extendedWrites=false");
+            message.push_str(
+                ": inherit: entries require Quorate servers that are all upgraded and do not set \
+                quorate.extendedWrites=false",
+            );
         }
         if error.outcome() == Outcome::Unknown {
-            message.push_str(": it may have been done or not: look before you repeat it");
+            message.push_str(
+                ": the outcome is unknown: check whether it was applied before you retry",
+            );
         }
         Self::new(exit, message)
     }
@@ -47,8 +52,8 @@ fn words(error: &Error) -> String {
     }
     if let Error::SessionExpired { sent, .. } = error {
         let advice = match sent {
-            true => "it may have been done: look before you run it again",
-            false => "it was not done: run it again",
+            true => "the request may have been applied: check before you retry",
+            false => "the request was not applied: retry it",
         };
         return format!("{target}: the session has expired; {advice}");
     }
@@ -58,7 +63,7 @@ fn words(error: &Error) -> String {
         }
         Some(Reason::NoAuth) => {
             format!(
-                "{target}: not permitted by its ACL: say who asks by --auth, or see 'quorate acl'"
+                "{target}: not permitted by its ACL: authenticate with --auth, or see 'quorate acl'"
             )
         }
         Some(Reason::NotEmpty) => {
@@ -72,12 +77,12 @@ fn words(error: &Error) -> String {
 fn of_login(fault: LoginFault) -> String {
     match fault {
         LoginFault::Required => {
-            "the server wants to know first who asks: log in by --auth sasl:user:password or --auth @FILE, or prove \
-             what its enforce.auth.schemes names"
+            "the server requires authentication: log in with --auth sasl:user:password or --auth @FILE, or use a \
+             scheme from its enforce.auth.schemes"
                 .to_owned()
         }
-        LoginFault::NoUsers => format!("{fault}; here that is to leave it out of --auth"),
-        _ => format!("{fault}: see --auth"),
+        LoginFault::NoUsers => format!("{fault}; remove the SASL login from --auth"),
+        _ => format!("{fault}: check --auth"),
     }
 }
 
@@ -89,15 +94,16 @@ pub(super) fn of_connecting(server: &str, error: &ConnectError) -> Failure {
             of_refusals(failures)
         }
         ConnectError::NoServer { .. } => {
-            failure!(Unavailable: "{error}: is {server} right, and does a server run there? --server names others")
+            failure!(Unavailable: "{error}: check that a server is running at {server}, or choose another with --server")
         }
         ConnectError::AuthFailed => {
-            failure!(Denied: "the servers do not accept what --auth says, which begins with \
-            the scheme: digest:user:password")
+            failure!(Denied: "the servers rejected the --auth credentials, which must begin with a scheme, as in \
+                digest:user:password")
         }
         ConnectError::NotLetIn(fault) => Failure::new(Exit::Denied, of_login(*fault)),
         _ if server.starts_with('/') => {
-            failure!(Usage: "-s and --server name servers, and {} is a path: zkCli's create -s is --sequential", escaped(server))
+            failure!(Usage: "-s and --server take a connect string, but {} is a path: for zkCli's create -s, use \
+                --sequential", escaped(server))
         }
         error => Failure::new(Exit::Usage, error),
     }

@@ -107,7 +107,7 @@ pub(crate) fn with_session<T, E: From<Failure>>(
         .worker_threads(1)
         .enable_all()
         .build()
-        .map_err(|error| failure!(Other: "no threads to run on: {error}"))?;
+        .map_err(|error| failure!(Other: "cannot start worker threads: {error}"))?;
     let done = runtime.block_on(async {
         let cli = Cli::new(matches)?;
         let done = work(&cli).await;

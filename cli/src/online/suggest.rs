@@ -44,8 +44,8 @@ pub(crate) async fn hint(client: &Client, error: &Error) -> Option<String> {
             let stat = client.exists(path).fail_fast().await.ok()??;
             // That of the ACL is counted on its own.
             Some(match operation.contains("ACL") {
-                true => format!("its ACL has {}", stat.aversion),
-                false => format!("it has {}", stat.version),
+                true => format!("the current ACL version is {}", stat.aversion),
+                false => format!("the current version is {}", stat.version),
             })
         }
         _ => None,

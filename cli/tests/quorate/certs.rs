@@ -76,7 +76,7 @@ fn files_that_are_there_stay_as_they_are() {
     assert_eq!(names, ["ca.key", "ca.pem", "client.pem", "zk1.pem"]);
 
     let printed = init(&certs, &["zk1", "zk2"]);
-    assert!(printed.contains("zk1.pem: left as it was"), "{printed}");
+    assert!(printed.contains("zk1.pem: already exists"), "{printed}");
     let mut after = files(&certs);
     assert!(after.remove("zk2.pem").is_some());
     assert_eq!(after, before);
@@ -84,7 +84,7 @@ fn files_that_are_there_stay_as_they_are() {
     // Another authority would not be believed by those who have this one's certificate.
     fs::remove_file(certs.join("ca.key")).expect("it is there");
     let refused = quorate(&["certs", "init", "--dir", text(&certs), "zk3"]);
-    assert!(said(&refused, 2).contains("no ca.key"));
+    assert!(said(&refused, 2).contains("ca.key is missing"));
     assert!(!certs.join("zk3.pem").exists());
 }
 
@@ -95,9 +95,9 @@ fn names_that_no_server_can_have_are_refused() {
     for (servers, reason) in [
         (&["zk1:2888"][..], "without ports"),
         (&["../zk1"], "without ports"),
-        (&[""], "neither a host name nor an address"),
-        (&["zk1", "zk1"], "two files of this name"),
-        (&["client"], "two files of this name"),
+        (&[""], "not a valid host name"),
+        (&["zk1", "zk1"], "duplicate file name"),
+        (&["client"], "duplicate file name"),
     ] {
         let arguments = ["certs", "init", "--dir", text(&certs)];
         let refused = quorate(&[&arguments[..], servers].concat());

@@ -97,13 +97,34 @@ fn help_shows_examples_groups_variables_and_exit_codes() {
     for part in [
         "Usage: quorate serve [OPTIONS] [ZOO_CFG]",
         "Examples:",
-        "Files:",
-        "Bounds:",
+        "Storage:",
+        "Limits:",
         "QUORATE_TICK_MS",
         "Exit codes:",
         "5  storage failed while running",
     ] {
         assert!(help.contains(part), "{part} in {help}");
+    }
+}
+
+#[test]
+fn help_gives_the_url_of_the_console() {
+    let output = run(&["--help"]);
+    assert!(text(&output.stdout).contains("http://127.0.0.1:8080/console/"));
+}
+
+#[test]
+fn backup_and_restore_point_to_snapshot_commands_that_exist() {
+    for (verb, meant) in [("backup", "save"), ("restore", "restore")] {
+        for args in [&[verb][..], &[verb, "--help"], &[verb, "zoo.cfg", "a.tar"]] {
+            let output = run(args);
+            let line = refusal(&output);
+            assert!(
+                line.contains(&format!("quorate snapshot {meant}")),
+                "{line}"
+            );
+        }
+        assert!(run(&["snapshot", meant, "--help"]).status.success());
     }
 }
 

@@ -95,7 +95,7 @@ fn a_mounted_zoo_cfg_counts_and_the_log_says_which_variables_do_not() {
         ("QUORATE_FOUR_LETTER_WORDS", "conf"),
     ]);
     let line = server.says("ZOO_TICK_TIME");
-    assert!(line.contains("zoo.cfg counts"), "{line}");
+    assert!(line.contains("zoo.cfg takes precedence"), "{line}");
     let answer = ask(&mut server, "conf");
     assert!(answer.contains("tickTime=1111"), "{answer}");
     assert_eq!(server.end().code(), Some(0));
@@ -147,7 +147,8 @@ fn zoo_my_id_is_written_down_once() {
     let container = Container::new();
     for (given, kept) in [("2", "2\n"), ("3", "2\n")] {
         let log = container.try_to_start(&[("ZOO_SERVERS", THREE), ("ZOO_MY_ID", given)]);
-        let is_told = log.contains("ZOO_MY_ID says that this is server 3, and it runs as server 2");
+        let is_told =
+            log.contains("ZOO_MY_ID identifies this as server 3, but it is running as server 2");
         assert_eq!(is_told, given == "3", "{log}");
         assert_eq!(container.my_id().as_deref(), Some(kept));
     }

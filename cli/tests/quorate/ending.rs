@@ -66,10 +66,10 @@ fn whoever_is_told_to_end_does_so_soon_also_where_no_server_answers() {
     }
     let (code, words) = end(create);
     assert_eq!(code, Some(0), "{words}");
-    assert!(words.contains("go when the session times out"), "{words}");
+    assert!(words.contains("when the session times out"), "{words}");
     let (code, words) = end(lock);
     assert_eq!(code, Some(0), "{words}");
-    assert!(words.contains("was not given back in order"), "{words}");
+    assert!(words.contains("was not released cleanly"), "{words}");
     assert_eq!(end(shell).0, Some(143));
     drop(lines);
     server.thaw();
@@ -138,11 +138,8 @@ fn an_import_goes_where_the_other_verbs_go_and_says_how_far_it_came() {
     signal(&import, Signal::TERM);
     let (code, words) = end(import);
     assert_eq!(code, Some(143), "{words}");
-    assert!(words.starts_with("quorate: stopped: "), "{words}");
-    assert!(
-        words.contains(" znodes were created before that"),
-        "{words}"
-    );
+    assert!(words.starts_with("quorate: interrupted: "), "{words}");
+    assert!(words.contains(" znodes were created and "), "{words}");
 
     // As many others are as it likes, a copy says it, too, if it is not done before.
     let address = server.address();
@@ -161,7 +158,7 @@ fn an_import_goes_where_the_other_verbs_go_and_says_how_far_it_came() {
             (code, words) => {
                 assert_eq!(code, Some(143), "{words}");
                 assert!(
-                    words.contains("copied before that: --missing goes on"),
+                    words.contains("copied before the failure: resume with --missing"),
                     "{words}"
                 );
                 break;
@@ -200,5 +197,5 @@ fn an_import_without_a_place_is_refused() {
     let refused = said(&quorate(&["import", file]), 2);
     assert!(refused.contains("--server"), "{refused}");
     let refused = said(&quorate(&["import", file, "/srv/copy", "--overwrite"]), 2);
-    assert!(refused.contains("leave one of them out"), "{refused}");
+    assert!(refused.contains("cannot be combined"), "{refused}");
 }

@@ -88,7 +88,7 @@ fn lines_become_the_same_tree_again() {
         &quorate(&["import", text(&file), text(&server.config())]),
         0,
     );
-    assert!(done.contains("begins with zxid"), "{done}");
+    assert!(done.contains("starts at zxid"), "{done}");
     server.start();
     wait(async {
         let client = server.client().await;
@@ -117,7 +117,7 @@ fn lines_become_the_same_tree_again() {
     let done = said(&quorate(&[&import[..], &flags].concat()), 0);
     assert!(done.starts_with("10 znodes created\n"), "{done}");
     let done = said(&quorate(&[&import[..], &flags].concat()), 0);
-    assert!(done.contains("10 were there"), "{done}");
+    assert!(done.contains("10 already existed"), "{done}");
     let flags = [&flags[..], &["--overwrite"]].concat();
     let done = said(&quorate(&[&import[..], &flags].concat()), 0);
     assert!(done.contains("10 overwritten"), "{done}");
@@ -150,8 +150,8 @@ fn a_line_that_makes_no_sense_is_named_and_nothing_is_made() {
         )
     };
     for (lines, part) in [
-        (String::new(), "line 1 does not say"),
-        (line("/a", ""), "line 1 does not say"),
+        (String::new(), "not a Quorate export"),
+        (line("/a", ""), "not a Quorate export"),
         (
             header.replace(",\"zxid\":\"0x9\"", ""),
             "line 1: missing field `zxid`",
@@ -165,7 +165,7 @@ fn a_line_that_makes_no_sense_is_named_and_nothing_is_made() {
         ),
         (
             format!("{header}{}", line("/a", ",\"base64\":\"?\"")),
-            "line 2: its base64",
+            "line 2: invalid base64",
         ),
         (
             format!("{header}{}", line("/a", "").replace("anyone", "me")),
@@ -195,7 +195,7 @@ fn lines_of_format_1_can_be_imported() {
     let target = folder.path().join("data");
     let done = said(&quorate(&["import", text(&sample), text(&target)]), 0);
     assert!(
-        done.starts_with("7 znodes\n1 ephemerals were left out"),
+        done.starts_with("7 znodes\n1 ephemeral znodes skipped"),
         "{done}"
     );
     let again = export(&target, &["--path", "/app"]);

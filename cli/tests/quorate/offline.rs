@@ -139,7 +139,10 @@ fn what_servers_leave_behind_can_be_checked_dumped_and_merged() {
     for server in all {
         let output = quorate(&["check"], std::slice::from_ref(server));
         let out = said(&output, 0);
-        assert!(out.contains("a server would start with all of it"), "{out}");
+        assert!(
+            out.contains("a server would start with all of this data"),
+            "{out}"
+        );
         assert!(out.contains("(0 ephemeral)"), "{out}");
     }
     let output = quorate(&["check", "--format", "json"], one);
@@ -170,10 +173,7 @@ fn what_servers_leave_behind_can_be_checked_dumped_and_merged() {
 
     let output = quorate(&["log", "merge"], all);
     let out = said(&output, 0);
-    assert!(
-        out.contains("\ncommitted for certain up to entry "),
-        "{out}"
-    );
+    assert!(out.contains("\ncertainly committed up to entry "), "{out}");
     let output = quorate(&["log", "merge", "--format", "json"], all);
     let history = History::read_from(said(&output, 0).as_bytes()).expect("a history's log");
     let log = history.log.expect("there is a log");
@@ -208,7 +208,7 @@ fn what_servers_leave_behind_can_be_checked_dumped_and_merged() {
         "{out}"
     );
     assert!(out.contains("a server would refuse to start"), "{out}");
-    assert!(out.contains("the others give it theirs"), "{out}");
+    assert!(out.contains("from its peers"), "{out}");
     said(&quorate(&["log", "dump"], one), 3);
     said(&quorate(&["log", "merge"], all), 3);
     let output = quorate(&["log", "dump", "--all"], one);

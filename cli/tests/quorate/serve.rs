@@ -151,7 +151,7 @@ fn a_hangup_does_not_end_a_server_and_is_answered_in_its_log() {
     server.says("serving clients");
     for _ in 0..2 {
         server.signal("HUP");
-        server.says("a change of the configuration needs a restart");
+        server.says("configuration changes require a restart");
     }
     assert_eq!(server.end().code(), Some(0));
 }
@@ -174,13 +174,13 @@ fn a_hangup_has_new_certificates_count_and_bad_ones_not() {
     let mut server = Server::start(&folder.path().join("data"), &[text(&config)]);
     server.says("serving clients");
     server.signal("HUP");
-    server.says("certificates and keys are as before");
+    server.says("certificates and keys are unchanged");
     fs::remove_file(&own).expect("it is there");
     server.signal("HUP");
-    server.says("those read before stay in use");
+    server.says("remain in use");
     init();
     server.signal("HUP");
-    server.says("count for new connections");
+    server.says("apply to new connections");
     assert_eq!(server.end().code(), Some(0));
 }
 

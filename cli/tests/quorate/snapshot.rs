@@ -67,7 +67,7 @@ fn a_backup_made_under_load_is_restored_with_all_that_was_acknowledged_before_it
 
     let backup = PathBuf::from(saved["path"].as_str().expect("a path"));
     let verified = said(&snapshot("verify", &[&backup], &[]), 0);
-    assert!(verified.ends_with("all is sound\n"), "{verified}");
+    assert!(verified.ends_with("the backup is valid\n"), "{verified}");
     assert!(
         verified.contains("(1 ephemeral), open sessions: "),
         "{verified}"
@@ -161,7 +161,7 @@ fn a_configuration_that_is_not_there_is_no_new_data_directory() {
     for (name, part) in [
         ("zoo.cgf", "did you mean"),
         ("zoocfg", "did you mean"),
-        ("elsewhere/quorate.conf", "there is no"),
+        ("elsewhere/quorate.conf", "does not exist"),
     ] {
         let path = folder.path().join(name);
         let refused = said(&snapshot("restore", &[&backup, &path], &[]), 2);

@@ -73,7 +73,7 @@ fn data_go_from_zookeeper_to_quorate_and_back_and_old_ones_never_return() {
 
     let verdict = said(&quorate(&["check", text(&data)]), 0);
     assert!(
-        verdict.contains("go on from what ZooKeeper has left"),
+        verdict.contains("would take over ZooKeeper's data"),
         "{verdict}"
     );
     let mut server = Server::start(&data, &[]);
@@ -98,7 +98,7 @@ fn data_go_from_zookeeper_to_quorate_and_back_and_old_ones_never_return() {
     // ZooKeeper gets it back, in place, and what it had before is kept.
     let exported = said(&quorate(&["export", text(&data)]), 0);
     assert!(
-        exported.contains("ZooKeeper's former files are in"),
+        exported.contains("ZooKeeper's previous files are in"),
         "{exported}"
     );
     let elsewhere = folder.path().join("elsewhere");
@@ -140,13 +140,10 @@ fn what_zookeeper_has_written_after_an_export_is_never_passed_over_and_its_files
     for (new, next) in [("2", "3"), ("4", "5")] {
         zookeeper_goes_on(&data, new, || {});
         let refusal = said(&quorate(&["export", text(&data)]), 3);
-        assert!(
-            refusal.contains("ZooKeeper has gone on from these data"),
-            "{refusal}"
-        );
+        assert!(refusal.contains("this data is stale"), "{refusal}");
         let verdict = said(&quorate(&["check", text(&data)]), 0);
         assert!(
-            verdict.contains("go on from what ZooKeeper has left"),
+            verdict.contains("would take over ZooKeeper's data"),
             "{verdict}"
         );
         let mut server = Server::start(&data, &[]);
@@ -188,10 +185,7 @@ fn where_zookeeper_has_gone_on_no_data_are_chosen_but_by_an_operator() {
     // Whoever recovers old data has to want those.
     for how in ["--dry-run", "--yes"] {
         let refusal = said(&quorate(&["recover", text(&data), how]), 3);
-        for part in [
-            "ZooKeeper has gone on from these data",
-            "--ignore-zookeeper-data",
-        ] {
+        for part in ["this data is stale", "--ignore-zookeeper-data"] {
             assert!(refusal.contains(part), "{part} in {refusal}");
         }
     }

@@ -20,7 +20,7 @@ fn cp_copies_data_and_acls_and_says_what_it_leaves_out() {
         let set = client.wait(|c| c.set_acl("/cp/from/a", closed.clone()));
         set.unwrap();
         let copied = said(&server, "cp /cp/from /cp/new/to");
-        let expected = "4 znodes created at /cp/new/to; 1 ephemeral, and left out\n";
+        let expected = "4 znodes created at /cp/new/to; 1 ephemeral, skipped\n";
         assert_eq!(copied, expected);
         assert_eq!(client.get("/cp/new/to/a/b").unwrap().0, "1");
         let (acl, _) = client.wait(|client| client.acl("/cp/new/to/a")).unwrap();
@@ -36,7 +36,7 @@ fn cp_replaces_only_what_it_is_told_to() {
         let znodes = "/over/a/x=new, /over/a/y=new, /over/b/x=old, /over/b/z=old";
         let client = plant(&server, znodes);
         let complaint = refused(&server, "cp /over/a /over/b", 7);
-        assert_begins(&complaint, "quorate: /over/b is there already: ");
+        assert_begins(&complaint, "quorate: /over/b already exists: ");
         let complaint = refused(&server, "cp /over/a /over/a/x/y", 2);
         assert_has(&complaint, "is inside /over/a");
         let plan = said(&server, "cp /over/a /over/b --missing --dry-run");
@@ -60,10 +60,10 @@ fn cp_goes_to_other_servers_and_keeps_secrets_secret() {
         let there = format!("/there/a /a --to-server {}/elsewhere", server.address());
         let copied = quorate(&server, format!("cp {there}"));
         assert_eq!(copied.code, Some(9), "{}", copied.stderr);
-        let expected = "1 znode created at /a; 1 not readable, and left out\n";
+        let expected = "1 znode created at /a; 1 not readable, skipped\n";
         assert_eq!(copied.stdout, expected);
         let copied = said(&server, format!("cp {there} --missing --auth {ALICE}"));
-        let expected = "2 znodes created at /a; 1 there already, and left as they were\n";
+        let expected = "2 znodes created at /a; 1 already existed, unchanged\n";
         assert_eq!(copied, expected);
         let proof = client.wait(|c| c.authenticate("digest", "alice:secret"));
         proof.unwrap();
@@ -133,7 +133,7 @@ fn a_mirror_follows_through_a_restart_of_its_servers_and_mends_what_others_did_t
         };
         assert_has(
             &refused(&server, &*format!("cp {both} --follow"), 7),
-            "there already",
+            "already exists",
         );
         let mut mirror = Running::start(&server, &*format!("cp {both} --follow --overwrite"));
         assert_begins(&mirror.line(), "2 znodes created at /mirror");
@@ -179,7 +179,7 @@ fn a_mirror_that_holds_its_source_or_lies_in_it_is_refused_under_any_name_of_the
             format!("/nested/a / --to-server {at}/nested"),
         ] {
             let complaint = refused(&server, &*format!("cp --follow --overwrite {places}"), 2);
-            assert_has(&complaint, "a mirror lies apart");
+            assert_has(&complaint, "one contains the other");
         }
         assert_eq!(client.children("/nested/a").unwrap().0, ["b"]);
     });

@@ -28,7 +28,7 @@ fn edit_writes_what_has_changed_and_adds_no_newline() {
         assert_eq!((done.code, &*done.stderr), (Some(0), ""));
         assert_eq!(client.get("/edit/a").unwrap().0, "red");
         let done = edit(&server, "true", "/edit/a");
-        assert_eq!(done.stdout, "/edit/a stays as it was\n");
+        assert_eq!(done.stdout, "/edit/a is unchanged\n");
         let (_, stat) = client.get("/edit/a").unwrap();
         assert_eq!(stat.version, 1);
         let done = edit(&server, "false", "/edit/a");
@@ -36,7 +36,7 @@ fn edit_writes_what_has_changed_and_adds_no_newline() {
         client.set("/edit/a", b"\x00\xff").unwrap();
         let done = edit(&server, "true", "/edit/a");
         assert_eq!(done.code, Some(2));
-        assert_has(&done.stderr, "are no text");
+        assert_has(&done.stderr, "binary data");
     });
 }
 
@@ -63,7 +63,7 @@ fn edit_does_not_break_json_unasked() {
         let editor = "f() { echo '{\"a\": 1' > \"$1\"; }; f";
         for (arguments, word) in [
             ("/json", "--yes"),
-            ("/json --validate json --yes", "no valid JSON"),
+            ("/json --validate json --yes", "not valid JSON"),
         ] {
             let done = edit(&server, editor, arguments);
             assert_eq!(done.code, Some(2), "{}", done.stderr);

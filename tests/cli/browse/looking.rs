@@ -18,7 +18,7 @@ fn tree_draws_what_is_there_and_sums_up_the_rest() {
         let many = (0..103).map(|number| format!("{number:03}"));
         plant_children(&client, "/tree/many", many);
         let drawn = said(&server, "tree /tree/ --data");
-        let expected = "/tree\n├── b\n│   ├── c = two ...\n│   └── \\u{202e}d = (4 B that are no text)\n├── b-1\n└── many\n    ├── 000\n";
+        let expected = "/tree\n├── b\n│   ├── c = two ...\n│   └── \\u{202e}d = (4 B of binary data)\n├── b-1\n└── many\n    ├── 000\n";
         assert_begins(&drawn, expected);
         let end = "    ├── 099\n    └── ... 3 more\n\n106 of 109 znodes\n";
         assert!(drawn.ends_with(end), "{drawn}");
@@ -71,7 +71,7 @@ fn grep_prints_lines_with_their_path() {
         let znodes = "/grep/a=Red\r\nblue\nred, /grep/b=a.b, /grep/c=axb";
         let client = plant(&server, znodes);
         client.create("/grep/d", b"\x00red\x1b[2J").unwrap();
-        let binary = "/grep/d: matches, in 8 B that are no text\n";
+        let binary = "/grep/d: binary data matches (8 B)\n";
         for (pattern, found) in [
             ("red", &*format!("/grep/a: red\n{binary}")),
             ("-i ^red$", "/grep/a: Red\n/grep/a: red\n"),
@@ -117,7 +117,7 @@ fn what_may_not_be_read_is_named_and_the_rest_goes_on() {
         set.unwrap();
         let found = quorate(&server, "grep red /denied");
         assert_eq!(found.stdout, "/denied/a: red\n/denied/c: red\n");
-        let expected = "quorate: not permitted to read /denied/b: say who asks by --auth\n";
+        let expected = "quorate: not permitted to read /denied/b: authenticate with --auth\n";
         assert_eq!((found.code, &*found.stderr), (Some(9), expected));
         let all = said(&server, format!("grep red /denied --auth {ALICE}"));
         assert_eq!(all, found.stdout);

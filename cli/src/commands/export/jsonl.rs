@@ -57,7 +57,7 @@ pub(super) fn run(given: &Export) -> Result<(), Failure> {
         }
     }
     match count {
-        Some(0) => Err(failure!(Usage: "there is no znode {top}")),
+        Some(0) => Err(failure!(Usage: "no such znode: {top}")),
         _ => Ok(()),
     }
 }

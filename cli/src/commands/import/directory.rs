@@ -59,7 +59,7 @@ pub(super) fn import(mut lines: Reader<impl BufRead>, given: &Import) -> Result<
     print::out(|out| {
         say!(out: "{count} znodes");
         if ephemerals > 0 {
-            say!(out: "{ephemerals} ephemerals were left out: their sessions are not there");
+            say!(out: "{ephemerals} ephemeral znodes skipped: their sessions do not exist here");
         }
         holdings::print_begun(identity, first_zxid, out)?;
         holdings::print_next(identity, &places, out)

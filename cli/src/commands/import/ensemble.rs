@@ -35,14 +35,14 @@ pub(super) fn import(
         let mut left_out = LeftOut::default();
         let written = tokio::select! {
             biased;
-            exit = cli.ending.told() => Err(Failure::new(exit, "stopped").into()),
+            exit = cli.ending.told() => Err(Failure::new(exit, "interrupted").into()),
             written = write(&client, lines, given.path.as_ref(), &mut writes, &mut left_out) => written,
         };
         match written {
             Ok(()) => print(&writes.written, &left_out),
             Err(ImportError::Failed(mut failure)) if writes.written.changed() > 0 => {
                 failure.message += &format!(
-                    ": {} znodes were created before that, and {} overwritten; it is safe to repeat",
+                    ": {} znodes were created and {} overwritten before the failure; it is safe to repeat the import",
                     writes.written.created, writes.written.overwritten
                 );
                 Err(failure.into())
@@ -67,7 +67,7 @@ pub(crate) async fn import_text(
         Err(ImportError::Line(error)) => Failure::new(Exit::Usage, error),
         Err(ImportError::Failed(failure)) => failure,
     };
-    failure.message += ". Lines before that may have been written; it is safe to repeat";
+    failure.message += ". Earlier lines may have been written; it is safe to repeat the import";
     Err(failure)
 }
 
@@ -94,9 +94,9 @@ fn print(written: &Written, left_out: &LeftOut) -> Result<(), ImportError> {
         #[rustfmt::skip]
         let others = [
             (written.overwritten, "overwritten"),
-            (written.existing, "were there, and are as they were: --overwrite gives them the data of their lines"),
-            (left_out.ephemerals, "ephemerals left out: their sessions are not there"),
-            (left_out.system, "left out: /zookeeper is the ensemble's own"),
+            (written.existing, "already existed and are unchanged: use --overwrite to replace their data"),
+            (left_out.ephemerals, "ephemeral znodes skipped: their sessions do not exist here"),
+            (left_out.system, "skipped: /zookeeper is reserved for the ensemble"),
         ];
         for (count, what) in others {
             if count > 0 {
@@ -107,7 +107,7 @@ fn print(written: &Written, left_out: &LeftOut) -> Result<(), ImportError> {
             0 => Ok(()),
             _ => writeln!(
                 out,
-                "their versions, times and zxids, and the numbers of sequential znodes, are new"
+                "the imported znodes have new versions, timestamps, zxids and sequence counters"
             ),
         }
     })?;
@@ -141,7 +141,7 @@ async fn write(
         }
         let path = relative(&top, &line.path)
             .map(|rest| below(&target, rest))
-            .ok_or_else(|| bad(number, format!("it is not below {top}")))?;
+            .ok_or_else(|| bad(number, format!("the path is not under {top}")))?;
         let kind = line.kind().map_err(|what| bad(number, what))?;
         let is_system = |path: &str| path == "/zookeeper" || path.starts_with("/zookeeper/");
         if is_system(&line.path) || is_system(&path) {
@@ -194,8 +194,8 @@ fn refused(error: &Error) -> ImportError {
         return Failure::new(Exit::Other, message).into();
     }
     let advice = match error.is(Reason::NoAuth) {
-        true => ": name a file with user:password by --auth-file",
-        false => "; repeat the import once that is mended",
+        true => ": pass a file that contains user:password with --auth-file",
+        false => "; fix the cause, then repeat the import",
     };
     failure!(Other: "{error}{advice}").into()
 }

@@ -16,31 +16,33 @@ use super::lines::{LineError, Reader};
 use crate::Failure;
 use crate::online::{etcd, names_servers, with_session};
 
-/// Make a tree of the lines of 'quorate export --format jsonl', or take over an etcd's keys
+/// Import a JSON Lines export, or migrate the keys of a running etcd
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate import tree.jsonl /srv/copy\n  \
     quorate import app.jsonl --server zk1:2181 --path /restored\n  \
     quorate import --from-etcd http://etcd1:2379 --endpoint http://zk1:2379\n\n\
-    A new directory gets everything but ephemerals, whose sessions are not there: data, ACLs, every \
-    field of Stat, and the numbers of sequential znodes. A running ensemble numbers its writes itself: \
-    there znodes get their data, ACL and kind, and /zookeeper is left alone. It is safe to repeat.\n\n\
-    Without a directory, the ensemble is that of --server, QUORATE_SERVER or the context.\n\n\
-    An etcd is copied with its revisions and leases, and followed until Ctrl-C, which finishes the import: stop \
-    its clients before. Its exit codes are those of 'quorate kv'.\n\n\
+    FILE is the output of 'quorate export --format jsonl'. Ephemeral znodes are skipped, because their sessions do \
+    not exist in the target.\n\n\
+    Importing into an empty data directory preserves data, ACLs, every stat field and sequence counters. Importing \
+    into a running ensemble preserves data, ACLs and znode types, skips /zookeeper, and is safe to repeat. Without \
+    DIR, the target is the ensemble given by --server, QUORATE_SERVER or the context.\n\n\
+    --from-etcd copies keys with their revisions and leases, then replicates changes until you press Ctrl-C, which \
+    completes the import. Stop the etcd clients before you press Ctrl-C. This mode uses the exit codes of 'quorate \
+    kv'.\n\n\
     Exit codes:\n  \
-    0  imported\n  \
-    1  the ensemble cannot be reached, or refuses a write\n  \
-    2  bad arguments or configuration, or a line that makes no sense\n  \
-    3  the folder has data, or cannot be written")]
+    0  success\n  \
+    1  the ensemble is unreachable or rejected a write\n  \
+    2  invalid arguments or configuration, or a malformed line\n  \
+    3  the data directory is not empty or not writable")]
 pub(crate) struct Import {
-    /// The lines; - is standard input
+    /// File to import, or - for standard input
     #[arg(id = "FILE", required_unless_present = "from_etcd")]
     file: Option<PathBuf>,
-    /// Instead of lines: the keys and leases of a running etcd, by its URLs or the name of a context
+    /// Import keys and leases from a running etcd, given by its URLs or a context name
     #[arg(long, value_name = "URL,..", conflicts_with_all = ["FILE", "log_dir", "server_id", "path", "overwrite", "auth_file"])]
     from_etcd: Option<String>,
-    /// Where those go [default: the hosts of --server, at port 2379]
+    /// Quorate's etcd endpoints, the target of --from-etcd [default: the hosts of --server, port 2379]
     #[arg(
         long,
         value_name = "URL,..",
@@ -48,22 +50,22 @@ pub(crate) struct Import {
         conflicts_with = "FILE"
     )]
     endpoint: Option<String>,
-    /// An empty data directory to fill, or the zoo.cfg that names it
+    /// Empty data directory to import into, or the zoo.cfg that names it
     #[arg(id = "DIR")]
     dir: Option<PathBuf>,
-    /// Where the log is, if not with the snapshots
+    /// Log directory, if separate from the data directory
     #[arg(long, value_name = "DIR")]
     log_dir: Option<PathBuf>,
-    /// Which server the directory is to be [default: what myid or zoo.cfg says, or 1]
+    /// Server ID for the new data directory [default: from myid or zoo.cfg, otherwise 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=254))]
     server_id: Option<u8>,
-    /// In an ensemble: where the first znode of the lines is to be [default: where it was]
+    /// In a running ensemble, import the subtree at this path [default: its original path]
     #[arg(long, value_name = "PATH")]
     path: Option<String>,
-    /// In an ensemble: give znodes that exist the data and ACL of their lines, instead of leaving them alone
+    /// In a running ensemble, replace the data and ACL of existing znodes instead of skipping them
     #[arg(long)]
     overwrite: bool,
-    /// Holds user:password, as --auth digest:user:password has it
+    /// File that contains user:password for digest authentication
     #[arg(long, value_name = "FILE")]
     auth_file: Option<PathBuf>,
 }
@@ -99,7 +101,7 @@ fn goes_to_ensemble(given: &Import, matches: &ArgMatches) -> Result<bool, Failur
         return match names_servers(matches)? {
             true => Ok(true),
             false => {
-                bail!(Usage: "where to? Name an empty data directory, or a running ensemble by --server")
+                bail!(Usage: "no import target: give an empty data directory, or a running ensemble with --server")
             }
         };
     }
@@ -108,7 +110,8 @@ fn goes_to_ensemble(given: &Import, matches: &ArgMatches) -> Result<bool, Failur
     match for_servers.into_iter().find(is_flag) {
         None => Ok(false),
         Some(name) => {
-            bail!(Usage: "--{} is for a running ensemble, and a data directory is named: leave one of them out",
+            bail!(Usage: "--{} applies to a running ensemble and cannot be combined with a data directory: remove one \
+                of them",
             name.replace('_', "-"))
         }
     }

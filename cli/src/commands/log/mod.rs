@@ -21,7 +21,7 @@ use super::files::{self, Form, Place, Places};
 use crate::print;
 use crate::{Exit, Failure};
 
-/// Look at the logs of servers that do not run
+/// Inspect the write-ahead logs of stopped servers
 #[derive(clap::Subcommand)]
 #[command(disable_help_subcommand = true)]
 pub(crate) enum Log {
@@ -29,51 +29,52 @@ pub(crate) enum Log {
     Merge(Merge),
 }
 
-/// Print a server's log, one line for each entry
+/// Print a server's log, one line per entry
 #[derive(clap::Args)]
 #[command(
-    after_help = "A line has index, zxid, term, the leader's time, the session and what it asked for. \
-    Data is not shown, but for --format json, which has everything.\n\n\
-    --all goes past damage and prints whatever is whole.\n\n\
-    Exit codes:\n  \
-    0  printed\n  \
-    2  bad arguments or configuration\n  \
-    3  the log is damaged, or a server uses the folder"
+    after_help = "Each line shows the index, zxid, Raft term, the leader's timestamp, the session and the request. \
+        Znode data is included only with --format json.\n\n\
+        --all continues past corruption and prints every intact record.\n\n\
+        Exit codes:\n  \
+        0  success\n  \
+        2  invalid arguments or configuration\n  \
+        3  the log is corrupt, or a server is using the directory"
 )]
 pub(crate) struct Dump {
     #[command(flatten)]
     place: Place,
     #[command(flatten)]
     form: Form,
-    /// The first index to print
+    /// First index to print
     #[arg(long, value_name = "INDEX")]
     from: Option<u64>,
-    /// The last index to print
+    /// Last index to print
     #[arg(long, value_name = "INDEX")]
     to: Option<u64>,
-    /// All that was written: votes, truncations, entries that were dropped
+    /// Print every record, including votes, truncations and discarded entries
     #[arg(long)]
     all: bool,
 }
 
-/// Print what several servers agree on, and where they contradict each other
+/// Compare the logs of several servers: print committed entries and contradictions
 #[derive(clap::Args)]
 #[command(
-    after_help = "What is certain is what one of the servers knew to be committed, or a majority has and \
-    nobody can overrule. --format json prints it as the log of a checker's history.\n\n\
-    Exit codes:\n  \
-    0  they agree\n  \
-    1  they contradict each other, which must never happen\n  \
-    2  bad arguments or configuration\n  \
-    3  a log is damaged, or a server uses its folder"
+    after_help = "An entry is certainly committed if one of the servers recorded it as committed, or if a majority \
+        holds it and no future leader can overwrite it. --format json prints the entries in the log format of the \
+        history checker.\n\n\
+        Exit codes:\n  \
+        0  the logs agree\n  \
+        1  the logs contradict each other, which indicates a bug\n  \
+        2  invalid arguments or configuration\n  \
+        3  a log is corrupt, or a server is using its directory"
 )]
 pub(crate) struct Merge {
-    /// The data directories, or zoo.cfg files, of servers of one ensemble
+    /// Data directories or zoo.cfg files of servers in one ensemble
     #[arg(id = "DIR", required = true)]
     places: Vec<PathBuf>,
     #[command(flatten)]
     form: Form,
-    /// Also what may be committed, and may not
+    /// Also print entries whose commit status is unknown
     #[arg(long)]
     all: bool,
 }
@@ -116,8 +117,8 @@ fn dump(given: &Dump) -> Result<Exit, Failure> {
 /// JSON has zxids, not indexes.
 fn known(zxids: Option<ZxidBase>) -> Result<ZxidBase, Failure> {
     zxids.ok_or_else(|| {
-        failure!(DataDirectory: "the log begins after its beginning and there is no snapshot, so zxids are unknown: \
-            use --format text, or add the snapshots")
+        failure!(DataDirectory: "cannot compute zxids, because the start of the log was purged and there is no \
+            snapshot: use --format text, or add the snapshots")
     })
 }
 
@@ -225,7 +226,7 @@ fn text_batch(
             Item::Vote(vote) => say!(out: "          {}", vote_words(*vote)),
             Item::Committed(upto) => say!(out: "          committed up to {}", id(upto)),
             Item::Truncated(last) => {
-                say!(out: "          dropped all after {}", known(*last));
+                say!(out: "          truncated after {}", known(*last));
             }
             Item::Purged(upto) => say!(out: "          purged up to {}", id(upto)),
             Item::Repeated(state) => {
@@ -239,7 +240,7 @@ fn text_batch(
 }
 
 fn vote_words(vote: SavedVote) -> String {
-    let elected = if vote.committed { ", who leads" } else { "" };
+    let elected = if vote.committed { ", elected" } else { "" };
     format!(
         "vote for server {} in term {}{elected}",
         vote.server, vote.term
@@ -307,8 +308,8 @@ fn run_merge(given: &Merge) -> Result<Exit, Failure> {
                 more => format!(" (and {more} more)"),
             };
             Err(
-                failure!(Other: "the logs contradict each other: {first}{more}: keep a copy of these folders before \
-                their servers start again, and report this bug"),
+                failure!(Other: "the logs contradict each other: {first}{more}: copy these directories before \
+                    restarting the servers, and report this bug"),
             )
         }
     }
@@ -353,14 +354,14 @@ fn print_text(
             Some(id) => format!("{} (term {})", id.index, id.term),
             None => "nothing".to_owned(),
         };
-        say!(out: "server {}: last entry {}, knew of {} committed", source.server, known(source.log.last),
+        say!(out: "server {}: last entry {}, last known committed {}", source.server, known(source.log.last),
             known(source.committed));
     }
     for (first, last) in &merged.missing {
-        say!(out: "entries {first} to {last} are committed, and in none of these logs any more");
+        say!(out: "entries {first} to {last} are committed but no longer in any of these logs");
     }
     for (server, first, last) in &merged.overruled {
-        say!(out: "server {server} holds entries {first} to {last} that were overruled, or will be");
+        say!(out: "server {server} holds entries {first} to {last} that were or will be overwritten");
     }
     let uncertain = merged
         .entries
@@ -374,7 +375,7 @@ fn print_text(
         say!(out: "CONTRADICTION: {difference}");
     }
     match merged.certain_upto {
-        Some(upto) => writeln!(out, "committed for certain up to entry {upto}"),
-        None => writeln!(out, "nothing is committed for certain"),
+        Some(upto) => writeln!(out, "certainly committed up to entry {upto}"),
+        None => writeln!(out, "no entry is certainly committed"),
     }
 }

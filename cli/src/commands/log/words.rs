@@ -20,7 +20,7 @@ pub(super) fn line(entry: &LogEntry, zxids: Option<ZxidBase>) -> String {
         Ok(Contents::Blank) => "a new leader's first entry".to_owned(),
         Ok(Contents::Membership {
             servers, voters, ..
-        }) => format!("members {servers:?}, of whom {voters:?} vote"),
+        }) => format!("members {servers:?}, voters {voters:?}"),
         Ok(Contents::Command(command)) => {
             format!("{}  {}", time(command.time_ms), described(&command))
         }
@@ -57,7 +57,7 @@ fn described(command: &Command) -> String {
             ..
         } => {
             let (id, at) = (id.get(), at.0);
-            format!("expire session {id:#x}, silent since it was attached at {at:#x}")
+            format!("expire session {id:#x}, last attached at {at:#x}")
         }
         Action::Write { session, write, .. } => {
             format!("session {:#x}: {}", session.get(), written(write))
@@ -67,7 +67,7 @@ fn described(command: &Command) -> String {
             Some(user) => format!("etcd, user {user:?}: {}", command.request),
             None => format!("etcd: {}", command.request),
         },
-        Action::Marker { .. } => format!("server {server} asks where the log is"),
+        Action::Marker { .. } => format!("server {server} requests the log position"),
         Action::Admit {
             server,
             incarnation,
@@ -111,15 +111,14 @@ fn extended(write: &ExtendedWrite) -> String {
     let path = write.path().escape_debug();
     match write {
         ExtendedWrite::CheckNotExists(it) => {
-            format!("check that there is no {path}{}", at(it.version))
+            format!("check that {path} does not exist{}", at(it.version))
         }
         ExtendedWrite::CreateIfNotExists(it) => format!("{} if it is missing", created(it)),
-        ExtendedWrite::RemoveRecursive(it) => format!(
-            "delete {path} and all below it, up to {} znodes",
-            it.limit()
-        ),
+        ExtendedWrite::RemoveRecursive(it) => {
+            format!("delete {path} recursively, up to {} znodes", it.limit())
+        }
         ExtendedWrite::CheckStat(it) => format!("check the stat of {path}{}", at(it.version)),
-        ExtendedWrite::TryRemove(it) => format!("{} if that can be done", deleted(it)),
+        ExtendedWrite::TryRemove(it) => format!("{} if possible", deleted(it)),
     }
 }
 

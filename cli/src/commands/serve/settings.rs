@@ -29,54 +29,54 @@ type Setting = (
 /// By the headings of the help. Not here: what few set, and what belongs to an ensemble as a whole. `zoo.cfg` takes it all.
 #[rustfmt::skip]
 const SETTINGS: &[(&str, &[Setting])] = &[
-    ("Files", &[
-        ("data-dir", "QUORATE_DATA_DIR", "dataDir", "DIR", "Snapshots and myid [default: quorate-data]"),
-        ("data-log-dir", "QUORATE_DATA_LOG_DIR", "dataLogDir", "DIR", "Write-ahead log [default: the data directory]"),
+    ("Storage", &[
+        ("data-dir", "QUORATE_DATA_DIR", "dataDir", "DIR", "Directory for snapshots and myid [default: quorate-data]"),
+        ("data-log-dir", "QUORATE_DATA_LOG_DIR", "dataLogDir", "DIR", "Directory for the write-ahead log [default: the data directory]"),
     ]),
     ("Ensemble", &[
-        ("server-id", "QUORATE_SERVER_ID", "quorate.serverId", "N", "Which of the servers this one is [default: what the file myid says]"),
+        ("server-id", "QUORATE_SERVER_ID", "quorate.serverId", "N", "ID of this server [default: from the myid file]"),
     ]),
     ("Client port", &[
-        ("client-address", "QUORATE_CLIENT_ADDRESS", "clientPortAddress", "HOST", "Address to listen on [default: 127.0.0.1; all with a ZOO_CFG]"),
+        ("client-address", "QUORATE_CLIENT_ADDRESS", "clientPortAddress", "HOST", "Address to listen on [default: 127.0.0.1; all addresses with a ZOO_CFG]"),
         // Kubernetes sets QUORATE_CLIENT_PORT to a URL wherever a service is called quorate-client.
-        ("client-port", "QUORATE_CLIENT_PORT_NUMBER", "clientPort", "PORT", "0 takes any free port [default: 2181]"),
-        ("connections-per-address-max", "QUORATE_CONNECTIONS_PER_ADDRESS_MAX", "maxClientCnxns", "N", "Connections from one IP address, 0 for any number [default: 60]"),
-        ("connections-max", "QUORATE_CONNECTIONS_MAX", "maxCnxns", "N", "Connections in total, 0 for any number [default: 0]"),
-        ("four-letter-words", "QUORATE_FOUR_LETTER_WORDS", "4lw.commands.whitelist", "LIST", "Words to answer, such as srvr,mntr,ruok, or * for all [default: srvr]"),
+        ("client-port", "QUORATE_CLIENT_PORT_NUMBER", "clientPort", "PORT", "Port for ZooKeeper clients; 0 picks a free port [default: 2181]"),
+        ("connections-per-address-max", "QUORATE_CONNECTIONS_PER_ADDRESS_MAX", "maxClientCnxns", "N", "Maximum connections per IP address; 0 is unlimited [default: 60]"),
+        ("connections-max", "QUORATE_CONNECTIONS_MAX", "maxCnxns", "N", "Maximum connections in total; 0 is unlimited [default: 0]"),
+        ("four-letter-words", "QUORATE_FOUR_LETTER_WORDS", "4lw.commands.whitelist", "LIST", "Four-letter words to enable, such as srvr,mntr,ruok, or * for all [default: srvr]"),
     ]),
-    ("etcd's clients", &[
+    ("etcd API", &[
         // Kubernetes sets QUORATE_ETCD_PORT in the same way.
-        ("etcd-port", "QUORATE_ETCD_PORT_NUMBER", "etcdPort", "PORT", "Open etcd's API at this port, usually 2379; 0 takes any free one [default: none]"),
-        ("etcd-address", "QUORATE_ETCD_ADDRESS", "etcdPortAddress", "HOST", "Its address [default: that of the client port]"),
-        ("etcd-url", "QUORATE_ETCD_URL", "etcd.url", "URL", "Where clients are told to find this server [default: by its address or its line]"),
+        ("etcd-port", "QUORATE_ETCD_PORT_NUMBER", "etcdPort", "PORT", "Serve the etcd API on this port, usually 2379; 0 picks a free port [default: disabled]"),
+        ("etcd-address", "QUORATE_ETCD_ADDRESS", "etcdPortAddress", "HOST", "Address to listen on for the etcd API [default: the client port's address]"),
+        ("etcd-url", "QUORATE_ETCD_URL", "etcd.url", "URL", "URL advertised to etcd clients [default: derived from the address or the server.N line]"),
     ]),
-    ("Administrators", &[
-        ("admin-address", "QUORATE_ADMIN_ADDRESS", "admin.serverAddress", "HOST", "Address of the HTTP port for administrators and probes [default: 127.0.0.1]"),
+    ("Admin port", &[
+        ("admin-address", "QUORATE_ADMIN_ADDRESS", "admin.serverAddress", "HOST", "Address of the HTTP admin port, which serves the web console and health probes [default: 127.0.0.1]"),
         // Kubernetes sets QUORATE_ADMIN_PORT in the same way.
-        ("admin-port", "QUORATE_ADMIN_PORT_NUMBER", "admin.serverPort", "PORT", "That port; 0 takes any free one [default: 8080]"),
+        ("admin-port", "QUORATE_ADMIN_PORT_NUMBER", "admin.serverPort", "PORT", "Admin port number; 0 picks a free port [default: 8080]"),
     ]),
-    ("Time", &[
-        ("tick-ms", "QUORATE_TICK_MS", "tickTime", "MS", "Unit of the session timeouts' defaults [default: 2000; 3000 with a ZOO_CFG]"),
-        ("session-timeout-min-ms", "QUORATE_SESSION_TIMEOUT_MIN_MS", "minSessionTimeout", "MS", "Shortest session timeout [default: 2 ticks]"),
-        ("session-timeout-max-ms", "QUORATE_SESSION_TIMEOUT_MAX_MS", "maxSessionTimeout", "MS", "Longest session timeout [default: 20 ticks]"),
+    ("Timeouts", &[
+        ("tick-ms", "QUORATE_TICK_MS", "tickTime", "MS", "Length of a tick, the unit of the default session timeouts [default: 2000; 3000 with a ZOO_CFG]"),
+        ("session-timeout-min-ms", "QUORATE_SESSION_TIMEOUT_MIN_MS", "minSessionTimeout", "MS", "Minimum session timeout [default: 2 ticks]"),
+        ("session-timeout-max-ms", "QUORATE_SESSION_TIMEOUT_MAX_MS", "maxSessionTimeout", "MS", "Maximum session timeout [default: 20 ticks]"),
     ]),
-    ("Bounds", &[
-        ("frame-bytes-max", "QUORATE_FRAME_BYTES_MAX", "jute.maxbuffer", "BYTES", "Longest request [default: 1048575]"),
-        ("requests-outstanding-max", "QUORATE_REQUESTS_OUTSTANDING_MAX", "globalOutstandingLimit", "N", "Requests under way [default: 16384]"),
-        ("requests-per-connection-max", "QUORATE_REQUESTS_PER_CONNECTION_MAX", "quorate.requestsPerConnectionMax", "N", "Requests under way on one connection [default: a quarter of all]"),
-        ("request-bytes-max", "QUORATE_REQUEST_BYTES_MAX", "quorate.requestBytesMax", "BYTES", "Size of all requests under way [default: 64 MiB]"),
-        ("outbox-bytes-max", "QUORATE_OUTBOX_BYTES_MAX", "quorate.outboxBytesMax", "BYTES", "Unsent bytes after which a client that does not read is disconnected [default: 16 MiB]"),
+    ("Limits", &[
+        ("frame-bytes-max", "QUORATE_FRAME_BYTES_MAX", "jute.maxbuffer", "BYTES", "Maximum request size [default: 1048575]"),
+        ("requests-outstanding-max", "QUORATE_REQUESTS_OUTSTANDING_MAX", "globalOutstandingLimit", "N", "Maximum requests in flight [default: 16384]"),
+        ("requests-per-connection-max", "QUORATE_REQUESTS_PER_CONNECTION_MAX", "quorate.requestsPerConnectionMax", "N", "Maximum requests in flight per connection [default: a quarter of the total]"),
+        ("request-bytes-max", "QUORATE_REQUEST_BYTES_MAX", "quorate.requestBytesMax", "BYTES", "Maximum total size of requests in flight [default: 64 MiB]"),
+        ("outbox-bytes-max", "QUORATE_OUTBOX_BYTES_MAX", "quorate.outboxBytesMax", "BYTES", "Disconnect a slow client once this many bytes are queued for it [default: 16 MiB]"),
     ]),
     ("Log and snapshots", &[
         ("log-segment-bytes", "QUORATE_LOG_SEGMENT_BYTES", "quorate.logSegmentBytes", "BYTES", "Size of a log segment [default: 64 MiB]"),
         ("snapshot-entries", "QUORATE_SNAPSHOT_ENTRIES", "snapCount", "N", "Log entries between snapshots [default: 1000000]"),
-        ("snapshot-log-bytes", "QUORATE_SNAPSHOT_LOG_BYTES", "quorate.snapshotLogBytes", "BYTES", "Log bytes between snapshots, 0 for any number [default: 256 MiB]"),
+        ("snapshot-log-bytes", "QUORATE_SNAPSHOT_LOG_BYTES", "quorate.snapshotLogBytes", "BYTES", "Log bytes between snapshots; 0 is unlimited [default: 256 MiB]"),
         ("snapshots-kept", "QUORATE_SNAPSHOTS_KEPT", "autopurge.snapRetainCount", "N", "Snapshots to keep, at least 3 [default: 3]"),
     ]),
     ("Backups", &[
-        ("backup-dir", "QUORATE_BACKUP_DIR", "quorate.backupDir", "DIR", "Make backups in this folder, which has to exist [default: none]"),
-        ("backup-interval-ms", "QUORATE_BACKUP_INTERVAL_MS", "quorate.backupIntervalMs", "MS", "How often [default: a day]"),
-        ("backups-kept", "QUORATE_BACKUPS_KEPT", "quorate.backupsKept", "N", "This server's newest backups to keep [default: 7]"),
+        ("backup-dir", "QUORATE_BACKUP_DIR", "quorate.backupDir", "DIR", "Write scheduled backups to this existing directory [default: disabled]"),
+        ("backup-interval-ms", "QUORATE_BACKUP_INTERVAL_MS", "quorate.backupIntervalMs", "MS", "Interval between backups [default: one day]"),
+        ("backups-kept", "QUORATE_BACKUPS_KEPT", "quorate.backupsKept", "N", "Number of this server's most recent backups to keep [default: 7]"),
     ]),
 ];
 
@@ -87,7 +87,7 @@ const SUPER_DIGEST_VARIABLE: &str = "QUORATE_SUPER_DIGEST";
 #[derive(clap::Args)]
 #[command(after_help = after_help())]
 pub(crate) struct Serve {
-    /// ZooKeeper's configuration file; flags and variables count more
+    /// ZooKeeper configuration file; flags and environment variables override it
     #[arg(id = "ZOO_CFG")]
     pub(in super::super) zoo_cfg: Option<PathBuf>,
     // Between `quorate dev` and its servers.
@@ -95,17 +95,17 @@ pub(crate) struct Serve {
     pub(super) stop_with_stdin: bool,
     #[command(flatten)]
     settings: Settings,
-    /// Holds user:base64(sha1(user:password)), who passes every ACL. QUORATE_SUPER_DIGEST may hold the digest itself
+    /// File with the digest of the superuser, who bypasses all ACLs: user:base64(sha1(user:password)). Alternatively,
+    /// set QUORATE_SUPER_DIGEST to the digest itself
     #[arg(
         long,
         value_name = "FILE",
         env = "QUORATE_SUPER_DIGEST_FILE",
         hide_env_values = true,
-        help_heading = "Access"
+        help_heading = "Authentication"
     )]
     super_digest_file: Option<PathBuf>,
-    /// One of the servers, like a server.N line; give it once for each. QUORATE_SERVERS takes them all, with spaces
-    /// between them
+    /// Ensemble member, as in a server.N line; repeat for each server. QUORATE_SERVERS takes a space-separated list
     #[arg(
         long,
         value_name = "N=HOST:PORT:PORT[:ROLE][;CLIENT_PORT]",
@@ -114,13 +114,13 @@ pub(crate) struct Serve {
         help_heading = "Ensemble"
     )]
     server: Vec<String>,
-    /// Without effect: a server whose data are lost is taken in again by itself
+    /// Has no effect: a server that lost its data rejoins automatically
     #[arg(long, env = "QUORATE_REJOIN", hide_env_values = true, value_parser = BoolishValueParser::new(), help_heading = "Ensemble")]
     rejoin: bool,
-    /// Begin with an empty tree where the data of Apache ZooKeeper is
-    #[arg(long, env = "QUORATE_IGNORE_ZOOKEEPER_DATA", hide_env_values = true, value_parser = BoolishValueParser::new(), help_heading = "Files")]
+    /// Start with an empty tree even if the data directory contains Apache ZooKeeper data
+    #[arg(long, env = "QUORATE_IGNORE_ZOOKEEPER_DATA", hide_env_values = true, value_parser = BoolishValueParser::new(), help_heading = "Storage")]
     ignore_zookeeper_data: bool,
-    /// Threads that serve, beside those of the log [default: half the processors; a server on its own has at least two]
+    /// Worker threads, not counting the log's threads [default: half the CPUs; at least two for a standalone server]
     #[arg(long, value_name = "N", env = "QUORATE_THREADS", hide_env_values = true, value_parser = value_parser!(u16).range(1..=1024), help_heading = "Limits")]
     pub(super) threads: Option<u16>,
     #[command(flatten)]
@@ -255,7 +255,7 @@ fn super_digest(given: &Serve, variable: Option<OsString>) -> Result<Option<Over
             let name = settings.name("super_digest_file", "QUORATE_SUPER_DIGEST_FILE");
             let value = first_line(path).map_err(|error| {
                 let path = path.display();
-                failure!(Usage: "{name}: {path}: {error}: check path and permissions")
+                failure!(Usage: "{name}: {path}: {error}: check the path and its permissions")
             })?;
             (value, name)
         }

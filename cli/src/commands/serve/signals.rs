@@ -40,7 +40,7 @@ impl Signals {
     }
 
     pub(crate) async fn next(&mut self) -> &'static str {
-        let in_between = "SIGHUP: certificates are not read again while a server starts or stops";
+        let in_between = "SIGHUP: certificates are not reloaded during startup or shutdown";
         self.next_but_for_hangups(|| tracing::info!("{in_between}"))
             .await
     }
@@ -55,7 +55,7 @@ impl Signals {
                 () = hung_up(&mut self.hangup) => {
                     // Whoever closes the window wants an end of what runs in it.
                     if self.on_terminal && !std::io::stdin().is_terminal() {
-                        return "SIGHUP, as the terminal is gone";
+                        return "SIGHUP (terminal closed)";
                     }
                     supervisor::reloading();
                     logging::reopen();
@@ -90,7 +90,7 @@ fn watch_stdin() -> Result<oneshot::Receiver<()>, Failure> {
             // Nobody listens any more once the server has stopped.
             let _ = ended.send(());
         })
-        .map_err(|error| failure!(Other: "no thread: {error}"))?;
+        .map_err(|error| failure!(Other: "cannot start a thread: {error}"))?;
     Ok(receiver)
 }
 

@@ -14,7 +14,7 @@ pub(super) async fn apart<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Failure> {
     let (done, result) = oneshot::channel();
-    let failed = |error: &dyn std::fmt::Display| failure!(Other: "no thread to run on: {error}");
+    let failed = |error: &dyn std::fmt::Display| failure!(Other: "cannot start a thread: {error}");
     thread::Builder::new()
         .spawn(move || {
             // Whoever asked may have gone.

@@ -6,10 +6,10 @@ use crate::online::verb::*;
 #[derive(clap::Args)]
 #[group(skip)]
 pub(crate) struct Below {
-    /// Where to begin [default: the root]
+    /// Root of the subtree [default: /]
     #[arg(id = "PATH", default_value = "/", hide_default_value = true)]
     pub(super) path: String,
-    /// Go no further than N below PATH
+    /// Descend at most N levels below PATH
     #[arg(long, value_name = "N")]
     pub(super) depth: Option<usize>,
 }
@@ -20,12 +20,10 @@ pub(super) fn path_of(given: &str) -> Result<String, Failure> {
     match (given.starts_with('/'), path) {
         (true, "") => Ok("/".to_owned()),
         (true, path) => Ok(path.to_owned()),
-        (false, "") => {
-            Err(failure!(Usage: "a path is expected, and this one is empty: / is the root"))
-        }
+        (false, "") => Err(failure!(Usage: "the path is empty: use / for the root")),
         (false, path) => {
             let path = escaped(path);
-            Err(failure!(Usage: "{path}: paths begin with a slash: did you mean /{path}?"))
+            Err(failure!(Usage: "{path}: paths must begin with a slash: did you mean /{path}?"))
         }
     }
 }

@@ -29,7 +29,7 @@ impl Denied {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
-        say!(err: "quorate: not permitted to read {}{more}: say who asks by --auth",
+        say!(err: "quorate: not permitted to read {}{more}: authenticate with --auth",
             escaped(&self.first.join(", ")));
         Exit::Denied
     }

@@ -13,20 +13,21 @@ const TOP_DEFAULT: usize = 20;
 /// What a znode takes in a snapshot beside its path and its data: their lengths, the ACL's number and the stat.
 const BYTES_OF_EACH: u64 = 76;
 
-/// Show which subtrees make a snapshot large
+/// Show the largest subtrees
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate du\n  \
     quorate du /app --depth 3 --top 5\n\n\
-    SIZE is about what the subtree takes in a snapshot and in memory: data, paths, and 76 bytes for each \
-    znode. The first line is PATH itself, with all below it.")]
+    SIZE estimates the space a subtree takes in a snapshot and in memory: data, paths, and 76 bytes per znode. The \
+    first row is the total for PATH.")]
 pub(crate) struct Du {
-    /// Whose children to compare [default: the root's]
+    /// Znode whose subtrees to measure [default: /]
     #[arg(id = "PATH", default_value = "/", hide_default_value = true)]
     path: String,
-    #[arg(long, value_name = "N", help = format!("Compare all subtrees up to N below PATH, which overlap [default: {DEPTH_DEFAULT}]"))]
+    #[arg(long, value_name = "N", help = format!("Include subtrees up to N levels below PATH; nested subtrees overlap \
+        [default: {DEPTH_DEFAULT}]"))]
     depth: Option<usize>,
-    #[arg(long, short = 'n', value_name = "N", help = format!("Show the N largest [default: {TOP_DEFAULT}]"))]
+    #[arg(long, short = 'n', value_name = "N", help = format!("Show the N largest subtrees [default: {TOP_DEFAULT}]"))]
     top: Option<usize>,
 }
 
@@ -84,7 +85,7 @@ pub(crate) async fn run(cli: &Cli, given: &Du) -> Result<Exit, Failure> {
         cli.output.done(
             &(),
             &format!(
-                "... {} smaller ones: --top shows more",
+                "... {} smaller subtrees: use --top to show more",
                 words::count(left_out)
             ),
         )?;

@@ -15,19 +15,19 @@ use crate::online::verb::*;
 /// An editor that ends sooner has left the work to another process.
 const TOO_SOON: Duration = Duration::from_millis(500);
 
-/// Change a znode's data in your editor
+/// Edit a znode's data in a text editor
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate edit /app/config\n  \
     EDITOR='code --wait' quorate edit /app/flags --validate json\n\n\
-    The editor is that of VISUAL, or EDITOR, or vi. The data are written only if you have changed them, and \
-    only over the version that you have seen: if somebody else was faster it ends with 7, and your text is \
-    kept in a file. The newline that editors add to a last line without one is taken away again.")]
+    Uses $VISUAL, $EDITOR or vi. The data is written only if you changed it and the znode's version is unchanged. If \
+    another client wrote first, the command exits with code 7 and saves your text to a file. If the original data had \
+    no trailing newline, one added by the editor is removed.")]
 pub(crate) struct Edit {
-    /// The znode
+    /// Znode to edit
     #[arg(id = "PATH")]
     path: String,
-    /// Refuse what is not valid [default: ask if it was valid before]
+    /// Reject data that is not valid in this format [default: prompt if the edit makes valid data invalid]
     #[arg(long, value_name = "FORMAT", value_parser = ["json", "yaml", "toml", "none"])]
     validate: Option<String>,
 }
@@ -47,7 +47,7 @@ pub(crate) async fn run(cli: &Cli, given: &Edit) -> Result<(), Failure> {
         Err(error) => return Err(explained(client, error).await),
     };
     let Some(before) = readable(&data) else {
-        bail!(Usage: "{}: its {} are no text: 'quorate get' into a file, and 'quorate set' from it, keep every byte",
+        bail!(Usage: "{}: cannot edit {} of binary data: use 'quorate get' and 'quorate set' with a file instead",
             escaped(&path), words::size(data.len() as u64));
     };
     let given = given.validate.as_deref();
@@ -64,7 +64,7 @@ pub(crate) async fn run(cli: &Cli, given: &Edit) -> Result<(), Failure> {
     if after == before {
         cli.output.done(
             &outcome(false, stat.version),
-            &format!("{path} stays as it was"),
+            &format!("{path} is unchanged"),
         )?;
         return Ok(());
     }
@@ -72,14 +72,14 @@ pub(crate) async fn run(cli: &Cli, given: &Edit) -> Result<(), Failure> {
         && let Err(what) = format.check(&after)
     {
         let fault = format!(
-            "This is no valid {}: {what}.",
+            "The text is not valid {}: {what}.",
             format.ending().to_uppercase()
         );
         if given.is_some() {
             return Err(draft.keep(Exit::Usage, &fault));
         }
         let cli = cli.clone();
-        let question = format!("{fault} Write it all the same?");
+        let question = format!("{fault} Write it anyway?");
         let answer = apart::apart(move || cli.confirm(&question)).await?;
         if let Err(failure) = answer {
             return Err(draft.keep(failure.exit, &failure.message));
@@ -87,11 +87,14 @@ pub(crate) async fn run(cli: &Cli, given: &Edit) -> Result<(), Failure> {
     }
     match client.set(&path, &after).if_version(stat.version).await {
         Ok(stat) => {
-            let text = format!("{path} is written, as version {}", stat.version);
+            let text = format!("saved {path} as version {}", stat.version);
             cli.output.done(&outcome(true, stat.version), &text)
         }
         Err(error) if error.is(Reason::BadVersion) => {
-            let what = format!("somebody else has changed {} meanwhile", escaped(&path));
+            let what = format!(
+                "another client changed {} while you were editing",
+                escaped(&path)
+            );
             Err(draft.keep(Exit::Conflict, &what))
         }
         Err(error) => {
@@ -110,7 +113,7 @@ struct Draft {
 
 impl Draft {
     fn new(path: &str, text: &str, format: Option<Format>) -> Result<Self, Failure> {
-        let failed = |error: std::io::Error| failure!(Other: "no file for the editor: {error}");
+        let failed = |error: std::io::Error| failure!(Other: "cannot create a temporary file for the editor: {error}");
         let folder = tempfile::Builder::new()
             .prefix("quorate-")
             .permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700))
@@ -135,7 +138,8 @@ impl Draft {
             .arg(&editor)
             .arg(&self.file);
         let started = Instant::now();
-        let failed = |what: &dyn std::fmt::Display| failure!(Other: "the editor, {}: {what}", escaped(&editor));
+        let failed =
+            |what: &dyn std::fmt::Display| failure!(Other: "editor {}: {what}", escaped(&editor));
         // What ends an editor's command does not end us: Ctrl-C is for the editor while it runs.
         let mut interrupts =
             tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())
@@ -152,11 +156,11 @@ impl Draft {
         if !status.success() {
             return Err(match after == before.as_bytes() {
                 true => failed(&format!("{status}: nothing was written")),
-                false => self.keep(Exit::Other, &format!("the editor ended with {status}")),
+                false => self.keep(Exit::Other, &format!("the editor exited with {status}")),
             });
         }
         let Ok(mut after) = String::from_utf8(after) else {
-            return Err(self.keep(Exit::Usage, "the text is no UTF-8 any more"));
+            return Err(self.keep(Exit::Usage, "the edited text is not valid UTF-8"));
         };
         if !before.ends_with('\n') && after.ends_with('\n') {
             after.pop();
@@ -165,8 +169,8 @@ impl Draft {
             }
         }
         if after == before && started.elapsed() < TOO_SOON {
-            let what = "it ended at once and changed nothing: if it has a window, it needs an option to wait for it";
-            say!(err: "quorate: the editor, {}: {what}", escaped(&editor));
+            let what = "exited immediately without changes: a graphical editor needs an option such as --wait";
+            say!(err: "quorate: editor {}: {what}", escaped(&editor));
         }
         Ok(after)
     }
@@ -176,7 +180,7 @@ impl Draft {
         let kept = keep_file(self.folder.path(), &self.file);
         let where_it_is = match kept {
             Ok(path) => format!("your text is in {}", path.display()),
-            Err(error) => format!("and your text cannot be kept: {error}"),
+            Err(error) => format!("and your text could not be saved: {error}"),
         };
         Failure::new(exit, format!("{what}: nothing was written, {where_it_is}"))
     }

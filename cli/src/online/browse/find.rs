@@ -15,20 +15,25 @@ use super::words;
 use crate::online::cluster::hexadecimal;
 use crate::online::verb::*;
 
-/// Print the paths of znodes that meet all conditions
+/// Find znodes by name, type, size or age
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate find /app --name '*.json'\n  \
     quorate find /jobs --older 30d --empty -0 | xargs -0 -r -n1 quorate rm\n  \
     quorate find / --children-more 10000 --long\n\n\
-    Exit codes: 0 found, 1 nothing found, 9 something could not be read, others as everywhere.")]
+    Prints the path of each znode that meets all conditions.\n\n\
+    Exit codes:\n  \
+    0  at least one match\n  \
+    1  no matches\n  \
+    9  some znodes could not be read\n\
+    Other failures use the common exit codes.")]
 pub(crate) struct Find {
     #[command(flatten)]
     below: Below,
-    /// End each path with a NUL instead of a newline, for xargs -0
+    /// Terminate each path with NUL instead of a newline, for xargs -0
     #[arg(long, short = '0')]
     null: bool,
-    /// Show kind, size and time as well, in a table
+    /// Print a table with type, size and modification time
     #[arg(long, short)]
     long: bool,
     #[command(flatten)]
@@ -39,34 +44,34 @@ pub(crate) struct Find {
 #[command(next_help_heading = "Conditions")]
 #[group(skip)]
 struct Wanted {
-    /// The name fits: * is any text, ? a letter, [a-z] one of these
+    /// Name matches this glob: * is any text, ? any character, [a-z] a character class
     #[arg(long, value_name = "GLOB")]
     name: Option<String>,
-    /// The regular expression fits somewhere in the path
+    /// Path contains a match for this regular expression
     #[arg(long, value_name = "REGEX")]
     path: Option<String>,
-    /// ephemeral or persistent
+    /// Znode type: ephemeral or persistent
     #[arg(long, value_name = "TYPE", value_parser = ["persistent", "ephemeral", "container", "ttl"], hide_possible_values = true)]
     r#type: Option<String>,
-    /// It is ephemeral, and belongs to this session, as in 0x1000a2b3c4d0001
+    /// Ephemeral znode owned by this session, such as 0x1000a2b3c4d0001
     #[arg(long, value_name = "SESSION", value_parser = parse_session)]
     owner: Option<i64>,
-    /// It has more data, as in 512, 10k or 1M
+    /// Data is larger than SIZE, such as 512, 10k or 1M
     #[arg(long, value_name = "SIZE", value_parser = words::parse_size)]
     larger: Option<u64>,
-    /// It has less data
+    /// Data is smaller than SIZE
     #[arg(long, value_name = "SIZE", value_parser = words::parse_size)]
     smaller: Option<u64>,
-    /// Its data were last set longer ago, as in 30d or 12h
+    /// Data was last modified more than TIME ago, such as 30d or 12h
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time)]
     older: Option<Duration>,
-    /// Its data were set since then
+    /// Data was modified within the last TIME
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time)]
     newer: Option<Duration>,
-    /// It has neither data nor children
+    /// Znode has no data and no children
     #[arg(long)]
     empty: bool,
-    /// It has more than N children
+    /// Znode has more than N children
     #[arg(long, value_name = "N")]
     children_more: Option<u64>,
 }
@@ -129,8 +134,8 @@ impl<'a> Conditions<'a> {
             Some("ephemeral") => Some(true),
             Some("persistent") => Some(false),
             Some(kind) => {
-                bail!(Usage: "--type {kind}: servers do not tell clients which znodes these are: their files do: \
-                    'quorate export --format jsonl'")
+                bail!(Usage: "--type {kind}: servers do not report this type to clients: use 'quorate export --format \
+                    jsonl' to read it from the data files")
             }
         };
         let path = wanted.path.as_deref();
@@ -181,5 +186,5 @@ fn parse_session(text: &str) -> Result<i64, String> {
         None => text.parse().ok(),
     };
     let number = number.filter(|number| *number != 0);
-    number.ok_or_else(|| "expected a session's id, as in 0x1000a2b3c4d0001".to_owned())
+    number.ok_or_else(|| "expected a session ID, such as 0x1000a2b3c4d0001".to_owned())
 }

@@ -12,34 +12,38 @@ use super::words;
 use crate::commands::lines::readable;
 use crate::online::verb::*;
 
-/// Print lines of the data that match a pattern
+/// Search znode data for lines that match a pattern
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate grep -i timeout /app/config\n  \
     quorate grep -lF 10.0.0.7 | xargs -n1 quorate get\n\n\
-    Exit codes: 0 found, 1 nothing found, 9 something could not be read, others as everywhere.")]
+    Exit codes:\n  \
+    0  at least one match\n  \
+    1  no matches\n  \
+    9  some znodes could not be read\n\
+    Other failures use the common exit codes.")]
 pub(crate) struct Grep {
-    /// A regular expression, tried on each line
+    /// Regular expression to match against each line
     #[arg(id = "PATTERN")]
     pattern: String,
     #[command(flatten)]
     below: Below,
-    /// Small and capital letters are the same
+    /// Ignore case
     #[arg(long, short)]
     ignore_case: bool,
-    /// PATTERN is the text itself
+    /// Treat PATTERN as literal text
     #[arg(long, short = 'F')]
     fixed_strings: bool,
     /// Print the lines that do not match
     #[arg(long, short = 'v')]
     invert_match: bool,
-    /// Print only the paths of znodes with such lines
+    /// Print only the paths of matching znodes
     #[arg(long, short = 'l', conflicts_with = "count")]
     files_with_matches: bool,
-    /// Print how many such lines each of them has
+    /// Print the number of matching lines per znode
     #[arg(long, short)]
     count: bool,
-    /// Print lines also of data that are no text
+    /// Treat binary data as text
     #[arg(long, short = 'a')]
     text: bool,
 }
@@ -151,7 +155,7 @@ impl<'a> Search<'a> {
             lines.add(format!("{path}: {}\n", found.len()));
         } else if !self.given.text && readable(&content.data).is_none() {
             let bytes = words::size(content.data.len() as u64);
-            lines.add(format!("{path}: matches, in {bytes} that are no text\n"));
+            lines.add(format!("{path}: binary data matches ({bytes})\n"));
         } else {
             for (_, line) in found {
                 lines.add(format!("{path}: "));

@@ -15,19 +15,19 @@ const CHILDREN_MAX: usize = 100;
 /// Letters of the data.
 const DATA_SHOWN: usize = 60;
 
-/// Draw a znode and all below it
+/// Print a subtree as a tree diagram
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate tree /app --depth 2\n  \
     quorate tree /app/config --data\n\n\
-    -o json and -o csv list the znodes instead, one after the other.")]
+    -o json and -o csv print a flat list of znodes instead.")]
 pub(crate) struct Tree {
     #[command(flatten)]
     below: Below,
-    /// Show the first line of each znode's data, too
+    /// Also show the first line of each znode's data
     #[arg(long, short)]
     data: bool,
-    #[arg(long, short, help = format!("Show all children, and not only the first {CHILDREN_MAX} of each znode"))]
+    #[arg(long, short, help = format!("Show all children instead of the first {CHILDREN_MAX} per znode"))]
     all: bool,
 }
 
@@ -149,7 +149,7 @@ fn described(znode: &Znode, data: Option<&[u8]>, color: bool) -> String {
 
 fn first_line(data: &[u8]) -> String {
     let Some(text) = readable(data) else {
-        return format!("({} that are no text)", words::size(data.len() as u64));
+        return format!("({} of binary data)", words::size(data.len() as u64));
     };
     let line = text.trim_start().lines().next().unwrap_or_default();
     let mut shown: String = line.chars().take(DATA_SHOWN).collect();

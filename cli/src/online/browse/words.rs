@@ -48,7 +48,7 @@ pub(in super::super) fn parse_size(text: &str) -> Result<u64, String> {
     let bytes = number
         .zip(factor)
         .and_then(|(number, factor)| number.checked_mul(factor));
-    bytes.ok_or_else(|| "expected bytes, as in 512, 10k or 1M".to_owned())
+    bytes.ok_or_else(|| "expected a size in bytes, such as 512, 10k or 1M".to_owned())
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ pub(crate) async fn glance(
     let asked = listed.hosts().iter().map(|host| async move {
         let said = asker.ask(host, &["srvr"]).await.and_then(|(_, said)| {
             said.serves()
-                .map_err(|why| why.unwrap_or("it does not serve").to_owned())?;
+                .map_err(|why| why.unwrap_or("not serving clients").to_owned())?;
             Ok(Glance {
                 role: said.role().unwrap_or_default().to_owned(),
                 takes_writes: said.takes_writes(),

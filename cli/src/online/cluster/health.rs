@@ -17,27 +17,27 @@ const PROBE: &str = "/quorate-health-";
 /// How often, and for how long, a server is asked that has not yet what the leader had.
 const CATCH_UP_ROUNDS: u32 = 8;
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(250);
-const NOBODY_SERVES: &str = "no server serves clients";
+const NOBODY_SERVES: &str = "no server is serving clients";
 const CERTIFICATE_DAYS_MIN: i64 = 14;
 const DAY_SECONDS: i64 = 24 * 60 * 60;
 /// Of the descriptors that a server may have open.
 const DESCRIPTORS_SHARE_MAX: f64 = 0.9;
 
-/// Say whether the ensemble serves reads and writes, and how many servers may fail
+/// Check that the ensemble serves reads and writes, and report its fault tolerance
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate health || alert\n  \
     quorate health --require-all && restart-the-next-server\n\n\
-    It opens a session, reads, and has a majority take a write that changes nothing: it deletes a znode that \
-    does not exist. The verdict comes within --timeout. Where servers want a login that --auth does not have, the session has to do. One server \
-    alone, or two, can be healthy, though none of them may fail.\n\n\
+    The check opens a session, reads, and sends a no-op write through the quorum (it deletes a znode that does not \
+    exist). It finishes within --timeout. If the servers require credentials that --auth does not provide, only \
+    opening a session is checked. An ensemble of one or two servers can be healthy even though it tolerates no \
+    failure.\n\n\
     Exit codes:\n  \
-    0  reads and writes are served, and another server may fail\n  \
-    1  they are served, but the next failure may end that, servers have different data, or one is missing \
-    that --require-all wants\n  \
-    8  they are not served")]
+    0  healthy: reads and writes succeed, and the ensemble tolerates another failure\n  \
+    1  degraded: one more failure may lose the quorum, replicas differ, or --require-all is not met\n  \
+    8  unavailable: reads and writes fail")]
 pub(crate) struct Health {
-    /// Every member has to be up, observers too
+    /// Require every member to be up, including observers
     #[arg(long)]
     require_all: bool,
 }
@@ -66,9 +66,9 @@ pub(crate) async fn run(cli: &Cli, given: &Health) -> Result<Exit, Failure> {
     // A server that is silent must leave time to ask the others for a write.
     let survey = survey_within(cli, WORDS, limit / 2);
     let Ok(survey) = timeout_at(deadline, survey).await else {
-        health
-            .problems
-            .push(format!("it is not known within {limit:?} who serves"));
+        health.problems.push(format!(
+            "could not determine within {limit:?} which servers are serving"
+        ));
         print(cli, &health)?;
         return Ok(Exit::Unavailable);
     };
@@ -78,20 +78,22 @@ pub(crate) async fn run(cli: &Cli, given: &Health) -> Result<Exit, Failure> {
         let vouched = survey.vouched(server);
         let why = match &server.said {
             Err(_) if vouched.is_some_and(|state| state.role() != "down") => continue,
-            Err(_) if vouched.is_some() => format!("{} does not answer its leader", name(server)),
+            Err(_) if vouched.is_some() => {
+                format!("{} is not responding to the leader", name(server))
+            }
             Err(why) if !server.is_askable() => {
                 health
                     .notes
-                    .push(format!("{} was not asked: {why}", name(server)));
+                    .push(format!("{} was not queried: {why}", name(server)));
                 continue;
             }
-            Err(why) => format!("{} does not answer: {why}", name(server)),
+            Err(why) => format!("{} is not responding: {why}", name(server)),
             Ok(said) => match said.serves() {
-                Err(Some(why)) => format!("{} serves no clients: {why}", name(server)),
+                Err(Some(why)) => format!("{} is not serving clients: {why}", name(server)),
                 _ if said.role() == Some("read-only") => {
-                    format!("{} hears no majority, and serves reads only", name(server))
+                    format!("{} cannot reach a quorum and is read-only", name(server))
                 }
-                _ => format!("{} serves no clients", name(server)),
+                _ => format!("{} is not serving clients", name(server)),
             },
         };
         match given.require_all {
@@ -110,7 +112,7 @@ pub(crate) async fn run(cli: &Cli, given: &Health) -> Result<Exit, Failure> {
     for (server, lag) in survey.servers.iter().zip(&behind) {
         if let Some(lag) = lag {
             let text = format!(
-                "{} is {lag} changes behind, and does not catch up",
+                "{} is {lag} changes behind and is not catching up",
                 name(server)
             );
             health.problems.push(text);
@@ -120,7 +122,7 @@ pub(crate) async fn run(cli: &Cli, given: &Health) -> Result<Exit, Failure> {
     for (server, agree) in survey.servers.iter().zip(agree) {
         if agree == Some(false) {
             health.problems.push(format!(
-                "{} has other data than most: keep its files, and see its log",
+                "{} has different data from the majority: preserve its files and check its log",
                 name(server)
             ));
         }
@@ -137,7 +139,7 @@ pub(crate) async fn run(cli: &Cli, given: &Health) -> Result<Exit, Failure> {
         Err(failure) if failure.exit == Exit::Denied => {
             health.serves = true;
             health.notes.push(format!(
-                "a session was opened, and no read or write was tried: {}",
+                "a session was opened, but reads and writes were not tested: {}",
                 failure.message
             ));
         }
@@ -161,12 +163,12 @@ fn print(cli: &Cli, health: &Verdict) -> Result<(), Failure> {
         false => "unhealthy",
     };
     let of = match health.voters {
-        1 if health.voters_up == 1 => "the server is alone".to_owned(),
+        1 if health.voters_up == 1 => "standalone server".to_owned(),
         voters => format!("{} of {voters} voting servers are up", health.voters_up),
     };
     let margin = match health.may_fail {
         _ if !health.serves => "reads and writes are not served".to_owned(),
-        None => "it is unknown how many may fail".to_owned(),
+        None => "fault tolerance is unknown".to_owned(),
         Some(0) => "none may fail".to_owned(),
         Some(left) => format!("{left} more may fail"),
     };
@@ -262,7 +264,7 @@ fn count(survey: &Survey, behind: &[Option<i64>], health: &mut Verdict) {
     let may_fail = health.voters_up.saturating_sub(majority);
     if unknown > 0 && may_fail == 0 {
         health.problems.push(format!(
-            "it is unknown whether {unknown} of the servers are up: name all by --server, or add mntr to \
+            "cannot tell whether {unknown} of the servers are up: list all servers in --server, or add mntr to \
              4lw.commands.whitelist"
         ));
         return;
@@ -270,7 +272,7 @@ fn count(survey: &Survey, behind: &[Option<i64>], health: &mut Verdict) {
     health.may_fail = Some(may_fail);
     if may_fail == 0 && health.voters > 2 {
         health.problems.push(format!(
-            "the next failure may leave no majority: of {} voting servers {} are up, and {majority} have to be",
+            "one more failure may lose the quorum: of {} voting servers {} are up, and {majority} are required",
             health.voters, health.voters_up
         ));
     }
@@ -297,7 +299,7 @@ fn count_answers(survey: &Survey, behind: &[Option<i64>], health: &mut Verdict) 
     if leader.is_none() {
         health
             .problems
-            .push("no server says that it leads".to_owned());
+            .push("no server reports being the leader".to_owned());
     }
     let by_leader = leader.and_then(|(_, said)| said.figure::<usize>("synced_followers"));
     let named = survey
@@ -356,7 +358,7 @@ fn look_closer(server: &Server, health: &mut Verdict) {
             let left = Duration::from_secs(left.unsigned_abs() / 60 * 60);
             let left = humantime::format_duration(left);
             health.notes.push(format!(
-                "a certificate of {name} should have been renewed by now; the first expires in {left}"
+                "a certificate of {name} is overdue for renewal; the earliest expiry is in {left}"
             ));
         }
     }
@@ -365,7 +367,7 @@ fn look_closer(server: &Server, health: &mut Verdict) {
         && open > max * DESCRIPTORS_SHARE_MAX
     {
         health.notes.push(format!(
-            "{} has {open} of {max} file descriptors open: at the limit it takes no more clients",
+            "{} has {open} of {max} file descriptors open: at the limit it rejects new clients",
             name(server)
         ));
     }
@@ -402,7 +404,7 @@ async fn probe(
             });
         }
         () = sleep_until(deadline) => {
-            return unserved(format!("no majority takes a write within {:?}", cli.options.timeout));
+            return unserved(format!("no quorum committed a write within {:?}", cli.options.timeout));
         }
     };
     // What is left of the session ends by itself.

@@ -6,20 +6,20 @@ use crate::online::verb::*;
 
 const FORM: &str = "server.4=zk4:2888:3888;2181";
 
-/// List the members of the ensemble, or change them while it runs
+/// List or change the members of a running ensemble
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate members\n  \
     quorate members add 'server.4=zk4:2888:3888;2181' --auth @superuser\n  \
     quorate members remove 2\n\n\
-    Changes need reconfigEnabled=true on the servers, and WRITE on /zookeeper/config, which only the superuser has \
-    unless its ACL was changed. A change that somebody else makes in between is not undone: yours is refused.\n\n\
+    Changes require reconfigEnabled=true on the servers and WRITE permission on /zookeeper/config, which by default \
+    only the superuser has. If the membership changes concurrently, your change is rejected.\n\n\
     Exit codes:\n  \
-    0  done\n  \
+    0  success\n  \
     6  no such member\n  \
-    7  the members have changed in between, or a majority of the new ones is not in sync\n  \
-    8  no server answers\n  \
-    9  not without other credentials")]
+    7  the membership changed concurrently, or a quorum of the new members is not in sync\n  \
+    8  no server is reachable\n  \
+    9  permission denied")]
 pub(crate) struct Members {
     #[command(subcommand)]
     verb: Option<Verb>,
@@ -27,33 +27,34 @@ pub(crate) struct Members {
 
 #[derive(clap::Subcommand)]
 enum Verb {
-    /// List them (also without a verb)
+    /// List the members (the default)
     Ls,
-    /// Add servers, or give those that are members another line
+    /// Add servers, or update the server.N lines of existing members
     #[command(after_help = "Example:\n  \
-    quorate members add 'server.4=zk4:2888:3888;2181'\n\n\
-    Start the new server first, with its own line and those of the members in its zoo.cfg: it is taken \
-    in when it has the data.")]
+        quorate members add 'server.4=zk4:2888:3888;2181'\n\n\
+        Start the new server first, with its own server.N line and those of the current members in its zoo.cfg. It \
+        joins once it has caught up.")]
     Add {
-        #[arg(id = "LINE", required = true, help = format!("As in zoo.cfg: {FORM}; :observer behind the ports for one that does not vote"))]
+        #[arg(id = "LINE", required = true, help = format!("A server.N line as in zoo.cfg, such as {FORM}; add \
+            :observer after the peer ports for a non-voting member"))]
         lines: Vec<String>,
     },
-    /// Remove servers; stop them afterwards
+    /// Remove servers from the ensemble; stop them afterwards
     #[command(after_help = "Example:\n  quorate members remove 4")]
     Remove {
-        /// By their server.N lines: 4
+        /// Server IDs, as in the server.N lines
         #[arg(id = "ID", required = true)]
         ids: Vec<u64>,
     },
-    /// Let observers vote
+    /// Promote observers to voting members
     Promote {
-        /// By their server.N lines: 4
+        /// Server IDs, as in the server.N lines
         #[arg(id = "ID", required = true)]
         ids: Vec<u64>,
     },
-    /// Make voting servers observers
+    /// Demote voting members to observers
     Demote {
-        /// By their server.N lines: 4
+        /// Server IDs, as in the server.N lines
         #[arg(id = "ID", required = true)]
         ids: Vec<u64>,
     },
@@ -109,7 +110,7 @@ impl Known {
                 .iter()
                 .map(|member| member.id.to_string())
                 .collect();
-            failure!(NotFound: "there is no member {id}: there are {}", ids.join(", "))
+            failure!(NotFound: "no member has ID {id}: the members are {}", ids.join(", "))
         })
     }
 
@@ -140,7 +141,7 @@ pub(crate) async fn run(cli: &Cli, given: &Members) -> Result<(), Failure> {
         None | Some(Verb::Ls) => {
             if known.members.is_empty() {
                 let why =
-                    "a server that is alone has no members: its server.N lines make an ensemble";
+                    "a standalone server has no members: add server.N lines to form an ensemble";
                 print::error(why.to_owned());
             }
             known.print(cli)?;
@@ -151,7 +152,7 @@ pub(crate) async fn run(cli: &Cli, given: &Members) -> Result<(), Failure> {
         Some(Verb::Promote { ids }) => known.with_role(ids, false)?,
         Some(Verb::Demote { ids }) => {
             let loss = loss(cli, &known, ids).await;
-            cli.confirm(&format!("Take the votes of {}?{loss}", list(ids)))?;
+            cli.confirm(&format!("Demote {} to observer?{loss}", list(ids)))?;
             known.with_role(ids, true)?
         }
     };
@@ -181,13 +182,13 @@ fn add(cli: &Cli, known: &Known, lines: &[String]) -> Result<Change, Failure> {
     let mut change = Change::default();
     for line in lines {
         let Some(member) = Member::parse(line).filter(|_| !line.contains([',', '\n'])) else {
-            bail!(Usage: "{}: a line such as {FORM} is expected", escaped(line));
+            bail!(Usage: "{}: expected a server.N line such as {FORM}", escaped(line));
         };
         if let Ok(before) = known.get(member.id)
             && before.text != member.text
         {
             cli.confirm(&format!(
-                "Server {} is a member already, as {}. Give it this line instead?",
+                "Server {} is already a member, as {}. Replace its line?",
                 member.id, before.text
             ))?;
         }
@@ -245,8 +246,8 @@ async fn loss(cli: &Cli, known: &Known, without: &[u64]) -> String {
     let up = left.len() - down;
     let majority = left.len() / 2 + 1;
     let voters = match left.len() {
-        1 => "1 voting server is".to_owned(),
-        voters => format!("{voters} voting servers are"),
+        1 => "1 voting server".to_owned(),
+        voters => format!("{voters} voting servers"),
     };
     let down = match down {
         0 => String::new(),
@@ -254,10 +255,12 @@ async fn loss(cli: &Cli, known: &Known, without: &[u64]) -> String {
     };
     match up.checked_sub(majority) {
         None => {
-            format!(" {voters} left then{down}: that is no majority, and nothing would be served.")
+            format!(
+                " {voters} would remain{down}: that is not a quorum, so the ensemble would stop serving."
+            )
         }
-        Some(0) => format!(" {voters} left then{down}, and none may fail."),
-        Some(spare) => format!(" {voters} left then{down}, and {spare} may fail."),
+        Some(0) => format!(" {voters} would remain{down}, and none may fail."),
+        Some(spare) => format!(" {voters} would remain{down}, and {spare} may fail."),
     }
 }
 
@@ -288,35 +291,33 @@ fn with_role(member: &Member, is_observer: bool) -> String {
 fn explained(error: Error, joining: &[String]) -> Failure {
     let failure = match error.reason() {
         Some(Reason::ReconfigDisabled) => {
-            failure!(Denied: "the servers change no members: set reconfigEnabled=true in \
-            their zoo.cfg, and restart them one by one")
+            failure!(Denied: "reconfiguration is disabled: set reconfigEnabled=true in every zoo.cfg and do a rolling \
+                restart")
         }
         Some(Reason::NoAuth) => {
-            failure!(Denied: "only who may write /zookeeper/config changes members: ask as the \
-            superuser, by --auth digest:super:password")
+            failure!(Denied: "changing members requires WRITE permission on /zookeeper/config: authenticate as the \
+                superuser with --auth digest:super:password")
         }
         Some(Reason::NewConfigNoQuorum) => {
-            failure!(Conflict: "a majority of the new members is not in sync: start the new \
-            servers first, and add one at a time")
+            failure!(Conflict: "a quorum of the new members is not in sync: start the new servers first, and add one \
+                at a time")
         }
         Some(Reason::ReconfigInProgress) => {
-            failure!(Conflict: "another change of the members is under way: try again when \
-            it has ended")
+            failure!(Conflict: "another membership change is in progress: retry when it has finished")
         }
         Some(Reason::BadVersion) => {
-            failure!(Conflict: "somebody else has changed the members in between: look at them, and \
-            try again")
+            failure!(Conflict: "the membership changed concurrently: review it with 'quorate members' and retry")
         }
         Some(Reason::Unimplemented) => {
-            failure!(Other: "a server that is alone takes no members: give it a server.N line of \
-            its own, and with ZooKeeper standaloneEnabled=false, too")
+            failure!(Other: "a standalone server cannot add members: give it its own server.N line, and on ZooKeeper \
+                also set standaloneEnabled=false")
         }
         Some(Reason::BadArguments) if !joining.is_empty() => {
-            failure!(Usage: "the servers refuse {}: write it with all \
-            parts, as in {FORM}, and give no two members the same address", escaped(&joining.join(" ")))
+            failure!(Usage: "the servers rejected {}: write a complete line such as {FORM}, and give every member a \
+                distinct address", escaped(&joining.join(" ")))
         }
         Some(Reason::BadArguments) => {
-            failure!(Usage: "the servers refuse that: at least one voting server has to be left")
+            failure!(Usage: "the servers rejected the change: at least one voting server must remain")
         }
         _ => return error.into(),
     };

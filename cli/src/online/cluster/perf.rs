@@ -30,32 +30,32 @@ const ROUND_TRIP_P99_MS: f64 = 10.0;
 const WRITE_P99_MS: f64 = 50.0;
 const READ_P99_MS: f64 = 10.0;
 
-/// Measure the disk, the way to each server, and a short load, and judge them
+/// Measure disk, network and request latency against recommended limits
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate check perf\n  \
     quorate check perf --dir /var/lib/quorate --duration 20s\n\n\
-    The disk does 200 syncs of 4 KiB, in a file that has no name and so is gone with the command. Each server is \
-    asked 100 reads. The load is 8 requests at a time: each creates an ephemeral znode of 100 bytes, reads it and \
-    deletes it, below a container of its own, which is removed at the end, and by the servers if the \
-    command is killed.\n\n\
-    Good enough is that 99 of 100 take at most:\n  \
-    disk sync    10 ms   every write waits for one on a majority of the servers\n  \
+    The disk test (--dir) syncs 4 KiB 200 times to an unnamed temporary file. The network test sends 100 reads to \
+    each server. The load test runs 8 concurrent workers that each create, read and delete 100-byte ephemeral znodes \
+    under a temporary container znode. The container is removed at the end, or by the servers if the command is \
+    killed.\n\n\
+    Limits for the 99th percentile:\n  \
+    disk sync    10 ms   every write waits for a sync on a quorum of servers\n  \
     round trip   10 ms   to a server in the same region\n  \
     write        50 ms   under this load\n  \
     read         10 ms\n\n\
     Exit codes:\n  \
-    0  all is good enough\n  \
-    1  something is slow\n  \
-    8  no server answers")]
+    0  all results are within the limits\n  \
+    1  at least one result is too slow\n  \
+    8  no server is reachable")]
 pub(crate) struct Perf {
-    /// Measure how long syncs take on the disk of this folder, such as a server's dataDir
+    /// Measure sync latency on the disk that holds this directory, such as a server's dataDir
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// How long the load takes, at most 1m
+    /// Duration of the load test, at most 1m
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "5s")]
     duration: Duration,
-    /// Where it may create a znode for the load
+    /// Parent znode for the load test
     #[arg(long, value_name = "PATH", default_value = "/")]
     below: String,
 }
@@ -118,16 +118,16 @@ pub(crate) async fn run(cli: &Cli, given: &Perf) -> Result<Exit, Failure> {
     } = given;
     let duration = *duration;
     if duration > DURATION_MAX || duration.is_zero() {
-        bail!(Usage: "--duration: between 1ms and 1m, so that nobody is disturbed for long");
+        bail!(Usage: "--duration must be between 1ms and 1m");
     }
     let mut lines = Vec::new();
     if let Some(dir) = &given.dir {
-        say!(err: "syncing {SYNCS} times to the disk of {}", dir.display());
+        say!(err: "measuring {SYNCS} disk syncs in {}", dir.display());
         lines.push(disk(dir).await?);
     }
     let survey = survey(cli, &["srvr", "conf"]).await?;
     lines.extend(round_trips(cli, &survey).await);
-    say!(err: "{WORKERS} requests at a time for {duration:?}, below {}", escaped(below));
+    say!(err: "running {WORKERS} concurrent requests for {duration:?} under {}", escaped(below));
     lines.extend(load(cli, below, duration).await?);
     cli.output.rows(&lines)?;
     let is_slow = lines.iter().any(|line| line.verdict == "slow");
@@ -143,17 +143,18 @@ fn advise(line: &Line) {
     let (what, p99) = (line.measured.as_str(), line.p99_ms);
     match what {
         disk if disk.starts_with("disk") => {
-            say!(err: "{what}: one of 100 syncs takes {p99} ms, and writes take at least \
-            that: give the log a disk of its own (dataLogDir)");
+            say!(err: "{what}: p99 is {p99} ms, and every write waits for a sync: put the log on a dedicated disk \
+                (dataLogDir)");
         }
         "write" => {
-            say!(err: "one of 100 writes takes {p99} ms: look at the servers' disks, by --dir there, and at the ways \
-            between them");
+            say!(err: "write p99 is {p99} ms: check each server's disk with --dir, and the network between the servers");
         }
         "read" => {
-            say!(err: "one of 100 reads takes {p99} ms: the servers are busy (see 'quorate top'), or far away");
+            say!(err: "read p99 is {p99} ms: the servers are overloaded (see 'quorate top') or network latency is high");
         }
-        way => say!(err: "{way}: one of 100 takes {p99} ms: it is far away, or busy"),
+        way => {
+            say!(err: "{way}: p99 is {p99} ms: network latency is high or the server is overloaded")
+        }
     }
 }
 
@@ -163,9 +164,8 @@ async fn disk(dir: &Path) -> Result<Line, Failure> {
     let measured = tokio::task::spawn_blocking(move || syncs(&folder))
         .await
         .or_fail(Exit::Other)?;
-    let took = measured.map_err(
-        |error| failure!(Usage: "--dir {shown}: {error}: name a folder that can be written to"),
-    )?;
+    let took = measured
+        .map_err(|error| failure!(Usage: "--dir {shown}: {error}: choose a writable directory"))?;
     Ok(Line::new(
         format!("disk sync in {shown}"),
         took,
@@ -206,7 +206,7 @@ async fn round_trips(cli: &Cli, survey: &Survey) -> Vec<Line> {
     for server in &survey.servers {
         let role = server.said.as_ref().ok().and_then(|said| said.role());
         if role.is_none() {
-            say!(err: "{} is left out: it serves no clients", name(server));
+            say!(err: "skipping {}: not serving clients", name(server));
             continue;
         }
         match reads(cli, &server.address).await {
@@ -215,7 +215,7 @@ async fn round_trips(cli: &Cli, survey: &Survey) -> Vec<Line> {
                 lines.push(Line::new(measured, took, None, ROUND_TRIP_P99_MS));
             }
             Err(failure) => {
-                say!(err: "{} is left out: {}", name(server), failure.message);
+                say!(err: "skipping {}: {}", name(server), failure.message);
             }
         }
     }
@@ -265,14 +265,14 @@ async fn load(cli: &Cli, below: &str, duration: Duration) -> Result<Vec<Line>, F
     let begun = Instant::now();
     let worked = tokio::select! {
         worked = work(&client, &parent, duration) => worked,
-        _ = tokio::signal::ctrl_c() => Err(failure!(Other: "stopped; what it has created is removed")),
+        _ = tokio::signal::ctrl_c() => Err(failure!(Other: "interrupted; the test znodes are being removed")),
     };
     let elapsed = begun.elapsed();
     let cleaned = tokio::time::timeout(CLEAN_UP_LIMIT, clean_up(&client, &parent)).await;
     client.close().await;
     let took = worked?;
     if !matches!(cleaned, Ok(Ok(()))) {
-        say!(err: "{} could not be removed: it is empty, and the servers remove it in a while", escaped(&parent));
+        say!(err: "could not remove {}: it is an empty container, which the servers delete automatically", escaped(&parent));
     }
     Ok(vec![
         Line::new("write".to_owned(), took.writes, Some(elapsed), WRITE_P99_MS),

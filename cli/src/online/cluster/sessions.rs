@@ -16,20 +16,21 @@ use crate::commands::admin_port::{AdminPort, DEFAULT_LIMIT};
 use crate::commands::lines::Hex;
 use crate::online::verb::*;
 
-/// List the sessions of all clients, or end one
+/// List client sessions, or end one
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate sessions\n  \
     quorate sessions --admin /etc/quorate/zoo.cfg -o json\n  \
     quorate sessions end 0x100000000001f --admin /etc/quorate/zoo.cfg\n\n\
-    Without --admin all servers are asked the words cons, dump and wchc: as far as 4lw.commands.whitelist has them.\n\n\
+    Without --admin, the command queries every server with the four-letter words cons, dump and wchc, where \
+    4lw.commands.whitelist allows them.\n\n\
     Exit codes:\n  \
-    0  done\n  \
+    0  success\n  \
     6  no such session\n  \
-    8  no server answers\n  \
-    9  the servers do not say, or not without other credentials")]
+    8  no server is reachable\n  \
+    9  the four-letter words are disabled, or permission was denied")]
 pub(crate) struct Sessions {
-    /// Ask a Quorate server's port for administrators: its data directory or zoo.cfg on this machine, or http://HOST:8080
+    /// Use a Quorate server's admin port: give a local data directory or zoo.cfg, or http://HOST:8080
     #[arg(long, value_name = "WHERE", env = unless_empty("QUORATE_ADMIN"), hide_env_values = true, global = true)]
     admin: Option<PathBuf>,
     #[command(subcommand)]
@@ -38,18 +39,19 @@ pub(crate) struct Sessions {
 
 #[derive(clap::Subcommand)]
 enum Verb {
-    /// List them (also without a verb)
+    /// List the sessions (the default)
     Ls,
-    /// End a session: its ephemeral znodes are deleted, its client is told that it has expired
+    /// Expire a session and delete its ephemeral znodes
     #[command(after_help = "Examples:\n  \
-    quorate sessions end 0x100000000001f --admin /etc/quorate/zoo.cfg\n  \
-    quorate sessions end 0x100000000001f --admin http://zk1:8080 --auth @superuser\n\n\
-    Any server of the ensemble can be asked. A lock or a leadership that the session holds is free at once, while \
-    its process may be at work for a moment yet: if that matters, stop the process instead.\n\n\
-    ZooKeeper has no way to end the session of somebody else. There, stop the client, or cut it off: \
-    its session ends after its timeout.")]
+        quorate sessions end 0x100000000001f --admin /etc/quorate/zoo.cfg\n  \
+        quorate sessions end 0x100000000001f --admin http://zk1:8080 --auth @superuser\n\n\
+        You can send the request to any server in the ensemble. Locks and leadership held by the session are released \
+        immediately, while the client process may keep working until it learns of the expiry. If that is unsafe, stop \
+        the process instead.\n\n\
+        ZooKeeper cannot end another client's session. With ZooKeeper, stop or disconnect the client and wait for the \
+        session timeout.")]
     End {
-        /// As `sessions` lists it: 0x100000000001f
+        /// Session ID as listed by 'quorate sessions', such as 0x100000000001f
         #[arg(id = "ID")]
         id: String,
     },
@@ -128,10 +130,10 @@ fn said(survey: &Survey) -> Result<Vec<Line>, Failure> {
         let answer = survey.servers.iter().any(|server| server.said.is_ok());
         return Err(match answer {
             true => {
-                failure!(Denied: "the servers do not list sessions: add cons, dump and wchc to \
-                4lw.commands.whitelist, or of Quorate ask the port for administrators by --admin")
+                failure!(Denied: "the servers do not list sessions: add cons, dump and wchc to 4lw.commands.whitelist, \
+                    or use a Quorate server's admin port with --admin")
             }
-            false => failure!(Unavailable: "no server answers: is --server right?"),
+            false => failure!(Unavailable: "no server is reachable: check --server"),
         });
     }
     if !missing.is_empty() {
@@ -158,7 +160,7 @@ struct Listed {
 
 fn listed(answer: &Value) -> Result<Vec<Line>, Failure> {
     let sessions: Vec<Listed> = serde_json::from_value(answer["sessions"].clone())
-        .map_err(|error| failure!(Other: "the server's list cannot be read: {error}"))?;
+        .map_err(|error| failure!(Other: "cannot parse the server's session list: {error}"))?;
     let now_ms = SystemClock::new().wall_ms();
     let line = |listed: Listed| Line {
         session: Some(listed.session_id),
@@ -187,8 +189,8 @@ async fn ask(
     });
     let answer = asked.await.or_fail(Exit::Other)?;
     answer.map_err(|failure| match failure.message.starts_with("Unknown command") {
-        true => failure!(Other: "this server is of a version that lists and ends no sessions: ask another, or update \
-            it"),
+        true => failure!(Other: "this server's version cannot list or end sessions: use another server, or upgrade \
+            this one"),
         false => failure,
     })
 }
@@ -199,7 +201,7 @@ async fn end(cli: &Cli, given: &Sessions, id: &str) -> Result<(), Failure> {
         .and_then(hexadecimal)
         .filter(|id| *id != 0)
     else {
-        bail!(Usage: "{}: the id of a session is expected, such as 0x100000000001f", escaped(id));
+        bail!(Usage: "{}: expected a session ID, such as 0x100000000001f", escaped(id));
     };
     let Some(place) = &given.admin else {
         return Err(nowhere_to_ask(cli, session).await);
@@ -209,12 +211,12 @@ async fn end(cli: &Cli, given: &Sessions, id: &str) -> Result<(), Failure> {
         .iter()
         .find(|line| line.session == Some(Hex(session)));
     let Some(found) = found else {
-        bail!(NotFound: "there is no session {session:#x}");
+        bail!(NotFound: "no such session: {session:#x}");
     };
     let znodes = |count: u64| match count {
         0 => "It has no ephemeral znodes".to_owned(),
-        1 => "Its ephemeral znode is deleted".to_owned(),
-        count => format!("Its {count} ephemeral znodes are deleted"),
+        1 => "Its ephemeral znode will be deleted".to_owned(),
+        count => format!("Its {count} ephemeral znodes will be deleted"),
     };
     let whose = found
         .client
@@ -242,7 +244,7 @@ async fn end(cli: &Cli, given: &Sessions, id: &str) -> Result<(), Failure> {
         session: Hex(session),
         ephemerals,
     };
-    let text = format!("session {session:#x} has ended, and {ephemerals} ephemeral znodes with it");
+    let text = format!("ended session {session:#x} and deleted {ephemerals} ephemeral znodes");
     cli.output.done(&ended, &text)
 }
 
@@ -259,11 +261,11 @@ async fn nowhere_to_ask(cli: &Cli, session: i64) -> Failure {
             .filter_map(|server| server.said.as_ref().ok())
     };
     if said().next().is_none() {
-        return failure!(Unavailable: "no server answers: is --server right?");
+        return failure!(Unavailable: "no server is reachable: check --server");
     }
     if said().any(|said| said.is_quorate()) {
-        return failure!(Usage: "a session is ended at a server's port for administrators: name its data directory or \
-            zoo.cfg on this machine by --admin, or http://HOST:8080");
+        return failure!(Usage: "ending a session requires a server's admin port: pass --admin with a local data \
+            directory or zoo.cfg, or http://HOST:8080");
     }
     let connected =
         said().flat_map(|said| connections::connections(said.text("cons").unwrap_or_default()));
@@ -281,6 +283,6 @@ async fn nowhere_to_ask(cli: &Cli, session: i64) -> Failure {
         || "its timeout".to_owned(),
         |timeout| format!("{timeout:?}"),
     );
-    failure!(Other: "ZooKeeper has no way to end the session of somebody else: stop {whose}, or cut it off, and the \
-        session ends after {after}")
+    failure!(Other: "ZooKeeper cannot end another client's session: stop or disconnect {whose}, and the session \
+        expires after {after}")
 }

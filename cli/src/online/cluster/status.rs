@@ -9,20 +9,23 @@ use crate::online::verb::*;
 /// `srvr` is always allowed, the others if the whitelist has them.
 pub(super) const WORDS: &[&str] = &["srvr", "conf", "hash", "mntr"];
 
-/// Show all servers: who leads, who lags behind, whether their data agree
+/// Show each server's role, replication lag and data consistency
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate status\n  \
     quorate status --server zk1:2181,zk2:2181,zk3:2181 -o json\n\n\
-    Asked are the servers of --server, and the members that the ensemble itself names, all at once. LAG is how \
-    many changes a server has yet to apply; EPOCH counts the leaders (of Quorate where the whitelist has \
-    mntr). Latency is the mean since the \
-    server's start, and CONNS are its clients. A server that does not answer has its reason in the last column.\n\n\
-    Whether the data agree (DATA) is known where 4lw.commands.whitelist has the word hash. ZooKeeper notes a \
-    digest every 128 changes only.\n\n\
+    Queries the servers in --server, and all other members of the ensemble, concurrently.\n\n\
+    Columns:\n  \
+    EPOCH    increases with each leader election; on Quorate it is the Raft term and requires mntr\n  \
+    LAG      changes that the server has not applied yet\n  \
+    CONNS    client connections\n  \
+    LATENCY  mean request latency since the server started\n  \
+    DATA     whether the replicas' digests agree; requires hash\n  \
+    NOTE     why a server is not responding or not serving\n\n\
+    Enable mntr and hash in 4lw.commands.whitelist. ZooKeeper records a digest only every 128 changes.\n\n\
     Exit codes:\n  \
-    0  at least one server serves clients\n  \
-    8  none does")]
+    0  at least one server is serving clients\n  \
+    8  no server is serving clients")]
 pub(crate) struct Status {}
 
 #[derive(Debug, Default, Serialize)]
@@ -80,7 +83,7 @@ pub(crate) async fn run(cli: &Cli) -> Result<Exit, Failure> {
 fn tell_of_members(survey: &Survey) {
     let (members, asked) = (survey.members.len(), survey.servers.len());
     if members > asked {
-        say!(err: "the ensemble has {members} members: name the others by --server, too");
+        say!(err: "the ensemble has {members} members: add the missing ones to --server");
     }
 }
 
@@ -122,7 +125,7 @@ fn line(survey: &Survey, server: &Server, leader: Option<i64>, data_agree: Optio
                 state.role().clone_into(&mut line.role);
                 line.zxid = (state.zxid != 0).then_some(Hex(state.zxid));
                 line.lag = survey.leader().map(|it| lag(it.zxid, state.zxid, true));
-                line.note = Some(format!("by its leader's word: {why}"));
+                line.note = Some(format!("as reported by the leader: {why}"));
             } else if !server.is_askable() {
                 "unknown".clone_into(&mut line.role);
             }
@@ -139,7 +142,7 @@ fn fill(line: &mut Line, said: &Said, leader: Option<i64>) {
     }
     let Some(role) = said.role() else {
         line.role = "unknown".to_owned();
-        line.note = Some("it does not answer srvr as ZooKeeper does".to_owned());
+        line.note = Some("unrecognised response to srvr".to_owned());
         return;
     };
     let zxid = said.zxid();

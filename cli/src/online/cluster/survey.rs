@@ -315,7 +315,7 @@ impl Server {
             id: None,
             address,
             member: None,
-            said: Err("it was not asked".to_owned()),
+            said: Err("not queried".to_owned()),
             host: None,
             is_named: false,
             is_port_assumed: false,
@@ -327,9 +327,9 @@ impl Server {
 /// Without the address, which stands beside it.
 fn reason(error: &DialError) -> String {
     match error {
-        DialError::Resolve { source, .. } => format!("the name cannot be resolved: {source}"),
+        DialError::Resolve { source, .. } => format!("cannot resolve the host name: {source}"),
         DialError::Connect { source, .. } => format!("cannot connect: {source}"),
-        DialError::Late { patience, .. } => format!("no answer within {patience:?}"),
+        DialError::Late { patience, .. } => format!("no response within {patience:?}"),
         error => error.to_string(),
     }
 }
@@ -497,7 +497,7 @@ fn add_unasked(servers: &mut Vec<Server>, members: &[Member], with_tls: bool) {
             id: Some(member.id),
             member: Some(member.clone()),
             said: Err(format!(
-                "the members do not say its port {port}: name it by --server, too"
+                "the membership does not list its port {port}: add it to --server"
             )),
             ..Server::at(member.peer_host.clone())
         });

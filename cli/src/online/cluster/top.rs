@@ -19,16 +19,16 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const LISTED: usize = 15;
 const WORDS: &[&str] = &["srvr", "conf", "mntr", "cons", "wchp"];
 
-/// Watch the load: requests, connections and watches by server, client and path
+/// Monitor requests, connections and watches by server, client and path
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate top\n  \
     quorate top --once -o json\n\n\
-    q or Ctrl-C ends it. Requests of servers are always known; clients, watches and paths as far as \
-    4lw.commands.whitelist has mntr, cons and wchp. wchp lists every watch: with hundreds of thousands that is \
-    work for the server.")]
+    Press q or Ctrl-C to quit. Request rates per server are always available. Clients, watches and paths require \
+    mntr, cons and wchp in 4lw.commands.whitelist. wchp lists every watch, which is expensive on a server with \
+    hundreds of thousands of them.")]
 pub(crate) struct Top {
-    /// One round, and done; so it is without a terminal, too
+    /// Print one sample and exit; implied without a terminal
     #[arg(long)]
     once: bool,
 }
@@ -231,7 +231,7 @@ impl Load {
         ];
         if !self.words_not_allowed.is_empty() {
             parts.push(format!(
-                "4lw.commands.whitelist lacks {}: more would be shown with them\n",
+                "4lw.commands.whitelist lacks {}: enable them to see more\n",
                 self.words_not_allowed.join(", ")
             ));
         }
@@ -272,25 +272,25 @@ fn nobody(survey: &Survey) -> Failure {
         .servers
         .iter()
         .find_map(|server| server.said.as_ref().err());
-    let why = why.map_or("none of the servers serves clients", String::as_str);
+    let why = why.map_or("no server is serving clients", String::as_str);
     Failure::new(Exit::Unavailable, why)
 }
 
 async fn live(cli: &Cli) -> Result<(), Failure> {
-    let failed = |error: std::io::Error| failure!(Other: "the terminal: {error}");
+    let failed = |error: std::io::Error| failure!(Other: "cannot use the terminal: {error}");
     let mut before = Look::take(cli, 0).await?;
     if before.servers.is_empty() {
         return Err(nobody(&before.survey));
     }
     let screen = Screen::enter().map_err(failed)?;
-    screen.show("asking the servers ...").map_err(failed)?;
+    screen.show("querying the servers ...").map_err(failed)?;
     let rounds = async {
         tokio::time::sleep(ONE_ROUND).await;
         for looks in 1.. {
             let now = Look::take(cli, looks).await?;
             let load = now.since(&before);
             let heading = format!(
-                "{}  {}  q ends\n\n",
+                "{}  {}  press q to quit\n\n",
                 escaped(&cli.options.server),
                 load.time
             );

@@ -38,7 +38,7 @@ impl Credentials {
         let parts = text.split_once(':').filter(|(_, proof)| !proof.is_empty());
         let Some((scheme, proof)) = parts else {
             return Err(usage(
-                "--auth: a scheme and a proof are expected, as in digest:user:password",
+                "--auth: expected a scheme and credentials, such as digest:user:password",
             ));
         };
         let login = match scheme {
@@ -48,7 +48,7 @@ impl Credentials {
                 && !["digest", "x509", "ip", super::ETCD_SCHEME].contains(&scheme) =>
             {
                 return Err(usage(
-                    "--auth: begin with the scheme, as in digest:user:password",
+                    "--auth: the value must begin with a scheme, as in digest:user:password",
                 ));
             }
             _ => {
@@ -59,7 +59,7 @@ impl Credentials {
         match proof.split_once(':') {
             Some((user, password)) => self.log_in(login(user, password)),
             None => Err(usage(&format!(
-                "--auth: a user and a password are expected, as in {scheme}:user:password"
+                "--auth: expected a user and a password, as in {scheme}:user:password"
             ))),
         }
     }
@@ -68,7 +68,7 @@ impl Credentials {
         match self.login.replace(login) {
             None => Ok(()),
             Some(_) => Err(usage(
-                "--auth: there are two logins by SASL, and a connection has one",
+                "--auth: only one SASL login is allowed per connection",
             )),
         }
     }
@@ -108,11 +108,11 @@ fn login_of(path: &Path, sections: Vec<Section>, wanted: &str) -> Result<SaslLog
     let options: BTreeMap<String, String> = options.collect();
     let why = match (options.get("username"), options.get("password")) {
         (Some(user), Some(password)) => return Ok(SaslLogin::digest_md5(user, password)),
-        _ if is_kerberos => "is for Kerberos, which is not supported: log in with a password",
-        _ => "has no username and password, as a client needs them",
+        _ if is_kerberos => "uses Kerberos, which is not supported: log in with a password",
+        _ => "has no username and password",
     };
     Err(usage(&format!(
-        "{}: the section {wanted} {why}; the file has {}, and @FILE#NAME names another one",
+        "{}: section {wanted} {why}; the file contains {}; select another section with @FILE#NAME",
         path.display(),
         names.join(", ")
     )))
@@ -144,9 +144,9 @@ mod tests {
         assert_eq!(scram, Some(SaslLogin::scram_sha_256("alice", "x")));
         for (wrong, words) in [
             (&["sasl:secret"][..], "as in sasl:user:password"),
-            (&["sasl:a:secret", "scram:a:secret"], "two logins"),
-            (&["alice:secret:x"], "begin with the scheme"),
-            (&["secret"], "a scheme and a proof"),
+            (&["sasl:a:secret", "scram:a:secret"], "one SASL login"),
+            (&["alice:secret:x"], "begin with a scheme"),
+            (&["secret"], "a scheme and credentials"),
         ] {
             let error = of(wrong).expect_err("it is wrong");
             assert!(

@@ -24,23 +24,27 @@ use crate::online::znode::rm::refuse_system;
 
 /// Name, what its page and its button say, and what is said afterwards.
 const ACTIONS: [(&str, &str, &str); 10] = [
-    ("move_leader", "Move the leader", "Leadership has moved."),
+    (
+        "move_leader",
+        "Transfer leadership",
+        "Leadership was transferred.",
+    ),
     ("drain", "Drain this server", "This server is drained."),
     (
         "undrain",
-        "Serve clients again",
-        "This server serves clients again.",
+        "Undrain this server",
+        "This server is accepting clients again.",
     ),
     ("end_session", "End the session", "The session has ended."),
     (
         "step_down",
         "Step down",
-        "Done. This page shows when the leader has obeyed.",
+        "Request sent. This page updates when the leader steps down.",
     ),
     (
         "revoke",
         "Revoke",
-        "Done. This page shows when the holder has obeyed.",
+        "Request sent. This page updates when the holder releases the lock.",
     ),
     ("create", "Create", "Created."),
     ("edit", "Save", "Saved."),
@@ -48,7 +52,8 @@ const ACTIONS: [(&str, &str, &str); 10] = [
     (
         "import",
         "Import",
-        "Imported, but for ephemerals, /zookeeper, and znodes that were there and were not to be written over.",
+        "Imported. Ephemeral znodes and /zookeeper were skipped, as were existing znodes unless you chose to overwrite \
+         them.",
     ),
 ];
 /// What says which znode, server or session is meant.
@@ -80,7 +85,7 @@ async fn form(visit: &Visit, failure: Option<Failure>) -> Response {
         return page::failed(
             visit,
             "No such action",
-            &failure!(NotFound: "There is no such action"),
+            &failure!(NotFound: "This action does not exist"),
         );
     };
     let fields = fields(visit, name).await;
@@ -121,7 +126,7 @@ fn data_fields(text: &str, is_hex: bool) -> Markup {
     html! {
         // Browsers drop the first end of a line.
         label { "Data" textarea name="data" rows="14" spellcheck="false" { "\n" (text) } }
-        label.check { input type="checkbox" name="hex" checked[is_hex]; "That is hex" }
+        label.check { input type="checkbox" name="hex" checked[is_hex]; "Data is hex-encoded" }
     }
 }
 
@@ -132,8 +137,9 @@ async fn holder(visit: &Visit) -> Result<(Line, Seat), Failure> {
         .iter()
         .find(|seat| seat.znode == visit.text("holder"))
         .cloned();
-    let holder =
-        holder.ok_or_else(|| failure!(Conflict: "That one holds it no more: nothing was done"))?;
+    let holder = holder.ok_or_else(
+        || failure!(Conflict: "That client is no longer the holder. Nothing was changed"),
+    )?;
     Ok((line, holder))
 }
 
@@ -150,14 +156,14 @@ async fn fields(visit: &Visit, name: &str) -> Shown {
     Ok(match name {
         "move_leader" => html! {
             h1 { "Make " @match visit.text("to") { "" => "another server", to => { "server " (to) } } " the leader?" }
-            p { "Writes pause for a moment. No client loses its connection." }
+            p { "Writes pause briefly. Clients stay connected." }
         },
         "drain" => html! {
             h1 { "Drain this server?" }
-            p { "It hands leadership over, and sends its clients to other servers. They keep their sessions." }
-            (check(visit, "force", "Also if the others are no majority without it"))
+            p { "The server transfers leadership and moves its clients to other servers. Clients keep their sessions." }
+            (check(visit, "force", "Drain even if the ensemble has no quorum without this server"))
         },
-        "undrain" => html! { h1 { "Have this server serve clients again?" } },
+        "undrain" => html! { h1 { "Undrain this server and accept clients again?" } },
         "end_session" => {
             let id = sessions::id_of(visit.text("session"))?;
             let ephemerals = visit
@@ -166,23 +172,24 @@ async fn fields(visit: &Visit, name: &str) -> Shown {
                 .inspect(|state| state.ephemeral_count_of(id));
             html! {
                 h1 { "End session " span.path { (id) } "?" }
-                p { "Its " (count(ephemerals)) " ephemerals are deleted, and others get its locks at once. Its process is not stopped, and may go on working until it learns of it." }
+                p { "Its " (count(ephemerals)) " ephemeral znodes will be deleted and its locks released immediately. \
+                    The client process is not stopped and may keep working until it learns of the expiry." }
             }
         }
         "step_down" | "revoke" => {
             let (_, holder) = holder(visit).await?;
             html! {
-                h1 { "Ask " (foreign(&locks::who(&holder))) @if name == "revoke" { " to give back " } @else { " to step down from " } (named) "?" }
+                h1 { "Ask " (foreign(&locks::who(&holder))) @if name == "revoke" { " to release " } @else { " to step down from " } (named) "?" }
                 p { (WHO_OBEYS) }
-                label { "Reason, for its log" input name="reason" value=(visit.text("reason")); }
-                (check(visit, "force", "Take it away: its process may go on working, beside the next holder"))
+                label { "Reason (shown in the holder's log)" input name="reason" value=(visit.text("reason")); }
+                (check(visit, "force", "Force: the holder's process may keep running alongside the next holder"))
             }
         }
         "create" => html! {
             h1 { "New child of " (named) }
             label { "Name" input name="name" value=(visit.text("name")) required autofocus; }
             (data_fields(visit.text("data"), visit.value("hex").is_some()))
-            p.none { "Everybody may do everything with it, unless it inherits an ACL." }
+            p.none { "The znode gets an open ACL (world:anyone:cdrwa) unless it inherits one." }
         },
         "edit" => {
             let server = visit.server()?;
@@ -199,7 +206,7 @@ async fn fields(visit: &Visit, name: &str) -> Shown {
                 .map_or_else(|| stat.version.to_string(), str::to_owned);
             html! {
                 h1 { "Edit " (named) }
-                p { "It is saved only if the znode still has version " (version) "." }
+                p { "The data is saved only if the znode is still at version " (version) "." }
                 input type="hidden" name="version" value=(version);
                 (data_fields(&text, is_hex))
             }
@@ -208,16 +215,16 @@ async fn fields(visit: &Visit, name: &str) -> Shown {
             let znodes = doomed(visit).await?;
             html! {
                 h1 { "Delete " (named) "?" }
-                p { @if znodes == 1 { "It has no children." } @else { "With all below it these are " b { (count(znodes)) " znodes" } "." } " This cannot be undone." }
+                p { @if znodes == 1 { "It has no children." } @else { "Including its descendants, this deletes " b { (count(znodes)) " znodes" } "." } " This cannot be undone." }
                 input type="hidden" name="znodes" value=(znodes);
             }
         }
         _ => html! {
             h1 { "Import" }
-            label hidden { "File of an export" input type="file" data-into="lines"; }
-            label { "Or its lines, up to 5 MiB" textarea #lines name="lines" rows="8" spellcheck="false" required { (visit.text("lines")) } }
-            label { "Path that its top is to have; empty for the one that it had" input name="target" value=(visit.text("target")); }
-            (check(visit, "overwrite", "Write over the data and ACLs of znodes that are there"))
+            label hidden { "Export file (JSON Lines)" input type="file" data-into="lines"; }
+            label { "Or paste its contents, up to 5 MiB" textarea #lines name="lines" rows="8" spellcheck="false" required { (visit.text("lines")) } }
+            label { "Destination path (leave empty to use the original path)" input name="target" value=(visit.text("target")); }
+            (check(visit, "overwrite", "Overwrite the data and ACLs of existing znodes"))
         },
     })
 }
@@ -230,7 +237,7 @@ pub(super) async fn act(mut visit: Visit, request: Request) -> Response {
     let Ok(sent) = Bytes::from_request(request, &()).await else {
         return form(
             &visit,
-            Some(failure!(Usage: "That is too large for a form: use the command line")),
+            Some(failure!(Usage: "The data is too large for this form: use the command line")),
         )
         .await;
     };
@@ -240,7 +247,7 @@ pub(super) async fn act(mut visit: Visit, request: Request) -> Response {
     {
         return (
             StatusCode::FORBIDDEN,
-            "The form is of another site, or of an earlier login: open it again.",
+            "The form came from another site or an earlier login: reload the page.",
         )
             .into_response();
     }
@@ -300,14 +307,15 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
                 .await
             {
                 Err(error) if error.is(Reason::BadVersion) => {
-                    bail!(Conflict: "Somebody else has written it meanwhile, and nothing was saved. Copy your text, cancel, and edit again");
+                    bail!(Conflict: "Another client changed this znode, so nothing was saved. Copy your text, cancel, \
+                        and edit again");
                 }
                 set => set?,
             };
         }
         "delete" => {
             if doomed(visit).await? > visit.text("znodes").parse().unwrap_or(0) {
-                bail!(Conflict: "They have become more since they were counted, and nothing was deleted");
+                bail!(Conflict: "Znodes were added after they were counted, so nothing was deleted");
             }
             visit.client().await?.delete_recursive(path).await?;
             return Ok(path
@@ -318,7 +326,7 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
         "import" => {
             let target = Some(visit.text("target").trim().to_owned()).filter(|it| !it.is_empty());
             if let Some(Err(error)) = target.as_deref().map(ZnodePath::check) {
-                bail!(Usage: "That is no path: {error}");
+                bail!(Usage: "Invalid path: {error}");
             }
             let (lines, overwrites) = (
                 visit.text("lines").to_owned(),
@@ -327,11 +335,11 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
             let written =
                 import_text(visit.client().await?, lines, target.as_ref(), overwrites).await?;
             if written.changed() == 0 && written.existing > 0 {
-                bail!(Conflict: "All {} znodes are there already, and are as they were", written.existing);
+                bail!(Conflict: "All {} znodes already exist and were left unchanged", written.existing);
             }
             return Ok(target.unwrap_or_else(|| path.to_owned()));
         }
-        _ => bail!(NotFound: "There is no such action"),
+        _ => bail!(NotFound: "This action does not exist"),
     }
     Ok(path.to_owned())
 }

@@ -26,9 +26,9 @@ pub(super) fn head(visit: &Visit) -> Markup {
     html! {
         h1 { "Changes" }
         form.bar action="changes" {
-            label { "Below" input name="path" value=(visit.value("path").unwrap_or("/")); }
-            label { "Path has" input name="text" value=(visit.text("text")); }
-            label { "Kind" select name="kind" {
+            label { "Subtree" input name="path" value=(visit.value("path").unwrap_or("/")); }
+            label { "Path contains" input name="text" value=(visit.text("text")); }
+            label { "Event" select name="kind" {
                 option value="" { "any" }
                 @for (kind, _) in KINDS { option selected[visit.text("kind") == kind] { (kind) } }
             } }
@@ -51,9 +51,9 @@ pub(super) async fn last(visit: &Visit) -> Shown {
         ]
     });
     Ok(table(
-        ["When", "What", "Znode", "Zxid"],
+        ["Time", "Event", "Znode", "Zxid"],
         rows,
-        "None among those that this server keeps.",
+        "No matching changes in this server's history.",
     ))
 }
 

@@ -25,20 +25,20 @@ const fn times<const STAGE: usize>() -> [Series; 2] {
 
 const CHARTS: [(&str, &[Series]); 9] = [
     (
-        "Requests a second",
+        "Requests per second",
         &[
             ("reads", |it| Some(it.reads)),
             ("writes", |it| Some(it.writes)),
         ],
     ),
-    ("A read, ms", &times::<0>()),
-    ("A write, ms", &times::<1>()),
-    ("A sync of the log, ms", &times::<4>()),
-    ("Until a majority has it, ms (as leader)", &times::<2>()),
-    ("From the leader until applied, ms", &times::<3>()),
-    ("Syncs a second", &[("syncs", |it| Some(it.syncs))]),
+    ("Read latency, ms", &times::<0>()),
+    ("Write latency, ms", &times::<1>()),
+    ("Log sync latency, ms", &times::<4>()),
+    ("Quorum commit latency, ms (as leader)", &times::<2>()),
+    ("Latency from leader to apply, ms", &times::<3>()),
+    ("Syncs per second", &[("syncs", |it| Some(it.syncs))]),
     (
-        "Writes under way",
+        "Writes in flight",
         &[("writes", |it| Some(it.writes_under_way))],
     ),
     ("Connections", &[("clients", |it| Some(it.connections))]),
@@ -56,7 +56,7 @@ pub(super) async fn all(visit: &Visit) -> Shown {
         .unwrap_or(SPANS_MS[2]);
     Ok(html! {
         h1 { "Live" }
-        p.none { "This server, every five seconds, for up to an hour." }
+        p.none { "Metrics of this server for the last hour, sampled every five seconds." }
         div.charts { @for (title, series) in CHARTS { (chart(title, series, &samples, span_ms)) } }
     })
 }

@@ -39,7 +39,7 @@ function follow(view) {
   }
 
   function lost() {
-    say(`No updates since ${heard.toLocaleTimeString()}: this server does not answer, or has too many pages open. Trying again.`);
+    say(`No updates since ${heard.toLocaleTimeString()}: this server is not responding or has too many pages open. Retrying.`);
     source?.close();
     expect(2000, open);
   }

@@ -41,7 +41,7 @@ pub(super) fn shown(path: &str, data: &[u8], wanted: &str) -> Markup {
         _ => data_text(String::from_utf8_lossy(part).as_bytes()),
     };
     html! {
-        nav.forms aria-label="Form of the data" {
+        nav.forms aria-label="Data format" {
             @for (name, title) in [("text", "Text"), ("json", "JSON"), ("hex", "Hex")] {
                 @if name != "json" || json.is_some() {
                     a href=(link("tree", &[("path", path), ("as", name)])) aria-current=[(name == form).then_some("true")] { (title) }
@@ -50,7 +50,7 @@ pub(super) fn shown(path: &str, data: &[u8], wanted: &str) -> Markup {
         }
         pre tabindex="0" { "\n" (text) }
         @if part.len() < data.len() {
-            p.none { "The first " (bytes(part.len() as u64)) " of " (bytes(data.len() as u64)) ": " code { "quorate get" } " has all." }
+            p.none { "Showing the first " (bytes(part.len() as u64)) " of " (bytes(data.len() as u64)) ": " code { "quorate get" } " prints all of it." }
         }
     }
 }
@@ -129,7 +129,7 @@ pub(super) fn typed(text: &str, is_hex: bool) -> Result<Vec<u8>, Failure> {
         .map(|pair| u8::try_from(pair[0]? * 16 + (*pair.get(1)?)?).ok());
     bytes
         .collect::<Option<_>>()
-        .ok_or_else(|| failure!(Usage: "That is no hex: each byte is two of 0 to 9 and a to f"))
+        .ok_or_else(|| failure!(Usage: "Invalid hex: write each byte as two digits, 0-9 or a-f"))
 }
 
 #[cfg(test)]

@@ -43,9 +43,9 @@ pub(super) async fn own(visit: &Visit) -> Shown {
         );
         let may_lead = report.is_some_and(|it| it.role == "follower");
         [
-            html! { b { (id.max(&1)) } @if *id == own { " (this one)" } },
+            html! { b { (id.max(&1)) } @if *id == own { " (this server)" } },
             match report.map(|it| &*it.role) {
-                None => badge(false, "no answer"),
+                None => badge(false, "not responding"),
                 Some("candidate") => badge(false, "no leader"),
                 Some("leader") => html! { span.badge.first { "leader" } },
                 Some(role) => badge(true, role),
@@ -66,11 +66,11 @@ pub(super) async fn own(visit: &Visit) -> Shown {
         "Server",
         "Role",
         "Address",
-        "Term",
+        "Epoch",
         "Applied",
         "Lag",
-        "Write",
-        "Sync",
+        "Write p99",
+        "Sync p99",
         "Disk free",
         "Clients",
         "Version",
@@ -94,19 +94,20 @@ pub(super) async fn own(visit: &Visit) -> Shown {
         .map(|(ms, what)| [said(moment(*ms)), said(what)]);
     Ok(html! {
         h1 { "Ensemble " @match leader {
-            None => (badge(false, "no leader: nothing is written")),
-            Some(_) if heard < reports.len() => (badge(false, &format!("{heard} of {} servers answer", reports.len()))),
-            Some(_) => (badge(true, "all servers answer")),
+            None => (badge(false, "no leader: writes are unavailable")),
+            Some(_) if heard < reports.len() => (badge(false, &format!("{heard} of {} servers responding", reports.len()))),
+            Some(_) => (badge(true, "all servers responding")),
         } }
         dl.figures { @for (name, number) in figures { div { dt { (name) } dd { (count(number)) } } } }
         h2 { "Servers" }
         (table(headings, reports.iter().map(row), ""))
-        p.none { "Lag is in entries. Write and sync are 99th percentiles of the last minutes. A server of an earlier release gives no answer." }
+        p.none { "Lag is in log entries. Write and sync latencies cover the last few minutes. A server that runs an \
+            earlier release appears as not responding." }
         p { @if is_drained {
-            (badge(false, "this server is drained")) " " (action("undrain", "Serve clients again", &[]))
+            (badge(false, "this server is drained")) " " (action("undrain", "Undrain this server", &[]))
         } @else if server.is_ensemble() { (action("drain", "Drain this server", &[])) } }
-        h2 { "Elections and members" }
-        (table(["Seen by this server", "What"], events, "Nothing yet."))
+        h2 { "Election and membership history" }
+        (table(["Time (seen by this server)", "Event"], events, "No events yet."))
     })
 }
 
@@ -117,8 +118,8 @@ pub(super) async fn of_contexts(visit: &Visit) -> Shown {
     Ok(html! {
         h1 { "Contexts" }
         p.none {
-            "The ensembles that " code { "quorate contexts" } " knows for the user of this server, from " code { (path.display()) } "."
-            @if cards.is_empty() { " There are none." }
+            "Ensembles that " code { "quorate contexts" } " lists for the user that runs this server, from " code { (path.display()) } "."
+            @if cards.is_empty() { " No contexts are defined." }
         }
         div.cards { @for card in cards { (card) } }
     })
@@ -152,7 +153,7 @@ async fn card(name: String) -> Markup {
     };
     html! {
         section {
-            h2 { (name) " " (badge(serving == servers.len(), &format!("{serving} of {} serve", servers.len()))) }
+            h2 { (name) " " (badge(serving == servers.len(), &format!("{serving} of {} serving", servers.len()))) }
             (table(["Server", "Role", "Zxid", "Clients", "Version"], servers.iter().map(row), ""))
         }
     }

@@ -55,10 +55,12 @@ fn file_name(top: &str) -> String {
 async fn lines_of(visit: &Visit, authorization: &str) -> Result<Response, Failure> {
     let (server, top) = (visit.server()?, visit.path()?.to_owned());
     if !server.config.admin.snapshot_enabled {
-        bail!(Conflict: "Exports are turned off by admin.snapshot.enabled=false");
+        bail!(Conflict: "Exports are disabled by admin.snapshot.enabled=false");
     }
     let place = std::sync::Arc::clone(&visit.console.streams).try_acquire_owned();
-    let place = place.map_err(|_| failure!(Unavailable: "Too many pages are open"))?;
+    let place = place.map_err(
+        |_| failure!(Unavailable: "Too many console pages are open: close some and try again"),
+    )?;
     visit
         .console
         .handle
@@ -69,7 +71,7 @@ async fn lines_of(visit: &Visit, authorization: &str) -> Result<Response, Failur
         .replica
         .inspect(|state| state.stat(&top).map(|_| (state.view(), state.last_zxid())));
     let (view, last) =
-        taken.ok_or_else(|| failure!(NotFound: "There is no znode {}", escaped(&top)))?;
+        taken.ok_or_else(|| failure!(NotFound: "Znode {} does not exist", escaped(&top)))?;
     let attachment = format!("attachment; filename=\"{}\"", file_name(&top));
     let (sender, mut chunks) = mpsc::channel(4);
     let transfer = visit.peer.begin_transfer();

@@ -84,7 +84,7 @@ pub(super) fn of(locks: &[Lock]) -> Markup {
         .filter(|lock| !lock.waiting.is_empty())
         .collect();
     if locks.is_empty() {
-        return html! { p.none { "Nobody waits." } };
+        return html! { p.none { "No client is waiting for a lock." } };
     }
     let cycles = cycles(&locks);
     let mut drawn: Vec<usize> = (0..locks.len()).collect();
@@ -130,7 +130,8 @@ pub(super) fn of(locks: &[Lock]) -> Markup {
     html! {
         @if !cycles.is_empty() {
             div.trouble {
-                b { "A cycle: these wait for each other." } " Unless one of them has another thread that gives way, that is a deadlock."
+                b { "Cycle detected: these clients are waiting for each other." } " This is a deadlock unless another thread in one of them \
+                    releases a lock."
                 ul { @for sentence in sentences { li { (sentence) } } }
             }
         }
@@ -158,8 +159,9 @@ pub(super) fn of(locks: &[Lock]) -> Markup {
             }
         }
         p.none {
-            "Dashed: a client waits for a lock. Solid: a lock is held by a client. Thick: a cycle. Of each line the first " (SEATS_DRAWN) " are drawn."
-            @if locks.len() > drawn.len() { " So are " (drawn.len()) " of " (count(locks.len())) " locks, cycles first." }
+            "Dashed: a client waits for a lock. Solid: a client holds a lock. Thick: a cycle. The graph shows the \
+             first " (SEATS_DRAWN) " clients in each queue."
+            @if locks.len() > drawn.len() { " It shows " (drawn.len()) " of " (count(locks.len())) " locks, cycles first." }
         }
     }
 }

@@ -131,8 +131,9 @@ fn etcd_seats(visit: &Visit, server: &Services, name: &str) -> Result<Vec<Seat>,
                 .collect(),
         )
     });
-    let mut pairs: Vec<_> = pairs
-        .ok_or_else(|| failure!(Denied: "etcd's API is not open, or its keys take a login"))?;
+    let mut pairs: Vec<_> = pairs.ok_or_else(
+        || failure!(Denied: "The etcd API is disabled, or reading its keys requires a login"),
+    )?;
     pairs.retain(|pair: &quorate_state::kv::Pair| {
         name_and_lease(&pair.key) == Some((name, pair.lease))
     });
@@ -199,7 +200,7 @@ async fn directories(server: &Services) -> BTreeMap<String, usize> {
 pub(super) fn head(visit: &Visit) -> Markup {
     html! {
         h1 { "Locks and elections" }
-        form.bar action="locks" { label { "Path has" input name="text" value=(visit.text("text")); } button { "Filter" } }
+        form.bar action="locks" { label { "Path contains" input name="text" value=(visit.text("text")); } button { "Filter" } }
     }
 }
 
@@ -269,22 +270,22 @@ pub(super) async fn all(visit: &Visit) -> Shown {
     });
     let headings = [
         "Path",
-        "Kind",
+        "Type",
         "Holder",
         "Token",
         "Held for",
-        "Lease left",
+        "Lease remaining",
         "Waiting",
         "Longest wait",
         "Handovers",
     ];
     Ok(html! {
-        (table(headings, rows, "Nobody holds a lock or leads an election."))
-        @if closed > 0 { p.none { "You may not read " (count(closed)) " more." } }
+        (table(headings, rows, "No locks are held and no elections have a leader."))
+        @if closed > 0 { p.none { "You do not have permission to read " (count(closed)) " more." } }
         @if let Some(last) = listed.last().filter(|_| has_more) {
             p { a.button href=(link("locks", &[("text", text), ("after", last)])) { "Next " (LOCKS_SHOWN) } }
         }
-        h2 { "Who waits for whom" }
+        h2 { "Wait-for graph" }
         (graph::of(&locks))
     })
 }
@@ -360,7 +361,7 @@ pub(super) async fn one(visit: &Visit) -> Shown {
             .chain(&lock.waiting)
             .find(|seat| seat.znode == change.path);
         let what = if changes::word(change) == "created" {
-            "came"
+            "joined"
         } else {
             "left"
         };
@@ -373,16 +374,16 @@ pub(super) async fn one(visit: &Visit) -> Shown {
     Ok(html! {
         h1 { @if lock.is_etcds() { span.path { (foreign(path)) } } @else { (znode_link(path, path)) } " " span.badge { (lock.kind) } }
         h2 { @if is_election { "Leader" } @else { "Held by" } }
-        (table(["Identity", "Token", "For", "Lease left", "Session", "Address", ""], holders, "Nobody."))
+        (table(["Identity", "Token", "Held for", "Lease remaining", "Session", "Address", ""], holders, "No holder."))
         @if lock.holders.iter().any(|seat| seat.token.is_none()) {
-            p.none { "Where a library keeps no token, the time counts from when the holder stood in line." }
+            p.none { "For libraries that record no token, the time counts from when the holder joined the queue." }
         }
         h2 { "Waiting (" (count(lock.waiting.len())) ")" }
-        (table(["Place", "Identity", "For", "Lease left", "Session", "Address"], waiting, "Nobody."))
-        @if lock.waiting.len() > SEATS_SHOWN { p.none { "And " (count(lock.waiting.len() - SEATS_SHOWN)) " more: " code { "quorate who" } " lists all." } }
+        (table(["Position", "Identity", "Waiting for", "Lease remaining", "Session", "Address"], waiting, "No waiters."))
+        @if lock.waiting.len() > SEATS_SHOWN { p.none { "And " (count(lock.waiting.len() - SEATS_SHOWN)) " more: " code { "quorate who" } " lists them all." } }
         @if !lock.is_etcds() {
-            h2 { "Who came and left" }
-            (table(["When", "What", "Contender"], changes, "Nobody, as far as this server's history reaches."))
+            h2 { "Queue history" }
+            (table(["Time", "Event", "Contender"], changes, "No events in this server's history."))
         }
     })
 }

@@ -73,11 +73,12 @@ fn fields(visit: &Visit, refusal: Option<&str>) -> Markup {
         form.stack method="post" action="login" {
             input type="hidden" name="next" value=(visit.text("next"));
             label { "User" input name="user" value=(visit.text("user")) autocomplete="username" autofocus; }
-            label { "Password, or key" input name="password" type="password" autocomplete="current-password" required; }
+            label { "Password or local key" input name="password" type="password" autocomplete="current-password" required; }
             p { button.primary { "Log in" } }
         }
-        p { "As the user of " code { "superDigest" } ", or as one to whom the ACL of " code { "/" } " gives everything by name." }
-        p { "Or without a user, by the key in this server's " code { "dataDir" } ": " code { "cat " (ACCESS_FILE) } }
+        p { "Log in as the superuser (" code { "superDigest" } "), or as a user to whom the ACL of " code { "/" } " grants all permissions by \
+            name." }
+        p { "Or leave the user empty and enter the local key from this server's " code { "dataDir" } ": " code { "cat " (ACCESS_FILE) } }
     }
 }
 
@@ -96,7 +97,7 @@ pub(super) async fn log_in(mut visit: Visit, form: Bytes) -> Response {
         user => (user, format!("digest {user}:{password}")),
     };
     let admitted = match visit.is_from_another_site {
-        true => Err("The form is of another site".to_owned()),
+        true => Err("The form came from another site".to_owned()),
         false => {
             visit
                 .console
@@ -109,7 +110,7 @@ pub(super) async fn log_in(mut visit: Visit, form: Bytes) -> Response {
         let fields = fields(
             &visit,
             Some(&format!(
-                "{why}: the password or the key is wrong, or it is no administrator's."
+                "{why}: the password or key is wrong, or the user is not an administrator."
             )),
         );
         return (

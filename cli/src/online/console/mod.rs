@@ -175,7 +175,7 @@ async fn no_such_page(visit: Visit) -> Response {
     page::failed(
         &visit,
         "No such page",
-        &failure!(NotFound: "There is no such page: the menu has all views"),
+        &failure!(NotFound: "This page does not exist: choose a view from the menu"),
     )
 }
 
@@ -203,7 +203,7 @@ impl View {
             polled
         });
         let shown = tokio::time::timeout(VIEW_TIME_MAX, shown).await;
-        let late = |_| Err(failure!(Unavailable: "This view has taken too long: try again"));
+        let late = |_| Err(failure!(Unavailable: "This view timed out: try again"));
         (shown.unwrap_or_else(late), busy)
     }
 }

@@ -54,7 +54,7 @@ fn whole(visit: &Visit, title: &str, view: Option<&View>, main: &Markup) -> Html
                 script src="console.js" {}
             }
             body {
-                a.skip href="#main" { "Skip the menu" }
+                a.skip href="#main" { "Skip to content" }
                 header {
                     span.name { b { "Quorate" } " " (server.unwrap_or_default()) }
                     nav aria-label="Views" {
@@ -77,7 +77,7 @@ fn whole(visit: &Visit, title: &str, view: Option<&View>, main: &Markup) -> Html
                 main #main {
                     p #notice .trouble role="status" hidden {}
                     @if visit.cookie.is_some() && visit.login.is_none() {
-                        p.trouble { "Your login has ended. " a.login href="login" { "Log in again" } }
+                        p.trouble { "Your login has expired. " a.login href="login" { "Log in again" } }
                     }
                     (main)
                 }

@@ -49,15 +49,23 @@ impl Past {
         );
         let leader = match server.consensus.leadership() {
             Leadership::Mine { term } => format!(
-                "Server {} leads, in term {term}",
+                "Server {} is the leader, epoch {term}",
                 server.config.server_id.max(1)
             ),
-            Leadership::Other { leader, term } => format!("Server {leader} leads, in term {term}"),
+            Leadership::Other { leader, term } => {
+                format!("Server {leader} is the leader, epoch {term}")
+            }
             Leadership::Unknown => "No leader".to_owned(),
         };
         let listed = server.consensus.members().listed().into_iter();
         let listed: Vec<_> = listed
-            .map(|it| format!("{}{}", it.server, if it.votes { "" } else { " (no vote)" }))
+            .map(|it| {
+                format!(
+                    "{}{}",
+                    it.server,
+                    if it.votes { "" } else { " (non-voting)" }
+                )
+            })
             .collect();
         let members = match server.is_ensemble() {
             true => format!("Members: {}", listed.join(", ")),

@@ -22,9 +22,9 @@ pub(super) fn head(visit: &Visit) -> Markup {
     html! {
         h1 { "Search" }
         form.bar action="search" role="search" {
-            label { "For" input name="text" type="search" value=(visit.text("text")) required; }
-            label { "Below" input name="path" value=(visit.path().unwrap_or("/")); }
-            label.check { input type="checkbox" name="data" checked[visit.value("data").is_some()]; "In the data, too" }
+            label { "Text" input name="text" type="search" value=(visit.text("text")) required; }
+            label { "Subtree" input name="path" value=(visit.path().unwrap_or("/")); }
+            label.check { input type="checkbox" name="data" checked[visit.value("data").is_some()]; "Also search data" }
             button { "Search" }
         }
     }
@@ -93,9 +93,9 @@ pub(super) async fn found(visit: &Visit) -> Shown {
     Ok(html! {
         p.none {
             (count(found.len())) " found among " (count(seen)) " znodes."
-            @if !is_all { " That is not all: search for more text, or below a longer path." }
-            @if closed > 0 { " Below " (count(closed)) " of them you may not look." }
+            @if !is_all { " The results are incomplete: use a more specific text or a smaller subtree." }
+            @if closed > 0 { " You do not have permission to search below " (count(closed)) " of them." }
         }
-        (table(["Znode", "In its"], rows, ""))
+        (table(["Znode", "Matched in"], rows, ""))
     })
 }

@@ -60,7 +60,7 @@ impl Contacts {
 pub(super) fn id_of(text: &str) -> Result<SessionId, Failure> {
     let id = hexadecimal(text.trim()).and_then(SessionId::new);
     id.ok_or_else(
-        || failure!(Usage: "{} is no id of a session, such as 0x100000000001f", escaped(text)),
+        || failure!(Usage: "{} is not a valid session ID, such as 0x100000000001f", escaped(text)),
     )
 }
 
@@ -101,8 +101,8 @@ async fn listed(visit: &Visit, server: &Services, ids: &[SessionId]) -> Markup {
         "Server",
         "Connected for",
         "Timeout",
-        "Silent for",
-        "Left",
+        "Idle for",
+        "Expires in",
         "Ephemerals",
         "Watches",
         "Requests",
@@ -139,9 +139,8 @@ pub(super) async fn one(visit: &Visit) -> Shown {
     let owned = server
         .replica
         .inspect(|state| state.session(id).map(|_| state.ephemeral_count_of(id)));
-    let owned = owned.ok_or_else(
-        || failure!(NotFound: "There is no session {id}: it has ended, or never was"),
-    )?;
+    let owned =
+        owned.ok_or_else(|| failure!(NotFound: "Session {id} has ended or never existed"))?;
     let facts = listed(visit, &server, &[id]).await;
     let paths: Vec<String> = match visit.may_read().is_ok() && owned <= EPHEMERALS_LISTED_MAX {
         true => server.replica.inspect(|state| {
@@ -168,7 +167,8 @@ pub(super) async fn one(visit: &Visit) -> Shown {
         (facts)
         p.actions { (action("end_session", "End this session", &[("session", &id.to_string())])) }
         h2 { "Ephemerals (" (count(owned)) ")" }
-        (table(["Znode", "In line for"], rows, ""))
-        @if paths.len() < owned { p.none { (count(owned - paths.len())) " are not shown: they are too many, or you may not read them." } }
+        (table(["Znode", "Lock or election"], rows, ""))
+        @if paths.len() < owned { p.none { (count(owned - paths.len())) " are not shown: there are too many, or you do \
+            not have permission to read them." } }
     })
 }

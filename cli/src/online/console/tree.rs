@@ -24,7 +24,7 @@ pub(super) fn head(visit: &Visit) -> Markup {
             form action="tree" { label { "Path" input name="path" value=(visit.value("path").unwrap_or("/")); } button { "Go" } }
             form action="search" role="search" {
                 input type="hidden" name="path" value=(visit.text("path"));
-                label { "Search below" input name="text" type="search" required; } button { "Search" }
+                label { "Search this subtree" input name="text" type="search" required; } button { "Search" }
             }
         }
     }
@@ -33,9 +33,9 @@ pub(super) fn head(visit: &Visit) -> Markup {
 /// Why the visitor cannot read a znode.
 pub(super) fn refusal(path: &str, error: &OpError) -> Failure {
     match error {
-        OpError::NoNode => failure!(NotFound: "There is no znode {}", escaped(path)),
+        OpError::NoNode => failure!(NotFound: "Znode {} does not exist", escaped(path)),
         OpError::NoAuth => {
-            failure!(Denied: "The ACL of {} does not let you read it", escaped(path))
+            failure!(Denied: "The ACL of {} does not allow you to read it", escaped(path))
         }
         error => failure!(Other: "{}: {error}", escaped(path)),
     }
@@ -121,8 +121,8 @@ pub(super) async fn znode(visit: &Visit) -> Shown {
     });
     let watchers = watchers.filter_map(|(id, (session, kind))| {
         let kind = [
-            "children, once",
-            "data, once",
+            "children, one-time",
+            "data, one-time",
             "",
             "persistent",
             "recursive",
@@ -158,12 +158,12 @@ pub(super) async fn znode(visit: &Visit) -> Shown {
             @if path != "/" { (action("delete", "Delete", &here)) }
             a.button href=(link("export", &here)) { "Export" } (action("import", "Import", &here))
             a.button href=(link("changes", &here)) { "Changes" }
-            @if let Some(lock) = lock.as_deref().and_then(directory_of) { a.button href=(link("lock", &[("path", lock)])) { "Who holds it" } }
+            @if let Some(lock) = lock.as_deref().and_then(directory_of) { a.button href=(link("lock", &[("path", lock)])) { "Lock holders" } }
         }
         div.halves {
             section {
                 h2 { "Children (" (count(stat.num_children)) ")" }
-                (table(["Name", "Kind", "Children", "Data", "Written"], rows, "None."))
+                (table(["Name", "Type", "Children", "Data", "Modified"], rows, "None."))
                 p.actions {
                     @if !after.is_empty() { a.button href=(link("tree", &here)) { "First" } }
                     @if let Some(last) = page.names.last().filter(|_| page.more) {
@@ -176,10 +176,10 @@ pub(super) async fn znode(visit: &Visit) -> Shown {
                 @if data.is_empty() { p.none { "None." } } @else { (data::shown(path, &data, visit.text("as"))) }
                 h2 { "Stat" }
                 (in_words(&stat))
-                h2 { "Who may" }
-                (table(["Who", "May"], acl.iter().take(100).map(entry), "Everybody."))
+                h2 { "ACL" }
+                (table(["Identity", "Permissions"], acl.iter().take(100).map(entry), "Unrestricted."))
                 h2 { "Watches" }
-                (table(["Session", "Of", "Server"], watchers, "None on this very path."))
+                (table(["Session", "Type", "Server"], watchers, "No watches on this exact path."))
             }
         }
     })
@@ -203,15 +203,15 @@ fn crumbs(path: &str) -> Markup {
 fn in_words(stat: &Stat) -> Markup {
     html! {
         dl.facts {
-            dt { "Lives" }
+            dt { "Type" }
             dd { @match SessionId::new(stat.ephemeral_owner) {
-                Some(owner) => { "as long as session " (session_link(owner)) },
-                None => "beyond any session",
+                Some(owner) => { "ephemeral, owned by session " (session_link(owner)) },
+                None => "persistent",
             } }
             @if stat.ctime > 0 { dt { "Created" } dd { (moment(stat.ctime)) ", zxid " (format!("{:#x}", stat.czxid.0)) } }
-            @if stat.mtime > 0 { dt { "Written" } dd { (moment(stat.mtime)) ", zxid " (format!("{:#x}", stat.mzxid.0)) } }
-            dt { "Version" } dd { (stat.version) " of the data, " (stat.aversion) " of the ACL" }
-            @if stat.cversion > 0 { dt { "Children" } dd { "came or went " (count(stat.cversion)) " times, last at zxid " (format!("{:#x}", stat.pzxid.0)) } }
+            @if stat.mtime > 0 { dt { "Modified" } dd { (moment(stat.mtime)) ", zxid " (format!("{:#x}", stat.mzxid.0)) } }
+            dt { "Version" } dd { (stat.version) " (data), " (stat.aversion) " (ACL)" }
+            @if stat.cversion > 0 { dt { "Children" } dd { "changed " (count(stat.cversion)) " times, last at zxid " (format!("{:#x}", stat.pzxid.0)) } }
         }
     }
 }
@@ -222,7 +222,7 @@ fn entry(entry: &AclEntry) -> [Markup; 2] {
         (Perms::WRITE, "write"),
         (Perms::CREATE, "create"),
         (Perms::DELETE, "delete"),
-        (Perms::ADMIN, "administer"),
+        (Perms::ADMIN, "admin"),
     ];
     let perms: Vec<_> = perms
         .iter()
@@ -230,13 +230,13 @@ fn entry(entry: &AclEntry) -> [Markup; 2] {
         .map(|(_, word)| *word)
         .collect();
     let who = match entry.grantee() {
-        ("world", _) => "everybody".to_owned(),
+        ("world", _) => "anyone".to_owned(),
         // A hash is nothing for a screen.
         ("digest", id) => format!("digest:{}", id.split(':').next().unwrap_or_default()),
         (scheme, id) => format!("{scheme}:{id}"),
     };
     [
-        html! { (foreign(&who)) @if entry.is_inherited() { " (inherited below)" } },
+        html! { (foreign(&who)) @if entry.is_inherited() { " (inherited by descendants)" } },
         said(perms.join(", ")),
     ]
 }

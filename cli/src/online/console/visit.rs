@@ -128,13 +128,13 @@ impl Visit {
             path => path,
         };
         ZnodePath::check(path)
-            .map_err(|error| failure!(Usage: "{} is no path: {error}", escaped(path)))?;
+            .map_err(|error| failure!(Usage: "{} is not a valid path: {error}", escaped(path)))?;
         Ok(path)
     }
 
     pub(super) fn server(&self) -> Result<Arc<Services>, Failure> {
         let server = self.console.handle.services();
-        server.map_err(|why| failure!(Unavailable: "This server has nothing to show: {why}"))
+        server.map_err(|why| failure!(Unavailable: "This server is unavailable: {why}"))
     }
 
     pub(super) fn has_lost_its_login(&self) -> bool {
@@ -156,7 +156,7 @@ impl Visit {
         let is_open = !server.config.tls.secure_clients_only && server.authentication.lets_in(&[]);
         match self.login.is_some() || self.is_nearby && is_open {
             true => Ok(server),
-            false => Err(failure!(Denied: "This takes a login")),
+            false => Err(failure!(Denied: "This page requires a login")),
         }
     }
 
@@ -196,7 +196,7 @@ impl Visit {
             Err(_) => None,
         };
         client.ok_or_else(|| {
-            failure!(Unavailable: "This takes a session, and this server gives none just now: it has no majority, is \
+            failure!(Unavailable: "This page needs a session, which this server cannot open now: it has no quorum, is \
                 drained, or has too many connections")
         })
     }

@@ -50,7 +50,7 @@ pub(crate) async fn run(cli: &Cli, from: &str, to: Option<&str>) -> Result<(), F
     copy.run().await.map_err(|mut failure| {
         if copy.revision > 0 {
             failure.message.push_str(
-                "; the import is not finished: leave the clients at etcd, and run it again",
+                "; the import is incomplete: keep the clients on etcd and run the import again",
             );
         }
         failure
@@ -65,8 +65,8 @@ impl Copy {
     async fn run(&mut self) -> Result<(), Failure> {
         let keys = self.copy_keys().await?;
         let mut signals = Signals::ends().or_fail(Exit::Other)?;
-        say!(err: "quorate: {keys} keys of revision {} are copied, and changes are followed. Stop etcd's clients, \
-            then press Ctrl-C here", self.revision);
+        say!(err: "quorate: copied {keys} keys at revision {}; now replicating changes. Stop the etcd clients, then \
+            press Ctrl-C here", self.revision);
         let is_told = Cell::new(false);
         let told_twice = async {
             let signal = signals.next().await;
@@ -75,13 +75,13 @@ impl Copy {
                 return signal;
             }
             is_told.set(true);
-            say!(err: "quorate: the import ends when etcd answers, and has not been written to for {} s; another \
-                Ctrl-C gives it up", QUIET.as_secs());
+            say!(err: "quorate: the import finishes once etcd is reachable and has had no writes for {} s; press \
+                Ctrl-C again to abort", QUIET.as_secs());
             signals.next().await
         };
         tokio::select! {
             followed = self.follow(&is_told) => followed,
-            signal = told_twice => Err(Failure::new(ended_by(signal), "stopped")),
+            signal = told_twice => Err(Failure::new(ended_by(signal), "interrupted")),
         }
     }
 
@@ -175,7 +175,7 @@ impl Copy {
         if failure.exit != Exit::Unavailable {
             return Err(failure);
         }
-        say!(err: "quorate: {}; trying again for a minute: the import cannot end without etcd", failure.message);
+        say!(err: "quorate: {}; retrying for one minute: the import cannot finish without etcd", failure.message);
         for _ in 0..ATTEMPTS {
             sleep(PAUSE).await;
             let resumed = async {
@@ -211,8 +211,8 @@ impl Copy {
             ..ImportRequest::default()
         })
         .await?;
-        say!(err: "quorate: all up to revision {last} is imported, with its leases. Stop etcd, and start its clients \
-            with Quorate's addresses");
+        say!(err: "quorate: imported all keys and leases up to revision {last}. Stop etcd and restart its clients with \
+            Quorate's endpoints");
         Ok(())
     }
 

@@ -15,23 +15,23 @@ use crate::online::verb::*;
 /// More than any server takes.
 const VALUE_BYTES_MAX: u64 = 16 << 20;
 
-/// Read, write and watch the keys of etcd's clients
+/// Read, write and watch keys through the etcd API
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate kv put /app/limit 100\n  \
     quorate kv get /app/ --prefix\n  \
     quorate kv watch /app/ --prefix --endpoint https://etcd1:2379 --ca ca.pem --auth etcd:user:password\n\n\
-    A user of etcd's logs in by --auth etcd:user:password.\n\n\
+    To authenticate as an etcd user, pass --auth etcd:user:password.\n\n\
     Exit codes:\n  \
-    2  bad arguments\n  \
-    6  there is no such key\n  \
-    7  that revision is compacted, or the store cannot take this\n  \
-    8  no server answers\n  \
-    9  not without other credentials")]
+    2  invalid arguments\n  \
+    6  no such key\n  \
+    7  the revision is compacted, or the store rejected the request in its current state\n  \
+    8  no server is reachable\n  \
+    9  permission denied")]
 pub(crate) struct Kv {
     #[command(subcommand)]
     verb: Verb,
-    /// Where etcd's API is, of Quorate or of etcd [default: the hosts of --server, at port 2379]
+    /// etcd API endpoints of Quorate or etcd [default: the hosts of --server, port 2379]
     #[arg(long, global = true, value_name = "URL,..", env = unless_empty("QUORATE_ENDPOINT"), hide_env_values = true)]
     endpoint: Option<String>,
 }
@@ -40,21 +40,21 @@ pub(crate) struct Kv {
 enum Verb {
     /// Print a key's value, or a table of all keys with a prefix
     Get(Which),
-    /// Give a key a value, and print the revision
+    /// Set a key's value and print the revision
     Put {
         #[arg(id = "KEY")]
         key: String,
-        /// [default: standard input]
+        /// New value [default: read from standard input]
         #[arg(id = "VALUE", allow_negative_numbers = true)]
         value: Option<String>,
     },
-    /// Delete a key, or all with a prefix, and print how many there were
+    /// Delete a key, or all keys with a prefix, and print how many were deleted
     Del(Which),
-    /// Print each change of a key, or of all with a prefix
+    /// Print each change to a key, or to all keys with a prefix
     Watch {
         #[command(flatten)]
         which: Which,
-        /// Begin with the changes of this revision [default: the next]
+        /// Start at this revision [default: the next revision]
         #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
         since: Option<i64>,
     },
@@ -64,7 +64,7 @@ enum Verb {
 struct Which {
     #[arg(id = "KEY")]
     key: String,
-    /// All keys that begin with KEY
+    /// Select all keys that begin with KEY
     #[arg(long)]
     prefix: bool,
 }
@@ -136,7 +136,7 @@ pub(crate) async fn run(cli: &Cli, given: &Kv) -> Result<(), Failure> {
 }
 
 fn no_key(which: &Which) -> Failure {
-    failure!(NotFound: "there is no key {}: --prefix is for all that begin so", escaped(&which.key))
+    failure!(NotFound: "no such key: {}: use --prefix to select all keys with this prefix", escaped(&which.key))
 }
 
 async fn get(cli: &Cli, etcd: &Etcd, which: &Which) -> Result<(), Failure> {
@@ -157,7 +157,7 @@ async fn get(cli: &Cli, etcd: &Etcd, which: &Which) -> Result<(), Failure> {
 async fn put(cli: &Cli, etcd: &Etcd, key: &str, value: Option<&str>) -> Result<(), Failure> {
     let mut bytes = value.unwrap_or_default().as_bytes().to_vec();
     if value.is_none() && cli.in_shell {
-        bail!(Usage: "a shell has no standard input for a command: give the value behind the key");
+        bail!(Usage: "commands in the shell cannot read standard input: give the value after the key");
     }
     if value.is_none() {
         std::io::stdin()

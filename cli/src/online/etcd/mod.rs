@@ -67,11 +67,11 @@ impl Etcd {
                 }
                 Ok(Err(failure)) if failure.exit != Exit::Unavailable => return Err(failure),
                 Ok(Err(failure)) => failures.push(format!("{}: {}", urls[0], failure.message)),
-                Err(_) => failures.push(format!("{}: no answer", urls[0])),
+                Err(_) => failures.push(format!("{}: no response", urls[0])),
             }
             urls.rotate_left(1);
         }
-        bail!(Unavailable: "{}: is etcd's API there, by etcdPort, and with TLS or without as here?", failures.join("; "))
+        bail!(Unavailable: "{}: check that the etcd API is enabled there (etcdPort) and that the TLS settings match", failures.join("; "))
     }
 
     async fn call<A: Message>(
@@ -82,7 +82,7 @@ impl Etcd {
         match timeout(self.options.timeout, self.client.call(path, request)).await {
             Ok(answer) => answer.map_err(|status| self.failure(&status)),
             Err(_) => {
-                bail!(Unavailable: "{}: no answer within --timeout; a write may have been done", self.urls[0])
+                bail!(Unavailable: "{}: no response within --timeout; a write may have been applied", self.urls[0])
             }
         }
     }
@@ -161,10 +161,10 @@ impl Etcd {
         match (response.canceled, response.compact_revision) {
             (false, _) => Ok(response),
             (true, 0) => {
-                bail!(Other: "{}: the watch is refused: {}", self.urls[0], response.cancel_reason)
+                bail!(Other: "{}: the watch was rejected: {}", self.urls[0], response.cancel_reason)
             }
             (true, oldest) => {
-                bail!(Conflict: "{}: what came before revision {oldest} is compacted: begin anew", self.urls[0])
+                bail!(Conflict: "{}: revisions before {oldest} are compacted: start again from a later revision", self.urls[0])
             }
         }
     }
@@ -206,10 +206,10 @@ async fn connect(url: &str, options: &Options) -> Result<Client, Failure> {
     let (tls, address) = match (url.split_once("://"), &options.tls) {
         (Some(("http", address)), _) => (None, address),
         (Some(("https", _)), None) => {
-            bail!(Usage: "{url} asks for TLS: name the authority's certificate by --ca")
+            bail!(Usage: "{url} requires TLS: pass the CA certificate with --ca")
         }
         (Some(("https", address)), tls) => (tls.as_ref(), address),
-        (Some(_), _) => bail!(Usage: "{url}: http://HOST:PORT or https://HOST:PORT is expected"),
+        (Some(_), _) => bail!(Usage: "{url}: expected http://HOST:PORT or https://HOST:PORT"),
         (None, tls) => (tls.as_ref(), url),
     };
     let (host, port) = host_and_port(address);
@@ -238,7 +238,7 @@ impl From<&Status> for Failure {
         match status.code() {
             Code::PermissionDenied | Code::Unauthenticated => failure!(Denied: "{text}"),
             _ if is_of_login => {
-                failure!(Denied: "{text}: say who asks by --auth etcd:user:password")
+                failure!(Denied: "{text}: authenticate with --auth etcd:user:password")
             }
             Code::InvalidArgument => failure!(Usage: "{text}"),
             Code::NotFound => failure!(NotFound: "{text}"),
@@ -246,11 +246,11 @@ impl From<&Status> for Failure {
             Code::Unavailable => failure!(Unavailable: "{text}"),
             // What a lost connection, or another protocol, comes as.
             Code::Cancelled | Code::Unknown | Code::Internal => {
-                failure!(Unavailable: "{text} (is this the port of etcd's API, with TLS or without as here, and does its \
-                    server serve?)")
+                failure!(Unavailable: "{text} (check that this is the etcd port, that the TLS settings match, and that \
+                    the server is serving)")
             }
             Code::Unimplemented => {
-                failure!(Usage: "{text}: this is no server of Quorate, which --endpoint has to name")
+                failure!(Usage: "{text}: --endpoint must point to a Quorate server")
             }
             _ => failure!(Other: "{text}"),
         }

@@ -8,10 +8,9 @@ use super::line::{Line, Recipe, Seat};
 use super::{escaped, failure};
 use crate::online::verb::*;
 
-pub(crate) const WHO_OBEYS: &str = "\
-What the holder does: quorate and programs on Quorate's recipes stop their work and give it back. Curator's\n\
-InterProcessMutex does if its program has made it revocable. Curator's LeaderLatch and LeaderSelector, kazoo,\n\
-go-zookeeper and ZooKeeper's own recipes do not look.";
+pub(crate) const WHO_OBEYS: &str = "The request is cooperative. The quorate command and programs that use Quorate's \
+    recipes stop their work and release. Curator's InterProcessMutex does so if the application made it revocable. \
+    Curator's LeaderLatch and LeaderSelector, kazoo, go-zookeeper and ZooKeeper's own recipes ignore the request.";
 
 /// Whose holder is asked.
 #[derive(clap::Args)]
@@ -19,23 +18,26 @@ go-zookeeper and ZooKeeper's own recipes do not look.";
 struct Asked {
     #[arg(id = "PATH")]
     path: String,
-    /// How long to wait until it has done so; 0 does not wait
+    /// How long to wait for the holder to comply; 0 returns immediately
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "30s")]
     wait: Duration,
 }
 
-/// Ask a leader to step down
+/// Ask the leader of an election to step down
 #[derive(clap::Args)]
 #[command(after_help = format!(
         "Examples:\n  \
          quorate step-down /leader/billing --reason 'this host is rebooted'\n\n\
-         It stands again behind all other candidates. {WHO_OBEYS}\n\n\
-         Exit code 0 when it leads no more; 6 if nobody led, 10 if it still leads after --wait."
+         The leader rejoins the election behind all other candidates. {WHO_OBEYS}\n\n\
+         Exit codes:\n  \
+         0   the leader stepped down\n  \
+         6   the election has no leader\n  \
+         10  the leader had not stepped down after --wait"
     ))]
 pub(crate) struct StepDown {
     #[command(flatten)]
     asked: Asked,
-    /// What the holder is told, and has in its log
+    /// Reason to send to the leader, which logs it
     #[arg(
         long,
         value_name = "TEXT",
@@ -45,37 +47,44 @@ pub(crate) struct StepDown {
     reason: String,
 }
 
-/// Ask a leader to hand over to another candidate
+/// Ask the leader of an election to hand over to another candidate
 #[derive(clap::Args)]
 #[command(after_help = format!(
         "Examples:\n  \
          quorate transfer /leader/billing --to host-8\n\n\
          {WHO_OBEYS}\n\n\
-         Exit code 0 when the candidate leads; 6 if it does not stand, 10 if it does not lead within --wait."
+         Exit codes:\n  \
+         0   the candidate is the leader\n  \
+         6   no such candidate\n  \
+         10  the candidate was not the leader after --wait"
     ))]
 pub(crate) struct Transfer {
     #[command(flatten)]
     asked: Asked,
-    /// The candidate, as 'quorate who' names it
+    /// Identity of the candidate, as shown by 'quorate who'
     #[arg(long, value_name = "ID")]
     to: String,
 }
 
-/// Ask the holder of a lock to give it back, or take it away
+/// Ask the holder of a lock to release it, or break the lock
 #[derive(clap::Args)]
 #[command(after_help = format!(
         "Examples:\n  \
          quorate revoke /jobs/backup --reason 'the disk is full'\n  \
-         quorate revoke /jobs/backup --force     if the holder does not react\n\n\
+         quorate revoke /jobs/backup --force     if the holder does not respond\n\n\
          {WHO_OBEYS}\n\n\
-         --force is dangerous: the holder's process is not stopped by it. One of quorate's is, as soon as it\n\
-         learns of it; one that is stopped or cut off goes on until its session ends, beside the next holder.\n\n\
-         Exit code 0 when it was given back; 6 if nobody held it, 10 if it is still held after --wait."
+         --force is dangerous because it does not stop the holder's process. A command run by 'quorate lock' is \
+         stopped once quorate learns of the revocation. A paused or partitioned holder keeps running alongside the \
+         next holder until its session ends.\n\n\
+         Exit codes:\n  \
+         0   the lock was released\n  \
+         6   the lock was not held\n  \
+         10  the lock was still held after --wait"
     ))]
 pub(crate) struct Revoke {
     #[command(flatten)]
     asked: Asked,
-    /// What the holder is told, and has in its log
+    /// Reason to send to the holder, which logs it
     #[arg(
         long,
         value_name = "TEXT",
@@ -83,10 +92,10 @@ pub(crate) struct Revoke {
         hide_default_value = true
     )]
     reason: String,
-    /// Which holder, where there may be several
+    /// Identity of the holder, if there are several
     #[arg(long, value_name = "NAME")]
     id: Option<String>,
-    /// Delete the holder's znode: others have the lock at once, whatever the holder does
+    /// Delete the holder's znode, which frees the lock immediately without the holder's cooperation
     #[arg(long)]
     force: bool,
 }
@@ -110,7 +119,7 @@ pub(crate) async fn revoke(cli: &Cli, given: &Revoke) -> Result<(), Failure> {
     if given.force {
         let (who, path) = (escaped(&holder.identity), escaped(&asked.path));
         cli.confirm(&format!(
-            "Take {path} away from {who}? Its process may go on working, beside the next holder."
+            "Forcibly revoke {path} from {who}? Its process may keep running alongside the next holder."
         ))?;
         holder.take_away(client).await?;
         cli.output
@@ -119,7 +128,7 @@ pub(crate) async fn revoke(cli: &Cli, given: &Revoke) -> Result<(), Failure> {
     }
     line.ask(client, holder, &given.reason).await?;
     asked
-        .wait_for_end(cli, client, holder, "has given it back")
+        .wait_for_end(cli, client, holder, "has released it")
         .await
 }
 
@@ -130,10 +139,11 @@ pub(crate) async fn transfer(cli: &Cli, given: &Transfer) -> Result<(), Failure>
     let line = Line::read(client, &asked.path).await?;
     let leader = asked.holder(&line, None)?;
     let Recipe::Election(election) = &line.recipe else {
-        bail!(Conflict: "{} is no election: only leadership can be handed over", escaped(&asked.path));
+        bail!(Conflict: "{} is not an election: only leadership can be transferred", escaped(&asked.path));
     };
     if leader.identity == *to {
-        cli.output.done(to, &format!("{to} leads already"))?;
+        cli.output
+            .done(to, &format!("{to} is already the leader"))?;
         return Ok(());
     }
     if !line.waiting.iter().any(|seat| seat.identity == *to) {
@@ -143,10 +153,10 @@ pub(crate) async fn transfer(cli: &Cli, given: &Transfer) -> Result<(), Failure>
             .map(|seat| seat.identity.as_str())
             .collect();
         let others = match names.is_empty() {
-            true => "nobody else stands".to_owned(),
-            false => format!("these stand: {}", names.join(", ")),
+            true => "there are no other candidates".to_owned(),
+            false => format!("the candidates are {}", names.join(", ")),
         };
-        let message = format!("{to} does not stand for {}: {others}", asked.path);
+        let message = format!("{to} is not a candidate in {}: {others}", asked.path);
         return Err(Failure::new(Exit::NotFound, escaped(&message)));
     }
     election.request_transfer(to).await.map_err(failure)?;
@@ -158,7 +168,9 @@ pub(crate) async fn transfer(cli: &Cli, given: &Transfer) -> Result<(), Failure>
                 return Ok(());
             }
         }
-        Err(failure!(Unavailable: "the session is over: 'quorate who' shows who leads"))
+        Err(
+            failure!(Unavailable: "the session has ended: run 'quorate who' to see the current leader"),
+        )
     };
     match timeout(asked.wait, leads).await {
         Ok(led) => led?,
@@ -178,10 +190,10 @@ impl Asked {
             ([holder], _) | ([holder, ..], Some(_)) => Ok(holder),
             ([_, ..], None) => {
                 let names: Vec<&str> = found.iter().map(|seat| seat.identity.as_str()).collect();
-                bail!(Usage: "{path} has several holders: name one by --id: {}", escaped(&names.join(", ")))
+                bail!(Usage: "{path} has several holders: choose one with --id: {}", escaped(&names.join(", ")))
             }
             ([], Some(id)) => bail!(NotFound: "{} does not hold {path}", escaped(id)),
-            ([], None) => bail!(NotFound: "nobody holds {path}"),
+            ([], None) => bail!(NotFound: "{path} is not held"),
         }
     }
 
@@ -218,7 +230,7 @@ impl Asked {
     }
 
     fn late(&self, holder: &Seat) -> Failure {
-        failure!(Late: "{} was asked, and still holds {} after {:?}: its library may not look, see --help",
+        failure!(Late: "{} was asked but still holds {} after {:?}: its library may ignore such requests; see --help",
             escaped(&holder.identity), escaped(&self.path), self.wait)
     }
 }

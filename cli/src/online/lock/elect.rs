@@ -12,31 +12,34 @@ use super::turn::{Ended, Turns, Waited, note_release};
 use super::{escaped, failure};
 use crate::online::verb::*;
 
-/// Stand for election, and run a command while this one leads; or show who leads
+/// Campaign in a leader election, and run a command while leader
 #[derive(clap::Args)]
 #[command(after_help = format!(
         "Examples:\n  \
          quorate elect /leader/billing --id $(hostname) --value 10.0.0.7:8080 -- billing --leader\n  \
          quorate elect /leader/billing --observe -o json\n\n\
-         After a term that was lost or given away it stands again, behind all others, unless it was sent SIGINT\n\
-         or SIGTERM. It ends when the command ends by itself, with the command's exit code, whatever that is:\n\
-         another candidate leads, and a supervisor that restarts this one (systemd's Restart=always, a container's\n\
-         restart policy) has it stand again.\n\n\
-         {PROMISES}\n\n{EXIT_CODES}"
+         Without COMMAND, quorate still campaigns: once elected, it prints the fencing token and remains the leader \
+         until Ctrl-C. To see the leader without campaigning, use --observe or 'quorate who PATH'.\n\n\
+         After losing or giving up leadership, quorate rejoins the election behind all other candidates, unless it \
+         received SIGINT or SIGTERM. When the command exits on its own, quorate resigns and exits with the command's \
+         exit code. To campaign again after that, run quorate under a supervisor, such as systemd with Restart=always \
+         or a container restart policy.\n\n\
+         {PROMISES}\n\n\
+         {EXIT_CODES}"
     ))]
 pub(crate) struct Elect {
-    /// The election; it need not exist
+    /// Path of the election; created if it does not exist
     #[arg(id = "PATH")]
     path: String,
     #[command(flatten)]
     options: Options,
-    /// What observers are told of this leader, such as its address
+    /// Value to publish to observers while leader, such as an address
     #[arg(long, value_name = "TEXT")]
     value: Option<String>,
-    /// Stand for nothing: print who leads, then every change
+    /// Do not campaign: print the current leader, then every change
     #[arg(long, conflicts_with_all = ["COMMAND", "value"])]
     observe: bool,
-    /// Whose candidates take part: Curator's LeaderLatch or LeaderSelector, or kazoo's Election
+    /// Znode naming scheme, to share the election with Curator's LeaderLatch or LeaderSelector, or kazoo's Election
     #[arg(long, value_name = "LIBRARY", value_parser = ["latch", "selector", "kazoo"], default_value = "latch")]
     naming: String,
 }
@@ -77,7 +80,7 @@ pub(crate) async fn run(cli: &Cli, given: &Elect) -> Result<Exit, Failure> {
                     }
                     None => {
                         turns.go_on();
-                        say(&format!("{why}; it stands again"));
+                        say(&format!("{why}; rejoining the election"));
                     }
                 },
                 Err(failure) => break Err(failure),
@@ -133,8 +136,8 @@ async fn observe(cli: &Cli, election: &Election) -> Result<Exit, Failure> {
         };
         let text = match &leader {
             Some(leader) => text(leader),
-            None if event == "vacant" => "nobody leads".to_owned(),
-            None => "no server can be reached: who leads is not known".to_owned(),
+            None if event == "vacant" => "no leader".to_owned(),
+            None => "no server is reachable: the leader is unknown".to_owned(),
         };
         let change = Change {
             event,

@@ -9,25 +9,26 @@ use super::options::{EXIT_CODES, Options, PROMISES};
 use super::turn::{Turns, Waited, note_release};
 use crate::online::verb::*;
 
-/// Run a command while a lock is held: never two at once, on any machine
+/// Run a command while holding a distributed lock
 #[derive(clap::Args)]
 #[command(after_help = format!(
         "Examples:\n  \
          quorate lock /jobs/backup -- backup.sh --full\n  \
-         quorate lock /jobs/backup --wait 0 -- backup.sh    at once or not at all, as for cron\n  \
+         quorate lock /jobs/backup --wait 0 -- backup.sh    fail if the lock is held, as for cron\n  \
          quorate lock /limits/downloads --limit 3 -- wget https://example.org/file\n\n\
-         {PROMISES}\n\n{EXIT_CODES}"
+         {PROMISES}\n\n\
+         {EXIT_CODES}"
     ))]
 pub(crate) struct Hold {
-    /// The lock; it need not exist
+    /// Path of the lock; created if it does not exist
     #[arg(id = "PATH")]
     path: String,
     #[command(flatten)]
     options: Options,
-    /// Let so many hold it at a time: all have to name the same number
+    /// Allow N concurrent holders; every holder must pass the same N
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with_all = ["naming", "lock_delay"])]
     limit: Option<u32>,
-    /// Whose locks to exclude: Curator's and go-zookeeper's, kazoo's, or ZooKeeper's own WriteLock
+    /// Znode naming scheme, to share the lock with Curator and go-zookeeper, kazoo, or ZooKeeper's Java WriteLock
     #[arg(long, value_name = "LIBRARY", value_parser = ["curator", "kazoo", "java"], default_value = "curator")]
     naming: String,
 }

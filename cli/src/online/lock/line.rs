@@ -66,7 +66,7 @@ impl Line {
         let (data, record) = loop {
             let (data, _) = match client.get(&path).await {
                 Err(error) if error.is(Reason::NoNode) => {
-                    bail!(NotFound: "nobody holds {}: there is no such znode", escaped(&path));
+                    bail!(NotFound: "{} is not held: no such znode", escaped(&path));
                 }
                 read => read?,
             };
@@ -116,7 +116,7 @@ impl Line {
         reason: &str,
     ) -> Result<(), Failure> {
         if let Recipe::Other = self.recipe {
-            bail!(Conflict: "its holder uses a library that cannot be asked: --force takes it away");
+            bail!(Conflict: "the holder's library does not support revocation requests: use --force to break the lock");
         }
         let asked = revoke_holder(client, &holder.znode, reason).await;
         asked.map(drop).map_err(failure)
@@ -141,7 +141,7 @@ fn no_lock(path: &str, bytes: usize, names: &[String]) -> Failure {
         count if count > NAMES_SHOWN => format!("{count} children: {}, ..", shown.join(", ")),
         _ => format!("children: {}", shown.join(", ")),
     };
-    let message = format!("{path} is no lock: it has {bytes} bytes of data and {children}");
+    let message = format!("{path} is not a lock: it has {bytes} bytes of data and {children}");
     Failure::new(Exit::NotFound, escaped(&message))
 }
 

@@ -11,53 +11,52 @@ use quorate_client::OnExpiry;
 use crate::online::verb::*;
 
 /// Exit codes, and what holds for both.
-pub(super) const EXIT_CODES: &str = "\
-Exit codes:
-  that of the command, or 128 + N if signal N has ended it
-  123  it was lost or asked for, and the command was stopped for that
-  124  not obtained within --wait
-  125  quorate itself failed before the command ran
-  126  the command cannot be executed
-  127  there is no such command";
+pub(super) const EXIT_CODES: &str = "Exit codes:\n  \
+    the command's exit code, or 128 + N if signal N killed it\n  \
+    123  the lock or leadership was lost or revoked, so the command was stopped\n  \
+    124  not acquired within --wait\n  \
+    125  quorate failed before the command ran\n  \
+    126  the command is not executable\n  \
+    127  the command was not found";
 
-pub(super) const PROMISES: &str = "\
-The command has in its environment
-  QUORATE_LOCK_TOKEN  a number that grows with every holder: a store that refuses lower
-                      ones is safe from what a former holder has sent and arrives late
-  QUORATE_LOCK_PATH   PATH
-  QUORATE_LEASE_MS    how long the session lives without a word from this machine
-
-If servers cannot be reached for two thirds of the session's timeout, it gets SIGTERM; --grace later, and in any
-case before another can hold the lock, SIGKILL, together with all that it has started. So it is if quorate is
-stopped or killed. SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 are passed on to it; Ctrl-Z does not stop
-it. The lock is given back when nothing of it is left: what it leaves running gets SIGTERM after --grace.
-
-What quorate cannot end: containers, services and jobs on other machines that the command starts; a command that
-becomes another user (run quorate by sudo, not the command); anything while the whole machine is frozen. If quorate
-and its process 'lock-guard' are killed at once, the command dies with them, but what it has started may not; if both
-are stopped, it goes on until they do. A store that looks at the token is safe from these, too. On macOS, the command
-does not die with the two, and what leaves its process group is not found.";
+pub(super) const PROMISES: &str = "Environment of the command:\n  \
+    QUORATE_LOCK_TOKEN  fencing token, which increases with every holder; a store that\n                      \
+    rejects lower tokens is safe from a former holder's late writes\n  \
+    QUORATE_LOCK_PATH   PATH\n  \
+    QUORATE_LEASE_MS    session timeout in milliseconds\n\n\
+    If no server is reachable for two thirds of the session timeout, the command receives SIGTERM. After --grace, and \
+    always before another client can acquire the lock, the command and all its descendants receive SIGKILL. The same \
+    happens if quorate itself is paused or killed. SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 are \
+    forwarded to the command; Ctrl-Z does not suspend it. The lock is released once all of the command's processes \
+    have exited; any that it leaves running receive SIGTERM after --grace.\n\n\
+    quorate cannot stop containers, services or remote jobs that the command starts, a command that switches user \
+    (run quorate under sudo, not the command), or anything while the whole machine is frozen. If quorate and its \
+    lock-guard process are killed together, the command dies but its descendants may survive; if both are paused, the \
+    command keeps running until they resume. A store that checks the fencing token is safe in these cases too. On \
+    macOS, the command survives if both processes are killed, and descendants that leave its process group are not \
+    tracked.";
 
 /// What both are told.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub(crate) struct Options {
-    /// What to run, and its arguments; without it, the token is printed and it is held until Ctrl-C
+    /// Command to run, with its arguments. If omitted, acquire the lock or leadership, print the fencing token and
+    /// hold until Ctrl-C
     #[arg(id = "COMMAND", trailing_var_arg = true)]
     pub(super) command: Vec<OsString>,
-    /// The name that others see [default: host name and process id]
+    /// Identity shown to other clients [default: host name and process ID]
     #[arg(long, value_name = "NAME")]
     id: Option<String>,
-    /// Give up after so long, such as 30s; 0 tries once [default: wait for ever]
+    /// Give up after TIME, such as 30s; 0 tries once [default: wait indefinitely]
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time)]
     pub(super) wait: Option<Duration>,
-    /// From SIGTERM to SIGKILL at most; the end of the session may cut it short
+    /// Maximum time between SIGTERM and SIGKILL; shortened if the session would expire first
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "5s")]
     pub(super) grace: Duration,
-    /// If the last holder was lost, wait so long: what it has sent may still arrive
+    /// Wait this long if the previous holder did not release cleanly, so that its in-flight requests can finish
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "0s")]
     pub(super) lock_delay: Duration,
-    /// How soon others can have it if this machine dies; servers may grant another
+    /// Session timeout, which bounds failover if this machine dies; the servers may negotiate another value
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "10s")]
     session_timeout: Duration,
 }
@@ -74,10 +73,10 @@ impl Options {
         match self.command.first() {
             None if is_last => refused(
                 125,
-                "there is no command behind --: leave -- out to hold it without one".to_owned(),
+                "no command after --: add one, or omit -- to hold without a command".to_owned(),
             ),
             Some(program) if !exists(program) => {
-                refused(127, format!("there is no command {}", program.display()))
+                refused(127, format!("command not found: {}", program.display()))
             }
             _ => Ok(()),
         }

@@ -149,7 +149,7 @@ impl Turns {
                     Err(Error::Client(error))
                         if error.is_retryable() && left != Some(Duration::ZERO) =>
                     {
-                        tracing::info!(%error, "it is asked for again");
+                        tracing::info!(%error, "retrying the acquisition");
                         sleep(PAUSE).await;
                     }
                     answered => break answered,
@@ -182,7 +182,7 @@ impl Turns {
                 let limit = humantime::format_duration(limit.unwrap_or_default());
                 let holder = named(&holder);
                 late(&format!(
-                    "{path} was not obtained within {limit}: {holder} holds it"
+                    "could not acquire {path} within {limit}: {holder} holds it"
                 ))
             }
             error => self.options.before_it_ran(failure(error)),
@@ -244,10 +244,10 @@ pub(super) fn note_release(
         _ if matches!(ended, Ok(Ended::Stopped(_))) => return,
         Some(Err(Error::Lost { reason, .. })) => why(&reason),
         Some(Err(error)) => error.to_string(),
-        None => "no server answers".to_owned(),
+        None => "no server is reachable".to_owned(),
     };
     say(&format!(
-        "{path} was not given back in order: {why}: others have it when the session has ended, at the latest"
+        "{path} was not released cleanly: {why}: it becomes available when the session ends, at the latest"
     ));
 }
 

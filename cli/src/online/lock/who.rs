@@ -9,23 +9,26 @@ use crate::online::contexts::unless_empty;
 use crate::online::etcd;
 use crate::online::verb::*;
 
-/// Show who holds a lock, a permit or leadership, and who waits for it
+/// Show the holders and waiters of a lock, semaphore or election
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate who /jobs/backup\n  \
-    quorate who etcd:/jobs/backup    that of etcdctl lock, elect, or Go's concurrency\n  \
+    quorate who etcd:/jobs/backup    a lock or election of etcdctl or Go's concurrency package\n  \
     quorate who /jobs/backup -o json | jq -r '.[] | select(.state == \"holds\") | .identity'\n\n\
-    The token grows with every holder; holders of other libraries have none. LEASE is how long the\n\
-    holder's session lives without a word from it. Names are those that the clients have given\n\
-    themselves: Curator's are addresses. ADDRESS is there if servers answer the word cons\n\
-    (4lw.commands.whitelist). Of etcd's, IDENTITY is the key's value, TOKEN its create revision, and\n\
-    SESSION its lease.\n\n\
-    Exit code 0 if it is a lock, also if nobody holds it; 6 if there is none.")]
+    Columns:\n  \
+    IDENTITY  the name that the client chose; Curator uses its address\n  \
+    TOKEN     fencing token, which increases with every holder; other libraries have none\n  \
+    LEASE     the holder's session timeout\n  \
+    ADDRESS   the client's address; requires cons in 4lw.commands.whitelist\n\n\
+    For etcd:NAME, IDENTITY is the key's value, TOKEN its create revision, and SESSION its lease.\n\n\
+    Exit codes:\n  \
+    0  PATH is a lock, semaphore or election, whether held or not\n  \
+    6  PATH does not exist or is none of these")]
 pub(crate) struct Who {
-    /// A lock, semaphore or election, of quorate, Curator, kazoo, go-zookeeper or ZooKeeper's recipes; or etcd:NAME
+    /// Lock, semaphore or election of Quorate, Curator, kazoo, go-zookeeper or ZooKeeper's recipes; or etcd:NAME
     #[arg(id = "PATH")]
     path: String,
-    /// For etcd:NAME: where etcd's API is, of Quorate or of etcd [default: the hosts of --server, at port 2379]
+    /// For etcd:NAME, the etcd API endpoints of Quorate or etcd [default: the hosts of --server, port 2379]
     #[arg(long, value_name = "URL,..", env = unless_empty("QUORATE_ENDPOINT"), hide_env_values = true)]
     endpoint: Option<String>,
 }
@@ -36,7 +39,7 @@ pub(crate) async fn run(cli: &Cli, given: &Who) -> Result<(), Failure> {
         None => of_znodes(cli, &given.path).await?,
     };
     if shown.is_empty() {
-        say(&format!("nobody holds {}", escaped(&given.path)));
+        say(&format!("{} is not held", escaped(&given.path)));
     }
     cli.output.rows(&shown)
 }

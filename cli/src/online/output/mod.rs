@@ -29,10 +29,10 @@ use crate::{Exit, Failure, OrFail as _};
 #[command(next_help_heading = "Output")]
 #[group(skip)]
 pub(super) struct Wanted {
-    /// table is for people, raw has no headings and leaves bytes as they are
+    /// Output format; raw omits headings and leaves bytes unescaped [default: table]
     #[arg(long, short, value_name = "FORMAT", env = unless_empty("QUORATE_OUTPUT"), hide_env_values = true)]
     pub(super) output: Option<Format>,
-    /// Do not ask before what cannot be undone
+    /// Do not prompt before irreversible operations
     #[arg(long, short)]
     pub(super) yes: bool,
 }
@@ -41,7 +41,7 @@ pub(super) struct Wanted {
 #[command(next_help_heading = "Output")]
 #[group(skip)]
 pub(super) struct Colored {
-    /// auto: on a terminal, unless NO_COLOR is set
+    /// When to use colour; auto uses it on a terminal unless NO_COLOR is set
     #[arg(long, value_name = "WHEN", value_parser = ["auto", "always", "never"], default_value = "auto")]
     pub(super) color: String,
 }

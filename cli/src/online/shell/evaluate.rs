@@ -123,7 +123,7 @@ impl Session {
                     self.history.pop();
                     let earlier = number.checked_sub(1).and_then(|at| self.history.get(at));
                     line = earlier.cloned().ok_or_else(|| {
-                        usage(format!("there is no command {number}: see 'history'"))
+                        usage(format!("no command {number} in the history: see 'history'"))
                     })?;
                     continue;
                 }
@@ -142,9 +142,9 @@ impl Session {
     }
 
     fn session(&self) -> Result<&Cli, Failure> {
-        self.cli
-            .as_ref()
-            .ok_or_else(|| failure!(Unavailable: "the session is closed: 'connect' begins another"))
+        self.cli.as_ref().ok_or_else(
+            || failure!(Unavailable: "the session is closed: run 'connect' to open a new one"),
+        )
     }
 
     async fn command(&self, words: &[String]) -> Result<Exit, Failure> {
@@ -254,7 +254,7 @@ impl Session {
         for id in &change.leaving {
             let id = id
                 .parse()
-                .map_err(|_| failure!(Usage: "reconfig -remove: {id} is no server id"))?;
+                .map_err(|_| failure!(Usage: "reconfig -remove: {id} is not a valid server ID"))?;
             request = request.leave(id);
         }
         if !change.members.is_empty() {
@@ -277,7 +277,7 @@ impl Session {
                     _ => name.to_owned(),
                 };
                 let Some(command) = all.find_subcommand_mut(&known) else {
-                    bail!(NotFound: "{name} has no help of its own: see 'help'");
+                    bail!(NotFound: "no help for {name}: see 'help'");
                 };
                 let text = command.render_help();
                 print::out(|out| write!(out, "{text}"))
@@ -292,9 +292,12 @@ impl Session {
                 }
                 writeln!(
                     out,
-                    "\nOf this session: addWatch, addauth, close, connect, getAllChildrenNumber, getEphemerals, history,\n\
-                     printwatches, quit, reconfig, redo, removewatches, version, whoami. zkCli's names and options work,\n\
-                     too: create -e -s /a data, ls -R /, get -w /a. 'help COMMAND' says more."
+                    "\n\
+                     Session commands: addWatch, addauth, close, connect, getAllChildrenNumber, getEphemerals, \
+                     history,\n\
+                     printwatches, quit, reconfig, redo, removewatches, version, whoami. zkCli's commands and options \
+                     also\n\
+                     work: create -e -s /a data, ls -R /, get -w /a. Run 'help COMMAND' for details."
                 )
             }),
         }

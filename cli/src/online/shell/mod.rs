@@ -23,18 +23,19 @@ use crate::{Exit, Failure, OrFail as _};
 /// Tells people something between two lines.
 type Printer = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// Many commands on one session, also zkCli's as you know them
+/// Start an interactive shell that also accepts zkCli commands
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate shell\n  \
     quorate shell -s zk1:2181 < commands.txt\n  \
     quorate shell -c 'create -e /me' -c 'ls /'\n\n\
-    Ephemeral znodes and watches last until the shell ends. 'help' lists the commands.")]
+    All commands share one session, so ephemeral znodes and watches last until the shell exits. Type 'help' to list \
+    the commands.")]
 pub(crate) struct Shell {
-    /// Run this line and end; may be given again
+    /// Run this line and exit; repeat to run several
     #[arg(long, short, value_name = "LINE")]
     command: Vec<String>,
-    /// In a script, go on after a command that fails; the exit code is the first failure's
+    /// In a script, continue after a failed command and exit with the first failure's code
     #[arg(long)]
     keep_going: bool,
 }

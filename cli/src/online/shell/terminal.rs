@@ -125,8 +125,7 @@ impl Reader {
                 }
             }
         };
-        let failed =
-            |error: &dyn std::fmt::Display| failure!(Other: "no lines can be read here: {error}");
+        let failed = |error: &dyn std::fmt::Display| failure!(Other: "cannot read from the terminal: {error}");
         let spawned = thread::Builder::new().name("lines".to_owned()).spawn(read);
         spawned.map_err(|error| failed(&error))?;
         let printer = opened.recv().map_err(|error| failed(&error))?;

@@ -75,7 +75,7 @@ impl Watches {
                     Item::Event(event) => tell(&event),
                     _ => {
                         printer(
-                            "the connection was lost for a while: look again at what you watch",
+                            "the connection was interrupted and events may have been missed: re-read the watched znodes",
                         );
                     }
                 }

@@ -43,7 +43,7 @@ fn quoted(text: &str) -> Result<(String, &str), String> {
     }
     match open {
         None => Ok((word, "")),
-        Some(quote) => Err(format!("there is no second {quote}")),
+        Some(quote) => Err(format!("missing closing {quote}")),
     }
 }
 
@@ -69,6 +69,6 @@ mod tests {
             let expected = expected.into_iter().map(str::to_owned).collect();
             assert_eq!(words(line), Ok(expected), "{line}");
         }
-        assert_eq!(words("set /a \"b"), Err("there is no second \"".to_owned()));
+        assert_eq!(words("set /a \"b"), Err("missing closing \"".to_owned()));
     }
 }

@@ -54,7 +54,7 @@ pub(super) fn understand(words: Vec<String>) -> Result<Line, String> {
         },
         "history" => Builtin::History,
         "redo" => Builtin::Redo {
-            number: given.number("the number that 'history' shows")?,
+            number: given.number("a number from 'history'")?,
         },
         "version" => Builtin::Version,
         "close" => Builtin::Close,
@@ -70,7 +70,7 @@ pub(super) fn understand(words: Vec<String>) -> Result<Line, String> {
             None => None,
             Some("on") => Some(true),
             Some("off") => Some(false),
-            Some(_) => return Err("printwatches is on or off".to_owned()),
+            Some(_) => return Err("printwatches: expected on or off".to_owned()),
         }),
         "addWatch" | "addwatch" => {
             let mode = given.option("-m");
@@ -129,7 +129,7 @@ impl Given {
     fn nothing_left(&self) -> Result<(), String> {
         match self.words.first() {
             None => Ok(()),
-            Some(word) => Err(format!("{}: {word} was not expected", self.name)),
+            Some(word) => Err(format!("{}: unexpected argument {word}", self.name)),
         }
     }
 

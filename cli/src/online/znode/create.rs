@@ -9,28 +9,29 @@ use super::data::{self, Data};
 use super::hold::hold;
 use crate::online::verb::*;
 
-/// Create a znode, and print its path
+/// Create a znode and print its path
 #[derive(clap::Args)]
-#[command(mut_arg("DATA", |data| data.help("Its data; - is standard input. Without any it is empty")), after_help = "Ends with 7 if the znode exists.\n\n\
+#[command(mut_arg("DATA", |data| data.help("Data to store, or - for standard input [default: empty]")), after_help = "Exits with code 7 if the \
+    znode already exists.\n\n\
     Examples:\n  \
     quorate create /app/config '{}' --parents --if-missing\n  \
     job=$(quorate create /jobs/job- --sequential --file job.json)\n  \
     quorate create /members/$HOSTNAME --ephemeral")]
 pub(crate) struct Create {
-    /// The new znode
+    /// Path of the new znode
     #[arg(id = "PATH")]
     path: String,
     #[command(flatten)]
     data: Data,
-    /// Create what is missing above it, too, open to everybody
+    /// Create missing parents, with an open ACL
     #[arg(long, short)]
     parents: bool,
-    /// That it exists already is success. Its data stay as they are
+    /// Succeed if the znode already exists, leaving its data unchanged
     #[arg(long, conflicts_with_all = ["sequential", "ephemeral"])]
     if_missing: bool,
     #[command(flatten)]
     kind: Kind,
-    /// It is there as long as this command runs: until Ctrl-C, or the end of a pipe to it
+    /// Create an ephemeral znode and keep it until Ctrl-C, or until a pipe on standard input closes
     #[arg(long, short, conflicts_with_all = ["container", "ttl"])]
     ephemeral: bool,
 }
@@ -39,16 +40,16 @@ pub(crate) struct Create {
 #[derive(clap::Args)]
 #[group(skip)]
 pub(super) struct Kind {
-    /// The server appends a number of ten digits, larger than all before it
+    /// Append a monotonically increasing ten-digit number to the name
     #[arg(long)]
     pub(super) sequential: bool,
-    /// The server deletes it some time after its last child has gone
+    /// Create a container, which the server deletes some time after its last child is deleted
     #[arg(long, conflicts_with_all = ["sequential", "ttl"])]
     pub(super) container: bool,
-    /// The server deletes it when it was not set for so long, such as 5m, and has no children
+    /// Delete the znode once it has no children and has not been modified for TIME, such as 5m
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time)]
     pub(super) ttl: Option<Duration>,
-    /// Who may do what: world:anyone:r, auth::cdrwa [default: everybody everything]
+    /// ACL entries, such as world:anyone:r or auth::cdrwa [default: world:anyone:cdrwa]
     #[arg(long, value_name = "ENTRY,..")]
     pub(super) acl: Vec<String>,
 }
@@ -108,8 +109,8 @@ pub(crate) async fn run(cli: &Cli, given: &Create) -> Result<Exit, Failure> {
             print(cli, path, false, (&stat).into())?;
         }
         Err(error) if error.is(Reason::Unimplemented) && kind.ttl.is_some() => {
-            bail!(Other: "create {path}: the servers allow no times to live: ZooKeeper has to be told \
-                extendedTypesEnabled=true");
+            bail!(Other: "create {path}: TTL znodes are disabled on the servers: set extendedTypesEnabled=true on \
+                ZooKeeper");
         }
         Err(error) => return Err(explained(client, error).await),
     }

@@ -20,7 +20,7 @@ const BYTES_MAX: u64 = 64 << 20;
 pub(super) struct Data {
     #[arg(id = "DATA", allow_negative_numbers = true)]
     pub(super) data: Option<OsString>,
-    /// Take the data from this file
+    /// Read the data from this file
     #[arg(long, value_name = "FILE", conflicts_with = "DATA")]
     pub(super) file: Option<PathBuf>,
 }
@@ -76,7 +76,7 @@ pub(super) fn is_held_by_pipe(given: &Data) -> bool {
 
 pub(super) fn standard_input(cli: &Cli) -> Result<Vec<u8>, Failure> {
     if cli.in_shell {
-        bail!(Usage: "a shell has no standard input for a command: use --file");
+        bail!(Usage: "commands in the shell cannot read standard input: use --file");
     }
     let data = read(io::stdin().lock());
     data.map_err(|error| failure!(Usage: "standard input: {error}"))

@@ -9,20 +9,20 @@ use crate::online::verb::*;
 /// Print a znode's data
 #[derive(clap::Args)]
 #[command(
-    after_help = "Into a file or a pipe go the very bytes; a terminal is shown text.\n\n\
-    Examples:\n  \
-    quorate get /app/config > config.xml\n  \
-    quorate get /app/limit --default 100\n  \
-    quorate get /app/config -o json | jq .version"
+    after_help = "Output to a file or pipe is the exact bytes. On a terminal, control characters are escaped.\n\n\
+        Examples:\n  \
+        quorate get /app/config > config.xml\n  \
+        quorate get /app/limit --default 100\n  \
+        quorate get /app/config -o json | jq .version"
 )]
 pub(crate) struct Get {
-    /// Znodes, whose data follow one another. If one is missing, nothing is printed
+    /// Znodes to print, in order. If any is missing, nothing is printed
     #[arg(id = "PATH", required = true)]
     paths: Vec<String>,
-    /// Also print version, times and the like on standard error (json and yaml always have them)
+    /// Also print the stat to standard error (json and yaml output always include it)
     #[arg(long)]
     stat: bool,
-    /// Print this if there is no such znode. Other trouble is still an error
+    /// Print TEXT if the znode does not exist; other errors still fail
     #[arg(long, value_name = "TEXT")]
     default: Option<String>,
 }

@@ -29,7 +29,7 @@ pub(super) async fn hold(
             true => "Ctrl-C or the end of the pipe",
             false => "Ctrl-C",
         };
-        say!(err: "quorate: {path} is there until {until}");
+        say!(err: "quorate: keeping {path} until {until}");
         tokio::select! {
             gone = until_gone(client, &created) => Err(gone),
             () = end_of_pipe(), if by_pipe => Ok(Exit::Graceful),
@@ -64,14 +64,14 @@ async fn until_gone(client: &Client, created: &Created) -> Failure {
                 let _ = watcher.changed().await;
             }
             Ok(_) => {
-                return failure!(NotFound: "{path} is gone: somebody has deleted it");
+                return failure!(NotFound: "{path} was deleted by another client");
             }
             Err(error) if error.is(Reason::NoAuth) => {
                 // Our own ACL does not let us look.
                 std::future::pending::<()>().await;
             }
             Err(error) if error.needs_new_session() => {
-                return failure!(Unavailable: "{path} is gone: its session has expired");
+                return failure!(Unavailable: "{path} was deleted because its session expired");
             }
             Err(_) => tokio::time::sleep(std::time::Duration::from_millis(200)).await,
         }

@@ -5,23 +5,23 @@ use crate::online::verb::*;
 
 const PRINTED_TOGETHER: usize = 1_000;
 
-/// List the children of a znode by name
+/// List a znode's children
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate ls /services\n  \
     quorate ls --long /services\n  \
     quorate ls --full-path /jobs | xargs quorate get")]
 pub(crate) struct Ls {
-    /// The parent
+    /// Parent znode
     #[arg(id = "PATH", default_value = "/")]
     parent: String,
-    /// Also kind, version, bytes, children, time of the last change, and session of each
+    /// Also show each child's type, version, size, child count, modification time and owning session
     #[arg(long, short)]
     long: bool,
-    /// All below it, with their paths
+    /// List all descendants, with full paths
     #[arg(long, short = 'R')]
     recursive: bool,
-    /// Paths instead of names
+    /// Print full paths instead of names
     #[arg(long, short = 'p')]
     full_path: bool,
 }

@@ -10,23 +10,24 @@ const SYSTEM: [&str; 3] = ["/zookeeper", "/zookeeper/quota", "/zookeeper/config"
 #[derive(clap::Args)]
 #[command(
     alias = "delete",
-    after_help = "A script says --yes, as nobody is there to answer. / and /zookeeper are never deleted.\n\n\
-    Examples:\n  \
-    quorate rm /app/old\n  \
-    quorate rm --recursive --yes --if-exists /tmp/run-17\n  \
-    quorate ls /jobs --full-path | xargs quorate rm"
+    after_help = "In scripts, pass --yes to skip the confirmation of --recursive. / and /zookeeper are never \
+        deleted.\n\n\
+        Examples:\n  \
+        quorate rm /app/old\n  \
+        quorate rm --recursive --yes --if-exists /tmp/run-17\n  \
+        quorate ls /jobs --full-path | xargs quorate rm"
 )]
 pub(crate) struct Rm {
-    /// The znodes
+    /// Znodes to delete
     #[arg(id = "PATH", required = true)]
     paths: Vec<String>,
-    /// Also all below them. Counts them first, and asks
+    /// Also delete all descendants, after counting them and prompting for confirmation
     #[arg(long, short, conflicts_with = "if_version")]
     recursive: bool,
-    /// Only if it has this version
+    /// Delete only if the znode's version is N
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     if_version: Option<i32>,
-    /// That there is none is success
+    /// Succeed if the znode does not exist
     #[arg(long, short = 'f')]
     if_exists: bool,
 }
@@ -36,7 +37,7 @@ pub(crate) async fn run(cli: &Cli, given: &Rm) -> Result<(), Failure> {
         paths, if_exists, ..
     } = given;
     if given.if_version.is_some() && paths.len() > 1 {
-        bail!(Usage: "--if-version is for one znode: 'quorate txn' deletes several or none");
+        bail!(Usage: "--if-version applies to a single znode: use 'quorate txn' to delete several atomically");
     }
     let client = cli.client().await?;
     for path in paths {
@@ -88,11 +89,11 @@ fn conclude(mut failures: Vec<Failure>) -> Result<(), Failure> {
 pub(crate) fn refuse_system(client: &Client, path: &str) -> Result<(), Failure> {
     let absolute = client.chroot().absolute(path);
     let why = match path {
-        "/" => "all else is below it",
-        _ if SYSTEM.contains(&&*absolute) => "the servers need it",
+        "/" => "it is the root",
+        _ if SYSTEM.contains(&&*absolute) => "it is a system znode",
         _ => return Ok(()),
     };
-    Err(failure!(Usage: "{path} is not deleted, whatever is asked: {why}"))
+    Err(failure!(Usage: "cannot delete {path}: {why}"))
 }
 
 /// Each with the number of znodes below it.
@@ -126,10 +127,7 @@ fn ask(cli: &Cli, trees: &[(&str, usize)]) -> Result<(), Failure> {
         _ => {
             let below: usize = trees.iter().map(|(_, below)| below).sum();
             let paths: Vec<_> = trees.iter().map(|(path, _)| escaped(path)).collect();
-            format!(
-                "Delete {} and all below them, {below} znodes?",
-                paths.join(", ")
-            )
+            format!("Delete {} and their {below} descendants?", paths.join(", "))
         }
     };
     cli.confirm(&question)
@@ -156,9 +154,11 @@ async fn delete_trees(cli: &Cli, client: &Client, trees: &[(&str, usize)]) -> Ve
             Err(exit) => {
                 let path = escaped(path);
                 let message = match done {
-                    0 => format!("stopped before much of {path} was deleted"),
+                    0 => format!(
+                        "interrupted while deleting {path}: some znodes may have been deleted"
+                    ),
                     _ => format!(
-                        "stopped: of {total} znodes of {path}, {done} are deleted for certain"
+                        "interrupted: of {total} znodes in {path}, at least {done} were deleted"
                     ),
                 };
                 failures.push(Failure::new(exit, message));

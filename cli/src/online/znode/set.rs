@@ -8,29 +8,29 @@ use super::data::{self, Data};
 use crate::online::verb::*;
 
 const MISSING: &str =
-    "set: no data: give them behind the path ('' is none), by --file, or in a pipe";
+    "set: no data: give it after the path ('' for empty data), with --file, or through a pipe";
 
 /// Others may delete what is created here, and create what was missing.
 const ATTEMPTS: usize = 16;
 
 /// Replace a znode's data
 #[derive(clap::Args)]
-#[command(mut_arg("DATA", |data| data.help("The new data; - or a pipe: those of standard input")), after_help = "Prints nothing, or with -o json the new version and all else there is to know. Ends with 7 if the\n\
-    version is another one.\n\n\
+#[command(mut_arg("DATA", |data| data.help("New data. Pass - or pipe into the command to read standard input")), after_help = "Prints nothing by default; -o \
+    json prints the new stat, including the version. Exits with code 7 if --if-version does not match.\n\n\
     Examples:\n  \
     quorate set /app/limit 100\n  \
     quorate set /app/config --create < config.xml\n  \
     quorate set /app/limit 200 --if-version 3")]
 pub(crate) struct Set {
-    /// The znode
+    /// Znode path
     #[arg(id = "PATH")]
     path: String,
     #[command(flatten)]
     data: Data,
-    /// Only if the znode has this version, as `get -o json` shows it
+    /// Write only if the znode's version is N, as shown by 'quorate stat'
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     if_version: Option<i32>,
-    /// Create it if it is missing, and all above it
+    /// Create the znode and its parents if they are missing
     #[arg(long, conflicts_with = "if_version")]
     create: bool,
 }

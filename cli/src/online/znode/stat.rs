@@ -8,33 +8,33 @@ use crate::online::verb::*;
 #[rustfmt::skip]
 const FIELDS: [(&str, &str); 12] = [
     ("path", ""),
-    ("kind", "how it may end"),
-    ("version", "how often its data were set"),
-    ("cversion", "how often a child came or went"),
-    ("aversion", "how often its ACL was set"),
-    ("data_length", "bytes of its data"),
-    ("num_children", "children it has now"),
-    ("ctime", "when it was created"),
-    ("mtime", "when its data were last set"),
-    ("czxid", "the write that created it"),
-    ("mzxid", "the write that last set its data"),
-    ("pzxid", "the write that last added or removed a child"),
+    ("kind", "persistent or ephemeral"),
+    ("version", "number of data changes"),
+    ("cversion", "number of child creations and deletions"),
+    ("aversion", "number of ACL changes"),
+    ("data_length", "data size in bytes"),
+    ("num_children", "number of children"),
+    ("ctime", "creation time"),
+    ("mtime", "time of the last data change"),
+    ("czxid", "zxid of the creation"),
+    ("mzxid", "zxid of the last data change"),
+    ("pzxid", "zxid of the last child creation or deletion"),
 ];
 
-/// Show all that is known of a znode but its data
+/// Show a znode's metadata
 #[derive(clap::Args)]
 #[command(
-    after_help = "Servers do not tell clients whether a znode is a container or has a time to live: those look\n\
-    persistent.\n\n\
-    Examples:\n  \
-    quorate stat /app/config\n  \
-    version=$(quorate stat /app/config --field version)"
+    after_help = "Container and TTL znodes appear as persistent, because servers do not report these types to \
+        clients.\n\n\
+        Examples:\n  \
+        quorate stat /app/config\n  \
+        version=$(quorate stat /app/config --field version)"
 )]
 pub(crate) struct Stat {
-    /// The znodes
+    /// Znode paths
     #[arg(id = "PATH", required = true)]
     paths: Vec<String>,
-    /// Print only the value of this field, a line for each znode
+    /// Print only this field, one line per znode
     #[arg(long, value_name = "NAME", value_parser = FIELDS.map(|(name, _)| name))]
     field: Option<String>,
 }
@@ -94,7 +94,7 @@ fn fields(record: &Record<'_>) -> Vec<Field> {
     let stat = &record.stat;
     let hex = |number: Hex| format!("{:#x}", number.0);
     let kind = match stat.ephemeral_owner {
-        Some(owner) => format!("ephemeral, of session {:#x}", owner.0),
+        Some(owner) => format!("ephemeral, owned by session {:#x}", owner.0),
         None => stat.kind().to_owned(),
     };
     let values = [

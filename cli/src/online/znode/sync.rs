@@ -2,16 +2,16 @@
 
 use crate::online::verb::*;
 
-/// Wait until the server knows all writes that are done by now
+/// Wait until the connected server has applied all committed writes
 #[derive(clap::Args)]
 #[command(
-    after_help = "Every server answers reads by itself, and may be a little behind. Before a read in the shell, this makes\n\
-    sure that it sees what others have written.\n\n\
-    Example:\n  \
-    quorate sync && echo the majority answers"
+    after_help = "Each server answers reads from its own replica, which may lag slightly. In the shell, run sync \
+        before a read to see other clients' latest writes.\n\n\
+        Example:\n  \
+        quorate sync && echo a quorum is reachable"
 )]
 pub(crate) struct Sync {
-    /// ZooKeeper wants one; all of the tree is in step
+    /// Path to send, as ZooKeeper's protocol requires; the whole tree is synchronised
     #[arg(id = "PATH", default_value = "/")]
     path: String,
 }

@@ -14,28 +14,25 @@ use super::data::{self, Data};
 use crate::one_line_of;
 use crate::online::verb::*;
 
-const MISSING: &str =
-    "txn: no operations: give them in quotes, by --file, or a line each in a pipe";
+const MISSING: &str = "txn: no operations: give them as quoted arguments, with --file, or one per line through a pipe";
 
-/// Several changes, all or none of them
+/// Apply several operations atomically
 #[derive(clap::Args)]
-#[command(
-    after_help = "Operations, with quotes around what has blanks; lines that begin with # are left out:\n  \
-    create PATH [DATA] [--sequential] [--container] [--ttl TIME] [--acl ENTRY,..]\n  \
-    set PATH DATA [--if-version N]\n  \
-    delete PATH [--if-version N]\n  \
-    check PATH [N]              it exists, and has version N\n\
-    DATA may be --file FILE.\n\n\
-    Prints the paths of new znodes.\n\n\
-    Examples:\n  \
-    quorate txn 'check /app/epoch 7' 'set /app/leader me' 'delete /app/old'\n  \
-    quorate txn < changes.txt"
-)]
+#[command(after_help = "Operations:\n  \
+        create PATH [DATA] [--sequential] [--container] [--ttl TIME] [--acl ENTRY,..]\n  \
+        set PATH DATA [--if-version N]\n  \
+        delete PATH [--if-version N]\n  \
+        check PATH [N]              require that PATH exists, and has version N if given\n\n\
+        Quote values that contain spaces. DATA may be replaced by --file FILE. Lines that begin with # are ignored. \
+        The command prints the paths of created znodes.\n\n\
+        Examples:\n  \
+        quorate txn 'check /app/epoch 7' 'set /app/leader me' 'delete /app/old'\n  \
+        quorate txn < changes.txt")]
 pub(crate) struct Txn {
-    /// One each, in quotes. None: one a line from standard input
+    /// One quoted argument per operation [default: one per line from standard input]
     #[arg(id = "OPERATION")]
     operations: Vec<String>,
-    /// One a line from this file
+    /// Read the operations from this file, one per line
     #[arg(long, value_name = "FILE", conflicts_with = "OPERATION")]
     file: Option<PathBuf>,
 }
@@ -134,7 +131,7 @@ fn lines(cli: &Cli, given: &Txn) -> Result<Vec<(String, String)>, Failure> {
         };
         let text = data::given_or_piped(cli, &file, MISSING)?;
         let text = String::from_utf8(text)
-            .map_err(|_| failure!(Usage: "txn: the operations are not UTF-8"))?;
+            .map_err(|_| failure!(Usage: "txn: the operations are not valid UTF-8"))?;
         let lines = text.trim_start_matches('\u{feff}').lines();
         ("line", lines.map(str::to_owned).collect())
     } else {
@@ -162,14 +159,14 @@ fn parse(cli: &Cli, line: &str) -> Result<Change, Failure> {
     let given = match &operation {
         Operation::Create { data, .. } | Operation::Set { data, .. } => {
             if data::is_standard_input(data) {
-                bail!(Usage: "there is no standard input for one operation: use --file");
+                bail!(Usage: "an operation cannot read standard input: use --file");
             }
             data::given(cli, data)?
         }
         _ => None,
     };
     if matches!(operation, Operation::Set { .. }) && given.is_none() {
-        bail!(Usage: "no data: '' is none");
+        bail!(Usage: "no data: use '' for empty data");
     }
     let acl = match &operation {
         Operation::Create { kind, .. } => acl::entries(&kind.acl)?,
@@ -245,7 +242,7 @@ fn value(done: &Done, change: &Change) -> Value {
 }
 
 fn at(place: &str, line: &str, why: &Failure) -> Failure {
-    failure!((why.exit): "txn: {place}, {}: {}: nothing was done", escaped(line), why.message)
+    failure!((why.exit): "txn: {place}, {}: {}: nothing was changed", escaped(line), why.message)
 }
 
 /// Which operation stood in the way of the others.

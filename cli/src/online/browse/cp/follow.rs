@@ -34,9 +34,9 @@ pub(super) async fn run(
     let following = async {
         loop {
             match mirror.round(cli, given).await {
-                Ok(()) => say!(err: "quorate: changes may have been missed: all is compared again"),
+                Ok(()) => say!(err: "quorate: changes may have been missed; resynchronising"),
                 Err(failure) if is_passing(&failure) => {
-                    say!(err: "quorate: {}; all is compared again", failure.message);
+                    say!(err: "quorate: {}; resynchronising", failure.message);
                 }
                 Err(failure) => return Err(failure),
             }
@@ -97,7 +97,8 @@ impl Mirror<'_> {
             target.delete(self.to).idempotent().await?;
         }
         if seen?.is_some() {
-            bail!(Usage: "{} and {} are on the same servers, and one holds the other: a mirror lies apart",
+            bail!(Usage: "{} and {} are on the same ensemble and one contains the other: choose a destination outside \
+                the source",
                 escaped(self.from), escaped(self.to));
         }
         Ok(())
@@ -113,7 +114,8 @@ impl Mirror<'_> {
             copy(cli, given, self.sessions, self.from, self.to).await?;
         } else if self.sessions.to.exists(self.to).await?.is_some() {
             // Its servers may have lost their data, and then the mirror is all that is left.
-            bail!(Other: "{} is gone, and nobody saw it deleted: {} is left as it is",
+            bail!(Other: "{} disappeared without a delete event, so the source may have lost data: {} was left \
+                unchanged",
                 escaped(self.from), escaped(self.to));
         }
         loop {
@@ -217,7 +219,8 @@ impl Mirror<'_> {
             let is_later = event.zxid.is_some_and(|zxid| stat.czxid > zxid);
             let is_due = !is_later && stat.ephemeral_owner == 0;
             if is_due && acl::is_masked(&acl) {
-                say!(err: "quorate: {} is not mirrored: not permitted to read the hashes in its ACL: say who asks by --auth",
+                say!(err: "quorate: {} is not mirrored: not permitted to read the password hashes in its ACL: \
+                    authenticate with --auth",
                     escaped(&event.path));
             } else if is_due {
                 // No event tells of a new ACL, and a parent's may be what keeps others out.

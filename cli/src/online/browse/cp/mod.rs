@@ -17,45 +17,45 @@ use crate::commands::progress;
 use crate::online::verb::*;
 use crate::online::writes::Written;
 
-/// Copy a znode and all below it, also to other servers
+/// Copy a subtree, within an ensemble or to another one
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate cp /app/config /backup/config\n  \
     quorate cp /app /app --to-server staging --dry-run\n  \
     quorate cp /app /app --to-server standby --follow\n\n\
-    Data and ACLs are copied. Ephemeral znodes are left out, as their sessions are not there. Servers do \
-    not tell clients which znodes are containers or have a time to live: copies of them are plain ones. \
-    'quorate export --format jsonl' and 'quorate import' keep that, too.\n\n\
-    Each znode is copied as it was at one moment, with all that was acknowledged before the command began. \
-    Znodes written meanwhile may be copied as they were before or after; those created meanwhile are not.\n\n\
-    To replace nothing by mistake, it refuses (exit code 7) when TO exists, unless --overwrite or --missing \
-    says what to do.\n\n\
-    With --follow, TO is a mirror: what FROM does not have is deleted there, also what --overwrite finds at the \
-    start. It shows each change a moment later, a transaction in parts, and a changed ACL with the next change of \
-    that znode. It outlasts lost connections; Ctrl-C ends it with 0.")]
+    Copies data and ACLs. Ephemeral znodes are skipped. Container and TTL znodes become persistent znodes, because \
+    servers do not report these types to clients; 'quorate export --format jsonl' and 'quorate import' preserve \
+    them.\n\n\
+    Each znode is read atomically and reflects every write acknowledged before the command started. A znode modified \
+    during the copy may be copied in its old or new state. Znodes created during the copy are not copied.\n\n\
+    If TO exists, the command fails with exit code 7 unless you pass --overwrite or --missing.\n\n\
+    With --follow, TO becomes a mirror of FROM: znodes that FROM lacks are deleted from TO, including those already \
+    there when you start with --overwrite. The mirror is asynchronous, does not apply transactions atomically, and \
+    picks up an ACL change with the next change to that znode. It resumes after connection loss. Ctrl-C stops it with \
+    exit code 0.")]
 pub(crate) struct Cp {
-    /// The znode to copy
+    /// Source znode
     #[arg(id = "FROM")]
     from: String,
-    /// The path that the copy is to have; its parents are created
+    /// Destination path; missing parents are created
     #[arg(id = "TO")]
     to: String,
-    /// FROM is on these servers: a context's name or a connect string
+    /// Ensemble to copy from: a context name or connect string
     #[arg(long, value_name = "NAME|HOST:PORT")]
     from_server: Option<String>,
-    /// TO is on these servers: a context's name or a connect string
+    /// Ensemble to copy to: a context name or connect string
     #[arg(long, value_name = "NAME|HOST:PORT")]
     to_server: Option<String>,
-    /// Write over znodes that are there already; those that FROM does not have stay
+    /// Overwrite existing znodes; znodes that exist only under TO are kept
     #[arg(long)]
     overwrite: bool,
-    /// Leave znodes alone that are there already, and create the others
+    /// Create only the missing znodes and leave existing ones unchanged
     #[arg(long, conflicts_with = "overwrite")]
     missing: bool,
-    /// Only say what would be done, a line for each znode
+    /// Print the action for each znode without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Go on: keep TO as FROM is
+    /// Keep running and mirror changes from FROM to TO
     #[arg(long, conflicts_with_all = ["missing", "dry_run"])]
     follow: bool,
 }
@@ -101,7 +101,7 @@ async fn refuse(given: &Cp, sessions: &Sessions, from: &str, to: &str) -> Result
     source.sync("/").await?;
     let (_, stat) = asked(source, source.get(from)).await?;
     if stat.ephemeral_owner != 0 {
-        bail!(Usage: "{} is ephemeral: it belongs to its session, and is not copied", escaped(from));
+        bail!(Usage: "cannot copy {}: it is ephemeral and belongs to its session", escaped(from));
     }
     if !given.overwrite && !given.missing {
         let children = match to {
@@ -112,7 +112,8 @@ async fn refuse(given: &Cp, sessions: &Sessions, from: &str, to: &str) -> Result
         };
         match refuse_existing(target, to, &children).await {
             Err(failure) if given.follow && failure.exit == Exit::Conflict => {
-                bail!(Conflict: "{} is there already: --overwrite makes it a mirror, and deletes what {} does not have",
+                bail!(Conflict: "{} already exists: --overwrite turns it into a mirror and deletes the znodes that {} \
+                    lacks",
                     escaped(to), escaped(from));
             }
             refused => refused?,
@@ -161,7 +162,7 @@ async fn copy(
     };
     let copied = tokio::select! {
         copied = copying => copied,
-        exit = cli.ending.told_for_long() => Err(Failure::new(exit, "stopped while no server answered")),
+        exit = cli.ending.told_for_long() => Err(Failure::new(exit, "interrupted while no server was responding")),
     };
     counts.written = copies.written();
     if let Err(failure) = copied {
@@ -189,7 +190,7 @@ async fn write_all(
     loop {
         let content = tokio::select! {
             biased;
-            exit = &mut told => return Err(Failure::new(exit, "stopped")),
+            exit = &mut told => return Err(Failure::new(exit, "interrupted")),
             content = contents.next() => content?,
         };
         let Some(content) = content else {
@@ -210,7 +211,7 @@ async fn write_all(
         if content.znode.denied || acl::is_masked(&content.acl) {
             match content.znode.denied {
                 true => denied.add(path),
-                false => denied.add(&format!("the hashes in the ACL of {path}")),
+                false => denied.add(&format!("the password hashes in the ACL of {path}")),
             }
             counts.unreadable += 1;
             without = Some(path.to_string());
@@ -249,8 +250,8 @@ async fn refuse_existing(target: &Client, to: &str, children: &[String]) -> Resu
         .collect();
     for (path, look) in paths.iter().zip(looks) {
         if look.await?.is_some() {
-            bail!(Conflict: "{} is there already: --overwrite writes over it, --missing creates only what it does \
-                not have", escaped(path));
+            bail!(Conflict: "{} already exists: use --overwrite to replace it, or --missing to create only the missing \
+                znodes", escaped(path));
         }
     }
     Ok(())
@@ -263,7 +264,7 @@ fn interrupted(failure: Failure, counts: &Counts) -> Failure {
         written => Failure::new(
             failure.exit,
             format!(
-                "{}; {} copied before that: --missing goes on from there",
+                "{}; {} copied before the failure: resume with --missing",
                 failure.message,
                 words::znodes(written)
             ),
@@ -278,13 +279,13 @@ fn summary(counts: &Counts, to: &str, is_dry: bool) -> String {
         words::znodes(counts.written.created)
     )];
     for (count, what) in [
-        (counts.written.overwritten, format!("{would}written over")),
+        (counts.written.overwritten, format!("{would}overwritten")),
         (
             counts.written.existing,
-            "there already, and left as they were".to_owned(),
+            "already existed, unchanged".to_owned(),
         ),
-        (counts.ephemeral, "ephemeral, and left out".to_owned()),
-        (counts.unreadable, "not readable, and left out".to_owned()),
+        (counts.ephemeral, "ephemeral, skipped".to_owned()),
+        (counts.unreadable, "not readable, skipped".to_owned()),
     ] {
         if count > 0 {
             parts.push(format!("{} {what}", words::count(count)));

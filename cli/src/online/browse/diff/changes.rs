@@ -164,7 +164,7 @@ fn data_details(old: &Item, new: &Item) -> String {
     let (Some(before), Some(after)) = (readable(&old.data), readable(&new.data)) else {
         let sizes = [&old.data, &new.data].map(|data| words::size(data.len() as u64));
         return format!(
-            "-data: {}\n+data: {}, and not both are text\n",
+            "-data: {}\n+data: {} (binary data differs)\n",
             sizes[0], sizes[1]
         );
     };

@@ -13,33 +13,37 @@ use super::servers::Sessions;
 use super::walk::in_order;
 use crate::online::verb::*;
 
-/// Compare two subtrees, of one ensemble, of two, or of a file
+/// Compare two subtrees, from ensembles or export files
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate diff /app/blue /app/green\n  \
     quorate diff /app /app --to-server staging --names-only\n  \
     quorate diff yesterday.jsonl:/app /app\n\n\
-    What begins with a slash is a path. Anything else is a file, - is standard input, and @ stands before a \
-    file's name that begins with a slash. FILE:PATH is a part of a file.\n\n\
-    Data, ACLs and kinds are compared; versions, times and sessions are not. Exit codes: 0 nothing differs, \
-    1 something does, 9 something could not be read, others as everywhere.")]
+    An argument that begins with a slash is a znode path. Any other argument is a file, and - is standard input. \
+    Prefix an absolute file path with @. FILE:PATH selects a subtree within a file.\n\n\
+    Data, ACLs and znode types are compared; versions, timestamps and sessions are not.\n\n\
+    Exit codes:\n  \
+    0  no differences\n  \
+    1  the subtrees differ\n  \
+    9  some znodes could not be read\n\
+    Other failures use the common exit codes.")]
 pub(crate) struct Diff {
-    /// A path, or a file of 'quorate export --format jsonl'
+    /// Znode path, or a file written by 'quorate export --format jsonl'
     #[arg(id = "A")]
     a: String,
-    /// What to compare it with, likewise
+    /// Znode path or file to compare with A
     #[arg(id = "B")]
     b: String,
-    /// A is on these servers: a context's name or a connect string
+    /// Ensemble that holds A: a context name or connect string
     #[arg(long, value_name = "NAME|HOST:PORT")]
     from_server: Option<String>,
-    /// B is on these servers: a context's name or a connect string
+    /// Ensemble that holds B: a context name or connect string
     #[arg(long, value_name = "NAME|HOST:PORT")]
     to_server: Option<String>,
-    /// Only say which znodes differ, and not how
+    /// List the znodes that differ, without the differences
     #[arg(long)]
     names_only: bool,
-    /// Leave out ephemeral znodes, which come and go
+    /// Ignore ephemeral znodes
     #[arg(long)]
     no_ephemerals: bool,
 }

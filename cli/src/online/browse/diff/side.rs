@@ -172,7 +172,7 @@ impl Lines {
             name => match File::open(name) {
                 Ok(file) => Box::new(BufReader::new(file)),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    let hint = "there is no such file, and a znode's path begins with a slash";
+                    let hint = "no such file; a znode path must begin with a slash";
                     return Err(unusable(&hint));
                 }
                 Err(error) => return Err(unusable(&error)),
@@ -195,7 +195,7 @@ impl Lines {
                 return match self.last.is_some() {
                     true => Ok(None),
                     false => Err(
-                        failure!(NotFound: "{}: it has no {}", escaped(&self.name), escaped(&self.top)),
+                        failure!(NotFound: "{}: the file does not contain {}", escaped(&self.name), escaped(&self.top)),
                     ),
                 };
             };
@@ -208,7 +208,7 @@ impl Lines {
             }
             let is_in_order = |last: &String| in_order(last, &line.path).is_lt();
             if !self.last.as_ref().is_none_or(is_in_order) {
-                let what = "it is not in the order of the paths";
+                let what = "the lines are not sorted by path";
                 return Err(self.unusable(&format!("line {number}: {what}")));
             }
             let bad = |what: String| self.unusable(&format!("line {number}: {what}"));

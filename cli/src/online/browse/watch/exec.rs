@@ -91,7 +91,7 @@ impl Program {
         match ended {
             Ok(status) if status.success() => Ok(Exit::Graceful),
             Ok(status) => {
-                say!(err: "quorate: {name} ended with {status}, for {}", escaped(&seen.path));
+                say!(err: "quorate: {name} failed with {status} for {}", escaped(&seen.path));
                 Ok(Exit::Other)
             }
             Err(error) => Err(failure!(Usage: "cannot run {name}: {error}")),

@@ -15,43 +15,43 @@ use crate::online::verb::*;
 /// Events that may wait, in memory, while earlier ones are printed or acted on.
 const BUFFER: usize = 65_536;
 
-/// Print changes of a znode as they happen, or run a command for each
+/// Print changes to a znode as they happen, or run a command for each
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate watch /app/config --recursive --data\n  \
     quorate watch /app/ready --once && echo go\n  \
     quorate watch /app/config --initial -- sh -c 'quorate get /app/config > new && mv new app.conf'\n\n\
-    COMMAND has the data on its standard input (nothing, if the znode was deleted), the path in QUORATE_PATH, and in QUORATE_EVENT what \
-    happened: created, changed, deleted, children, initial or gap. What changes while it runs is folded \
-    together: once it has ended it runs once more for each znode that has changed meanwhile.\n\n\
-    After a lost connection the watch goes on with what has happened meanwhile. A gap says that the server \
-    does not have all of that; it counts as a change, so that whoever waits looks again. Ctrl-C ends it with 0.")]
+    COMMAND receives the znode's data on standard input (empty if the znode was deleted), the path in QUORATE_PATH, \
+    and the event in QUORATE_EVENT: created, changed, deleted, children, initial or gap. Changes that occur while \
+    COMMAND is running are coalesced: afterwards it runs once for each znode that changed.\n\n\
+    After a reconnect, the watch reports the changes it missed. If the server cannot supply all of them, the watch \
+    reports a gap event, which counts as a change so that a waiting script checks again. Ctrl-C exits with code 0.")]
 pub(crate) struct Watch {
-    /// The znode; it need not exist yet
+    /// Znode to watch; it need not exist yet
     #[arg(id = "PATH")]
     path: String,
-    /// Watch all znodes below as well
+    /// Also watch all descendants
     #[arg(long, short)]
     recursive: bool,
-    /// Show the new data, too
+    /// Also print the new data
     #[arg(long, short)]
     data: bool,
-    /// Begin with the znode as it is
+    /// Report the znode's current state first
     #[arg(long)]
     initial: bool,
-    /// Begin with the changes after this write: a zxid as --output json or 'quorate stat' has printed it
+    /// Replay the changes after this zxid, as printed by --output json or 'quorate stat'
     #[arg(long, value_name = "ZXID", value_parser = zxid, conflicts_with = "initial")]
     since: Option<Zxid>,
-    /// End after N changes
+    /// Exit after N changes
     #[arg(long, short = 'n', value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// End after the first change
+    /// Exit after the first change
     #[arg(long, conflicts_with = "count")]
     once: bool,
-    /// The same as -- COMMAND; takes all that follows
+    /// Same as -- COMMAND; consumes all remaining arguments
     #[arg(long, value_name = "COMMAND", num_args = 1.., action = clap::ArgAction::Set, conflicts_with = "data", allow_hyphen_values = true)]
     exec: Vec<String>,
-    /// Run this for each change, one at a time
+    /// Command to run for each change, one at a time
     #[arg(id = "COMMAND", last = true, conflicts_with_all = ["data", "exec"])]
     command: Vec<String>,
 }
@@ -92,7 +92,7 @@ async fn watch(cli: &Cli, given: &Watch, client: &Client, path: &str) -> Result<
     if let Some(since) = given.since {
         client.sync("/").await?;
         if since > client.last_zxid() {
-            bail!(Usage: "--since {:#x}: there has been no such write, the last is {:#x}. Is it of another ensemble?",
+            bail!(Usage: "--since {:#x} is later than the last zxid, {:#x}: check that it comes from this ensemble",
                 since.0, client.last_zxid().0);
         }
         watch = watch.since(since);

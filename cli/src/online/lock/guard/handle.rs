@@ -136,7 +136,7 @@ impl Guard {
             };
         }
         if !is_told {
-            say("the guard of the command was killed, so the command was ended");
+            say("the lock-guard process was killed, so the command was terminated");
         }
         Ended {
             code: 128 + 9,

@@ -70,7 +70,7 @@ async fn keep(stream: StdStream, stdin: OwnedFd, holder: Option<Pid>) -> io::Res
     let mut keeper = match Keeper::start(task, until, stdin, holder) {
         Ok(keeper) => keeper,
         Err(error) => {
-            say(&format!("the command cannot be started: {error}"));
+            say(&format!("cannot start the command: {error}"));
             let gone = Gone {
                 code: 125,
                 was_told: false,
@@ -181,7 +181,7 @@ impl Keeper {
             self.were_others_told = true;
             let count = descendants::signal_all(Signal::TERM);
             if count > 0 && !self.was_told {
-                say("the command has ended, and what it has left running is told to stop");
+                say("the command has exited; sending SIGTERM to the processes it left running");
             }
         }
         let kill = match self.told {
@@ -267,7 +267,7 @@ impl Keeper {
     }
 
     fn go_on(&mut self) {
-        self.say_once("the command holds a lock, so it goes on: Ctrl-C ends it");
+        self.say_once("the command holds a lock and cannot be suspended: press Ctrl-C to stop it");
         self.signal_group(Signal::CONT);
     }
 
@@ -280,7 +280,7 @@ impl Keeper {
             self.wants_terminal = false;
             self.signal_group(Signal::CONT);
         } else {
-            self.say_once("the command holds a lock and waits for the terminal: 'fg' gives it");
+            self.say_once("the command holds a lock and is waiting for the terminal: run 'fg'");
         }
     }
 

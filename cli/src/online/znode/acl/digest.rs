@@ -5,10 +5,11 @@ use quorate_client::digest_id;
 use super::super::data::standard_input;
 use crate::online::verb::*;
 
-/// Print the id that a user has in an ACL: USER:HASH
+/// Print the digest ID (USER:HASH) to use in an ACL entry
 #[derive(clap::Args)]
 pub(crate) struct Digest {
-    /// - or none: a line of standard input, which neither the history nor other users see
+    /// Credentials to hash. Omit or pass - to read them from standard input, which keeps them out of the shell
+    /// history and process list
     #[arg(id = "USER:PASSWORD", value_name = "USER:PASSWORD")]
     credentials: Option<String>,
 }
@@ -26,7 +27,7 @@ pub(super) fn run(cli: &Cli, given: &Digest) -> Result<(), Failure> {
     };
     let parts = credentials.iter().position(|byte| *byte == b':');
     if parts.is_none_or(|at| at == 0 || at + 1 == credentials.len()) {
-        bail!(Usage: "acl digest: a user and a password are expected, as in bob:secret");
+        bail!(Usage: "acl digest: expected a user and a password, as in bob:secret");
     }
     cli.output.lines("id", &[digest_id(&credentials)])
 }

@@ -49,7 +49,7 @@ fn parse(text: &str) -> Result<AclEntry, String> {
     };
     if whole.ends_with(':') {
         return Err(format!(
-            "\"{}\" permits nothing: end it with some of cdrwa",
+            "\"{}\" grants no permissions: end it with one or more of cdrwa",
             text.escape_debug()
         ));
     }
@@ -58,8 +58,8 @@ fn parse(text: &str) -> Result<AclEntry, String> {
         ("digest", id) if !has_digest(id) => {
             let user = id.split(':').next().unwrap_or_default().escape_debug();
             Err(format!(
-                "digest:{user}:..: an ACL has the hash of the password: 'quorate acl digest {user}:PASSWORD' \
-                 prints both"
+                "digest:{user}:..: an ACL entry takes the password's hash, not the password: generate it with 'quorate \
+                 acl digest {user}:PASSWORD'"
             ))
         }
         _ => Ok(entry),
@@ -114,16 +114,13 @@ mod tests {
     #[test]
     fn an_entry_that_would_let_nobody_in_is_refused() {
         for (word, why) in [
-            ("digest:bob:secret:cdrwa", "has the hash of the password"),
-            (
-                "inherit:digest:bob:secret:r",
-                "has the hash of the password",
-            ),
-            ("world:anyone:", "permits nothing"),
-            ("world:anyone", "expected world:anyone:cdrwa"),
+            ("digest:bob:secret:cdrwa", "quorate acl digest"),
+            ("inherit:digest:bob:secret:r", "quorate acl digest"),
+            ("world:anyone:", "no permissions"),
+            ("world:anyone", "world:anyone:cdrwa"),
             ("world:everyone:r", "an id is not one its scheme accepts"),
-            ("world:anyone:rx", "expected world:anyone:cdrwa"),
-            ("world:anyone:r,", "expected world:anyone:cdrwa"),
+            ("world:anyone:rx", "world:anyone:cdrwa"),
+            ("world:anyone:r,", "world:anyone:cdrwa"),
         ] {
             let refusal = read(word).expect_err(word);
             assert!(refusal.contains(why), "{word}: {refusal}");

@@ -16,44 +16,44 @@ const PIPELINED: usize = 256;
 /// Others may change the same ACL meanwhile.
 const ATTEMPTS: usize = 16;
 
-const ENTRIES: &str = "SCHEME:ID:PERMISSIONS, as zkCli has them. Permissions are r(ead), w(rite), c(reate) and \
-                       d(elete) children, a(dmin)";
+const ENTRIES: &str = "SCHEME:ID:PERMISSIONS, as in zkCli. Permissions: r (read), w (write), c (create children), d \
+    (delete children), a (admin)";
 
-/// Show and change who may do what with a znode
+/// Show or change a znode's access control list
 #[derive(clap::Subcommand)]
 #[command(
     disable_help_subcommand = true,
-    after_help = "A znode's ACL is for itself alone: children have their own. An entry that begins with \
-    inherit: is also given to all that is created below from now on; with --recursive to what is there, too.\n\n\
-    Examples:\n  \
-    quorate acl get /app\n  \
-    quorate acl set /app world:anyone:r auth::cdrwa --auth digest:ann:secret\n  \
-    quorate acl set /app inherit:auth::cdrwa --recursive --auth digest:ann:secret\n  \
-    quorate acl add /app digest:$(quorate acl digest bob:secret):cdrw"
+    after_help = "An ACL applies only to its own znode, not to the children. An entry prefixed with inherit: is also \
+        copied to descendants created later; add --recursive to apply it to existing descendants too.\n\n\
+        Examples:\n  \
+        quorate acl get /app\n  \
+        quorate acl set /app world:anyone:r auth::cdrwa --auth digest:ann:secret\n  \
+        quorate acl set /app inherit:auth::cdrwa --recursive --auth digest:ann:secret\n  \
+        quorate acl add /app digest:$(quorate acl digest bob:secret):cdrw"
 )]
 pub(crate) enum Acl {
-    /// Print its entries, a line each
+    /// Print the ACL, one entry per line
     Get {
-        /// The znode
+        /// Znode path
         #[arg(id = "PATH")]
         path: String,
     },
-    /// Replace its entries
+    /// Replace the ACL
     Set(Set),
-    /// Permit something more
+    /// Add entries or permissions to the ACL
     Add {
-        /// The znode
+        /// Znode path
         #[arg(id = "PATH")]
         path: String,
         #[arg(id = "ENTRY", required = true, help = ENTRIES)]
         entries: Vec<String>,
     },
-    /// Take away the entries of somebody
+    /// Remove entries or permissions from the ACL
     Rm {
-        /// The znode
+        /// Znode path
         #[arg(id = "PATH")]
         path: String,
-        /// SCHEME:ID, or a whole entry to take away only its permissions
+        /// SCHEME:ID to remove an identity, or SCHEME:ID:PERMISSIONS to remove only those permissions
         #[arg(id = "ENTRY", required = true)]
         entries: Vec<String>,
     },
@@ -62,15 +62,15 @@ pub(crate) enum Acl {
 
 #[derive(clap::Args)]
 pub(crate) struct Set {
-    /// The znode
+    /// Znode path
     #[arg(id = "PATH")]
     path: String,
     #[arg(id = "ENTRY", required = true, help = ENTRIES)]
     entries: Vec<String>,
-    /// Also of all below it, but for /zookeeper
+    /// Also set the ACL of all descendants, except /zookeeper
     #[arg(long, short, conflicts_with = "if_version")]
     recursive: bool,
-    /// Only if the ACL has this version (aversion)
+    /// Set the ACL only if its version (aversion) is N
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     if_version: Option<i32>,
 }
@@ -146,7 +146,7 @@ async fn set_below(client: &Client, path: &str, acl: &[AclEntry]) -> Result<(), 
                 Err(error) if error.is(Reason::NoNode) => {}
                 Err(error) => {
                     if all.len() > 1 {
-                        say!(err: "quorate: only some of the znodes may have the new ACL");
+                        say!(err: "quorate: the new ACL may have been applied to only some of the znodes");
                     }
                     return Err(explained(client, error).await);
                 }
@@ -173,7 +173,7 @@ async fn change(
             return Ok(());
         }
         if new.is_empty() {
-            bail!(Usage: "{}: no entry would be left: 'acl set' replaces them", escaped(path));
+            bail!(Usage: "{}: the ACL would be empty: use 'acl set' to replace it", escaped(path));
         }
         allow_lock_out(cli, path, &new)?;
         match client.set_acl(path, new).if_version(stat.aversion).await {
@@ -190,7 +190,7 @@ fn allow_lock_out(cli: &Cli, path: &str, acl: &[AclEntry]) -> Result<(), Failure
         return Ok(());
     }
     cli.confirm(&format!(
-        "Only a superuser could change the ACL of {} again, as no entry has the permission a. Set it?",
+        "No entry grants the admin permission (a), so only a superuser could change the ACL of {} again. Set it?",
         escaped(path)
     ))
 }
@@ -228,7 +228,8 @@ fn take_away(mut acl: Vec<AclEntry>, gone: &[(String, Perms)]) -> Result<Vec<Acl
             }
         }
         if !is_there {
-            bail!(NotFound: "no entry is of {}: 'acl get' shows them, and SCHEME:ID is expected, as in digest:bob",
+            bail!(NotFound: "the ACL has no entry for {}: list the entries with 'acl get', and give SCHEME:ID, as in \
+                digest:bob",
                 escaped(identity));
         }
     }

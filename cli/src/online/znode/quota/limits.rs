@@ -83,7 +83,7 @@ pub(super) fn parse_limit(text: &str) -> Result<i64, String> {
         _ => parse_size(text)
             .ok()
             .and_then(|bytes| i64::try_from(bytes).ok())
-            .ok_or_else(|| "expected a number, as in 512, 10k or 1M, or none".to_owned()),
+            .ok_or_else(|| "expected a number such as 512, 10k or 1M, or none".to_owned()),
     }
 }
 

@@ -13,35 +13,35 @@ const LIMITS: &str = "zookeeper_limits";
 /// The servers keep it up to date.
 const USED: &str = "zookeeper_stats";
 
-/// Show and set how much a subtree may hold
+/// Show or set quotas on subtrees
 #[derive(clap::Subcommand)]
 #[command(
     disable_help_subcommand = true,
-    after_help = "Servers refuse what goes beyond a hard limit only with enforceQuota=true. zkCli's listquota shows\n\
-    the same.\n\n\
-    Examples:\n  \
-    quorate quota set /app --count 1000 --hard-bytes 10000000\n  \
-    quorate quota get /app\n  \
-    quorate quota get -o json"
+    after_help = "Servers enforce hard limits only with enforceQuota=true. These are the same quotas that zkCli's \
+        listquota shows.\n\n\
+        Examples:\n  \
+        quorate quota set /app --count 1000 --hard-bytes 10000000\n  \
+        quorate quota get /app\n  \
+        quorate quota get -o json"
 )]
 pub(crate) enum Verb {
-    /// Show what is used, beside the limits
+    /// Show usage and limits
     Get {
-        /// The top of the subtree [default: all that have a quota]
+        /// Root of the subtree [default: all subtrees with a quota]
         #[arg(id = "PATH")]
         path: Option<String>,
     },
-    /// Set limits; others stay as they are. 'none' is no limit
+    /// Set the given limits and keep the others; the value 'none' removes a limit
     Set {
-        /// The top of the subtree
+        /// Root of the subtree
         #[arg(id = "PATH")]
         path: String,
         #[command(flatten)]
         changes: Changes,
     },
-    /// Take a quota away
+    /// Remove a quota, or only some of its limits
     Rm {
-        /// The top of the subtree
+        /// Root of the subtree
         #[arg(id = "PATH")]
         path: String,
         #[command(flatten)]
@@ -53,16 +53,16 @@ pub(crate) enum Verb {
 #[derive(clap::Args)]
 #[group(id = "limits", required = true, multiple = true)]
 pub(crate) struct Changes {
-    /// Znodes, itself included. Beyond, servers log a warning
+    /// Soft limit on znodes, including PATH; servers log a warning when it is exceeded
     #[arg(long, value_name = "N", value_parser = limits::parse_limit)]
     count: Option<i64>,
-    /// Bytes of data. Beyond, servers log a warning
+    /// Soft limit on data bytes; servers log a warning when it is exceeded
     #[arg(long, value_name = "N", value_parser = limits::parse_limit)]
     bytes: Option<i64>,
-    /// Znodes. Servers refuse more
+    /// Hard limit on znodes; servers reject writes that exceed it
     #[arg(long, value_name = "N", value_parser = limits::parse_limit)]
     hard_count: Option<i64>,
-    /// Bytes of data. Servers refuse more
+    /// Hard limit on data bytes; servers reject writes that exceed it
     #[arg(long, value_name = "N", value_parser = limits::parse_limit)]
     hard_bytes: Option<i64>,
 }
@@ -70,16 +70,16 @@ pub(crate) struct Changes {
 #[derive(clap::Args)]
 #[group(skip)]
 pub(crate) struct Gone {
-    /// Only this limit
+    /// Remove the soft limit on znodes
     #[arg(long)]
     count: bool,
-    /// Only this limit
+    /// Remove the soft limit on bytes
     #[arg(long)]
     bytes: bool,
-    /// Only this limit
+    /// Remove the hard limit on znodes
     #[arg(long)]
     hard_count: bool,
-    /// Only this limit
+    /// Remove the hard limit on bytes
     #[arg(long)]
     hard_bytes: bool,
 }
@@ -132,7 +132,7 @@ async fn quota_path(cli: &Cli, path: &str) -> Result<String, Failure> {
     let client = cli.client().await?;
     let absolute = client.chroot().absolute(path);
     if absolute == "/" || is_system(client, path) {
-        bail!(Usage: "{}: ZooKeeper has no quotas for it: name one below", escaped(path));
+        bail!(Usage: "{}: the root and system znodes cannot have a quota: choose another subtree", escaped(path));
     }
     Ok(format!("{TOP}{absolute}"))
 }
@@ -187,9 +187,9 @@ async fn get(cli: &Cli, client: &Client, path: &str) -> Result<(), Failure> {
     }
     let above = with_quota_above(client, &top).await?;
     let counted = above.map_or_else(String::new, |above| {
-        format!(": it counts for that of {}", escaped(&above))
+        format!(": it counts towards the quota of {}", escaped(&above))
     });
-    Err(failure!(NotFound: "quota get {}: it has none of its own{counted}", escaped(path)))
+    Err(failure!(NotFound: "quota get {}: no quota is set on this znode{counted}", escaped(path)))
 }
 
 /// All of the part of the tree that can be seen.
@@ -253,7 +253,7 @@ async fn set(
         .find(|other| other != top);
     let below = below.map(|other| other[TOP.len()..].to_owned());
     if let Some(other) = below.or(with_quota_above(client, top).await?) {
-        bail!(Conflict: "quota set {}: {} has one already, and one within another does not count: remove that first",
+        bail!(Conflict: "quota set {}: {} already has a quota, and quotas cannot be nested: remove that one first",
             escaped(path), escaped(&other));
     }
     loop {
@@ -301,7 +301,7 @@ async fn remove(
     let limits_path = format!("{top}/{LIMITS}");
     let (data, stat) = match client.get(&limits_path).await {
         Err(error) if error.is(Reason::NoNode) => {
-            bail!(NotFound: "quota rm {}: it has none", escaped(path));
+            bail!(NotFound: "quota rm {}: no quota is set on this znode", escaped(path));
         }
         found => found?,
     };
