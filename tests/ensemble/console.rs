@@ -95,12 +95,12 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
         assert_eq!(ann.ask(&request).code(), 0);
     }
 
-    browser.sees("", "all servers answer");
+    browser.sees("", "all servers responding");
     browser.sees("sessions", "digest:ann<");
     browser.sees("locks", "<b><bdi>first</bdi></b>");
     // Whether a guess is right or not.
     for guess in ["hid", "hit"] {
-        browser.sees(&format!("locks?text={guess}"), "You may not read 1 more");
+        browser.sees(&format!("locks?text={guess}"), "permission to read 1 more");
     }
     let markup = browser.get("tree?path=/%3Ci%3E");
     assert_has(&markup.body, "&lt;/pre&gt;&lt;script&gt;");
@@ -170,19 +170,20 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
     until(|| {
         let moved = browser.act(&format!("move_leader&to={}", others[1]), "");
         let page = browser.get("").body;
-        let is_so = moved.status == 303 && page.contains(&format!("Server {} leads", others[1]));
+        let is_so =
+            moved.status == 303 && page.contains(&format!("Server {} is the leader", others[1]));
         is_so.then_some(()).ok_or(moved.body + &page)
     });
 
     // The login ends with the right that it rested on.
     assert_eq!(ann.ask(&set_acl("/", vec![AclEntry::open()])).code(), 0);
-    browser.sees("", "Your login has ended");
+    browser.sees("", "Your login has expired");
     assert_eq!(
         ann.ask(&get_data("/closed", false)).data(),
         Some(&b"new"[..])
     );
     ensemble.kill(leader);
-    browser.sees("", "2 of 3 servers answer");
+    browser.sees("", "2 of 3 servers responding");
 }
 
 #[test]

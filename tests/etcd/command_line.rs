@@ -54,8 +54,8 @@ fn keys_are_put_read_watched_and_deleted_and_holders_shown() {
         ("kv get app/", 6, "--prefix"),
         ("kv del app/ --prefix", 2, "--yes"),
         ("kv del app/ --prefix --yes", 0, "2\n"),
-        ("kv del app/a", 6, "there is no key app/a"),
-        ("who etcd:door", 0, "nobody holds etcd:door"),
+        ("kv del app/a", 6, "no such key: app/a"),
+        ("who etcd:door", 0, "etcd:door is not held"),
     ] {
         let done = quorate(&one, words);
         assert_eq!(done.code, Some(code), "{words}: {done:?}");
@@ -133,7 +133,7 @@ fn an_import_that_is_begun_again_ends_with_the_keys_revisions_and_leases_of_etcd
             &both.servers.1.folder(1).join(log),
         )
         .unwrap();
-        until_said(&import, "changes are followed");
+        until_said(&import, "replicating changes");
         import
     };
     import("first.log").kill();
@@ -159,7 +159,7 @@ fn an_import_that_is_begun_again_ends_with_the_keys_revisions_and_leases_of_etcd
         &json!({ "key": base64("1/"), "range_end": base64("10") }),
     );
     import.signal(Signal::TERM).unwrap();
-    until_said(&import, "the import ends when");
+    until_said(&import, "the import finishes once");
     // A client that was not stopped in time.
     let last = etcd.put("0/0", "z");
     let ended = until(|| import.exit_status().ok_or("it runs"));
@@ -192,6 +192,6 @@ fn the_rest_of_a_script_is_not_taken_for_a_value() {
         one.address
     );
     let done = run(shell, &script, Duration::from_secs(60)).unwrap();
-    assert_has(&done.stderr, "give the value behind the key");
+    assert_has(&done.stderr, "give the value after the key");
     assert_eq!(one.get("k"), None);
 }

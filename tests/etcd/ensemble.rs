@@ -263,7 +263,7 @@ fn a_restored_backup_has_the_keys_no_leases_and_no_revision_that_was_given_out_b
     ensemble.stop(1).unwrap();
     assert_has(
         &quorate(&ensemble, "check zoo.cfg"),
-        "2 keys of etcd's clients at revision 3",
+        "2 etcd keys at revision 3",
     );
     assert_has(
         &quorate(&ensemble, "log dump zoo.cfg"),
@@ -276,11 +276,8 @@ fn a_restored_backup_has_the_keys_no_leases_and_no_revision_that_was_given_out_b
     ensemble.kill(1);
     ensemble.lose_data(1).unwrap();
     let restored = quorate(&ensemble, "snapshot restore backup.tar zoo.cfg");
-    assert_has(
-        &restored,
-        "2 keys of etcd's clients at revision 3, leases: 1",
-    );
-    assert_has(&restored, "those leases have ended");
+    assert_has(&restored, "2 etcd keys at revision 3, leases: 1");
+    assert_has(&restored, "these leases were revoked");
     ensemble.start().unwrap();
     one.until_healthy();
 
@@ -311,7 +308,7 @@ fn servers_with_keys_alone_keep_them_beside_one_that_went_on_and_no_recovery_rep
     }
     let go_on_alone = |ensemble: &mut quorate_tests::ensemble::Ensemble, id| {
         let done = ensemble.quorate(id, "recover", &["--yes"]).unwrap();
-        assert_has(&done.stdout, "1 keys of etcd's clients");
+        assert_has(&done.stdout, "1 etcd keys");
         ensemble.set_lines(id, Some(ensemble.member_lines(&[id])));
         ensemble.spawn(id).unwrap();
         let alone = Gateway::of(ensemble, id);

@@ -283,7 +283,8 @@ pub(super) const TABLES: &[&[Key]] = &[
             "Shortest session timeout that a client is granted, in milliseconds."),
         key("maxSessionTimeout --session-timeout-max-ms QUORATE_SESSION_TIMEOUT_MAX_MS",
             Of(value::session_timeout), "20 ticks",
-            "Longest session timeout that a client is granted, in milliseconds."),
+            "Longest session timeout that a client is granted, in milliseconds. It applies to new sessions and to \
+             increases; resuming a session never lowers its timeout."),
     ],
     // Ensemble.
     &[
