@@ -1,7 +1,7 @@
 //! A blocking client, for code without `async`.
 //!
-//! Everything is done on a small runtime of its own. Every operation of the [asynchronous
-//! client](crate::Client) can be made through [`Client::wait`]; the usual ones have methods.
+//! The client runs on its own single-worker Tokio runtime. Common operations have blocking methods;
+//! [`Client::wait`] runs any other operation of the [asynchronous client](crate::Client).
 //!
 //! ```no_run
 //! use quorate_client::blocking::Client;
@@ -33,10 +33,12 @@ use crate::watch::{End, Event, Item};
 /// How long dropping the last client may take: the session's end is told to a server.
 const DROP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A session with an ensemble, shared by all clones. It ends when the last is dropped, which may take
-/// a second where no server answers.
+/// A blocking client for one session, shared by all clones.
 ///
-/// No method may be called from asynchronous code: the runtime panics then.
+/// Dropping the last clone closes the session, which can block for up to a second if no server
+/// responds.
+///
+/// Do not call these methods from asynchronous code: the runtime panics.
 #[derive(Clone, Debug)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -91,20 +93,20 @@ impl Drop for Inner {
     }
 }
 
-/// Why there is no client.
+/// An error from creating a blocking client.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The system has no more threads.
-    #[error("no thread for the client: {0}")]
+    /// The client's runtime could not be started.
+    #[error("cannot start the client's runtime: {0}")]
     Runtime(#[from] std::io::Error),
-    /// As without a facade.
+    /// The client could not connect.
     #[error(transparent)]
     Connect(#[from] ConnectError),
 }
 
 impl Client {
-    /// As [`crate::Client::connect`].
+    /// Connects with default options. See [`crate::Client::connect`].
     ///
     /// # Errors
     ///
@@ -113,7 +115,7 @@ impl Client {
         Self::build(crate::Client::builder(connect_string))
     }
 
-    /// With options.
+    /// Connects with the options set on `builder`.
     ///
     /// # Errors
     ///
@@ -133,16 +135,16 @@ impl Client {
         })
     }
 
-    /// The asynchronous client, for operations that have no method here.
+    /// Returns the underlying asynchronous client.
     pub fn client(&self) -> &crate::Client {
         &self.inner.client
     }
 
-    /// Makes any operation, and waits for its answer.
+    /// Runs any operation of the asynchronous client and blocks until it completes.
     ///
     /// # Errors
     ///
-    /// Those of the operation.
+    /// Returns the operation's error.
     pub fn wait<O: IntoFuture>(&self, operation: impl FnOnce(&crate::Client) -> O) -> O::Output {
         self.inner.block_on(async {
             // Inside, because some operations begin a task when they are made.
@@ -150,7 +152,7 @@ impl Client {
         })
     }
 
-    /// As [`crate::Client::get`].
+    /// Reads a znode's data and stat. See [`crate::Client::get`].
     ///
     /// # Errors
     ///
@@ -159,7 +161,7 @@ impl Client {
         self.wait(|client| client.get(path))
     }
 
-    /// As [`crate::Client::exists`].
+    /// Reads a znode's stat, or `None` if it does not exist. See [`crate::Client::exists`].
     ///
     /// # Errors
     ///
@@ -168,7 +170,7 @@ impl Client {
         self.wait(|client| client.exists(path))
     }
 
-    /// As [`crate::Client::children`].
+    /// Lists a znode's children. See [`crate::Client::children`].
     ///
     /// # Errors
     ///
@@ -177,7 +179,7 @@ impl Client {
         self.wait(|client| client.children(path))
     }
 
-    /// As [`crate::Client::create`].
+    /// Creates a persistent znode. See [`crate::Client::create`].
     ///
     /// # Errors
     ///
@@ -186,7 +188,7 @@ impl Client {
         self.wait(|client| client.create(path, data))
     }
 
-    /// As [`crate::Client::set`].
+    /// Replaces a znode's data. See [`crate::Client::set`].
     ///
     /// # Errors
     ///
@@ -195,7 +197,7 @@ impl Client {
         self.wait(|client| client.set(path, data))
     }
 
-    /// As [`crate::Client::delete`].
+    /// Deletes a znode that has no children. See [`crate::Client::delete`].
     ///
     /// # Errors
     ///
@@ -204,7 +206,8 @@ impl Client {
         self.wait(|client| client.delete(path))
     }
 
-    /// Watches a znode: an iterator that blocks until something happens, and ends with the session.
+    /// Sets a persistent watch on a znode. The returned iterator blocks until the next event and
+    /// ends when the session ends.
     ///
     /// # Errors
     ///
@@ -217,7 +220,7 @@ impl Client {
         })
     }
 
-    /// Waits for the one event of a one-shot watch.
+    /// Blocks until a one-shot watch fires.
     ///
     /// # Errors
     ///
@@ -226,13 +229,13 @@ impl Client {
         self.inner.block_on(watcher)
     }
 
-    /// Ends the session and waits until it is over. As [`crate::Client::close`].
+    /// Closes the session and blocks until it has ended. See [`crate::Client::close`].
     pub fn close(self) {
         self.inner.block_on(self.inner.client.clone().close());
     }
 }
 
-/// The events of a znode, as an iterator.
+/// A blocking iterator over the events of a persistent watch.
 #[derive(Debug)]
 pub struct Watch {
     stream: crate::watch::WatchStream,

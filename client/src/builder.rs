@@ -44,40 +44,40 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The least a frame limit can be: a name, an ACL and their headers.
 const FRAME_BYTES_MIN: usize = 1024;
 
-/// Why there is no client.
+/// An error from creating or connecting a client.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
     /// The connect string is invalid.
     #[error(transparent)]
     ConnectString(#[from] ConnectStringError),
-    /// Options contradict each other, or are out of range.
+    /// An option is out of range or conflicts with another.
     #[error("{option}: {what}")]
     InvalidOption {
-        /// Which.
+        /// The name of the option.
         option: &'static str,
-        /// The contradiction or fault.
+        /// Why the value is invalid.
         what: String,
     },
-    /// No server could be reached in time.
-    #[error("no server within {} ms{}", waited.as_millis(), failures_text(.failures))]
+    /// No server accepted the connection in time, or every server rejected it permanently.
+    #[error("could not connect to any server within {} ms{}", waited.as_millis(), failures_text(.failures))]
     NoServer {
-        /// How long it was tried.
+        /// How long the client tried.
         waited: Duration,
         /// The last failure of each host that was tried.
         failures: Vec<(Host, Arc<DialError>)>,
     },
-    /// The session of the ticket has ended.
-    #[error("the session of the ticket has expired")]
+    /// The session in the [`SessionTicket`] has expired.
+    #[error("cannot resume the session in the ticket: it has expired; connect without a ticket")]
     TicketExpired,
-    /// A server does not accept our credentials.
-    #[error("authentication was refused")]
+    /// A server rejected the client's credentials.
+    #[error("authentication failed: check the scheme and credentials")]
     AuthFailed,
-    /// Servers grant a session, and do not let this client in.
+    /// The servers granted a session, but the login failed or the servers require one.
     #[error(transparent)]
     NotLetIn(LoginFault),
     /// The chroot could not be created.
-    #[error("the chroot cannot be created: {0}")]
+    #[error("cannot create the chroot: {0}")]
     Chroot(#[source] Error),
 }
 
@@ -121,7 +121,7 @@ fn failures_text(failures: &[(Host, Arc<DialError>)]) -> String {
     text
 }
 
-/// Options of a [`Client`]. See [`Client::builder`].
+/// A builder for configuring and connecting a [`Client`]. See [`Client::builder`].
 #[derive(Clone, Debug)]
 #[must_use = "no connection is made before `.connect()`"]
 pub struct ClientBuilder {
@@ -192,81 +192,94 @@ impl ClientBuilder {
         }
     }
 
-    /// How long the session lives on without a connection. 10 seconds by default; the server may
-    /// grant another: [`Client::session_timeout`] says which.
+    /// Sets the requested session timeout: how long the session survives without a connection.
+    /// Default: 10 seconds.
+    ///
+    /// The server may grant a different value; [`Client::session_timeout`] returns the negotiated
+    /// one.
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.session_timeout = timeout;
         self
     }
 
-    /// How long [`ClientBuilder::connect`] tries. 15 seconds by default.
+    /// Sets how long [`ClientBuilder::connect`] keeps trying. Default: 15 seconds.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
     }
 
-    /// Ends [`ClientBuilder::connect`] as soon as all servers have refused to agree on TLS for any reason, for a person
-    /// who waits. By default it goes on where the reason may pass by itself: a service may start before its certificate is
-    /// known to the servers.
+    /// Makes [`ClientBuilder::connect`] fail as soon as every server has rejected the TLS handshake
+    /// (see [`DialError::is_refusal`]). Intended for interactive tools.
+    ///
+    /// By default, the client keeps retrying after rejections that may be temporary: a service may
+    /// start before the servers trust its certificate.
     pub fn end_on_refusal(mut self, end: bool) -> Self {
         self.end_on_refusal = end;
         self
     }
 
-    /// How long one attempt at one host may take. By default the session's timeout, divided by the
-    /// number of hosts, and 30 seconds at most.
+    /// Sets the timeout for one connection attempt to one host. Default: the session timeout
+    /// divided by the number of hosts, capped at 30 seconds.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         self.attempt_timeout = Some(timeout);
         self
     }
 
-    /// Accepts a read-only server, which is cut off from the majority, until another one is found.
+    /// Allows connecting to a read-only server (one partitioned from the quorum) until a read-write
+    /// server is found.
     pub fn allow_read_only(mut self, allow: bool) -> Self {
         self.allow_read_only = allow;
         self
     }
 
-    /// Creates the chroot, and what is above it, once connected.
+    /// Creates the chroot znode and its missing ancestors after connecting.
     pub fn create_chroot(mut self, create: bool) -> Self {
         self.create_chroot = create;
         self
     }
 
-    /// The reaction to an expired session.
+    /// Sets what the client does when its session expires. Default: [`OnExpiry::Stay`].
     pub fn on_expiry(mut self, policy: OnExpiry) -> Self {
         self.on_expiry = policy;
         self
     }
 
-    /// Keeps [`Client::lease_deadline`] as far ahead as can be, against Apache ZooKeeper as well,
-    /// whose answers to pings prove nothing: a sixth of the session's timeout apart, a `sync` asks
-    /// whether the leader can be reached.
+    /// Renews [`Client::lease_deadline`] every sixth of the session timeout, for the client's
+    /// lifetime.
+    ///
+    /// This also works with Apache ZooKeeper, whose ping responses do not prove that the session is
+    /// alive: there, the client sends a `sync` to check that the leader is reachable.
     pub fn keep_lease(mut self, keep: bool) -> Self {
         self.keep_lease = keep;
         self
     }
 
-    /// The most requests that may be under way. Beyond that, callers wait.
+    /// Limits the requests in flight. At the limit, callers wait (backpressure).
     pub fn limits(mut self, limits: Limits) -> Self {
         self.limits = limits;
         self
     }
 
-    /// The largest frame that the servers take (their `jute.maxbuffer`): a larger request is
-    /// refused here, because a server would close the connection. 1,048,575 by default.
+    /// Sets the maximum request size, which should match the servers' `jute.maxbuffer`. Default:
+    /// 1,048,575 bytes.
+    ///
+    /// The client rejects larger requests locally, because a server would close the connection.
     pub fn frame_bytes_max(mut self, bytes: usize) -> Self {
         self.frame_bytes_max = bytes;
         self
     }
 
-    /// The largest answer that is taken from a server, such as the names of very many children: one that is larger
-    /// ends the connection. By default eight times the largest request.
+    /// Sets the maximum response size. Default: eight times the maximum request size, and at least
+    /// 1 MiB.
+    ///
+    /// A larger response, such as a very long list of children, closes the connection.
     pub fn reply_bytes_max(mut self, bytes: usize) -> Self {
         self.reply_bytes_max = Some(bytes);
         self
     }
 
-    /// Authenticates every connection: `("digest", b"user:password")`. May be called again.
+    /// Adds credentials to send on every connection, for example `("digest", b"user:password")`.
+    /// Call it repeatedly to add several identities.
     pub fn authenticate(mut self, scheme: &str, proof: impl AsRef<[u8]>) -> Self {
         self.identities.push(Identity {
             scheme: scheme.to_owned(),
@@ -275,8 +288,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Logs in by SASL on every connection, before anything is asked on it. Where no server takes the login, the session
-    /// is over, and [`LoginFault`] says why.
+    /// Logs in with SASL on every connection, before any request is sent. If every server rejects
+    /// the login, the session ends with a [`LoginFault`].
     ///
     /// ```no_run
     /// # use quorate_client::{Client, ConnectError, SaslLogin};
@@ -291,58 +304,61 @@ impl ClientBuilder {
         self
     }
 
-    /// Goes on with a session instead of beginning one.
+    /// Resumes the session in `ticket` instead of creating a new one.
     pub fn ticket(mut self, ticket: SessionTicket) -> Self {
         self.ticket = Some(ticket);
         self
     }
 
-    /// Receives the client's events.
+    /// Sets the receiver of the client's request and session metrics.
     pub fn metrics(mut self, metrics: Arc<dyn Metrics>) -> Self {
         self.metrics = Some(metrics);
         self
     }
 
-    /// Makes connections otherwise than by TCP to the hosts: through a proxy, say. With TLS, that is
-    /// spoken inside of them.
+    /// Replaces the default TCP transport, for example to connect through a proxy. TLS, if enabled,
+    /// runs on top of the connector's streams.
     pub fn connector(mut self, connector: impl Connector) -> Self {
         self.connector = Some(Arc::new(connector));
         self
     }
 
-    /// The clock of the client, and of the recipes on it: for tests in paused time.
+    /// Sets the clock used by the client and its recipes, for tests with paused time.
     pub fn clock(mut self, clock: Clock) -> Self {
         self.clock = clock;
         self
     }
 
-    /// The seed of all random choices of the client, and of the recipes on it: for tests that can
-    /// be replayed. No two clients may have the same. See [`environment`](crate::environment) for
-    /// what else that takes.
+    /// Seeds all randomness in the client and its recipes, for reproducible tests.
+    ///
+    /// Each client must have a different seed. See [`environment`](crate::environment) for the
+    /// other requirements of a deterministic run.
     pub fn seed(mut self, seed: u64) -> Self {
         self.randomness = Randomness::seeded(seed);
         self
     }
 
-    /// The process that the tasks of the client, and of the recipes on it, belong to: for tests of
-    /// a service that is frozen for a while.
+    /// Sets the [`Process`] that owns the tasks of the client and its recipes, for tests that
+    /// simulate a process pause.
     pub fn process(mut self, process: Process) -> Self {
         self.process = process;
         self
     }
 
-    /// Speaks TLS on every connection.
+    /// Enables TLS on every connection.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, options: TlsOptions) -> Self {
         self.tls = Some(options);
         self
     }
 
-    /// Connects, and waits until a server has granted or resumed a session. Fails at once where all servers refuse for a
-    /// reason that lasts: certificates that this client cannot believe, one that it has to show and was not given, or TLS
-    /// on one side only.
+    /// Connects and waits until a server has created or resumed the session.
     ///
-    /// Cancel safe: the session ends, if there is one yet.
+    /// Fails without waiting for the timeout if every server fails for a permanent reason: an
+    /// untrusted server certificate, a required client certificate that was not configured, or TLS
+    /// enabled on only one side.
+    ///
+    /// Cancel safe: dropping the future closes the session, if one was created.
     ///
     /// # Errors
     ///
@@ -370,16 +386,16 @@ impl ClientBuilder {
         }
     }
 
-    /// Begins to connect, and does not wait: requests wait for the connection.
-    /// [`ClientBuilder::create_chroot`] has no effect.
+    /// Starts connecting in the background and returns immediately. Requests wait for the
+    /// connection. [`ClientBuilder::create_chroot`] has no effect.
     ///
     /// # Errors
     ///
-    /// [`ConnectError`], for what can be known without a server.
+    /// [`ConnectError`] if the connect string or an option is invalid.
     ///
     /// # Panics
     ///
-    /// Outside of a Tokio runtime.
+    /// Panics if called outside a Tokio runtime.
     pub fn start(self) -> Result<Client, ConnectError> {
         self.check()?;
         let connect_string = self.connect_string?;
@@ -482,18 +498,18 @@ impl ClientBuilder {
             );
         }
         if self.connect_timeout.is_zero() {
-            return invalid("connect_timeout", "no server answers in no time".to_owned());
+            return invalid("connect_timeout", "must be greater than zero".to_owned());
         }
         if let Some(attempt) = self.attempt_timeout {
             if attempt.is_zero() {
-                return invalid("attempt_timeout", "no server answers in no time".to_owned());
+                return invalid("attempt_timeout", "must be greater than zero".to_owned());
             }
             if attempt >= timeout {
                 return invalid(
                     "attempt_timeout",
                     format!(
-                        "one attempt of {} ms may outlive the session's {} ms: no other server \
-                         would be tried in time",
+                        "{} ms must be less than the session timeout of {} ms, or the session \
+                         could expire before another server is tried",
                         attempt.as_millis(),
                         timeout.as_millis()
                     ),
@@ -501,22 +517,27 @@ impl ClientBuilder {
             }
         }
         if self.limits.requests == 0 || self.limits.bytes == 0 {
-            return invalid("limits", "nothing could ever be asked".to_owned());
+            return invalid(
+                "limits",
+                "requests and bytes must both be greater than zero".to_owned(),
+            );
         }
         if self.frame_bytes_max < FRAME_BYTES_MIN {
             return invalid(
                 "frame_bytes_max",
-                format!("below {FRAME_BYTES_MIN} bytes hardly any request fits"),
+                format!("must be at least {FRAME_BYTES_MIN} bytes"),
             );
         }
         if let Some(identity) = self.identities.iter().find(|i| i.scheme.is_empty()) {
-            return invalid("authenticate", format!("{identity:?} names no scheme"));
+            return invalid("authenticate", format!("{identity:?} has an empty scheme"));
         }
         for identity in &self.identities {
             let length = auth_bytes(&identity.scheme, &identity.proof);
             if length > self.frame_bytes_max {
                 let limit = self.frame_bytes_max;
-                let what = format!("{identity:?} takes {length} bytes, servers take {limit}");
+                let what = format!(
+                    "{identity:?} is {length} bytes, over the request size limit of {limit}"
+                );
                 return invalid("authenticate", what);
             }
         }

@@ -32,12 +32,12 @@ pub struct Chroot(
 );
 
 impl Chroot {
-    /// Takes a path as the new root. `/` and the empty string both stand for the root of the tree.
+    /// Parses a chroot path. Both `/` and the empty string mean the root of the tree.
     ///
     /// # Errors
     ///
-    /// [`PathError`] with the first of ZooKeeper's rules for paths that is broken. As in ZooKeeper's
-    /// own client, a slash at the end is refused.
+    /// [`PathError`] for the first of ZooKeeper's path rules that `path` violates. A trailing slash
+    /// is rejected, as in ZooKeeper's own client.
     pub fn parse(path: &str) -> Result<Self, PathError> {
         if path.is_empty() || path == "/" {
             return Ok(Self::default());
@@ -46,7 +46,7 @@ impl Chroot {
         Ok(Self(path.into()))
     }
 
-    /// Whether it is the root of the tree.
+    /// Returns true if the chroot is the root of the tree.
     pub fn is_root(&self) -> bool {
         self.0.is_empty()
     }
@@ -56,9 +56,9 @@ impl Chroot {
         &self.0
     }
 
-    /// The path to send to the server for the `path` that the caller uses.
+    /// Converts a path relative to the chroot into the absolute path sent to the server.
     ///
-    /// `path` is to start with a slash; it is not checked here, so the result is as valid as it is.
+    /// `path` must start with a slash. It is not validated here.
     pub fn absolute<'a>(&self, path: &'a str) -> Cow<'a, str> {
         if self.is_root() {
             Cow::Borrowed(path)
@@ -69,7 +69,8 @@ impl Chroot {
         }
     }
 
-    /// The path as the caller knows it: `/` for the chroot itself, `None` for what lies outside.
+    /// Converts an absolute path into one relative to the chroot. Returns `/` for the chroot itself
+    /// and `None` for a path outside it.
     pub fn seen<'a>(&self, absolute: &'a str) -> Option<&'a str> {
         match absolute.strip_prefix(self.as_str())? {
             "" => Some("/"),
@@ -79,11 +80,11 @@ impl Chroot {
         }
     }
 
-    /// The chroot at `path` within this one.
+    /// Returns a nested chroot at `path` below this one.
     ///
     /// # Errors
     ///
-    /// As [`Self::parse`].
+    /// Same as [`Self::parse`].
     pub fn join(&self, path: &str) -> Result<Self, PathError> {
         let below = Self::parse(path)?;
         Ok(if below.is_root() {

@@ -25,20 +25,21 @@ pub(crate) use crate::session::task::Shared;
 use crate::session::ticket::SessionTicket;
 use crate::transaction::Transaction;
 
-/// A session with an ensemble.
+/// An asynchronous client for one session with an ensemble.
 ///
-/// Cheap to clone; all clones share the session, their requests are done in the order in which they
-/// are made. The session ends when the last clone is dropped, and then its ephemeral znodes are
-/// deleted; [`Client::close`] does the same and waits for it.
+/// Cloning is cheap. All clones share the session, and their requests execute in the order they are
+/// issued. Dropping the last clone closes the session, which deletes its ephemeral znodes;
+/// [`Client::close`] does the same and waits for completion.
 #[derive(Clone, Debug)]
 pub struct Client {
     handle: Arc<Handle>,
     chroot: Chroot,
 }
 
-/// Work that has to be done before the session ends. See [`Client::unfinished`].
+/// A guard that delays [`Client::close`] while background work is pending. See
+/// [`Client::unfinished`].
 #[derive(Debug)]
-#[must_use = "nobody waits for it otherwise"]
+#[must_use = "`Client::close` waits only while this guard is held"]
 pub struct Unfinished(Arc<Shared>);
 
 impl Drop for Unfinished {
@@ -64,8 +65,8 @@ struct Handle {
     next_number: AtomicU64,
 }
 
-/// Keeps a session's lease ahead until it is dropped. See [`Client::keep_lease`]. It does not keep
-/// the session itself.
+/// A guard that keeps the session's lease renewed until it is dropped. It does not keep the session
+/// open. See [`Client::keep_lease`].
 #[derive(Debug)]
 pub struct LeaseKeeper(Arc<RequestQueue>);
 
@@ -82,8 +83,10 @@ impl Drop for Handle {
 }
 
 impl Client {
-    /// Connects to an ensemble: hosts separated by commas, each with a port (2181 if it has none),
-    /// then, if all paths are to be below one, that path.
+    /// Connects to an ensemble with default options.
+    ///
+    /// `connect_string` is a comma-separated list of `host:port` pairs (default port 2181),
+    /// optionally followed by a chroot path.
     ///
     /// # Errors
     ///
@@ -104,7 +107,7 @@ impl Client {
         Self::builder(connect_string).connect().await
     }
 
-    /// Sets options before connecting.
+    /// Returns a builder for setting options before connecting.
     pub fn builder(connect_string: &str) -> ClientBuilder {
         ClientBuilder::new(connect_string)
     }
@@ -132,16 +135,17 @@ impl Client {
         self.handle.next_number.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// The path that all others are below.
+    /// Returns the chroot that this client's paths are relative to.
     pub fn chroot(&self) -> &Chroot {
         &self.chroot
     }
 
-    /// The same session, with all paths below another one as well. The path need not exist.
+    /// Returns a client that shares this session, with `path` appended to the chroot. The znode
+    /// need not exist.
     ///
     /// # Errors
     ///
-    /// The path is none.
+    /// [`PathError`] if `path` is not a valid znode path.
     pub fn with_chroot(&self, path: &str) -> Result<Self, PathError> {
         Ok(Self {
             handle: Arc::clone(&self.handle),
@@ -149,8 +153,8 @@ impl Client {
         })
     }
 
-    /// The same session, with paths from the root of the servers' tree: for what stands beside the part that the
-    /// connect string names, such as quotas.
+    /// Returns a client that shares this session but has no chroot. Use it to reach znodes outside
+    /// the chroot, such as quotas.
     pub fn at_root(&self) -> Self {
         Self {
             handle: Arc::clone(&self.handle),
@@ -203,19 +207,20 @@ impl Client {
 
     // The session.
 
-    /// The state of the session.
+    /// Returns the current session state.
     pub fn state(&self) -> SessionState {
         *self.shared().states.borrow()
     }
 
-    /// The session's states from now on, as a stream that never drops the latest.
+    /// Returns a stream of future session state changes. A slow reader may skip states but always
+    /// receives the latest.
     #[doc(alias = "ConnectionStateListener")]
     #[doc(alias = "add_listener")]
     pub fn states(&self) -> SessionStates {
         SessionStates::new(self.shared().states.clone())
     }
 
-    /// The session, once a server has granted one.
+    /// Returns the session id, or `None` while there is no session.
     pub fn session(&self) -> Option<SessionId> {
         self.shared()
             .ticket
@@ -224,81 +229,87 @@ impl Client {
             .map(SessionTicket::session)
     }
 
-    /// How long the session lives on without a connection: as granted, or as asked for while none
-    /// is.
+    /// Returns the negotiated session timeout, or the requested one until a server has granted a
+    /// session.
     pub fn session_timeout(&self) -> Duration {
         *self.shared().timeout.lock()
     }
 
-    /// The highest zxid that this session has seen.
+    /// Returns the highest zxid that this session has seen.
     pub fn last_zxid(&self) -> Zxid {
         Zxid(self.shared().last_zxid.load(Ordering::Relaxed))
     }
 
-    /// The time until which the session is certain to be alive: no server ends it before. `None`
-    /// while there is none. Moves on as servers answer; when it is past, the session may have
-    /// ended, and what it guarded with it.
+    /// Returns the time until which the session is guaranteed to be alive, or `None` while there is
+    /// no session.
     ///
-    /// Against Quorate it follows the acknowledged pings, every third of the timeout. Against Apache
-    /// ZooKeeper it moves only with [`Client::keep_lease`], or when `sync` is called.
+    /// No server expires the session before this deadline, which advances as servers respond. Once
+    /// it has passed, the session may have expired, along with its ephemeral znodes and locks.
+    ///
+    /// With Quorate, the deadline advances on each acknowledged ping, every third of the session
+    /// timeout. With Apache ZooKeeper, it advances only while [`Client::keep_lease`] is in effect
+    /// or when `sync` is called.
     pub fn lease_deadline(&self) -> Option<LeaseInstant> {
         self.shared().lease.get().map(|(_, deadline)| deadline)
     }
 
-    /// The same, for as long as this session is the current one; `None` from the moment that it is
-    /// known to be over. A lock of one session must not seem held in the next.
+    /// Returns [`Client::lease_deadline`] if `session` is the current session, and `None` once that
+    /// session is known to have ended.
+    ///
+    /// Use it so that a lock acquired in one session does not appear held in the next.
     pub fn lease_of(&self, session: SessionId) -> Option<LeaseInstant> {
         let lease = self.shared().lease.get();
         let lease = lease.filter(|(current, _)| *current == session);
         lease.map(|(_, deadline)| deadline)
     }
 
-    /// Keeps [`Client::lease_deadline`] as far ahead as can be until what is returned is dropped, as
-    /// [`ClientBuilder::keep_lease`] does for good: with a heartbeat every sixth of the timeout.
+    /// Renews [`Client::lease_deadline`] every sixth of the session timeout until the returned
+    /// guard is dropped. [`ClientBuilder::keep_lease`] does the same for the client's lifetime.
     pub fn keep_lease(&self) -> LeaseKeeper {
         let queue = Arc::clone(&self.shared().queue);
         queue.keep_lease();
         LeaseKeeper(queue)
     }
 
-    /// The clock of this client.
+    /// Returns the client's clock.
     pub fn clock(&self) -> Clock {
         self.shared().clock
     }
 
-    /// The random numbers of this client.
+    /// Returns the client's source of random numbers.
     pub fn randomness(&self) -> &Randomness {
         &self.shared().randomness
     }
 
-    /// The process that the tasks of this client belong to. What is built on the client spawns its own
-    /// there.
+    /// Returns the [`Process`] that owns the client's tasks. Recipes spawn their tasks in it too.
     pub fn process(&self) -> &Process {
         &self.shared().process
     }
 
-    /// Everything needed to go on with this session elsewhere. `None` while there is no session.
+    /// Returns a ticket for resuming this session in another client or process, or `None` while
+    /// there is no session.
     pub fn ticket(&self) -> Option<SessionTicket> {
         let mut ticket = self.shared().ticket.lock().clone()?;
         ticket.last_zxid = self.last_zxid();
         Some(ticket)
     }
 
-    /// Has [`Client::close`] wait until what is returned is dropped, for as long as the session
-    /// lives: for releases in the background that take several steps.
+    /// Returns a guard that makes [`Client::close`] wait until the guard is dropped, the session
+    /// ends, or one session timeout passes. Use it for multi-step cleanup in the background.
     pub fn unfinished(&self) -> Unfinished {
         let shared = Arc::clone(&self.handle.shared);
         shared.unfinished.send_modify(|count| *count += 1);
         Unfinished(shared)
     }
 
-    /// Ends the session, after all earlier requests and all that is
-    /// [unfinished](Client::unfinished), and waits until it is over: its ephemeral znodes are
-    /// deleted. All clones are closed: their requests fail from then on.
+    /// Closes the session and waits until it has ended, which deletes its ephemeral znodes.
     ///
-    /// If no server can be reached it gives up after the session's timeout or five seconds, whichever
-    /// is longer; the session then ends by itself. Cancel safe: it goes on, without waiting for what is
-    /// unfinished.
+    /// Earlier requests and [unfinished](Client::unfinished) work complete first. All clones are
+    /// closed, and their later requests fail.
+    ///
+    /// If no server is reachable, the client gives up after the session timeout or five seconds,
+    /// whichever is longer, and leaves the session to expire. Cancel safe: if the future is
+    /// dropped, the session still closes, without waiting for unfinished work.
     pub async fn close(self) {
         let closes = CloseWhenDropped(&self.shared().queue);
         let mut unfinished = self.shared().unfinished.subscribe();
@@ -312,8 +323,8 @@ impl Client {
         self.wait_until_over().await;
     }
 
-    /// Lets go of the session without ending it, and returns what it takes to go on with it. All
-    /// clones are closed. `None` if there is no session.
+    /// Disconnects without closing the session and returns a ticket for resuming it, or `None` if
+    /// there is no session. All clones are closed.
     pub async fn detach(self) -> Option<SessionTicket> {
         self.shared().queue.add(Work::Close(Closing::Task));
         self.wait_until_over().await;
@@ -329,12 +340,14 @@ impl Client {
             .ok();
     }
 
-    /// Authenticates, on this and every later connection: `("digest", b"user:password")`. Sent at
-    /// once.
+    /// Adds credentials to this and every later connection, for example
+    /// `("digest", b"user:password")`. The request is sent immediately, without waiting for
+    /// `.await`.
     ///
     /// # Errors
     ///
-    /// [`Error::AuthFailed`](crate::Error::AuthFailed): the session is over.
+    /// [`Error::AuthFailed`](crate::Error::AuthFailed) if the server rejects the credentials, which
+    /// ends the session.
     #[doc(alias = "addAuthInfo")]
     #[doc(alias = "add_auth")]
     pub fn authenticate(&self, scheme: &str, proof: impl AsRef<[u8]>) -> Authenticate {
@@ -343,64 +356,69 @@ impl Client {
 
     // Reads.
 
-    /// Reads a znode's data and stat. No data (null) reads as empty; see [`Get::or_none`].
+    /// Reads a znode's data and stat. Null data is returned as empty; [`Get::or_none`]
+    /// distinguishes the two.
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Reason::NoNode`], [`Reason::NoAuth`]; those of a lost connection or session.
+    /// [`Reason::NoNode`], [`Reason::NoAuth`]; connection and session errors.
     #[doc(alias = "getData")]
     #[doc(alias = "get_data")]
     pub fn get(&self, path: &str) -> Get {
         Get::new(self, path)
     }
 
-    /// Reads the names of a znode's children, and its stat. Quorate sorts them. For very many see
-    /// [`Client::children_in_pages`].
+    /// Reads the names of a znode's children, and its stat. Quorate returns the names sorted. For
+    /// very large lists, use [`Client::children_in_pages`].
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Reason::NoNode`], [`Reason::NoAuth`]; those of a lost connection or session.
+    /// [`Reason::NoNode`], [`Reason::NoAuth`]; connection and session errors.
     #[doc(alias = "getChildren")]
     #[doc(alias = "get_children")]
     pub fn children(&self, path: &str) -> Children {
         Children::new(self, path)
     }
 
-    /// Reads a page of a znode's children: those whose names come after `name`, which is empty for the first.
+    /// Reads one page of a znode's children: the names that sort after `name`. Pass an empty `name`
+    /// for the first page.
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
-    /// As [`Client::children`], and [`Reason::Unimplemented`] from other servers than Quorate.
+    /// Same as [`Client::children`], plus [`Reason::Unimplemented`] if the server is not Quorate.
     pub fn children_after(&self, path: &str, name: &str) -> ChildrenAfter {
         ChildrenAfter::new(self, path, name)
     }
 
-    /// Reads what has happened to a znode after the write `since`, such as an earlier [`Client::last_zxid`], and
-    /// which children have come and gone. See [`Changes::recursive`]. What this client could not read then is left out.
+    /// Reads the changes to a znode, and the creations and deletions of its children, after the
+    /// zxid `since`.
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// `since` is typically an earlier [`Client::last_zxid`]. Changes that this client had no
+    /// permission to read at the time are omitted. See also [`Changes::recursive`].
+    ///
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Reason::TooOld`]; [`Reason::BadArguments`] if there has been no such write; [`Reason::Unimplemented`] from
-    /// other servers than Quorate; those of a lost connection or session.
+    /// [`Reason::TooOld`]; [`Reason::BadArguments`] if no write has the zxid `since`;
+    /// [`Reason::Unimplemented`] if the server is not Quorate; connection and session errors.
     pub fn changes(&self, path: &str, since: Zxid) -> Changes {
         Changes::new(self, path, since)
     }
 
     /// Reads a znode's stat; `None` if there is no such znode.
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
-    /// Those of a lost connection or session.
+    /// Connection and session errors.
     #[doc(alias = "stat")]
     pub fn exists(&self, path: &str) -> Exists {
         Exists::new(self, path)
@@ -408,11 +426,11 @@ impl Client {
 
     /// Reads a znode's ACL and stat.
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Reason::NoNode`], [`Reason::NoAuth`]; those of a lost connection or session.
+    /// [`Reason::NoNode`], [`Reason::NoAuth`]; connection and session errors.
     #[doc(alias = "getACL")]
     #[doc(alias = "get_acls")]
     pub fn acl(&self, path: &str) -> GetAcl {
@@ -421,58 +439,61 @@ impl Client {
 
     /// Counts a znode's descendants, at all depths.
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Reason::NoNode`]; those of a lost connection or session.
+    /// [`Reason::NoNode`]; connection and session errors.
     #[doc(alias = "getAllChildrenNumber")]
     pub fn count_descendants(&self, path: &str) -> ChildrenCount {
         ChildrenCount::new(self, path)
     }
 
-    /// Lists the session's own ephemeral znodes whose paths begin like this one: `/lock` finds `/locks/a` too.
+    /// Lists this session's ephemeral znodes whose paths start with `below`. The match is a string
+    /// prefix: `/lock` also matches `/locks/a`.
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
-    /// Those of a lost connection or session.
+    /// Connection and session errors.
     #[doc(alias = "getEphemerals")]
     pub fn ephemerals(&self, below: &str) -> Ephemerals {
         Ephemerals::new(self, below)
     }
 
-    /// Several reads in one request, of one moment.
+    /// Starts a batch of reads that are sent as one request and see one consistent state.
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
-    /// Those of a lost connection or session. What a single read does not find is in its own result.
+    /// Connection and session errors. A failure of an individual read is reported in that read's
+    /// result.
     pub fn read_many(&self) -> ReadMany {
         ReadMany::new(self)
     }
 
-    /// Waits until the server knows all writes that were acknowledged to anybody before: a read made
-    /// after it sees them. Against Quorate this is proved by a majority.
+    /// Waits until the connected server has applied every write acknowledged to any client before
+    /// this call, so that a following read sees them. Quorate confirms this with a quorum.
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
-    /// Those of a lost connection or session.
+    /// Connection and session errors.
     pub fn sync(&self, path: &str) -> Sync {
         Sync::new(self, path)
     }
 
-    /// Watches a znode until the stream is dropped. It need not exist. See [`Watch::recursive`].
+    /// Sets a persistent watch on a znode, until the returned stream is dropped. The znode need not
+    /// exist. See [`Watch::recursive`].
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Reason::NoAuth`]; those of a lost connection or session.
+    /// [`Reason::NoAuth`]; connection and session errors.
     #[doc(alias = "addWatch")]
     #[doc(alias = "add_watch")]
     #[doc(alias = "DataWatch")]
@@ -482,15 +503,15 @@ impl Client {
 
     // Writes.
 
-    /// Creates a znode, open to everybody and persistent unless told otherwise.
+    /// Creates a znode. By default it is persistent and has an open ACL (`world:anyone`).
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
     /// [`Reason::NodeExists`], [`Reason::NoNode`], [`Reason::NoAuth`],
     /// [`Reason::NoChildrenForEphemerals`], [`Reason::InvalidAcl`], [`Reason::QuotaExceeded`];
-    /// those of a lost connection or session.
+    /// connection and session errors.
     #[doc(alias = "create2")]
     pub fn create(&self, path: &str, data: impl AsRef<[u8]>) -> Create {
         Create::new(self, path, data.as_ref())
@@ -498,12 +519,12 @@ impl Client {
 
     /// Replaces a znode's data; returns its new stat.
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
     /// [`Reason::NoNode`], [`Reason::BadVersion`], [`Reason::NoAuth`], [`Reason::QuotaExceeded`];
-    /// those of a lost connection or session.
+    /// connection and session errors.
     #[doc(alias = "setData")]
     #[doc(alias = "set_data")]
     pub fn set(&self, path: &str, data: impl AsRef<[u8]>) -> Set {
@@ -512,37 +533,38 @@ impl Client {
 
     /// Deletes a znode that has no children.
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Reason::NoNode`], [`Reason::BadVersion`], [`Reason::NotEmpty`], [`Reason::NoAuth`]; those
-    /// of a lost connection or session.
+    /// [`Reason::NoNode`], [`Reason::BadVersion`], [`Reason::NotEmpty`], [`Reason::NoAuth`];
+    /// connection and session errors.
     pub fn delete(&self, path: &str) -> Delete {
         Delete::new(self, path)
     }
 
     /// Replaces a znode's ACL; returns its new stat.
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
     /// [`Reason::NoNode`], [`Reason::BadVersion`], [`Reason::NoAuth`], [`Reason::InvalidAcl`];
-    /// those of a lost connection or session.
+    /// connection and session errors.
     #[doc(alias = "setACL")]
     #[doc(alias = "set_acls")]
     pub fn set_acl(&self, path: &str, acl: impl Into<Vec<AclEntry>>) -> SetAcl {
         SetAcl::new(self, path, acl.into())
     }
 
-    /// Begins a transaction: several writes and conditions, all or none.
+    /// Starts a transaction (ZooKeeper's `multi`): writes and checks that are applied atomically.
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
-    /// Those of the operation that fails, with its place ([`Target::index`](crate::Target::index)).
+    /// The error of the operation that failed, with its position in
+    /// [`Target::index`](crate::Target::index).
     #[doc(alias = "multi")]
     pub fn transaction(&self) -> Transaction {
         Transaction::new(self)
@@ -550,38 +572,38 @@ impl Client {
 
     // The rest.
 
-    /// Lists the identities of the connection: pairs of scheme and user. Servers of Apache ZooKeeper
-    /// know it from 3.7 on.
+    /// Lists the connection's authenticated identities as `(scheme, user)` pairs. With Apache
+    /// ZooKeeper, requires version 3.7 or later.
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Reason::Unimplemented`]; those of a lost connection or session.
+    /// [`Reason::Unimplemented`]; connection and session errors.
     pub fn who_am_i(&self) -> WhoAmI {
         WhoAmI::new(self)
     }
 
-    /// Reads the ensemble's members, as `/zookeeper/config` has them: never below the chroot.
+    /// Reads the ensemble's membership from `/zookeeper/config`, ignoring the chroot.
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Reason::NoAuth`]; those of a lost connection or session.
+    /// [`Reason::NoAuth`]; connection and session errors.
     pub fn members(&self) -> Get {
         Get::new(&self.at_root(), "/zookeeper/config")
     }
 
-    /// Changes the ensemble's members.
+    /// Changes the ensemble's membership (ZooKeeper's `reconfig`).
     ///
-    /// Takes its place when it is sent or awaited. Cancel safe.
+    /// The request is queued when it is sent or awaited. Cancel safe.
     ///
     /// # Errors
     ///
     /// [`Reason::NoAuth`], [`Reason::BadVersion`], [`Reason::BadArguments`],
-    /// [`Reason::ReconfigDisabled`], [`Reason::ReconfigInProgress`],
-    /// [`Reason::NewConfigNoQuorum`]; those of a lost connection or session.
+    /// [`Reason::ReconfigDisabled`], [`Reason::ReconfigInProgress`], [`Reason::NewConfigNoQuorum`];
+    /// connection and session errors.
     pub fn reconfigure(&self) -> Reconfigure {
         Reconfigure::new(&self.at_root())
     }

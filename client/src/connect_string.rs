@@ -18,7 +18,7 @@ const DEFAULT_PORT: u16 = 2181;
 /// The longest name that the domain name system allows (RFC 1035, section 2.3.4).
 const NAME_BYTES_MAX: usize = 255;
 
-/// The addresses of an ensemble, and the part of its tree to see.
+/// A parsed connect string: the ensemble's hosts and an optional chroot.
 ///
 /// ```
 /// use quorate_client::ConnectString;
@@ -52,139 +52,142 @@ pub struct Host {
     port: u16,
 }
 
-/// The faulty part of a connection string, and the reason.
+/// An error from parsing a connect string.
 ///
-/// Hosts are counted from 1. No text shows what may be a password.
+/// Hosts are counted from 1. Messages never include text that could be a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectStringError {
-    /// There is nothing in front of the chroot.
-    #[error("no host is given: write at least one, as in zk1:2181,zk2:2181/app")]
+    /// The host list is empty.
+    #[error("no host given: specify at least one, as in zk1:2181,zk2:2181/app")]
     NoHosts,
-    /// It begins like a URL.
+    /// The string starts with a URL scheme.
     #[error("\"{scheme}://\" is not part of a connection string: begin with the first host")]
     Scheme {
         /// The text in front of `://`.
         scheme: String,
     },
-    /// A host has something and an `@` in front.
+    /// A host is preceded by user information (`user@`).
     #[error(
         "host {position} has user information in front of an @: leave it out of the connection \
          string and authenticate the client instead"
     )]
     UserInfo {
-        /// Which of the hosts.
+        /// The host's position in the list, counted from 1.
         position: usize,
     },
-    /// Nothing stands between two commas, or in front of a port.
-    #[error("host {position} is empty: give it a name, or remove the comma or colon too many")]
+    /// A host name is missing between two commas or before a port.
+    #[error("host {position} is empty: add a host name, or remove the extra comma or colon")]
     EmptyHost {
-        /// Which of the hosts.
+        /// The host's position in the list, counted from 1.
         position: usize,
     },
-    /// The port is no number, 0, or above 65535.
+    /// The port is not a number from 1 to 65535.
     #[error(
         "host {position}, {host:?}, has {port:?} as its port: it must be a number from 1 to 65535"
     )]
     Port {
-        /// Which of the hosts.
+        /// The host's position in the list, counted from 1.
         position: usize,
-        /// Its name or address.
+        /// The host's name or address.
         host: String,
-        /// The text in the place of the port.
+        /// The invalid port as written.
         port: String,
     },
-    /// One of `[` and `]` is missing, or something else than a port follows the address.
+    /// A `[` or `]` is missing, or the bracketed address is followed by something other than a
+    /// port.
     #[error(
         "host {position}, {text:?}, has unbalanced or misplaced brackets: write an IPv6 address \
          as in [::1]:2181"
     )]
     Brackets {
-        /// Which of the hosts.
+        /// The host's position in the list, counted from 1.
         position: usize,
-        /// The whole host.
+        /// The host entry as written.
         text: String,
     },
-    /// There is something else than an IPv6 address in brackets.
-    #[error("host {position} has {text:?} in its brackets, which is no IPv6 address")]
+    /// The text in brackets is not a valid IPv6 address.
+    #[error("host {position} has {text:?} in brackets, which is not a valid IPv6 address")]
     Ipv6 {
-        /// Which of the hosts.
+        /// The host's position in the list, counted from 1.
         position: usize,
         /// The text in the brackets.
         text: String,
     },
-    /// Several colons and no brackets: where the address ends and the port begins is a guess.
+    /// A host has several colons but no brackets, so address and port are ambiguous.
     #[error(
         "host {position}, {text:?}, has several colons: put an IPv6 address in brackets, as in \
          [::1]:2181"
     )]
     BareIpv6 {
-        /// Which of the hosts.
+        /// The host's position in the list, counted from 1.
         position: usize,
-        /// The whole host.
+        /// The host entry as written.
         text: String,
     },
     /// Something other than a comma seems to separate two hosts.
     #[error("host {position}, {text:?}, has {separator:?} in it: separate hosts by commas")]
     Separator {
-        /// Which of the hosts.
+        /// The host's position in the list, counted from 1.
         position: usize,
-        /// The whole host.
+        /// The host entry as written.
         text: String,
         /// The white space or semicolon.
         separator: char,
     },
-    /// No name of a host has such a character.
+    /// A host name contains an invalid character.
     #[error(
-        "host {position}, {host:?}, has the character {character:?} in its name: letters of ASCII, \
-         digits, '-', '_' and '.' may be there (write other scripts as xn--...)"
+        "host {position}, {host:?}, contains the invalid character {character:?}: use only ASCII \
+         letters, digits, '-', '_' and '.' (write internationalized names as xn--...)"
     )]
     Character {
-        /// Which of the hosts.
+        /// The host's position in the list, counted from 1.
         position: usize,
-        /// Its name.
+        /// The host name.
         host: String,
-        /// The first one that may not be there.
+        /// The first invalid character.
         character: char,
     },
     /// A name without a letter or digit, such as `.`.
-    #[error("host {position}, {host:?}, is no name: it has neither a letter nor a digit")]
+    #[error(
+        "host {position}, {host:?}, is not a valid host name: it has neither a letter nor a digit"
+    )]
     NotAName {
-        /// Which of the hosts.
+        /// The host's position in the list, counted from 1.
         position: usize,
-        /// The text in the place of its name.
+        /// The invalid name as written.
         host: String,
     },
-    /// No name of a host is that long.
-    #[error("the name of host {position} is {length} bytes long: no name has more than 255")]
+    /// A host name is longer than 255 bytes.
+    #[error("the name of host {position} is {length} bytes long: the maximum is 255")]
     LongName {
-        /// Which of the hosts.
+        /// The host's position in the list, counted from 1.
         position: usize,
-        /// Its bytes.
+        /// The length of the name in bytes.
         length: usize,
     },
-    /// The text behind the hosts is no path.
-    #[error("the chroot {chroot:?} is no valid path: {source}")]
+    /// The chroot is not a valid znode path.
+    #[error("the chroot {chroot:?} is not a valid path: {source}")]
     Chroot {
-        /// From the first slash on.
+        /// The chroot as written, starting at the first slash.
         chroot: String,
-        /// The rule that is broken.
+        /// The path rule that the chroot violates.
         source: PathError,
     },
 }
 
 impl ConnectString {
-    /// The servers, in the order given; at least one, and none twice.
+    /// Returns the hosts in the order given, without duplicates. The list is never empty.
     pub fn hosts(&self) -> &[Host] {
         &self.hosts
     }
 
-    /// The path that all others are below.
+    /// Returns the chroot.
     pub fn chroot(&self) -> &Chroot {
         &self.chroot
     }
 
-    /// The same servers, and another part of their tree.
+    /// Replaces the chroot and keeps the hosts.
     #[must_use]
     pub fn with_chroot(mut self, chroot: Chroot) -> Self {
         self.chroot = chroot;

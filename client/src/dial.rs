@@ -449,7 +449,7 @@ async fn try_each<T, F: Future<Output = Result<T, DialError>>>(
             Ok(Err(error)) => error,
             Err(_) => late(reached),
         };
-        tracing::debug!(%address, %error, "no connection");
+        tracing::debug!(%address, %error, "connection attempt failed");
         is_lasting &= error.is_lasting();
         if furthest.as_ref().is_none_or(|(step, _)| reached > *step) {
             furthest = Some((reached, error));

@@ -44,7 +44,7 @@ impl Target {
         self
     }
 
-    /// The operation, in one word: `create`, `get`, `commit`.
+    /// Returns the name of the operation, such as `create`, `get` or `commit`.
     pub fn operation(&self) -> &'static str {
         self.operation
     }
@@ -54,7 +54,7 @@ impl Target {
         &self.path
     }
 
-    /// Inside a transaction, the place of the operation that failed, from 0.
+    /// Returns the zero-based index of the failed operation within a transaction.
     pub fn index(&self) -> Option<usize> {
         self.index
     }
@@ -87,8 +87,8 @@ impl fmt::Debug for Target {
 fn refusal(target: &Target, reason: Reason) -> String {
     match reason {
         Reason::NoNode if target.operation == "create" => {
-            "its parent does not exist: `ensure_path` makes it, and `create_chroot(true)` the path \
-             that all others are below"
+            "its parent does not exist: create it with `ensure_path`, or use \
+             `create_chroot(true)` if the chroot is missing"
                 .to_owned()
         }
         reason => reason.to_string(),
@@ -98,12 +98,13 @@ fn refusal(target: &Target, reason: Reason) -> String {
 /// Whether a write was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// It did not, and it will not.
+    /// The write was not applied and never will be.
     NotApplied,
-    /// It did.
+    /// The write was applied.
     Applied,
-    /// It may have: the connection was lost before the answer. Read before you decide, or see
-    /// [`Create::protected`](crate::operation::Create::protected) and `idempotent`.
+    /// The write may have been applied, typically because the connection was lost before the
+    /// response. Read the znode to find out, or use
+    /// [`Create::protected`](crate::operation::Create::protected) or `idempotent`.
     Unknown,
 }
 
@@ -118,7 +119,7 @@ impl Outcome {
     }
 }
 
-/// Why a server refused a request. Nothing was applied, except where the text says otherwise.
+/// Why a server rejected a request. The request was not applied, unless the variant says otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum Reason {
@@ -128,65 +129,74 @@ pub enum Reason {
     /// The znode to create exists.
     #[error("the znode exists already")]
     NodeExists,
-    /// The znode has another version than the request names.
+    /// The znode's version differs from the expected version.
     #[error("the znode has another version")]
     BadVersion,
     /// The znode to delete has children.
     #[error("the znode has children")]
     NotEmpty,
-    /// The connection's identities do not have the permission.
-    #[error("not permitted by the znode's ACL: authenticate, or ask for other permissions")]
+    /// The znode's ACL does not grant this connection the required permission.
+    #[error(
+        "permission denied by the znode's ACL: authenticate as an identity that the ACL allows"
+    )]
     NoAuth,
     /// An ephemeral znode cannot have children.
     #[error("the parent is ephemeral, and cannot have children")]
     NoChildrenForEphemerals,
-    /// The ACL is empty, or has an entry that no znode can have.
+    /// The ACL is empty or has an invalid entry.
     #[error("the ACL is empty or has an invalid entry")]
     InvalidAcl,
     /// A path, mode, TTL or reconfiguration is not valid, or the znode may not be deleted.
-    #[error("the server finds the arguments invalid")]
+    #[error("the server rejected the arguments as invalid")]
     BadArguments,
     /// A hard quota would be exceeded.
     #[error("a quota of the tree would be exceeded")]
     QuotaExceeded,
-    /// A write came to a read-only server.
-    #[error("the server is read-only, cut off from the majority")]
+    /// A write was sent to a read-only server.
+    #[error("the server is read-only because it is partitioned from the quorum")]
     NotReadOnly,
     /// The connection has no watch of that type on the path.
     #[error("there is no such watch")]
     NoWatcher,
-    /// Reconfiguration is switched off.
-    #[error("reconfiguration is switched off (reconfigEnabled)")]
+    /// Reconfiguration is disabled (`reconfigEnabled`).
+    #[error("reconfiguration is disabled: set reconfigEnabled=true on the servers")]
     ReconfigDisabled,
-    /// Another reconfiguration has not ended yet.
-    #[error("another reconfiguration has not ended yet")]
+    /// Another reconfiguration is in progress.
+    #[error("another reconfiguration is in progress: retry when it has finished")]
     ReconfigInProgress,
     /// No quorum of the proposed configuration is connected and in sync.
     #[error("no quorum of the new configuration is in sync")]
     NewConfigNoQuorum,
-    /// The server does not know this operation.
-    #[error("the server does not know this operation")]
+    /// The server does not implement this operation.
+    #[error("the server does not support this operation")]
     Unimplemented,
-    /// The server could not read the request.
-    #[error("the server could not read the request")]
+    /// The server could not decode the request.
+    #[error("the server could not decode the request")]
     Unreadable,
-    /// The request waited too long to be looked at.
+    /// The server throttled the request because it was queued too long.
     #[error("the server is too busy: try again later")]
     Throttled,
-    /// In a transaction: undone or not attempted, because another operation failed.
-    #[error("undone, because another operation of the transaction failed")]
+    /// This operation was rolled back or skipped because another operation in the transaction
+    /// failed.
+    #[error("rolled back because another operation in the transaction failed")]
     RolledBack,
-    /// A list is longer than the server's `quorate.answerBytesMax`, or reads in one request are.
-    #[error("the answer would be too large: list in pages, or read less at once")]
+    /// The response to a listing or a batch of reads would exceed the server's
+    /// `quorate.answerBytesMax`.
+    #[error(
+        "the response would exceed quorate.answerBytesMax: list in pages, or batch fewer reads"
+    )]
     AnswerTooLarge,
-    /// The server no longer has all changes since that write.
-    #[error("the server has forgotten changes since then: read all anew")]
+    /// The server's change history no longer reaches back to the requested zxid.
+    #[error(
+        "the server's change history no longer reaches back to that zxid: read the current state \
+         instead"
+    )]
     TooOld,
-    /// The server is at fault, and does not say whether the request was applied.
-    #[error("the server failed")]
+    /// An internal server error. The request may have been applied.
+    #[error("internal server error")]
     ServerFault,
-    /// A code this crate does not know, which does not say whether the request was applied.
-    #[error("the server answers with the unknown code {0}")]
+    /// An error code that this crate does not recognize. The request may have been applied.
+    #[error("the server returned the unknown error code {0}")]
     Other(i32),
 }
 
@@ -227,102 +237,106 @@ impl Reason {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A server answered, and refused.
+    /// The server rejected the request.
     #[error("{target}: {}{}", refusal(target, *reason), repeated_text(*.repeated))]
     Refused {
-        /// The request.
+        /// The request that failed.
         target: Target,
-        /// Why not.
+        /// Why the server rejected it.
         reason: Reason,
-        /// Whether it had been made before, without an answer: it may have been applied then, and
-        /// be refused for that very reason.
+        /// True if this was a retry after a lost response. The first attempt may have been applied,
+        /// and may itself be the cause of the rejection.
         repeated: bool,
     },
-    /// The path is no path of a znode. Nothing was sent.
+    /// The path is not a valid znode path. Nothing was sent.
     #[error("{target}: {source}")]
     InvalidPath {
-        /// The request.
+        /// The request that failed.
         target: Target,
-        /// The fault in it.
+        /// The path rule that was violated.
         source: PathError,
     },
-    /// Arguments that contradict each other, or that the protocol has no room for. Nothing was sent.
+    /// The arguments conflict or are out of range. Nothing was sent.
     #[error("{target}: {what}")]
     InvalidArgument {
-        /// The request.
+        /// The request that failed.
         target: Target,
-        /// The contradiction.
+        /// What is wrong with the arguments.
         what: &'static str,
     },
-    /// The request is larger than what servers take (`jute.maxbuffer`). Nothing was sent.
-    #[error("{target}: {length} bytes in one request, servers take {limit} (jute.maxbuffer)")]
+    /// The request exceeds the size limit (`jute.maxbuffer`). Nothing was sent.
+    #[error("{target}: the request is {length} bytes, over the limit of {limit} (jute.maxbuffer)")]
     TooLarge {
-        /// The request.
+        /// The request that failed.
         target: Target,
-        /// Its length on the wire.
+        /// The encoded size of the request in bytes.
         length: usize,
-        /// The limit that the client was told.
+        /// The limit set by
+        /// [`ClientBuilder::frame_bytes_max`](crate::ClientBuilder::frame_bytes_max).
         limit: usize,
     },
     /// The connection was lost, or there was none.
     #[error("{target}: no connection{}", sent_text(*.sent))]
     Disconnected {
-        /// The request.
+        /// The request that failed.
         target: Target,
-        /// Whether it had been sent before.
+        /// Whether the request had already been sent to a server.
         sent: bool,
     },
-    /// There was no connection for as long as the request was to wait for one. It was not sent.
+    /// The request timed out waiting for a connection. It was not sent.
     #[error("{target}: no connection within {} ms", waited.as_millis())]
     TimedOut {
-        /// The request.
+        /// The request that failed.
         target: Target,
         /// How long it waited.
         waited: Duration,
     },
-    /// The session has ended, and its ephemeral znodes with it. Every later request fails alike, unless the client was
-    /// built with [`OnExpiry::NewSession`](crate::OnExpiry::NewSession).
+    /// The session has expired, and its ephemeral znodes are deleted. Every later request fails the
+    /// same way, unless the client was built with
+    /// [`OnExpiry::NewSession`](crate::OnExpiry::NewSession).
     #[error(
-        "{target}: the session has expired{}; a client with `OnExpiry::NewSession` begins another by itself",
+        "{target}: the session has expired{}; create a new client, or use `OnExpiry::NewSession` \
+         to start a new session automatically",
         sent_text(*.sent)
     )]
     SessionExpired {
-        /// The request.
+        /// The request that failed.
         target: Target,
-        /// Whether it had been sent before.
+        /// Whether the request had already been sent to a server.
         sent: bool,
     },
-    /// A server does not accept our credentials. The session is over.
-    #[error("{target}: authentication was refused{}", sent_text(*.sent))]
+    /// A server rejected the client's credentials, which ends the session.
+    #[error("{target}: authentication failed{}", sent_text(*.sent))]
     AuthFailed {
-        /// The request.
+        /// The request that failed.
         target: Target,
-        /// Whether it had been sent before.
+        /// Whether the request had already been sent to a server.
         sent: bool,
     },
-    /// Servers grant this client a session, and do not let it in. With [`LoginFault::Required`] later requests may
-    /// succeed, once the client says who it is; otherwise the session is over.
+    /// The servers granted a session, but the login failed or the servers require one. After
+    /// [`LoginFault::Required`], requests can succeed once the client authenticates; any other
+    /// fault ends the session.
     #[error("{target}: {fault}{}", sent_text(*.sent))]
     NotLetIn {
-        /// The request.
+        /// The request that failed.
         target: Target,
-        /// Whether it had been sent before.
+        /// Whether the request had already been sent to a server.
         sent: bool,
-        /// Why not.
+        /// Why the login failed.
         fault: LoginFault,
     },
     /// The client was closed.
     #[error("{target}: the client is closed{}", sent_text(*.sent))]
     Closed {
-        /// The request.
+        /// The request that failed.
         target: Target,
-        /// Whether it had been sent before.
+        /// Whether the request had already been sent to a server.
         sent: bool,
     },
-    /// The server's answer does not fit the request. Please report it.
-    #[error("{target}: the answer makes no sense ({what})")]
+    /// The server's response does not match the request. This is a bug; please report it.
+    #[error("{target}: invalid response from the server ({what})")]
     BadAnswer {
-        /// The request.
+        /// The request that failed.
         target: Target,
         /// The mismatch.
         what: String,
@@ -331,7 +345,7 @@ pub enum Error {
 
 fn repeated_text(repeated: bool) -> &'static str {
     if repeated {
-        "; it had been sent before, and may have been applied then"
+        "; this was a retry, and the first attempt may have been applied"
     } else {
         ""
     }
@@ -339,14 +353,14 @@ fn repeated_text(repeated: bool) -> &'static str {
 
 fn sent_text(sent: bool) -> &'static str {
     if sent {
-        "; it had been sent before"
+        "; the request had already been sent"
     } else {
-        "; it was not sent"
+        "; the request was not sent"
     }
 }
 
 impl Error {
-    /// The request that failed.
+    /// Returns the operation and path of the request that failed.
     pub fn target(&self) -> &Target {
         match self {
             Self::Refused { target, .. }
@@ -363,7 +377,7 @@ impl Error {
         }
     }
 
-    /// Why a server refused, if one did.
+    /// Returns the reason if the server rejected the request.
     pub fn reason(&self) -> Option<Reason> {
         match self {
             Self::Refused { reason, .. } => Some(*reason),
@@ -371,7 +385,7 @@ impl Error {
         }
     }
 
-    /// Whether a server refused for this reason.
+    /// Returns true if the server rejected the request for `reason`.
     ///
     /// ```
     /// # use quorate_client::{Client, Error, Reason};
@@ -387,8 +401,8 @@ impl Error {
         self.reason() == Some(reason)
     }
 
-    /// Whether what was asked took place. A read changes nothing: of one that failed this is
-    /// [`Outcome::NotApplied`].
+    /// Returns whether the failed request was applied. A failed read is never [`Outcome::Unknown`],
+    /// because it changes nothing.
     pub fn outcome(&self) -> Outcome {
         let unknown = match self {
             Self::Refused {
@@ -413,8 +427,8 @@ impl Error {
         }
     }
 
-    /// Whether the same request may succeed if it is made again on the same client. Look at
-    /// [`Error::outcome`] first: a write that may have been applied is not made twice lightly.
+    /// Returns true if retrying the request on the same client may succeed. Before retrying a
+    /// write, check [`Error::outcome`]: it may already have been applied.
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Disconnected { .. } | Self::TimedOut { .. } => true,
@@ -459,7 +473,7 @@ impl Error {
         )
     }
 
-    /// Whether only a new session can go on: this one is over.
+    /// Returns true if the session has ended, so that further requests need a new one.
     pub fn needs_new_session(&self) -> bool {
         match self {
             Self::SessionExpired { .. } | Self::AuthFailed { .. } | Self::Closed { .. } => true,
@@ -569,10 +583,14 @@ mod tests {
             target: Target::read("exists", "/locks/x"),
             sent: false,
         };
-        assert_eq!(
-            error.to_string(),
-            "exists /locks/x: the session has expired; it was not sent; a client with `OnExpiry::NewSession` begins \
-             another by itself"
-        );
+        let text = error.to_string();
+        for fact in [
+            "exists /locks/x",
+            "expired",
+            "not sent",
+            "OnExpiry::NewSession",
+        ] {
+            assert!(text.contains(fact), "{text}");
+        }
     }
 }

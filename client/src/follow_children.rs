@@ -10,19 +10,19 @@ use crate::error::{Error, Reason};
 use crate::tree::has_session;
 use crate::watch::Watcher;
 
-/// The changes of a znode's children since the last time.
+/// The children added to and removed from a znode since the previous update.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChildrenChange {
-    /// Names that were not there, in their order.
+    /// The names that were added, sorted.
     pub came: Vec<String>,
-    /// Names that are no longer there, in their order.
+    /// The names that were removed, sorted.
     pub went: Vec<String>,
 }
 
-/// The names of a znode's children: first those there are, then every change of them.
+/// A cached list of a znode's children that reports each change.
 ///
-/// For the data of the children as well, and for all that is below them, see [`Client::tree`]. A child that
-/// is deleted and created again in quick succession may be seen as one that stayed.
+/// To cache the children's data and descendants too, use [`Client::tree`]. A child that is deleted
+/// and quickly recreated may appear unchanged.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -57,7 +57,7 @@ struct Since {
     acl: (Zxid, i32),
 }
 
-/// Begins to follow. See [`Client::follow_children`].
+/// A request to start tracking a znode's children. See [`Client::follow_children`].
 #[derive(Clone, Debug)]
 #[must_use = "nothing is read before `.await`"]
 pub struct FollowChildren {
@@ -66,11 +66,12 @@ pub struct FollowChildren {
 }
 
 impl Client {
-    /// Follows the names of a znode's children. The znode need not exist: then it has none.
+    /// Tracks the names of a znode's children. A znode that does not exist is treated as having
+    /// none.
     ///
     /// # Errors
     ///
-    /// [`Reason::NoAuth`]; those of a lost connection or session.
+    /// [`Reason::NoAuth`]; connection and session errors.
     #[doc(alias = "PathChildrenCache")]
     #[doc(alias = "ChildrenWatch")]
     pub fn follow_children(&self, path: &str) -> FollowChildren {
@@ -106,14 +107,14 @@ impl FollowedChildren {
         &self.names
     }
 
-    /// The next change; `None` when the session is over. An error that can be retried is not the
-    /// end: the next call reads again.
+    /// Waits for the next change, or returns `None` when the session has ended. After a retryable
+    /// error, call it again to re-read.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     ///
-    /// As [`Client::follow_children`].
+    /// Same as [`Client::follow_children`].
     pub async fn next(&mut self) -> Option<Result<ChildrenChange, Error>> {
         loop {
             if let Some(watcher) = &mut self.watcher {

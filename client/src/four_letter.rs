@@ -9,7 +9,7 @@ use crate::environment::Randomness;
 #[cfg(feature = "tls")]
 use crate::tls::TlsOptions;
 
-/// Asks servers four-letter words, such as `srvr`, over TCP or TLS.
+/// A client for four-letter words such as `srvr`, over TCP or TLS. It needs no session.
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -40,7 +40,7 @@ impl Default for FourLetterWords {
 }
 
 impl FourLetterWords {
-    /// Over TCP.
+    /// Creates a client that uses plain TCP.
     #[must_use]
     pub fn new() -> Self {
         // Of a name with several addresses, any may be asked.
@@ -50,7 +50,7 @@ impl FourLetterWords {
         }
     }
 
-    /// With TLS on every connection.
+    /// Enables TLS on every connection.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn tls(self, options: TlsOptions) -> Self {
@@ -59,15 +59,15 @@ impl FourLetterWords {
         }
     }
 
-    /// Asks a server these words, one after the other, all at the same address, within `limit`. Returns
-    /// the address and as many answers.
+    /// Sends `words` sequentially to one address of `server`, within the overall timeout `limit`.
+    /// Returns that address and one response per word.
     ///
-    /// A server answers as long as its process runs, also if it serves no clients. Words that its
-    /// whitelist lacks are answered with a sentence that says so.
+    /// A running server responds even when it is not serving clients. For a word that is not in its
+    /// whitelist, the response is a message saying so.
     ///
     /// # Errors
     ///
-    /// [`DialError`]: nobody answers there.
+    /// [`DialError`] if the server cannot be reached or does not respond.
     pub async fn ask(
         &self,
         server: &Host,

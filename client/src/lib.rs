@@ -1,17 +1,20 @@
-//! A client of Quorate and Apache ZooKeeper that services can bet on.
+//! An asynchronous client for Quorate and Apache ZooKeeper.
 //!
-//! # From nothing to a watched configuration
+//! Start with [`Client`], which has a method for every operation. [`ClientBuilder`] sets timeouts,
+//! authentication and TLS; [`Client::tree`] caches a subtree; [`Error::outcome`] tells whether a
+//! failed write was applied. Locks, leader election and queues are in the `quorate-recipes` crate.
 //!
-//! In a new crate, with a copy of the repository beside it (`--git` takes the address that it was cloned from,
-//! too):
+//! # Quick start: watch a configuration
+//!
+//! Create a crate next to a clone of the repository (`--git` also accepts the URL you cloned from):
 //!
 //! ```sh
 //! cargo add tokio --features macros,rt-multi-thread
 //! cargo add quorate-client --git "file://$(realpath ../quorate)"
 //! ```
 //!
-//! Start a server, or use one of Apache ZooKeeper (3.6 or later): `quorate dev` serves on
-//! `localhost:2181`. Then put this into `main.rs`:
+//! Run `quorate dev`, which listens on `localhost:2181`, or use Apache ZooKeeper 3.6 or later. Then
+//! put this in `main.rs`:
 //!
 //! ```no_run
 //! use quorate_client::{Client, OnExpiry, tree::Change};
@@ -60,53 +63,53 @@
 //! ```
 //!
 //! Change the znode from another terminal, with `zkCli.sh set /my-service/config/color red` or any
-//! other client, and see it printed. Stop the server and start it again: the program goes on. With `black` it
-//! closes its session and ends.
+//! other client, and the program prints the new value. It keeps running across a server restart.
+//! Setting the value to `black` makes it close its session and exit.
 //!
-//! # What to know
+//! # Behavior
 //!
-//! - **Order.** Requests are done in the order in which they are made: when `.send()` is called, or
-//!   `.await` begins. See [`operation`].
-//! - **Lost connections.** Requests wait for the next one, for as long as the session lives without
-//!   (or as `wait_for_reconnect` says, or not at all with `fail_fast`). Reads that were under way are
-//!   made again. A write that was under way fails, because it may have been applied: its error says so
-//!   ([`Error::outcome`]). Say [`idempotent`](operation::Set::idempotent) where doing it twice does no
-//!   harm, [`protected`](operation::Create::protected) where a znode is to be created once, and
-//!   [`guaranteed`](operation::Delete::guaranteed) where one has to go.
-//! - **Sessions.** [`Client::states`] tells what becomes of the session. When it expires, its
-//!   ephemeral znodes are gone; nothing happens by itself unless [`OnExpiry::NewSession`] is chosen.
-//!   [`Client::lease_deadline`] says until when it is certain to be alive: what a lock or a leader has
-//!   to go by.
-//! - **Watches.** [One-shot](operation::Get::watch) with a read, [for good](Client::watch) as a
-//!   stream, the [children](Client::follow_children) of a znode, or a whole
-//!   [subtree in memory](Client::tree). After a lost connection they [catch up](Client::changes); where
-//!   something may have been missed, a [gap](watch::Gap) says so.
-//! - **Dropping a future** at any point is safe: a request that was not sent is not made, of one that
-//!   was only the answer is lost. Dropping a watch takes it away; dropping the last [`Client`] ends
-//!   the session.
-//! - **Who it is.** [`sasl`](ClientBuilder::sasl) logs in on every connection, and
-//!   [`authenticate`](ClientBuilder::authenticate) says other things that ACLs go by. Where servers let nobody in, a
-//!   [`LoginFault`] says why.
-//! - **Bounds.** What is asked and not answered yet is bounded ([`Limits`]): beyond, callers wait in
-//!   their order.
+//! - **Ordering.** Requests execute in the order they are issued. A request is issued when
+//!   `.send()` is called or `.await` begins. See [`operation`].
+//! - **Connection loss.** Requests wait for a reconnect for up to the session timeout;
+//!   `wait_for_reconnect` changes the limit and `fail_fast` disables waiting. In-flight reads are
+//!   retried. An in-flight write fails, because it may have been applied; [`Error::outcome`]
+//!   reports this. Use [`idempotent`](operation::Set::idempotent) for a write that is safe to
+//!   repeat, [`protected`](operation::Create::protected) to create a znode exactly once, and
+//!   [`guaranteed`](operation::Delete::guaranteed) to retry a delete until it succeeds.
+//! - **Sessions.** [`Client::states`] reports session state changes. When the session expires, its
+//!   ephemeral znodes are deleted, and the client starts a new session only with
+//!   [`OnExpiry::NewSession`]. [`Client::lease_deadline`] is the time until which the session is
+//!   guaranteed to be alive; locks and leaders rely on it.
+//! - **Watches.** Set a [one-shot watch](operation::Get::watch) with a read, open a [persistent
+//!   watch](Client::watch) as a stream, track a znode's [children](Client::follow_children), or
+//!   cache a [subtree](Client::tree). After a reconnect, watches [catch up](Client::changes); a
+//!   [gap](watch::Gap) reports that events may have been missed.
+//! - **Cancellation.** Dropping a future is always safe. An unsent request is cancelled; for a
+//!   request already sent, only the response is discarded. Dropping a watch removes it, and
+//!   dropping the last [`Client`] closes the session.
+//! - **Authentication.** [`sasl`](ClientBuilder::sasl) logs in on every connection, and
+//!   [`authenticate`](ClientBuilder::authenticate) adds credentials for other ACL schemes, such as
+//!   `digest`. A rejected login is reported as a [`LoginFault`].
+//! - **Backpressure.** In-flight requests are bounded by [`Limits`]. At the limit, callers wait in
+//!   FIFO order.
 //!
 //! # Features
 //!
-//! None is on by default.
+//! No feature is enabled by default.
 //!
-//! - `tls`: TLS with rustls, from PEM files that may change while the client runs.
-//! - `blocking`: a facade for code without `async`.
-//! - `metrics`: the client's events for the crate `metrics`, and so for Prometheus.
+//! - `tls`: TLS through rustls, with PEM files that are reloaded when they change.
+//! - `blocking`: a blocking client for code without `async`.
+//! - `metrics`: reports client metrics to the `metrics` crate, which can export to Prometheus.
 //!
-//! Requests are spans of `tracing`, at the level DEBUG: the page `docs/recipes/observability.md` of the repository shows
-//! how they get to OpenTelemetry.
+//! Each request is a `tracing` span at DEBUG level. `docs/recipes/observability.md` in the
+//! repository shows how to export the spans to OpenTelemetry.
 //!
-//! # Where it runs
+//! # Platform support
 //!
-//! Tried on Linux. This crate and `quorate-recipes` compile for macOS and Windows as well, and nobody has run them there yet.
-//! They need Rust 1.88.
+//! Tested on Linux. This crate and `quorate-recipes` also compile for macOS and Windows, but have
+//! not been run there. Both require Rust 1.88.
 //!
-//! To test a service against servers that break on purpose, see the crate `quorate-testing`.
+//! To test a service against servers with injected faults, see the `quorate-testing` crate.
 
 #![warn(missing_docs)]
 // Says at each item which feature it takes.
@@ -140,7 +143,7 @@ pub mod tree;
 pub mod watch;
 
 pub use builder::{ClientBuilder, ConnectError};
-/// Data as it is read, in the signatures of this crate.
+/// The byte buffer type in which znode data is returned.
 pub use bytes::Bytes;
 pub use chroot::Chroot;
 pub use client::{Client, LeaseKeeper, Unfinished};

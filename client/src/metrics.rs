@@ -1,4 +1,4 @@
-//! Events that a client can have counted.
+//! Hooks for collecting client metrics.
 
 #[cfg(feature = "metrics")]
 mod emitter;
@@ -11,22 +11,22 @@ pub use self::emitter::MetricsEmitter;
 use crate::error::Outcome;
 use crate::session::state::SessionState;
 
-/// Receives the client's events. Called from the session's task and from callers' tasks: it must
-/// not block.
+/// A receiver of client metrics events. Methods are called from the session task and from callers'
+/// tasks, and must not block.
 ///
-/// Every method does nothing unless it is written.
+/// Every method has a default implementation that does nothing.
 pub trait Metrics: Debug + Send + Sync + 'static {
-    /// A request has ended: `outcome` is `Applied` for one that succeeded. `took` is from the
-    /// moment it was made.
+    /// Called when a request completes. `outcome` is `Applied` on success, and `took` is the time
+    /// since the request was issued.
     fn on_request(&self, operation: &'static str, outcome: Outcome, took: Duration) {
         let _ = (operation, outcome, took);
     }
 
-    /// The session's state has changed.
+    /// Called when the session state changes.
     fn on_state(&self, state: SessionState) {
         let _ = state;
     }
 
-    /// An attempt to connect to one host has failed.
+    /// Called when a connection attempt to one host fails.
     fn on_connect_failure(&self) {}
 }

@@ -13,8 +13,11 @@ pub struct ChildPages {
 }
 
 impl Client {
-    /// Lists a znode's children in the order of their names, however many they are. One that is there all the time
-    /// is named once; one that comes or goes meanwhile, once or not. Servers that have no pages answer with one.
+    /// Lists a znode's children page by page, sorted by name, however many there are.
+    ///
+    /// A child that exists throughout the listing appears exactly once; one created or deleted
+    /// meanwhile appears at most once. A server without paging support returns all names as one
+    /// page.
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Error};
@@ -40,11 +43,11 @@ impl ChildPages {
         }
     }
 
-    /// The next names; `None` after the last. Cancel safe.
+    /// Returns the next page of names, or `None` after the last page. Cancel safe.
     ///
     /// # Errors
     ///
-    /// As [`Client::children`]. The next call asks for the same page again.
+    /// Same as [`Client::children`]. After an error, the next call retries the same page.
     pub async fn next(&mut self) -> Result<Option<Vec<String>>, Error> {
         let Some(after) = &self.after else {
             return Ok(None);

@@ -10,9 +10,9 @@ use crate::error::{Error, Reason, Target};
 use crate::operation::{Policy, Prepare, Prepared, absolute, operation};
 use crate::session::request_queue::Answer;
 
-/// Several reads, answered together from one moment. See [`Client::read_many`].
+/// A batch of reads that see one consistent state. See [`Client::read_many`].
 ///
-/// Servers of Apache ZooKeeper know it from 3.6 on.
+/// With Apache ZooKeeper, requires version 3.6 or later.
 #[derive(Clone, Debug)]
 #[must_use = "nothing is sent before `.send()` or `.await`"]
 pub struct ReadMany {
@@ -25,11 +25,11 @@ pub struct ReadMany {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Read {
-    /// Of a `get`.
+    /// The data and stat returned by a `get`.
     Data(Bytes, Stat),
-    /// Of a `children`.
+    /// The names returned by a `children` read.
     Children(Vec<String>),
-    /// Why this one found nothing; the others are not affected.
+    /// This read failed. The other reads in the batch are unaffected.
     Failed(Reason),
 }
 
@@ -83,7 +83,7 @@ impl Prepare for ReadMany {
     fn decode(answer: Answer, _: &Client) -> Result<Vec<Read>, String> {
         let response = Response::decode(OpCode::MultiRead, &answer.body);
         let Response::Multi(results) = response.map_err(|error| error.to_string())? else {
-            return Err("it is no list of results".to_owned());
+            return Err("expected a list of results".to_owned());
         };
         let results = results.into_iter().map(|result| {
             Ok(match result {
@@ -100,7 +100,7 @@ impl Prepare for ReadMany {
                 MultiResult::Error(code) => {
                     Read::Failed(code.map_or(Reason::RolledBack, |c| Reason::from_code(c.code())))
                 }
-                other => return Err(format!("{other:?} among reads")),
+                other => return Err(format!("unexpected result {other:?} in a batch of reads")),
             })
         });
         results.collect()

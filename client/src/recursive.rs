@@ -17,14 +17,14 @@ const BATCHES_PIPELINED: usize = 4;
 const ROUNDS: usize = 16;
 
 impl Client {
-    /// Makes sure that a znode exists, and all above it: persistent, empty, open to everybody where
-    /// they did not exist. On Quorate they are created in one transaction.
+    /// Creates a znode and its ancestors if they are missing. New znodes are persistent and empty,
+    /// with an open ACL. Quorate creates them in one transaction.
     ///
-    /// Cancel safe: what was created stays. Safe to repeat.
+    /// Cancel safe and idempotent. Znodes that were already created remain.
     ///
     /// # Errors
     ///
-    /// Those of [`Client::create`], but that a znode exists.
+    /// Same as [`Client::create`], except that an existing znode is not an error.
     #[doc(alias = "creatingParentsIfNeeded")]
     pub async fn ensure_path(&self, path: &str) -> Result<(), Error> {
         // Most often all is there.
@@ -53,14 +53,14 @@ impl Client {
         result
     }
 
-    /// Lists a znode and all below it, parents before their children. Not of one moment: what comes
-    /// and goes meanwhile may be in it or not.
+    /// Lists a znode and all its descendants, parents before children. The listing is not atomic:
+    /// znodes created or deleted meanwhile may or may not appear.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Reason::NoNode`] if the znode itself does not exist, and those of any read.
+    /// [`Reason::NoNode`] if `path` itself does not exist, or any error of a read.
     pub async fn list_recursive(&self, path: &str) -> Result<Vec<String>, Error> {
         self.list_but(path, &[Reason::NoNode]).await
     }
@@ -118,17 +118,18 @@ impl Client {
         })
     }
 
-    /// Deletes a znode and all below it, children before their parents. That there is no such znode is success.
+    /// Deletes a znode and all its descendants, children before parents. Succeeds if the znode does
+    /// not exist.
     ///
-    /// On Quorate up to 10,000 znodes go in one transaction; [`Transaction::delete_recursive`] insists on that.
-    /// Otherwise it is not atomic: what others create meanwhile is deleted as well, or makes it fail with
-    /// [`Reason::NotEmpty`] when it goes on for too long.
+    /// Quorate deletes up to 10,000 znodes atomically; use [`Transaction::delete_recursive`] to
+    /// require that. Otherwise the delete is not atomic: znodes that other clients create meanwhile
+    /// are deleted too, and if they keep appearing, the call fails with [`Reason::NotEmpty`].
     ///
-    /// Cancel safe: what was deleted stays deleted. Safe to repeat.
+    /// Cancel safe and idempotent. Znodes that were already deleted stay deleted.
     ///
     /// # Errors
     ///
-    /// Those of any write.
+    /// Any error of a write.
     ///
     /// [`Transaction::delete_recursive`]: crate::Transaction::delete_recursive
     #[doc(alias = "deletingChildrenIfNeeded")]
@@ -136,11 +137,12 @@ impl Client {
         self.delete_recursive_with(path, |_| {}).await
     }
 
-    /// As [`Client::delete_recursive`]. `progress` is told now and then how many more znodes are gone, at least.
+    /// Like [`Client::delete_recursive`], but periodically calls `progress` with a lower bound on
+    /// the number of znodes deleted since the previous call.
     ///
     /// # Errors
     ///
-    /// The same.
+    /// Same as [`Client::delete_recursive`].
     pub async fn delete_recursive_with(
         &self,
         path: &str,

@@ -33,8 +33,10 @@ enum Mechanism {
 }
 
 impl SaslLogin {
-    /// By DIGEST-MD5, which is what servers of Apache ZooKeeper speak, and Quorate's as well. Who listens can try out
-    /// passwords against what it hears: use TLS, or a password that cannot be guessed.
+    /// Creates a DIGEST-MD5 login, which both Apache ZooKeeper and Quorate support.
+    ///
+    /// An eavesdropper can run an offline dictionary attack on the exchange, so use TLS or a strong
+    /// random password.
     pub fn digest_md5(user: impl Into<String>, password: impl Into<String>) -> Self {
         Self {
             mechanism: Mechanism::DigestMd5,
@@ -43,7 +45,8 @@ impl SaslLogin {
         }
     }
 
-    /// By SCRAM-SHA-256, which does better, and which only servers of Quorate speak.
+    /// Creates a SCRAM-SHA-256 login, which is stronger than DIGEST-MD5 but supported only by
+    /// Quorate.
     pub fn scram_sha_256(user: impl Into<String>, password: impl Into<String>) -> Self {
         Self {
             mechanism: Mechanism::ScramSha256,
@@ -51,7 +54,7 @@ impl SaslLogin {
         }
     }
 
-    /// Who logs in.
+    /// Returns the user name.
     pub fn user(&self) -> &str {
         &self.user
     }
@@ -66,32 +69,37 @@ impl fmt::Debug for SaslLogin {
     }
 }
 
-/// Why servers do not let a client in that has reached them.
+/// Why a reachable server denied the client access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoginFault {
-    /// The server does not know the user, or another password.
-    #[error("the server does not know the user, or the password is wrong")]
+    /// The user is unknown or the password is wrong.
+    #[error("SASL login failed: the user is unknown or the password is wrong")]
     WrongPassword,
-    /// The server has nobody who could log in.
+    /// The server has no SASL users configured.
     #[error(
-        "the server has no users who could log in by SASL: connect without, or name a file with users in its \
-         java.security.auth.login.config"
+        "the server has no SASL users: connect without SASL, or set \
+         java.security.auth.login.config on the server to a file that lists users"
     )]
     NoUsers,
-    /// The server answers nobody who has not proved who it is, and this client has not.
+    /// The server requires authentication, and this client has not authenticated.
     #[error(
-        "the server wants clients to say who they are first, by SASL or as its enforce.auth.schemes has it"
+        "the server requires authentication: log in with SASL or with a scheme listed in its \
+         enforce.auth.schemes"
     )]
     Required,
-    /// The server does not speak the mechanism.
+    /// The server does not support the SASL mechanism.
     #[error(
-        "the server refuses the mechanism: SCRAM-SHA-256 is for servers of Quorate, and Apache ZooKeeper refuses \
-         DIGEST-MD5 in its FIPS mode (zookeeper.fips-mode)"
+        "the server rejected the SASL mechanism: only Quorate supports SCRAM-SHA-256, and Apache \
+         ZooKeeper rejects DIGEST-MD5 in FIPS mode (zookeeper.fips-mode)"
     )]
     MechanismRefused,
-    /// The server takes the password, and does not prove that it has it: it may be somebody else's.
-    #[error("the server does not prove that it knows the password as well: is it the right one?")]
+    /// The server accepted the login but did not prove that it knows the password. It may be an
+    /// impostor.
+    #[error(
+        "SASL mutual authentication failed: the server did not prove that it knows the password; \
+         check that this is the intended server"
+    )]
     Unproved,
 }
 

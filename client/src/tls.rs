@@ -35,7 +35,7 @@ use crate::connect_string::Host;
 use crate::dial::TlsFault;
 use crate::environment::Connection;
 
-/// The options of TLS: the authorities to trust, and our own certificate.
+/// TLS settings: the trusted CAs and an optional client certificate.
 ///
 /// ```no_run
 /// use quorate_client::TlsOptions;
@@ -46,14 +46,14 @@ use crate::environment::Connection;
 /// # Ok::<(), quorate_client::TlsOptionsError>(())
 /// ```
 ///
-/// The authorities that the operating system trusts are not trusted by themselves: whoever they
-/// vouch for would be taken for a server of the ensemble.
+/// The operating system's CAs are not trusted automatically, because any certificate they issue
+/// could then be accepted as a server of the ensemble.
 ///
-/// Files are read again for each new connection. When they have changed and are in order, they
-/// are in force from that connection on; when they are not (a certificate without its key, say,
-/// because they are just being replaced), the previous ones stay, and a warning is logged.
+/// Files are re-read for each new connection, and valid changes take effect from that connection
+/// on. If the files are invalid (for example, a certificate without its key in the middle of a
+/// rotation), the client keeps the previous ones and logs a warning.
 ///
-/// Clones share what has been read.
+/// Clones share the loaded certificates.
 #[derive(Clone)]
 pub struct TlsOptions {
     shared: Arc<Shared>,
@@ -92,9 +92,9 @@ struct State {
     trouble: Option<String>,
 }
 
-/// Collects [`TlsOptions`]; nothing is read before [`Self::build`].
+/// A builder for [`TlsOptions`]. No file is read before [`Self::build`].
 #[derive(Debug)]
-#[must_use = "it is nothing before `build`"]
+#[must_use = "call `build` to get the TLS options"]
 pub struct TlsOptionsBuilder {
     trust: Vec<PemSource>,
     client: Option<ClientSources>,
@@ -104,18 +104,18 @@ pub struct TlsOptionsBuilder {
 }
 
 impl TlsOptions {
-    /// Trusts the certificates in a PEM file: those of the authorities that sign the servers'.
+    /// Starts a builder that trusts the CA certificates in a PEM file.
     pub fn from_files(trusted: impl Into<PathBuf>) -> TlsOptionsBuilder {
         TlsOptionsBuilder::empty().trust_file(trusted)
     }
 
-    /// As [`Self::from_files`], with the PEM text itself.
+    /// Like [`Self::from_files`], but takes the PEM text instead of a path.
     pub fn from_pem(trusted: impl Into<Vec<u8>>) -> TlsOptionsBuilder {
         TlsOptionsBuilder::empty().trust_pem(trusted)
     }
 
-    /// The same rules for another protocol, and the name that is expected in place of the host's. For the command
-    /// line; no part of the interface.
+    /// Returns the rustls configuration and the server name override, for use with another
+    /// protocol. Used by the CLI; not part of the public API.
     #[doc(hidden)]
     pub fn for_rustls(&self) -> (Arc<ClientConfig>, Option<ServerName<'static>>) {
         (
@@ -181,23 +181,23 @@ impl TlsOptionsBuilder {
         }
     }
 
-    /// Trusts the certificates in a PEM file as well.
+    /// Also trusts the CA certificates in a PEM file.
     pub fn trust_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.trust.push(PemSource::File(path.into()));
         self
     }
 
-    /// Trusts the certificates in a PEM text as well.
+    /// Also trusts the CA certificates in a PEM text.
     pub fn trust_pem(mut self, text: impl Into<Vec<u8>>) -> Self {
         self.trust.push(PemSource::text(text));
         self
     }
 
-    /// Shows servers a certificate, and proves by its key that it is ours: x509 authentication.
+    /// Sets the client certificate and private key, for mutual TLS (`x509` authentication).
     ///
-    /// Those that lead from it to the authority are in the same file, in any order, and the key may be
-    /// there, too. Of several certificates and keys, as there are while one is renewed, the one is shown
-    /// that is valid and lasts longest. An encrypted key is refused.
+    /// Put intermediate CA certificates in the certificate file, in any order; the key may be in
+    /// that file too. If the files hold several certificates and keys, as during a rotation, the
+    /// client presents the valid certificate that expires last. Encrypted keys are rejected.
     pub fn client_files(
         mut self,
         certificate: impl Into<PathBuf>,
@@ -210,7 +210,7 @@ impl TlsOptionsBuilder {
         self
     }
 
-    /// As [`Self::client_files`], with the PEM texts themselves.
+    /// Like [`Self::client_files`], but takes the PEM texts instead of paths.
     pub fn client_pem(mut self, certificate: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
         self.client = Some(ClientSources {
             certificate: PemSource::text(certificate),
@@ -219,33 +219,32 @@ impl TlsOptionsBuilder {
         self
     }
 
-    /// Expects servers to have a certificate for this name, whatever name or address they are
-    /// connected to by.
+    /// Verifies server certificates against `name` instead of the host name in the connect string.
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
         self.server_name = Some(name.into());
         self
     }
 
-    /// Takes any server whose certificate is signed by a trusted authority for the right one, as
-    /// ZooKeeper's `ssl.hostnameVerification=false`.
+    /// Disables host name verification, like ZooKeeper's `ssl.hostnameVerification=false`. The
+    /// certificate must still be signed by a trusted CA.
     ///
-    /// **Dangerous**: whoever has some certificate of that authority can then stand in for the
-    /// servers. Prefer [`Self::server_name`], or certificates with the right names.
+    /// **Dangerous**: anyone with a certificate from that CA can impersonate the servers. Prefer
+    /// [`Self::server_name`], or certificates with the right names.
     pub fn dangerously_accept_any_host_name(mut self) -> Self {
         self.any_host_name = true;
         self
     }
 
-    /// Takes servers whose certificates Java's clients take although that is not safe, as ZooKeeper's with
-    /// `ssl.allowUnsafeCertificates=true` here: signed by SHA-1, say.
+    /// Accepts weak server certificates that Java clients accept, such as those signed with SHA-1.
+    /// This is the client's equivalent of `ssl.allowUnsafeCertificates=true`.
     ///
-    /// **Dangerous**: others can forge such certificates. Prefer to have them signed anew.
+    /// **Dangerous**: such certificates can be forged. Prefer to reissue them.
     pub fn dangerously_accept_unsafe_certificates(mut self) -> Self {
         self.not_safe = Unsafe::Believed;
         self
     }
 
-    /// Reads and checks everything.
+    /// Loads and validates the certificates and keys.
     ///
     /// # Errors
     ///
@@ -295,7 +294,7 @@ impl Shared {
         match renewed {
             Ok(None) => state.trouble = None,
             Ok(Some(next)) => {
-                tracing::info!(options = ?self.recipe, "the TLS files have changed and are in force");
+                tracing::info!(options = ?self.recipe, "reloaded the TLS files");
                 *state = next;
             }
             Err(error) => {
@@ -303,7 +302,7 @@ impl Shared {
                 if state.trouble.as_ref() != Some(&trouble) {
                     tracing::warn!(
                         error = %trouble,
-                        "the TLS files have changed and cannot be used; the previous ones stay in force"
+                        "cannot load the changed TLS files; keeping the previous certificates"
                     );
                     state.trouble = Some(trouble);
                 }

@@ -15,9 +15,9 @@ use crate::operation::{
 };
 use crate::session::request_queue::Answer;
 
-/// A transaction, as it is put together. See [`Client::transaction`].
+/// A builder for an atomic transaction. See [`Client::transaction`].
 ///
-/// An option behind an operation (`ephemeral`, `if_version`, ...) is about that operation.
+/// A modifier such as `ephemeral` or `if_version` applies to the operation immediately before it.
 ///
 /// ```
 /// # use quorate_client::{Client, Error};
@@ -72,7 +72,7 @@ impl What {
     }
 }
 
-/// The results of a transaction, by the place of the operation, from 0.
+/// The results of a committed transaction, indexed by operation from 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
     results: Vec<Done>,
@@ -86,21 +86,22 @@ pub enum Done {
     Checked,
     /// The znode was created.
     Created(Created),
-    /// The znode was set; its stat right after that.
+    /// The znode's data was set. Contains the stat immediately after this operation.
     Set(Stat),
     /// The znode was deleted.
     Deleted,
-    /// The znode is there, whether it was created or not.
+    /// The znode exists; [`Transaction::if_missing`] either created or found it.
     Present,
 }
 
 impl Committed {
-    /// All of them.
+    /// Returns the results of all operations, in order.
     pub fn results(&self) -> &[Done] {
         &self.results
     }
 
-    /// The znode that the create in this place made; `None` if none is there.
+    /// Returns the znode created by the operation at `index`, or `None` if that result is not
+    /// [`Done::Created`].
     pub fn created(&self, index: usize) -> Option<&Created> {
         match self.results.get(index)? {
             Done::Created(created) => Some(created),
@@ -108,7 +109,7 @@ impl Committed {
         }
     }
 
-    /// The stat that the set in this place left; `None` if none is there.
+    /// Returns the stat after the operation at `index`, or `None` if that operation is not a set.
     pub fn set(&self, index: usize) -> Option<&Stat> {
         match self.results.get(index)? {
             Done::Set(stat) => Some(stat),
@@ -136,7 +137,7 @@ impl Transaction {
         self
     }
 
-    /// On condition that the znode exists; see [`Transaction::if_version`].
+    /// Requires that the znode exists. Add [`Transaction::if_version`] to also check its version.
     pub fn check(self, path: &str) -> Self {
         self.step(path, What::Check)
     }
@@ -159,45 +160,50 @@ impl Transaction {
         self.step(path, What::Delete)
     }
 
-    /// Deletes a znode and all below it, if there is one. It takes DELETE on each of them, and fails with
-    /// [`Reason::NotEmpty`] if they are more than the server's `quorate.recursiveDeleteMax`.
+    /// Deletes a znode and all its descendants, if it exists. Requires DELETE permission for each
+    /// of them, and fails with [`Reason::NotEmpty`] if there are more than the server's
+    /// `quorate.recursiveDeleteMax`.
     ///
-    /// With this step or one of the next three, a transaction fails with [`Reason::Unimplemented`] unless all servers
-    /// are of Quorate, and know them.
+    /// This operation, `check_absent`, `check_stat` and `if_missing` are Quorate extensions. A
+    /// transaction that uses one fails with [`Reason::Unimplemented`] unless every server supports
+    /// it.
     pub fn delete_recursive(self, path: &str) -> Self {
         self.step(path, What::DeleteRecursive)
     }
 
-    /// A condition: there is no such znode. Otherwise it fails with [`Reason::NodeExists`].
+    /// Requires that the znode does not exist; otherwise the transaction fails with
+    /// [`Reason::NodeExists`].
     pub fn check_absent(self, path: &str) -> Self {
         self.step(path, What::CheckAbsent)
     }
 
-    /// A condition: the znode has this stat, but for fields that are -1. Unlike a version, its `czxid` tells it from
-    /// one that was made anew. Otherwise it fails with [`Reason::BadVersion`].
+    /// Requires that the znode's stat matches `stat`, ignoring fields set to -1; otherwise the
+    /// transaction fails with [`Reason::BadVersion`]. Unlike a version check, comparing `czxid`
+    /// detects a znode that was deleted and recreated.
     pub fn check_stat(self, path: &str, stat: Stat) -> Self {
         self.step(path, What::CheckStat(stat))
     }
 
-    /// The last create does nothing where the znode exists. It is not sequential, and has no time to live.
+    /// Makes the preceding create a no-op if the znode exists. The create must not be sequential or
+    /// have a TTL.
     pub fn if_missing(mut self) -> Self {
         if let Some(step) = self.steps.last_mut()
             && let What::Create { data, plan } = step.what.clone()
         {
             step.what = What::CreateIfMissing { data, plan };
         } else {
-            self.misused = Some("if_missing follows a create");
+            self.misused = Some("if_missing must follow a create");
         }
         self
     }
 
-    /// Of a check, set or delete: only if the znode has this version.
+    /// Makes the preceding check, set or delete conditional on the znode having this version.
     pub fn if_version(mut self, version: i32) -> Self {
         match self.steps.last_mut() {
             Some(step) if matches!(step.what, What::Check | What::Set { .. } | What::Delete) => {
                 step.version = version;
             }
-            _ => self.misused = Some("if_version follows a check, a set or a delete"),
+            _ => self.misused = Some("if_version must follow a check, a set or a delete"),
         }
         self
     }
@@ -205,32 +211,37 @@ impl Transaction {
     fn plan(mut self, change: impl FnOnce(&mut Plan)) -> Self {
         match self.steps.last_mut().map(|step| &mut step.what) {
             Some(What::Create { plan, .. } | What::CreateIfMissing { plan, .. }) => change(plan),
-            _ => self.misused = Some("a kind of znode or an ACL follows a create"),
+            _ => {
+                self.misused =
+                    Some("ephemeral, sequential, container, ttl and acl must follow a create")
+            }
         }
         self
     }
 
-    /// Of a create: it goes when the session ends.
+    /// Makes the preceding create ephemeral: the znode is deleted when the session ends.
     pub fn ephemeral(self) -> Self {
         self.plan(Plan::set_ephemeral)
     }
 
-    /// Of a create: the server appends a number.
+    /// Makes the preceding create sequential: the server appends a sequence number to the name.
     pub fn sequential(self) -> Self {
         self.plan(Plan::set_sequential)
     }
 
-    /// Of a create: the server deletes it when its last child has gone.
+    /// Makes the preceding create a container, which the server deletes after its last child is
+    /// deleted.
     pub fn container(self) -> Self {
         self.plan(Plan::set_container)
     }
 
-    /// Of a create: the server deletes it when it was not set for so long.
+    /// Gives the preceding create a TTL: the server deletes the znode once it has no children and
+    /// has not been modified for `ttl`.
     pub fn ttl(self, ttl: Duration) -> Self {
         self.plan(|plan| plan.set_ttl(ttl))
     }
 
-    /// Of a create: its ACL.
+    /// Sets the ACL of the preceding create.
     pub fn acl(self, acl: impl Into<Vec<AclEntry>>) -> Self {
         self.plan(|plan| plan.set_acl(acl.into()))
     }
@@ -270,7 +281,7 @@ impl Transaction {
                 let (Request::Create2(create) | Request::CreateContainer(create)) =
                     plan.request(&target, path, data.clone())?
                 else {
-                    let what = "if_missing is not for a znode with a time to live";
+                    let what = "if_missing cannot be combined with a TTL";
                     return Err(Error::InvalidArgument { target, what });
                 };
                 MultiOp::Extended(ExtendedWrite::CreateIfNotExists(create))
@@ -285,7 +296,8 @@ impl Transaction {
                     _ => {
                         return Err(Error::InvalidArgument {
                             target,
-                            what: "a create is no create: report this bug",
+                            what: "internal error: unexpected request type for a create; please \
+                                 report this bug",
                         });
                     }
                 }
@@ -355,7 +367,7 @@ impl Prepare for Transaction {
     fn decode(answer: Answer, client: &Client) -> Result<Outcome, String> {
         let response = Response::decode(OpCode::Multi, &answer.body);
         let Response::Multi(results) = response.map_err(|error| error.to_string())? else {
-            return Err("it is no list of results".to_owned());
+            return Err("expected a list of results".to_owned());
         };
         let failed = results.iter().position(|result| {
             // 0 and RuntimeInconsistency stand for "because of another one".
@@ -387,7 +399,7 @@ impl Prepare for Transaction {
                 | MultiResult::Extended(OpCode::CheckNotExists | OpCode::CheckStat, _) => {
                     Done::Checked
                 }
-                other => return Err(format!("{other:?} in a transaction")),
+                other => return Err(format!("unexpected result {other:?} in a transaction")),
             })
         });
         Ok(Ok(Committed {

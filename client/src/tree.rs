@@ -15,12 +15,13 @@ const PIPELINED: usize = 256;
 /// Znodes that are kept unless told otherwise. Of about a kilobyte each, a hundred megabytes.
 const ZNODES_MAX: usize = 100_000;
 
-/// A znode, as it was read last.
+/// A cached znode, as last read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its data.
+    /// The znode's data.
     pub data: Bytes,
-    /// Its stat. Between changes of the data the counts of children in it may be old.
+    /// The znode's stat. It is refreshed only when the data changes, so the fields about children
+    /// may be stale.
     pub stat: Stat,
 }
 
@@ -30,30 +31,30 @@ pub struct Node {
 pub enum Change {
     /// A znode was created, or its data was set.
     Put {
-        /// Which.
+        /// The znode's path.
         path: String,
-        /// As it is now.
+        /// The znode after the change.
         new: Node,
-        /// As it was; `None` if it was not there.
+        /// The znode before the change, or `None` if it was not in the cache.
         old: Option<Node>,
     },
     /// A znode was deleted.
     Removed {
-        /// Which.
+        /// The znode's path.
         path: String,
-        /// As it was.
+        /// The znode before it was deleted.
         old: Node,
     },
-    /// All was read again, as the server could not tell what had happened while the connection was lost, or
-    /// while more happened than could be followed. What has changed since, which may be nothing.
+    /// The whole subtree was re-read because events were missed, after a disconnect or a buffer
+    /// overflow. Contains the differences from the previous state, which may be empty.
     Resynced(Vec<Change>),
 }
 
-/// A subtree, as a client sees it: first a snapshot, then every change of it.
+/// An in-memory cache of a subtree that reports each change, like Curator's `CuratorCache`.
 ///
-/// Changes in quick succession may be seen as one: what counts is that the last is never missed.
-/// Znodes that this client may not read are as if they were not there. One below them that it may read is seen only
-/// from its next change until the tree is read anew.
+/// Changes in quick succession may be coalesced, but the latest state is never missed. Znodes that
+/// this client has no permission to read are treated as absent. A readable znode below an
+/// unreadable one appears only after it next changes, and disappears when the tree is re-read.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, tree::Change};
@@ -98,11 +99,12 @@ pub struct OpenTree {
 }
 
 impl Client {
-    /// Keeps a znode and all below it in memory. The znode need not exist.
+    /// Caches a znode and all its descendants in memory and tracks their changes. The znode need
+    /// not exist.
     ///
     /// # Errors
     ///
-    /// Those of any read; [`Error::InvalidArgument`] if there are more znodes than
+    /// Any error of a read; [`Error::InvalidArgument`] if there are more znodes than
     /// [`OpenTree::limit`] allows.
     #[doc(alias = "TreeCache")]
     #[doc(alias = "CuratorCache")]
@@ -116,7 +118,7 @@ impl Client {
 }
 
 impl OpenTree {
-    /// How many znodes are kept at most: 100,000 by default. More are an error.
+    /// Sets the maximum number of cached znodes. Default: 100,000. Exceeding it is an error.
     pub fn limit(mut self, znodes: usize) -> Self {
         self.znodes_max = znodes;
         self
@@ -151,24 +153,24 @@ impl IntoFuture for OpenTree {
 }
 
 impl Tree {
-    /// All znodes, in the order of their paths, as the last [`Tree::next`] left them.
+    /// Returns all cached znodes, sorted by path, as of the last [`Tree::next`].
     pub fn nodes(&self) -> &BTreeMap<String, Node> {
         &self.nodes
     }
 
-    /// One znode, as the last [`Tree::next`] left it.
+    /// Returns one cached znode, as of the last [`Tree::next`].
     pub fn get(&self, path: &str) -> Option<&Node> {
         self.nodes.get(path)
     }
 
-    /// The next change; `None` when the session is over. An error that can be retried is no end:
-    /// what could not be read is read again the next time.
+    /// Waits for the next change and applies it to the cache, or returns `None` when the session
+    /// has ended. After a retryable error, call it again to retry the failed reads.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     ///
-    /// As [`Client::tree`].
+    /// Same as [`Client::tree`].
     pub async fn next(&mut self) -> Option<Result<Change, Error>> {
         loop {
             if let Some(change) = self.ready.pop_front() {
@@ -303,7 +305,8 @@ impl Tree {
     fn too_many(&self) -> Error {
         Error::InvalidArgument {
             target: crate::error::Target::read("tree", &self.root),
-            what: "there are more znodes than its limit allows",
+            what: "the subtree has more znodes than the cache's limit: raise it with \
+                 `OpenTree::limit`",
         }
     }
 }

@@ -1,31 +1,31 @@
 //! Error codes, as in ZooKeeper's `KeeperException.Code`.
 
-/// The `err` field of a reply. Zero (no error) is the absence of one.
+/// An error code in the `err` field of a reply. Zero means success and has no variant.
 ///
-/// Only codes that a server sends are here. Clients break on codes they do not know, so this list
-/// does not grow by invention.
+/// Only ZooKeeper's server-side codes are listed. Quorate adds none, because clients fail on codes
+/// they do not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i32)]
 pub enum ErrorCode {
-    /// The server is at fault.
+    /// An internal server error.
     SystemError = -1,
     /// In a failed multi: not attempted, because an earlier operation failed.
     RuntimeInconsistency = -2,
-    /// The request does not decode, or holds an operation, mode or type that does not exist.
+    /// The request could not be decoded, or names an unknown operation, mode or type.
     MarshallingError = -5,
-    /// The server does not offer this operation.
+    /// The server does not implement this operation.
     Unimplemented = -6,
     /// A path, create flag, TTL or reconfiguration is not valid, or the znode may not be deleted.
     BadArguments = -8,
     /// No quorum of the proposed configuration is connected and in sync.
     NewConfigNoQuorum = -13,
-    /// Another reconfiguration has not ended yet.
+    /// Another reconfiguration is in progress.
     ReconfigInProgress = -14,
     /// The znode, or the parent of one to create, does not exist.
     NoNode = -101,
-    /// The connection's identities do not have the permission.
+    /// The znode's ACL does not grant this connection the required permission.
     NoAuth = -102,
-    /// The znode has another version than the request names.
+    /// The znode's version differs from the expected version.
     BadVersion = -103,
     /// An ephemeral znode cannot have children.
     NoChildrenForEphemerals = -108,
@@ -33,25 +33,26 @@ pub enum ErrorCode {
     NodeExists = -110,
     /// The znode to delete has children.
     NotEmpty = -111,
-    /// The session has ended. Clients give it up on any reply with this code.
+    /// The session has expired. Clients abandon the session on any reply with this code.
     SessionExpired = -112,
-    /// The ACL is empty, or has an entry that no znode can have.
+    /// The ACL is empty or has an invalid entry.
     InvalidAcl = -114,
-    /// Authentication was refused; the connection is closed. Clients never try again.
+    /// Authentication failed, and the connection is closed. Clients do not retry.
     AuthFailed = -115,
-    /// Never on the wire: the connection is closed instead.
+    /// The session moved to another connection. Quorate never sends this code; it closes the
+    /// connection instead.
     SessionMoved = -118,
-    /// A write came to a read-only server.
+    /// A write was sent to a read-only server.
     NotReadOnly = -119,
     /// The connection has no watch of that type on the path.
     NoWatcher = -121,
-    /// Reconfiguration is switched off.
+    /// Reconfiguration is disabled.
     ReconfigDisabled = -123,
     /// The server demands authentication first; the connection is closed.
     SessionClosedRequireSaslAuth = -124,
     /// A hard quota would be exceeded.
     QuotaExceeded = -125,
-    /// The request waited too long to be looked at.
+    /// The server throttled the request because it was queued too long.
     ThrottledOp = -127,
 }
 
@@ -83,7 +84,7 @@ impl ErrorCode {
         Self::ThrottledOp,
     ];
 
-    /// The number on the wire.
+    /// Returns the value used on the wire.
     pub fn code(self) -> i32 {
         self as i32
     }

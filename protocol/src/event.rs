@@ -1,26 +1,26 @@
-//! Notifications: what a watch sends.
+//! Watch notifications.
 
 use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-/// An event of a znode. The server sends no other types; the rest of ZooKeeper's list is made by
-/// client libraries.
+/// The type of a watch event. Servers send only these; ZooKeeper's other event types are generated
+/// by client libraries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(i32)]
 pub enum EventType {
-    /// The znode came into being.
+    /// The znode was created.
     NodeCreated = 1,
-    /// The znode is gone.
+    /// The znode was deleted.
     NodeDeleted = 2,
-    /// The znode's data was set, perhaps to what it was.
+    /// The znode's data was set, possibly to the same value.
     NodeDataChanged = 3,
-    /// A child of the znode came or went.
+    /// A child of the znode was created or deleted.
     NodeChildrenChanged = 4,
 }
 
 impl EventType {
-    /// The number on the wire.
+    /// Returns the value used on the wire.
     pub fn code(self) -> i32 {
         self as i32
     }
@@ -43,7 +43,7 @@ pub const STATE_SYNC_CONNECTED: i32 = 3;
 /// The body of a notification, behind a [`crate::ReplyHeader`] with xid -1 and err 0.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatcherEvent<'a> {
-    /// An [`EventType`], as a number: a client may meet others.
+    /// The [`EventType`] code, kept as a number because a client may receive unknown types.
     pub event_type: i32,
     /// Always [`STATE_SYNC_CONNECTED`] from a server.
     pub state: i32,
@@ -53,7 +53,7 @@ pub struct WatcherEvent<'a> {
 }
 
 impl<'a> WatcherEvent<'a> {
-    /// An event, as a server sends it.
+    /// Creates an event in the form that a server sends.
     pub fn new(event_type: EventType, path: &'a str) -> Self {
         Self {
             event_type: event_type.code(),

@@ -1,5 +1,5 @@
-//! Operations that Apache ZooKeeper does not have: those of ClickHouse Keeper (500 to 507), LinkedIn's pages of
-//! children (71), and Quorate's own (700, 701).
+//! Extension operations that Apache ZooKeeper lacks: ClickHouse Keeper's (codes 500 to 507),
+//! LinkedIn's paginated children (71) and Quorate's own (700, 701).
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -19,14 +19,14 @@ macro_rules! operations {
         }
 
         impl $name {
-            /// Its code.
+            /// Returns the operation code.
             pub fn op(&self) -> OpCode {
                 match self {
                     $(Self::$op(_) => OpCode::$op,)*
                 }
             }
 
-            /// The znode that it is about.
+            /// Returns the path that the operation targets.
             pub fn path(&self) -> &str {
                 match self {
                     $(Self::$op(record) => &record.path,)*
@@ -51,41 +51,44 @@ macro_rules! operations {
 }
 
 operations! {
-    /// A write or a condition, alone or in a multi. The log has it by the name of its variant.
+    /// An extension write or check, standalone or in a multi. Variant names are part of the
+    /// server's log format.
     ExtendedWrite {
-        /// There is no such znode, or it has another version.
+        /// Checks that the znode does not exist or does not have the given version.
         CheckNotExists(Check),
-        /// That the znode exists is a success that changes nothing. Answered with the path.
+        /// Creates a znode, succeeding without a change if it exists. Returns the path.
         CreateIfNotExists(Create),
-        /// The znode and all below it, or nothing. That there is none is a success.
+        /// Deletes a znode and all its descendants atomically. Succeeds if the znode does not
+        /// exist.
         RemoveRecursive(Subtree),
-        /// The znode has this version and this stat.
+        /// Checks that the znode has the given version and stat.
         CheckStat(CheckStat),
-        /// That the znode is missing, has another version or has children is a success that changes nothing.
+        /// Deletes a znode, succeeding without a change if it is missing, has another version or
+        /// has children.
         TryRemove(Delete),
     }
 }
 
 operations! {
-    /// A read, alone or in a multiRead.
+    /// An extension read, standalone or in a `multiRead`.
     ExtendedRead {
-        /// Answered as getChildren2.
+        /// Lists children filtered by kind. Returns the same response as `getChildren2`.
         FilteredList(FilteredList),
-        /// Answered with [`Listed`].
+        /// Lists filtered children with their stats and data. Returns [`Listed`].
         FilteredListWithStatsAndData(ListWithData),
-        /// Answered with whole paths, level by level, without the top.
+        /// Lists all descendants as full paths in breadth-first order, excluding the root.
         ListRecursive(Subtree),
-        /// Answered with [`Paginated`].
+        /// Lists a page of children in creation order. Returns [`Paginated`].
         GetChildrenPaginated(GetChildrenPaginated),
-        /// Answered with [`Page`].
+        /// Lists a page of children in name order. Returns [`Page`].
         GetChildrenAfter(GetChildrenAfter),
-        /// Answered with [`Changes`].
+        /// Lists the changes after a zxid. Returns [`Changes`].
         GetChanges(GetChanges),
     }
 }
 
 impl ExtendedRead {
-    /// Whether it asks for a watch on the znode's children.
+    /// Returns true if the read requests a watch on the znode's children.
     pub fn wants_watch(&self) -> bool {
         match self {
             Self::FilteredList(list) => list.watch,
@@ -97,17 +100,17 @@ impl ExtendedRead {
     }
 }
 
-/// A znode and all below it.
+/// The request record for a recursive listing or delete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subtree {
-    /// The top.
+    /// The root of the subtree.
     pub path: String,
-    /// The most znodes. It has no sign: see [`Subtree::limit`].
+    /// The maximum number of znodes. The bits are read as unsigned; see [`Subtree::limit`].
     pub limit: i32,
 }
 
 impl Subtree {
-    /// As it is meant.
+    /// Returns the limit as an unsigned number.
     pub fn limit(&self) -> usize {
         self.limit.cast_unsigned() as usize
     }
@@ -118,139 +121,143 @@ impl Subtree {
 pub struct CheckStat {
     /// The znode that must exist.
     pub path: String,
-    /// The version it must have; -1 for any.
+    /// The expected version; -1 for any.
     pub version: i32,
-    /// Each field is -1 for any.
+    /// The expected stat. A field set to -1 matches any value.
     pub stat: Stat,
 }
 
-/// Some of a znode's children.
+/// The request record for listing children filtered by kind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilteredList {
-    /// The parent.
+    /// The parent's path.
     pub path: String,
-    /// Whether to leave a watch on all its children.
+    /// Whether to set a watch on the whole child list.
     pub watch: bool,
-    /// 0 all, 1 those that are not ephemeral, 2 those that are.
+    /// The filter: 0 for all children, 1 for non-ephemeral, 2 for ephemeral.
     pub kind: u8,
 }
 
-/// The same, with more than their names.
+/// Like [`FilteredList`], but can also request the children's stats and data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListWithData {
-    /// The parent.
+    /// The parent's path.
     pub path: String,
-    /// Whether to leave a watch on all its children.
+    /// Whether to set a watch on the whole child list.
     pub watch: bool,
-    /// As [`FilteredList::kind`].
+    /// The filter; see [`FilteredList::kind`].
     pub kind: u8,
-    /// Whether their stats are wanted.
+    /// Whether to return the children's stats.
     pub with_stats: bool,
-    /// Whether their data are wanted.
+    /// Whether to return the children's data.
     pub with_data: bool,
 }
 
-/// The answer to that.
+/// The response to [`ListWithData`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed {
-    /// Sorted.
+    /// The children's names, sorted.
     pub names: Vec<String>,
-    /// The parent's.
+    /// The parent's stat.
     pub stat: Stat,
-    /// In the order of the names, or none.
+    /// The children's stats in the order of `names`; empty if not requested.
     pub stats: Vec<Stat>,
-    /// The same.
+    /// The children's data in the order of `names`; empty if not requested.
     pub data: Vec<Bytes>,
 }
 
-/// A page of children in the order of their creation.
+/// The request record for a page of children in creation order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetChildrenPaginated {
-    /// The parent.
+    /// The parent's path.
     pub path: String,
-    /// The most names.
+    /// The maximum number of names.
     pub limit: i32,
-    /// Where the page begins: 0 and 0, or what the last has answered.
+    /// The cursor: `(0, 0)` for the first page, then the previous [`Paginated::next`].
     pub from: (Zxid, i32),
-    /// Whether the last page leaves a watch.
+    /// Whether to set a watch when the last page is read.
     pub watch: bool,
 }
 
-/// The answer to that.
+/// The response to [`GetChildrenPaginated`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Paginated {
-    /// By czxid, then by name.
+    /// The children's names, ordered by `czxid` and then by name.
     pub names: Vec<String>,
-    /// The parent's.
+    /// The parent's stat.
     pub stat: Stat,
-    /// The czxid of the next child, and how many with the same are before it; or [`Paginated::END`].
+    /// The cursor for the next page: the next child's `czxid` and its offset among children with
+    /// that `czxid`, or [`Paginated::END`].
     pub next: (Zxid, i32),
 }
 
 impl Paginated {
-    /// After the last page.
+    /// The cursor returned with the last page.
     pub const END: (Zxid, i32) = (Zxid(-1), -1);
 }
 
-/// A page of children in the order of their names.
+/// The request record for a page of children in name order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetChildrenAfter {
-    /// The parent.
+    /// The parent's path.
     pub path: String,
-    /// The last name of the page before, which need not exist; empty for the first.
+    /// The last name of the previous page, which need not still exist; empty for the first page.
     pub after: String,
-    /// The most names; it may be 0.
+    /// The maximum number of names; may be 0.
     pub limit: i32,
-    /// Whether to leave a watch on all its children.
+    /// Whether to set a watch on the whole child list.
     pub watch: bool,
 }
 
-/// The answer to that.
+/// The response to [`GetChildrenAfter`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// Sorted by their bytes.
+    /// The children's names, in byte order.
     pub names: Vec<String>,
-    /// The parent's.
+    /// The parent's stat.
     pub stat: Stat,
     /// Whether there are further children.
     pub more: bool,
 }
 
-/// What has happened after a write.
+/// The request record for the changes after a zxid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetChanges {
     /// The znode, which need not exist.
     pub path: String,
-    /// The last write that is not wanted.
+    /// Only changes after this zxid are returned.
     pub since: Zxid,
-    /// To all below it, too. Otherwise of its children only that they came and went.
+    /// Whether to include all descendants. If false, only the znode's own changes and the creation
+    /// and deletion of its children are included.
     pub recursive: bool,
-    /// See [`Changed::znode`].
+    /// Whether to fill in [`Changed::znode`].
     pub with_data: bool,
 }
 
-/// The answer to that.
+/// The response to [`GetChanges`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changes {
-    /// The lowest `since` that this server can answer. With a lower one there are no changes, and `up_to` is that one.
+    /// The lowest `since` that this server's history covers. For a lower `since`, `changes` is
+    /// empty and `up_to` equals that `since`.
     pub oldest: Zxid,
-    /// These are all up to this write: the next `since`.
+    /// The zxid up to which `changes` is complete. Pass it as `since` in the next request.
     pub up_to: Zxid,
-    /// Whether the server has later writes.
+    /// True if the server has later writes that this response does not cover.
     pub more: bool,
-    /// In their order.
+    /// The changes in commit order.
     pub changes: Vec<Changed>,
 }
 
 /// One change of a znode.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changed {
-    /// The write.
+    /// The zxid of the write.
     pub zxid: Zxid,
-    /// An [`EventType`](crate::EventType), but never that about children.
+    /// An [`EventType`](crate::EventType) code; never `NodeChildrenChanged`.
     pub event_type: i32,
-    /// The znode.
+    /// The znode's path.
     pub path: String,
-    /// Its data and stat, if they are wanted and no later write has set or deleted it. Otherwise empty.
+    /// The znode's data and stat as a single element, if requested and no later write has set or
+    /// deleted the znode. Otherwise empty.
     pub znode: Vec<(Option<Bytes>, Stat)>,
 }

@@ -1,14 +1,15 @@
 //! Frames: a four-byte big-endian length and that many bytes, in both directions.
 //!
-//! The limit (`jute.maxbuffer`) is on the frame, not on the data in it. A length that is negative
-//! or above the limit cannot be skipped over, so the connection ends.
+//! The size limit (`jute.maxbuffer`) applies to the whole frame, not only to the znode data in it.
+//! The stream cannot be resynchronized after a negative or oversized length, so the connection must
+//! be closed.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio_util::codec::{Decoder, Encoder};
 
 use crate::jute;
 
-/// The bytes of the length in front of every frame.
+/// The size in bytes of each frame's length prefix.
 pub const LENGTH_BYTES: usize = 4;
 
 /// ZooKeeper's default for `jute.maxbuffer`: 0xfffff.
@@ -17,43 +18,44 @@ pub const MAX_FRAME_BYTES_DEFAULT: usize = 0xf_ffff;
 /// Room that every unfinished frame gets at once. Most frames are smaller.
 const READ_AHEAD_BYTES: usize = 16 * 1024;
 
-/// Why a stream of bytes is no stream of frames.
+/// An error from reading or writing frames.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
-    /// The announced length is negative or above the limit.
-    #[error("a frame announces {announced} bytes, the limit (jute.maxbuffer) is {limit}")]
+    /// The length prefix is negative or exceeds the limit.
+    #[error("invalid frame length {announced}: the limit (jute.maxbuffer) is {limit} bytes")]
     BadLength {
-        /// As it stood in the stream.
+        /// The length prefix as received.
         announced: i32,
-        /// The limit that the codec was made with.
+        /// The codec's frame size limit.
         limit: usize,
     },
-    /// A frame to send does not fit a length.
+    /// An outgoing frame is too large for the length prefix.
     #[error(transparent)]
     Encode(#[from] jute::Error),
-    /// Of the transport the codec is used on; the codec itself makes none.
+    /// An I/O error from the underlying transport.
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }
 
-/// Cuts a byte stream into frames, and puts the length in front of those to send.
+/// A codec that splits a byte stream into frames and adds the length prefix to outgoing ones.
 #[derive(Clone, Copy, Debug)]
 pub struct FrameCodec {
     max_frame_bytes: usize,
 }
 
 impl FrameCodec {
-    /// Refuses incoming frames above `max_frame_bytes`. Outgoing frames have no limit, as in
-    /// ZooKeeper: the receiver has its own.
+    /// Creates a codec that rejects incoming frames larger than `max_frame_bytes`. As in ZooKeeper,
+    /// outgoing frames are not limited.
     pub fn new(max_frame_bytes: usize) -> Self {
         Self { max_frame_bytes }
     }
 
-    /// Takes the next whole frame off the front of `input`, if one is there.
+    /// Removes and returns the next complete frame from `input`, or `None` if more bytes are
+    /// needed.
     ///
     /// # Errors
     ///
-    /// [`FrameError::BadLength`]; nothing sensible can be read after it.
+    /// [`FrameError::BadLength`], after which the stream is unusable.
     pub fn next_frame(&self, input: &mut BytesMut) -> Result<Option<BytesMut>, FrameError> {
         let Some(prefix) = input.first_chunk::<LENGTH_BYTES>() else {
             return Ok(None);
@@ -104,7 +106,7 @@ impl Encoder<Bytes> for FrameCodec {
 ///
 /// # Errors
 ///
-/// Those of `write_body`, and [`jute::Error::TooLong`]; `out` is then as it was before the call.
+/// Any error from `write_body`, or [`jute::Error::TooLong`]. On error, `out` is left unchanged.
 pub fn write_frame(
     out: &mut BytesMut,
     write_body: impl FnOnce(&mut BytesMut) -> Result<(), jute::Error>,

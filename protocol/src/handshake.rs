@@ -1,7 +1,7 @@
 //! The first frame in each direction, which has no header.
 //!
-//! The read-only byte at the end was added later: old clients leave it out, and some of them check
-//! the length of the answer. So the answer carries the byte exactly when the request did.
+//! The trailing read-only byte is a later addition to the protocol. Old clients omit it, and some
+//! check the length of the response, so the response has the byte only if the request did.
 
 use std::fmt;
 
@@ -14,17 +14,18 @@ use crate::types::{Password, SessionId, Zxid};
 /// Opens a connection, for a new session or to resume one. `Debug` does not show the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ConnectRequest {
-    /// 0. ZooKeeper never looks at it.
+    /// Always 0; ZooKeeper ignores it.
     pub protocol_version: i32,
     /// The highest zxid the client has seen; 0 for a new client.
     pub last_zxid_seen: Zxid,
-    /// Milliseconds asked for; the server answers with what it grants.
+    /// The requested session timeout in milliseconds. The response has the granted one.
     pub timeout_ms: i32,
     /// The session to resume; `None` (0 on the wire) asks for a new one.
     pub session_id: Option<SessionId>,
-    /// As sent: any length, or null. It opens a session only if it is the 16 bytes once handed out.
+    /// The password as sent: any length, or null. It resumes a session only if it matches the 16
+    /// bytes that the server issued.
     pub password: Option<bytes::Bytes>,
-    /// Whether a read-only server will do; `None` when the byte was left out.
+    /// Whether the client accepts a read-only server; `None` if the byte was omitted.
     pub read_only: Option<bool>,
 }
 
@@ -54,7 +55,7 @@ impl ConnectRequest {
     ///
     /// # Errors
     ///
-    /// Any [`jute::Error`]; the connection is then closed without an answer.
+    /// Any [`jute::Error`]. A server then closes the connection without responding.
     pub fn decode(mut body: &[u8]) -> Result<Self, jute::Error> {
         let record: RequestRecord = jute::decode_next(&mut body)?;
         Ok(Self {
@@ -71,7 +72,7 @@ impl ConnectRequest {
     ///
     /// # Errors
     ///
-    /// [`jute::Error::TooLong`] for a password no frame can carry.
+    /// [`jute::Error::TooLong`] if the password is too long for a frame.
     pub fn encode(&self, out: &mut BytesMut) -> Result<(), jute::Error> {
         let record = RequestRecord {
             protocol_version: self.protocol_version,
@@ -88,18 +89,19 @@ impl ConnectRequest {
     }
 }
 
-/// Answers a [`ConnectRequest`].
+/// The server's response to a [`ConnectRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectResponse {
     /// 0, whatever the client sent.
     pub protocol_version: i32,
-    /// Milliseconds granted; 0 says that the session is unknown or has expired.
+    /// The granted session timeout in milliseconds; 0 means that the session is unknown or has
+    /// expired.
     pub timeout_ms: i32,
     /// The session granted; `None` (0 on the wire) when there is none.
     pub session_id: Option<SessionId>,
     /// The password that resumes the session on another connection.
     pub password: Password,
-    /// `Some` exactly when the request had the byte.
+    /// Whether the server is read-only; `Some` only if the request had the read-only byte.
     pub read_only: Option<bool>,
 }
 
@@ -112,8 +114,8 @@ struct ResponseRecord {
 }
 
 impl ConnectResponse {
-    /// The answer to a client whose session does not exist (any more), or whose password is wrong.
-    /// Each client library looks at another field, so all of them say it.
+    /// Creates the response for an unknown or expired session, or a wrong password. Client
+    /// libraries check different fields, so every field signals the expiry.
     pub fn expired(read_only: Option<bool>) -> Self {
         Self {
             protocol_version: 0,

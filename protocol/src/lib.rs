@@ -1,12 +1,17 @@
-//! ZooKeeper's protocol, as it crosses the client port, and nothing else.
+//! The ZooKeeper client wire protocol: encoding, framing and records, without I/O.
 //!
-//! Jute is implemented once, as a serde format ([`jute`]); the records ([`request`], [`response`],
-//! [`multi`], [`event`], [`handshake`]) are plain serde types, so the same ones travel as
-//! MessagePack between servers. [`types`] holds what is valid once constructed. This crate knows no
-//! runtime, socket, file, clock or random number: bytes in, values out.
+//! Start with [`frame::FrameCodec`] to split a byte stream into frames and [`handshake`] for the
+//! first frame in each direction. Every later frame is a [`RequestHeader`] and a [`Request`], or a
+//! [`ReplyHeader`] and a [`Response`] or [`WatcherEvent`]. To talk to a server, use the
+//! `quorate-client` crate instead.
 //!
-//! Bytes come from anybody, so decoding never panics, never trusts an announced count, and reports
-//! what was wrong as [`jute::Error`].
+//! Jute, ZooKeeper's encoding, is implemented as a serde format ([`jute`]). The records
+//! ([`request`], [`response`], [`multi`], [`event`], [`handshake`]) are built on serde, which lets
+//! servers also exchange them as MessagePack. [`types`] has the value types, such as validated
+//! paths and ACLs. The crate uses no runtime, socket, file, clock or random source.
+//!
+//! Input is treated as untrusted: decoding never panics, never allocates from an unchecked count,
+//! and reports problems as [`jute::Error`].
 
 #![warn(missing_docs)]
 

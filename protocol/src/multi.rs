@@ -1,8 +1,9 @@
 //! multi and multiRead: several operations in one request.
 //!
-//! Each operation is a header (type, done, err) and its ordinary record; a header with `done` set
-//! ends the list. A failed multi is a reply without an error, whose results are all errors: 0 for
-//! what came before the failure, then the error, then `RuntimeInconsistency`.
+//! Each operation is a header (type, done, err) followed by its usual record, and a header with
+//! `done` set ends the list. The reply to a failed multi has no error in its header. Instead, every
+//! result is an error code: 0 for operations before the failure, the actual error for the failed
+//! one, and `RuntimeInconsistency` for the rest.
 
 use std::borrow::Cow;
 
@@ -51,41 +52,41 @@ impl MultiHeader {
 /// A write or a condition inside a multi.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MultiOp {
-    /// Answered with the path only.
+    /// Returns the path only.
     Create(Create),
-    /// Answered with path and stat.
+    /// Returns path and stat.
     Create2(Create),
-    /// Answered with path and stat.
+    /// Returns path and stat.
     CreateContainer(Create),
-    /// Answered with path and stat.
+    /// Returns path and stat.
     CreateTtl(CreateTtl),
-    /// Answered without a body.
+    /// Returns an empty result.
     Delete(Delete),
-    /// Answered with the stat.
+    /// Returns the stat.
     SetData(SetData),
-    /// Answered without a body.
+    /// Returns an empty result.
     Check(Check),
-    /// Answered as it is alone.
+    /// Returns the same response as the standalone operation.
     Extended(ExtendedWrite),
 }
 
-/// A read inside a multiRead. Apache ZooKeeper takes only the first two.
+/// A read inside a `multiRead`. Apache ZooKeeper supports only `GetData` and `GetChildren`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadOp {
-    /// Answered with data and stat.
+    /// Returns data and stat.
     GetData(Watched),
-    /// Answered with the names.
+    /// Returns the names.
     GetChildren(Watched),
-    /// Answered with the stat.
+    /// Returns the stat.
     Exists(Watched),
-    /// Answered with the names and the stat.
+    /// Returns the names and the stat.
     GetChildren2(Watched),
-    /// Answered as it is alone.
+    /// Returns the same response as the standalone operation.
     Extended(ExtendedRead),
 }
 
 impl ReadOp {
-    /// Its code.
+    /// Returns the operation code.
     pub fn op(&self) -> OpCode {
         match self {
             Self::GetData(_) => OpCode::GetData,
@@ -96,7 +97,7 @@ impl ReadOp {
         }
     }
 
-    /// Whether it asks for a watch.
+    /// Returns true if the read requests a watch.
     pub fn wants_watch(&self) -> bool {
         match self {
             Self::GetData(r) | Self::GetChildren(r) | Self::Exists(r) | Self::GetChildren2(r) => {
@@ -110,41 +111,42 @@ impl ReadOp {
 /// The result of one operation in a multi or multiRead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MultiResult<'a> {
-    /// Of a plain create: some clients know no other result type.
+    /// The result of a plain `create`. Some clients understand no other create result.
     Create {
         /// The path created, sequence number included.
         path: Cow<'a, str>,
     },
-    /// Of create2, createContainer and createTTL.
+    /// The result of `create2`, `createContainer` or `createTTL`.
     Create2 {
         /// The path created, sequence number included.
         path: Cow<'a, str>,
-        /// The znode as it was created.
+        /// The znode's stat at creation.
         stat: Stat,
     },
-    /// The znode is gone.
+    /// The znode was deleted.
     Delete,
-    /// The znode as this operation left it, not as later ones did.
+    /// The znode's stat immediately after this operation, before later ones in the multi.
     SetData(Stat),
     /// The condition held.
     Check,
-    /// Of getData in a multiRead.
+    /// The result of `getData` in a `multiRead`.
     GetData {
-        /// `None` is null, which is not the same as empty.
+        /// The znode's data. `None` is null, which is distinct from empty.
         data: Option<Cow<'a, [u8]>>,
         /// The znode's stat.
         stat: Stat,
     },
-    /// Of getChildren in a multiRead.
+    /// The result of `getChildren` in a `multiRead`.
     GetChildren {
         /// Names without the parent's path.
         children: Vec<Cow<'a, str>>,
     },
-    /// `None` stands for 0: undone, because a later operation failed.
+    /// The operation failed. `None` is code 0: rolled back because a later operation failed.
     Error(Option<ErrorCode>),
-    /// Of an operation that Apache ZooKeeper does not take here: its code, and its answer as if it were alone.
+    /// The result of an operation that Apache ZooKeeper does not allow here: its code and its
+    /// standalone response.
     Extended(OpCode, Response<'a>),
-    /// A read that has failed, as ClickHouse Keeper writes it: under its own code, and without a body.
+    /// A failed read in ClickHouse Keeper's encoding: the read's own operation code, with no body.
     Refused(OpCode, ErrorCode),
 }
 

@@ -1,16 +1,18 @@
 //! Operation codes, as in ZooKeeper's `ZooDefs.OpCode`, and those of the [extensions](crate::extension).
 
-/// The operation of a request. Only codes that a client may send are here; the internal ones (0
-/// notification, -10 createSession, 20 deleteContainer) are unknown on purpose: ZooKeeper lets any
-/// client reach its internal handlers through them.
+/// The operation code of a request.
+///
+/// Only codes that a client may send are listed. ZooKeeper's internal codes (0 notification, -10
+/// `createSession`, 20 `deleteContainer`) are omitted on purpose, because in ZooKeeper they let any
+/// client reach internal handlers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i32)]
 pub enum OpCode {
-    /// Makes a znode; answered with its path.
+    /// Creates a znode and returns its path.
     Create = 1,
     /// Removes a znode that has no children.
     Delete = 2,
-    /// A znode's stat, or a watch on its creation.
+    /// Reads a znode's stat. Can also watch a znode that does not exist yet.
     Exists = 3,
     /// A znode's data and stat.
     GetData = 4,
@@ -30,25 +32,26 @@ pub enum OpCode {
     GetChildren2 = 12,
     /// A condition on a version; inside a multi only.
     Check = 13,
-    /// Several writes, all or none.
+    /// Applies several writes atomically.
     Multi = 14,
-    /// Makes a znode; answered with its path and stat.
+    /// Creates a znode and returns its path and stat.
     Create2 = 15,
     /// Changes the members of the ensemble.
     Reconfig = 16,
-    /// Whether the connection has a watch.
+    /// Checks whether the connection has a watch on a path.
     CheckWatches = 17,
-    /// Takes watches of the connection away.
+    /// Removes watches from the connection.
     RemoveWatches = 18,
-    /// Makes a znode that goes some time after its last child.
+    /// Creates a container, which the server deletes some time after its last child is deleted.
     CreateContainer = 19,
-    /// Makes a znode that goes when it was not set for some time.
+    /// Creates a znode that the server deletes after it has been unmodified and childless for its
+    /// TTL.
     CreateTtl = 21,
     /// Several reads, each with its own result.
     MultiRead = 22,
     /// Adds an identity to the connection.
     Auth = 100,
-    /// Brings back the watches of the last connection.
+    /// Restores a client's watches after a reconnect.
     SetWatches = 101,
     /// One round of a SASL exchange.
     Sasl = 102,
@@ -56,7 +59,7 @@ pub enum OpCode {
     GetEphemerals = 103,
     /// How many descendants a znode has.
     GetAllChildrenNumber = 104,
-    /// As `SetWatches`, with persistent watches.
+    /// Like `SetWatches`, but also restores persistent watches.
     SetWatches2 = 105,
     /// Adds a persistent watch.
     AddWatch = 106,
@@ -64,32 +67,33 @@ pub enum OpCode {
     WhoAmI = 107,
     /// Ends the session.
     CloseSession = -11,
-    /// A page of children in the order of their creation. LinkedIn's.
+    /// Lists a page of children in creation order. A LinkedIn extension.
     GetChildrenPaginated = 71,
-    /// Children that are ephemeral, or are not. Up to 507 they are ClickHouse Keeper's.
+    /// Lists children, filtered by whether they are ephemeral. Codes 500 to 507 are ClickHouse
+    /// Keeper extensions.
     FilteredList = 500,
-    /// A condition: there is no such znode.
+    /// Checks that a znode does not exist.
     CheckNotExists = 501,
-    /// Makes a znode unless it is there.
+    /// Creates a znode unless it exists.
     CreateIfNotExists = 502,
-    /// Removes a znode and all below it.
+    /// Deletes a znode and all its descendants.
     RemoveRecursive = 503,
-    /// A condition on a whole stat.
+    /// Checks a znode's whole stat.
     CheckStat = 504,
-    /// Removes a znode if that can be done.
+    /// Deletes a znode if possible, and succeeds either way.
     TryRemove = 505,
-    /// As `FilteredList`, with the stats and data of the children.
+    /// Like `FilteredList`, but also returns the children's stats and data.
     FilteredListWithStatsAndData = 506,
-    /// The paths of all below a znode.
+    /// Lists the paths of all descendants of a znode.
     ListRecursive = 507,
-    /// A page of children in the order of their names. Quorate's.
+    /// Lists a page of children in name order. A Quorate extension.
     GetChildrenAfter = 700,
-    /// What has changed since a zxid. Quorate's.
+    /// Lists the changes after a zxid. A Quorate extension.
     GetChanges = 701,
 }
 
 impl OpCode {
-    /// Every operation of ZooKeeper's that a client may ask for.
+    /// All standard ZooKeeper operations that a client may request.
     pub const ALL: [Self; 29] = [
         Self::Create,
         Self::Delete,
@@ -122,7 +126,7 @@ impl OpCode {
         Self::CloseSession,
     ];
 
-    /// Those that ZooKeeper does not have.
+    /// All extension operations, which Apache ZooKeeper lacks.
     pub const EXTENSIONS: [Self; 11] = [
         Self::GetChildrenPaginated,
         Self::FilteredList,
@@ -137,12 +141,13 @@ impl OpCode {
         Self::GetChanges,
     ];
 
-    /// The number on the wire.
+    /// Returns the value used on the wire.
     pub fn code(self) -> i32 {
         self as i32
     }
 
-    /// Whether Apache ZooKeeper does not have it, and ends the connection of a client that asks for it.
+    /// Returns true for an extension. Apache ZooKeeper closes the connection of a client that sends
+    /// one.
     pub fn is_extension(self) -> bool {
         matches!(self.code(), 71 | 500..)
     }
@@ -152,12 +157,13 @@ impl OpCode {
         Self::every().find(|op| op.code() == code)
     }
 
-    /// [ZooKeeper's](Self::ALL), then the [extensions](Self::EXTENSIONS).
+    /// Iterates over the [standard operations](Self::ALL), then the [extensions](Self::EXTENSIONS).
     pub fn every() -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().chain(Self::EXTENSIONS)
     }
 
-    /// The four letters (or so) by which the `cons` command names the last operation.
+    /// Returns the abbreviation that the `cons` four-letter word shows for a connection's last
+    /// operation.
     pub fn short_name(self) -> &'static str {
         match self {
             Self::Create

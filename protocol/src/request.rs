@@ -1,7 +1,8 @@
 //! Requests of clients: one record per operation.
 //!
-//! Strings are as the client sent them. Whether a path is valid is decided where the request is
-//! applied, because the order of checks is part of the protocol (a bad ACL beats a missing parent).
+//! Strings are kept as the client sent them. Paths are validated when the request is applied,
+//! because the order of checks is part of the protocol: an invalid ACL is reported before a missing
+//! parent.
 
 use std::fmt;
 
@@ -17,62 +18,62 @@ use crate::types::{AclEntry, Zxid};
 /// The body of [`Request::PingWithQuestion`]. ZooKeeper's servers read no body of a ping.
 const PING_QUESTION: [u8; 4] = *b"lead";
 
-/// create, create2 and createContainer.
+/// The request record of `create`, `create2` and `createContainer`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Create {
-    /// With a sequential mode, the prefix of the path.
+    /// The path to create, or its prefix for a sequential mode.
     pub path: String,
-    /// `None` is null, which is kept apart from empty.
+    /// The znode's data. `None` is null, which is distinct from empty.
     pub data: Option<Bytes>,
-    /// As sent; see [`crate::Acl::resolve`].
+    /// The ACL as sent, not yet validated; see [`crate::Acl::resolve`].
     pub acl: Vec<AclEntry>,
     /// See [`crate::CreateMode::from_flags`].
     pub flags: i32,
 }
 
-/// createTTL.
+/// The request record of `createTTL`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTtl {
-    /// With a sequential mode, the prefix of the path.
+    /// The path to create, or its prefix for a sequential mode.
     pub path: String,
-    /// `None` is null, which is kept apart from empty.
+    /// The znode's data. `None` is null, which is distinct from empty.
     pub data: Option<Bytes>,
-    /// As sent; see [`crate::Acl::resolve`].
+    /// The ACL as sent, not yet validated; see [`crate::Acl::resolve`].
     pub acl: Vec<AclEntry>,
     /// See [`crate::CreateMode::from_flags`].
     pub flags: i32,
-    /// How long the znode may go without being set.
+    /// The TTL in milliseconds.
     pub ttl_ms: i64,
 }
 
-/// delete.
+/// The request record of `delete`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delete {
     /// The znode to delete.
     pub path: String,
-    /// The version it must have; -1 for any.
+    /// The expected version; -1 for any.
     pub version: i32,
 }
 
-/// setData.
+/// The request record of `setData`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetData {
     /// The znode to set.
     pub path: String,
-    /// `None` is null, which is kept apart from empty.
+    /// The znode's data. `None` is null, which is distinct from empty.
     pub data: Option<Bytes>,
-    /// The version it must have; -1 for any.
+    /// The expected version; -1 for any.
     pub version: i32,
 }
 
-/// setACL.
+/// The request record of `setACL`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetAcl {
     /// The znode whose ACL to set.
     pub path: String,
-    /// As sent; see [`crate::Acl::resolve`].
+    /// The ACL as sent, not yet validated; see [`crate::Acl::resolve`].
     pub acl: Vec<AclEntry>,
-    /// Compared with `aversion`.
+    /// The expected ACL version (`aversion`); -1 for any.
     pub version: i32,
 }
 
@@ -81,34 +82,35 @@ pub struct SetAcl {
 pub struct Check {
     /// The znode that must exist.
     pub path: String,
-    /// The version it must have; -1 for any.
+    /// The expected version; -1 for any.
     pub version: i32,
 }
 
-/// exists, getData, getChildren, getChildren2: a read that may leave a watch.
+/// The request record of `exists`, `getData`, `getChildren` and `getChildren2`: a read that may set
+/// a watch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Watched {
     /// The znode to read.
     pub path: String,
-    /// Whether to leave a watch.
+    /// Whether to set a watch.
     pub watch: bool,
 }
 
-/// getACL, getAllChildrenNumber and sync.
+/// The request record of `getACL`, `getAllChildrenNumber` and `sync`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PathOnly {
-    /// The znode to read. sync does not look at it.
+    /// The znode to read. `sync` ignores it.
     pub path: String,
 }
 
-/// getEphemerals.
+/// The request record of `getEphemerals`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetEphemerals {
     /// A string the paths must start with; null, blank and "/" mean all.
     pub prefix: Option<String>,
 }
 
-/// auth. `Debug` does not show the credentials.
+/// The request record of `auth`. `Debug` does not show the credentials.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Auth {
     /// Ignored; clients send 0.
@@ -119,7 +121,7 @@ pub struct Auth {
     pub auth: Option<Bytes>,
 }
 
-/// sasl. `Debug` does not show the token.
+/// The request record of `sasl`. `Debug` does not show the token.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sasl {
     /// The mechanism's token.
@@ -145,28 +147,28 @@ impl fmt::Debug for Sasl {
 pub struct SetWatches {
     /// The highest zxid the client saw.
     pub relative_zxid: Zxid,
-    /// Left by getData, and by exists when the znode existed.
+    /// Watches set by `getData`, or by `exists` on an existing znode.
     pub data: Vec<String>,
-    /// Left by exists when there was no znode.
+    /// Watches set by `exists` on a missing znode.
     pub exist: Vec<String>,
-    /// Left by getChildren.
+    /// Watches set by `getChildren`.
     pub child: Vec<String>,
 }
 
-/// As [`SetWatches`], with the watches that addWatch left.
+/// Like [`SetWatches`], plus the persistent watches set by `addWatch`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetWatches2 {
     /// The highest zxid the client saw.
     pub relative_zxid: Zxid,
-    /// Left by getData, and by exists when the znode existed.
+    /// Watches set by `getData`, or by `exists` on an existing znode.
     pub data: Vec<String>,
-    /// Left by exists when there was no znode.
+    /// Watches set by `exists` on a missing znode.
     pub exist: Vec<String>,
-    /// Left by getChildren.
+    /// Watches set by `getChildren`.
     pub child: Vec<String>,
-    /// Left by addWatch with mode 0.
+    /// Watches set by `addWatch` with mode 0.
     pub persistent: Vec<String>,
-    /// Left by addWatch with mode 1.
+    /// Watches set by `addWatch` with mode 1.
     pub persistent_recursive: Vec<String>,
 }
 
@@ -183,7 +185,7 @@ impl From<SetWatches> for SetWatches2 {
     }
 }
 
-/// addWatch.
+/// The request record of `addWatch`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddWatch {
     /// The path to watch. It need not exist, nor be valid.
@@ -192,38 +194,38 @@ pub struct AddWatch {
     pub mode: i32,
 }
 
-/// checkWatches and removeWatches.
+/// The request record of `checkWatches` and `removeWatches`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchesOfType {
-    /// Where the watches are: exactly this path.
+    /// The exact path of the watches.
     pub path: String,
     /// 1 children, 2 data, 3 any, 4 persistent, 5 persistent recursive.
     pub watcher_type: i32,
 }
 
-/// reconfig: either the first two, or the third.
+/// The request record of `reconfig`. Set either `joining` and `leaving`, or `new_members`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reconfig {
     /// Servers to add or change, separated by commas.
     pub joining: Option<String>,
     /// Ids of the servers to remove, separated by commas.
     pub leaving: Option<String>,
-    /// All servers there are to be, separated by commas.
+    /// The complete new membership, separated by commas.
     pub new_members: Option<String>,
-    /// The config version this change is meant for; -1 for any.
+    /// The expected configuration version; -1 for any.
     pub config_version: i64,
 }
 
 /// One request, decoded by the operation code of its header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// Makes a znode; answered with its path.
+    /// Creates a znode and returns its path.
     Create(Create),
-    /// Makes a znode; answered with path and stat.
+    /// Creates a znode and returns path and stat.
     Create2(Create),
-    /// Makes a container.
+    /// Creates a container.
     CreateContainer(Create),
-    /// Makes a znode with a time to live.
+    /// Creates a znode with a time to live.
     CreateTtl(CreateTtl),
     /// Removes a znode.
     Delete(Delete),
@@ -233,11 +235,11 @@ pub enum Request {
     SetAcl(SetAcl),
     /// Valid inside a multi only.
     Check(Check),
-    /// Several writes, all or none.
+    /// Applies several writes atomically.
     Multi(Vec<MultiOp>),
     /// Several reads, each with its own result.
     MultiRead(Vec<ReadOp>),
-    /// A znode's stat, or a watch on its creation.
+    /// Reads a znode's stat. Can also watch a znode that does not exist yet.
     Exists(Watched),
     /// A znode's data and stat.
     GetData(Watched),
@@ -255,18 +257,18 @@ pub enum Request {
     Sync(PathOnly),
     /// Keeps the session alive.
     Ping,
-    /// A ping that asks whether its answer proves that the leader knows of it: a body that servers
-    /// which do not know the question do not look at.
+    /// A Quorate ping that asks the server to confirm that the leader knows the session is alive.
+    /// The question is in the body, which other servers ignore.
     PingWithQuestion,
     /// Changes the members of the ensemble.
     Reconfig(Reconfig),
-    /// Whether the connection has a watch.
+    /// Checks whether the connection has a watch on a path.
     CheckWatches(WatchesOfType),
-    /// Takes watches of the connection away.
+    /// Removes watches from the connection.
     RemoveWatches(WatchesOfType),
-    /// Brings back the watches of the last connection.
+    /// Restores a client's watches after a reconnect.
     SetWatches(SetWatches),
-    /// As `SetWatches`, with persistent watches.
+    /// Like `SetWatches`, but also restores persistent watches.
     SetWatches2(SetWatches2),
     /// Adds a persistent watch.
     AddWatch(AddWatch),
@@ -278,9 +280,9 @@ pub enum Request {
     Sasl(Sasl),
     /// Ends the session.
     CloseSession,
-    /// A write that Apache ZooKeeper does not have.
+    /// An extension write, which Apache ZooKeeper lacks.
     ExtendedWrite(ExtendedWrite),
-    /// A read that it does not have.
+    /// An extension read, which Apache ZooKeeper lacks.
     ExtendedRead(ExtendedRead),
 }
 
@@ -289,8 +291,8 @@ impl Request {
     ///
     /// # Errors
     ///
-    /// Any [`jute::Error`]. A server answers `MarshallingError` and keeps the connection; inside an
-    /// auth or sasl packet it closes instead.
+    /// Any [`jute::Error`]. A server responds with `MarshallingError` and keeps the connection
+    /// open, except for `auth` and `sasl` requests, where it closes the connection.
     pub fn decode(op: OpCode, body: &[u8]) -> Result<Self, jute::Error> {
         Ok(match op {
             OpCode::Create => Self::Create(jute::decode(body)?),
@@ -332,11 +334,11 @@ impl Request {
         })
     }
 
-    /// Appends the body; the header is the caller's.
+    /// Appends the request body to `out`. The caller writes the header.
     ///
     /// # Errors
     ///
-    /// [`jute::Error::TooLong`] for a string or list no frame can carry.
+    /// [`jute::Error::TooLong`] if a string or list is too long for a frame.
     pub fn encode(&self, out: &mut BytesMut) -> Result<(), jute::Error> {
         match self {
             Self::Create(r) | Self::Create2(r) | Self::CreateContainer(r) => jute::encode(r, out),
@@ -406,7 +408,8 @@ impl Request {
         }
     }
 
-    /// Whether Apache ZooKeeper does not have it, or one of its parts.
+    /// Returns true if the request, or any operation in it, is an extension that Apache ZooKeeper
+    /// lacks.
     pub fn is_extension(&self) -> bool {
         match self {
             Self::Multi(ops) => ops.iter().any(|op| matches!(op, MultiOp::Extended(_))),

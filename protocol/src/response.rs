@@ -12,13 +12,14 @@ use crate::multi::{self, Buffer, MultiResult};
 use crate::op::OpCode;
 use crate::types::{AclEntry, Stat};
 
-/// The body of a reply, by shape: several operations share one.
+/// The body of a reply. Operations whose responses have the same shape share a variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response<'a> {
     /// delete, ping, auth, closeSession, setWatches, checkWatches, removeWatches, check.
     Empty,
-    /// ping, where the request asked: the leader knows that the session is alive. Decoded as
-    /// [`Response::Empty`]: that there is a body at all is the answer.
+    /// The response to [`Request::PingWithQuestion`](crate::Request::PingWithQuestion), confirming
+    /// that the leader knows the session is alive. It decodes as [`Response::Empty`]; the
+    /// confirmation is that the body is not empty.
     Proof,
     /// create and sync.
     Path(Cow<'a, str>),
@@ -26,21 +27,21 @@ pub enum Response<'a> {
     PathStat {
         /// The path created, sequence number included.
         path: Cow<'a, str>,
-        /// The znode as it was created.
+        /// The znode's stat at creation.
         stat: Stat,
     },
     /// exists, setData, setACL.
     Stat(Stat),
     /// getData and reconfig.
     Data {
-        /// `None` is null, which is not the same as empty.
+        /// The znode's data. `None` is null, which is distinct from empty.
         data: Option<Cow<'a, [u8]>>,
         /// The znode's stat.
         stat: Stat,
     },
     /// getACL.
     Acl {
-        /// With the hashes of digests masked, unless the reader may change it.
+        /// The ACL. Digest hashes are masked unless the reader has ADMIN permission.
         acl: Vec<AclEntry>,
         /// The znode's stat.
         stat: Stat,
@@ -49,7 +50,8 @@ pub enum Response<'a> {
     Strings(Vec<Cow<'a, str>>),
     /// getChildren2.
     Children {
-        /// Names without the parent's path, sorted unless the server is another's.
+        /// The children's names, without the parent's path. Quorate sorts them; other servers may
+        /// not.
         children: Vec<Cow<'a, str>>,
         /// The znode's stat.
         stat: Stat,
@@ -60,7 +62,7 @@ pub enum Response<'a> {
     WatchAdded,
     /// whoAmI: pairs of scheme and user.
     Identities(Vec<(String, String)>),
-    /// sasl: what the mechanism answers.
+    /// sasl: the mechanism's response token.
     Sasl(Option<Bytes>),
     /// multi and multiRead: one result per operation.
     Multi(Vec<MultiResult<'a>>),
@@ -79,7 +81,7 @@ impl Response<'_> {
     ///
     /// # Errors
     ///
-    /// [`jute::Error::TooLong`] for what no frame can carry.
+    /// [`jute::Error::TooLong`] if a value is too long for a frame.
     pub fn encode(&self, out: &mut BytesMut) -> Result<(), jute::Error> {
         match self {
             Self::Empty => Ok(()),

@@ -13,161 +13,167 @@ use crate::shared::directory::Kind;
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A request failed. [`quorate_client::Error::outcome`] says whether it was done.
+    /// A client request failed. [`quorate_client::Error::outcome`] tells whether it was applied.
     #[error(transparent)]
     Client(#[from] quorate_client::Error),
-    /// The znode belongs to another recipe, which this one would break. Choose another path.
+    /// The znode belongs to a different kind of recipe. Choose another path.
     #[error("{path} belongs to {found}, not to {wanted}: choose another path")]
     OtherRecipe {
-        /// The znode.
+        /// The path of the znode.
         path: String,
-        /// The recipe that was asked for.
+        /// The kind of recipe that tried to use the znode.
         wanted: Kind,
-        /// The recipe that has marked it.
+        /// The kind of recipe that owns the znode.
         found: Kind,
     },
-    /// The znode holds something that this recipe has not written. Choose another path, or delete it.
+    /// The znode has data or children that this recipe did not write. Choose another path, or
+    /// delete the znode.
     #[error("{path} holds {found} where {wanted} was expected")]
     Foreign {
-        /// The znode.
+        /// The path of the znode.
         path: String,
-        /// The data or child that is there.
+        /// A description of the data or child that was found.
         found: String,
         /// The content that was expected.
         wanted: &'static str,
     },
-    /// It took longer than it was allowed to. Nothing is left behind.
-    #[error("not done within {waited:?}")]
+    /// The operation timed out. It leaves no znode behind.
+    #[error("timed out after {waited:?}")]
     TimedOut {
-        /// How long that was.
+        /// How long the operation waited.
         waited: Duration,
     },
-    /// It is held by another. Nothing is left behind.
+    /// Another client holds the lock, and the caller chose not to wait. No znode is left behind.
     #[error("{path} is held by {}", holder_text(path, holder, "another client"))]
     WouldBlock {
-        /// The recipe's directory.
+        /// The recipe's path.
         path: String,
         /// The holder's identity; empty if it has none.
         holder: String,
     },
-    /// It was not obtained in time. Nothing is left behind.
+    /// The wait for a lock held by another client timed out. No znode is left behind.
     #[error(
-        "{path} was not obtained within {waited:?}: it is held by {}",
-        holder_text(path, holder, "a client that could not be asked who it is")
+        "{path} was not acquired within {waited:?}: it is held by {}",
+        holder_text(path, holder, "an unidentified client")
     )]
     HeldByAnother {
-        /// The recipe's directory.
+        /// The recipe's path.
         path: String,
         /// The holder's identity; empty if it has none, or it could not be read.
         holder: String,
-        /// How long that was.
+        /// How long the caller waited.
         waited: Duration,
     },
-    /// Others use the semaphore with another number of permits. Name the same, or delete its znode
-    /// while nobody uses it.
+    /// Other clients use this semaphore with a different number of permits. Use the same number, or
+    /// delete the znode while the semaphore is idle.
     #[error("{path} has {theirs} permits, not {ours}")]
     LimitMismatch {
-        /// The semaphore.
+        /// The semaphore's path.
         path: String,
-        /// The limit given here.
+        /// The limit that this client passed.
         ours: u32,
-        /// The limit that all others use.
+        /// The limit stored in the semaphore's znode.
         theirs: u32,
     },
-    /// Our znode in the line was deleted by another client.
-    #[error("somebody has deleted our place in the line at {path}")]
+    /// This contender's znode was deleted by another client.
+    #[error("this client's znode in the wait queue at {path} was deleted")]
     Displaced {
-        /// The recipe's directory.
+        /// The recipe's path.
         path: String,
     },
-    /// No candidate has this identity, or it cannot be made to lead: it uses another library, does
-    /// not answer, or another was asked before. The leader goes on, unless it is to stop anyway.
-    #[error("{candidate:?} does not take over at {path}: {why}")]
+    /// A leadership transfer failed: the candidate does not exist, uses another library or does not
+    /// respond, or another transfer is pending. The current leader continues, unless it is already
+    /// stopping.
+    #[error("cannot transfer leadership of {path} to {candidate:?}: {why}")]
     NoSuccessor {
-        /// The election.
+        /// The election's path.
         path: String,
-        /// The identity that was to lead.
+        /// The identity of the intended successor.
         candidate: String,
-        /// The fault in it.
+        /// Why the transfer failed.
         why: &'static str,
     },
-    /// The work was dropped before it had ended, because what guarded it was lost.
-    #[error("{path} was lost, and the work with it: {reason}")]
+    /// The lock, permit or leadership was lost, and any work running under it was dropped.
+    #[error("{path} was lost: {reason}")]
     Lost {
-        /// The recipe's directory.
+        /// The recipe's path.
         path: String,
-        /// Why.
+        /// Why it was lost.
         reason: StopReason,
     },
-    /// The work has to stop before it is done. Return it, and the next runner goes on.
-    #[error("{path} has to stop: {reason}")]
+    /// A job run must stop before completing. Return this error from the work, and the next runner
+    /// resumes it.
+    #[error("{path} must stop: {reason}")]
     Stopped {
-        /// The job.
+        /// The job's path.
         path: String,
-        /// Why.
+        /// Why the run must stop.
         reason: StopReason,
     },
-    /// There is no thread to watch over work that is to be aborted
-    /// ([`Overrun::Abort`](crate::Overrun::Abort)), so it does not begin.
-    #[error("{path}: no thread to watch over the work: {why}")]
+    /// The watchdog thread that [`Overrun::Abort`](crate::Overrun::Abort) requires could not be
+    /// started, so the work was not run.
+    #[error("{path}: cannot start the watchdog thread for Overrun::Abort: {why}")]
     NoWatchdog {
-        /// The recipe's directory.
+        /// The recipe's path.
         path: String,
         /// The operating system's error.
         why: String,
     },
-    /// Timings that cannot be kept.
+    /// The [`Timing`](crate::Timing) settings are invalid for this session.
     #[error(transparent)]
     Timing(#[from] TimingError),
-    /// Others changed the znode each time before this one could. Nothing was done; try again later.
-    #[error("{path} was changed by others at each of {attempts} attempts")]
+    /// Every attempt conflicted with a write by another client. Nothing was changed; retry later.
+    #[error(
+        "{path} is contended: another client modified it during each of {attempts} attempts; \
+         retry later"
+    )]
     Contended {
-        /// The znode.
+        /// The path of the znode.
         path: String,
-        /// How often it was tried.
+        /// The number of attempts.
         attempts: u32,
     },
-    /// The number would leave its range. Nothing was done.
-    #[error("{path} holds {value}, and {change} more is out of range")]
+    /// The result would be out of range. Nothing was changed.
+    #[error("{path} holds {value}, and adding {change} is out of range")]
     Overflow {
-        /// The znode.
+        /// The path of the znode.
         path: String,
         /// The current value.
         value: i64,
         /// The number that was to be added.
         change: i64,
     },
-    /// The value cannot be written in its format. Nothing was done.
+    /// The value cannot be encoded in its format. Nothing was changed.
     #[error("{path}: the value cannot be written: {what}")]
     Unwritable {
-        /// The znode.
+        /// The path of the znode.
         path: String,
-        /// The fault in it.
+        /// Why encoding failed.
         what: String,
     },
-    /// Another client's znode is in the place of ours. Choose another name, or wait until it has
-    /// gone.
+    /// Another client's znode already exists at this path. Choose another name, or wait until it is
+    /// deleted.
     #[error("{path} is taken by {}", owner_text(*.owner))]
     Taken {
-        /// The znode.
+        /// The path of the znode.
         path: String,
         /// The session that owns it; `None` if it is not ephemeral.
         owner: Option<SessionId>,
     },
-    /// The handle that kept the znode was closed, here or by another owner of it.
-    #[error("{path} is not kept any more: the handle was closed")]
+    /// The handle that maintained the znode was closed, through this clone or another.
+    #[error("{path} is no longer maintained: its handle was closed")]
     Closed {
-        /// The znode.
+        /// The path of the znode.
         path: String,
     },
-    /// The session ended during the work on an item of a queue, and another taker gets it. Its work
-    /// may be done twice.
-    #[error("{path}: the session has ended meanwhile, and the item is another's")]
+    /// The session ended while a queue item was being processed, so the item is redelivered and may
+    /// be processed twice.
+    #[error("{path}: the session ended while the item was locked; the item will be redelivered")]
     ItemLost {
-        /// The item.
+        /// The item's path.
         path: String,
     },
-    /// The options contradict each other, or the server's.
+    /// An argument or option is invalid.
     #[error("{0}")]
     InvalidArgument(String),
 }
@@ -190,12 +196,12 @@ fn owner_text(owner: Option<SessionId>) -> String {
 }
 
 impl Error {
-    /// Whether a server refused for this reason.
+    /// Returns true if the server rejected a request for `reason`.
     pub fn is(&self, reason: Reason) -> bool {
         matches!(self, Self::Client(error) if error.is(reason))
     }
 
-    /// Whether the request was applied.
+    /// Returns whether the failed request was applied.
     pub fn outcome(&self) -> Outcome {
         match self {
             Self::Client(error) => error.outcome(),

@@ -1,16 +1,20 @@
-//! Locks, leader election, membership, shared state and queues that hold what they promise, on any
-//! server that speaks ZooKeeper's protocol: Quorate, or Apache ZooKeeper 3.6 or later.
+//! Distributed locks, leader election, membership, shared state and queues for Quorate and Apache
+//! ZooKeeper 3.6 or later.
 //!
-//! # To begin
+//! Start with [`Mutex`] for a lock or [`Election`] for leader election. Work under either receives
+//! a [`Lease`] (directly or through a [`Term`]), which carries the stop signal and a
+//! [`FencingToken`]. The [table below](#all-recipes) lists every recipe.
 //!
-//! In a new crate, with a copy of the repository beside it (`--git` takes the address that it was cloned from, too):
+//! # Installation
+//!
+//! Create a crate next to a clone of the repository (`--git` also accepts the URL you cloned from):
 //!
 //! ```sh
 //! cargo add tokio --features macros,rt-multi-thread,time
 //! cargo add quorate-client quorate-recipes --git "file://$(realpath ../quorate)"
 //! ```
 //!
-//! # A lock
+//! # Taking a lock
 //!
 //! ```no_run
 //! # use quorate_client::Client;
@@ -31,12 +35,12 @@
 //! # }
 //! ```
 //!
-//! The work is told to stop when the session was not confirmed for two thirds of its timeout, and
-//! dropped before the session can have ended. The next one comes in when the work has ended. For what
-//! was sent before and arrives late, there is the [token](FencingToken), or
-//! [`Lease::transaction`] for what is kept in znodes.
+//! If no server confirms the session for two thirds of its timeout, the work is signalled to stop,
+//! and its future is dropped before the session can expire. The lock is released only after the
+//! work has ended. A request that the work already sent can still arrive late; guard against that
+//! with the [fencing token](FencingToken), or with [`Lease::transaction`] for data in znodes.
 //!
-//! # An election
+//! # Electing a leader
 //!
 //! ```no_run
 //! # use quorate_client::Client;
@@ -60,70 +64,76 @@
 //! # }
 //! ```
 //!
-//! It stands again, term after term, until the work ends by itself. The closure is called for each term,
-//! and clones what it takes along: `|term| { let db = db.clone(); async move { .. } }`.
+//! `run` campaigns again after each term, until the work returns without having been signalled to
+//! stop. The closure is called once per term, so it must clone what it captures:
+//! `|term| { let db = db.clone(); async move { .. } }`.
 //!
 //! # All recipes
 //!
-//! | to | use |
+//! | Task | Recipe |
 //! | --- | --- |
-//! | have one at a time do something | [`Mutex`] |
-//! | do something once a day, on one of several machines | [`PeriodicJob`] |
-//! | have one of several do it, always; know who | [`Election`], [`Election::observe`] |
-//! | read together, write alone | [`ReadWriteLock`] |
-//! | have so many at a time | [`Semaphore`] |
-//! | do so many a second, or a minute, all together | [`RateLimiter`] |
-//! | hold several locks, without deadlock | [`MultiLock`] |
-//! | know who is there | [`Group`] |
-//! | divide shards among the members of a group | [`Partitioner`] |
-//! | keep an ephemeral znode, whatever happens | [`PersistentNode`] |
-//! | find an instance of a service | [`Registry`] |
-//! | share a value, and follow it | [`SharedValue`] |
-//! | count | [`Counter`], [`Number`] |
-//! | have unique ids | [`IdBlocks`] |
-//! | stop all until somebody says go | [`Barrier`] |
-//! | begin and end together | [`DoubleBarrier`] |
-//! | hand out work | [`Queue`], [`PriorityQueue`], [`DelayQueue`] |
-//! | have all of several do it, or none | [`TwoPhaseCommit`] |
+//! | Mutual exclusion | [`Mutex`] |
+//! | Run a scheduled job on one of several machines | [`PeriodicJob`] |
+//! | Elect a leader, or observe who leads | [`Election`], [`Election::observe`] |
+//! | Allow many readers or one writer | [`ReadWriteLock`] |
+//! | Allow N concurrent holders | [`Semaphore`] |
+//! | Enforce a rate limit across processes | [`RateLimiter`] |
+//! | Hold several locks without deadlock | [`MultiLock`] |
+//! | Track live members | [`Group`] |
+//! | Assign shards to the members of a group | [`Partitioner`] |
+//! | Recreate an ephemeral znode automatically | [`PersistentNode`] |
+//! | Register and discover services | [`Registry`] |
+//! | Share and watch a value | [`SharedValue`] |
+//! | Keep an atomic counter | [`Counter`], [`Number`] |
+//! | Generate unique ids | [`IdBlocks`] |
+//! | Block processes until a barrier is removed | [`Barrier`] |
+//! | Start and finish together | [`DoubleBarrier`] |
+//! | Distribute work items | [`Queue`], [`PriorityQueue`], [`DelayQueue`] |
+//! | Commit atomically across participants | [`TwoPhaseCommit`] |
 //!
-//! A subtree that is kept in memory is [`Client::tree`](quorate_client::Client::tree).
+//! To cache a subtree in memory, use [`Client::tree`](quorate_client::Client::tree).
 //!
-//! The folder `examples` has programs to start from: a nightly job, payments that are made once by a
-//! leader that was stopped, a service registry, a rolling configuration, a worker pool. The folder
-//! `docs/recipes` of the repository explains fencing and timing, and what is called how in Curator, kazoo,
-//! etcd and Kubernetes leases.
+//! The crate's `examples` directory has complete programs: a nightly job, fenced payments with a
+//! paused leader, a service registry, a rolling configuration change and a worker pool.
+//! `docs/recipes` in the repository explains fencing and timing, and maps Curator, kazoo, etcd and
+//! Kubernetes lease APIs to this crate.
 //!
-//! # What to know
+//! # Usage notes
 //!
-//! - **One client for each process**, cloned to wherever it is used: its session is what holds. Two
-//!   clients are two holders.
-//! - **End in order**: [`Client::close`](quorate_client::Client::close) before `main` returns gives back
-//!   all that is held. A process that just ends leaves it to the session timeout.
-//! - **Sessions expire.** Build the client with
-//!   [`OnExpiry::NewSession`](quorate_client::OnExpiry::NewSession): who waited stands in line again
-//!   (see [`OnSessionLoss`]), who was registered is again, [`Election::run`] goes on. What was held is
-//!   lost in any case, and its work was stopped. With the default, `Stay`, everything fails from then
-//!   on, and the process should end.
-//! - **Identity** is what others see of a holder: a host or pod name. The session's id by default.
-//! - **Time.** [`Timing`] says when the work is told and dropped. Work that does not await cannot be
-//!   dropped: [`Overrun::Abort`].
-//! - **Spawned tasks** belong to the work if they are spawned by [`Lease::spawn`]; others go on.
-//! - **Dropping a future** at any point is safe: no place in a line stays behind, no item of a queue is
-//!   lost. Dropping a guard gives back what it holds, in the background.
-//! - **Paths** need not exist. A recipe marks its znode, and refuses one that is another recipe's or
-//!   holds what it has not written ([`Error::OtherRecipe`], [`Error::Foreign`]). Children that are not
-//!   known are left alone.
-//! - **Other libraries**: [`Naming`] and [`election::Compat`] say which of them exclude us.
-//! - **Errors** say whether what was asked took place: [`Error::outcome`].
+//! - **Use one client per process** and clone it where needed. Locks belong to its session, so two
+//!   clients are two separate holders.
+//! - **Shut down cleanly.** Calling [`Client::close`](quorate_client::Client::close) before `main`
+//!   returns releases everything immediately. Otherwise locks stay held until the session times
+//!   out.
+//! - **Plan for session expiry.** With
+//!   [`OnExpiry::NewSession`](quorate_client::OnExpiry::NewSession), waiters requeue (see
+//!   [`OnSessionLoss`]), registrations are recreated and [`Election::run`] continues. Held locks
+//!   are always lost and their work stopped. With the default, `Stay`, every later operation fails
+//!   and the process should exit.
+//! - **Identity** is the name under which other clients see a holder, such as a host or pod name.
+//!   It defaults to the session id.
+//! - **Timing.** [`Timing`] sets when work is signalled to stop and when it is dropped. Work that
+//!   never awaits cannot be dropped; see [`Overrun::Abort`].
+//! - **Spawned tasks** are tied to the lock only if started with [`Lease::spawn`]. Other tasks keep
+//!   running after the lock is lost.
+//! - **Cancellation.** Dropping a future is always safe: no waiter's znode is left behind and no
+//!   queue item is lost. Dropping a guard releases it in the background.
+//! - **Paths** need not exist. A recipe marks its znode with its kind, and rejects a znode that
+//!   belongs to another recipe or holds foreign data ([`Error::OtherRecipe`], [`Error::Foreign`]).
+//!   Unrecognized children are left untouched.
+//! - **Other libraries.** [`Naming`] and [`election::Compat`] describe which Curator, kazoo and
+//!   other clients can share a lock or election.
+//! - **Errors** report whether the request was applied: [`Error::outcome`].
 //!
-//! # What it does not promise
+//! # Limitations
 //!
-//! - That nothing a former holder has sent arrives later. No lock can; that is what tokens are for, and
-//!   they help where the store looks at them.
-//! - That locks are re-entrant: who asks again waits for itself.
-//! - Throughput. Each grant, item and change is a write on the disks of a majority.
-//! - Anything while there is no majority of servers: nobody gets a lock then, and who holds one loses
-//!   it in time.
+//! - A request sent by a former holder can arrive after it has lost the lock. No lock can prevent
+//!   this; fencing tokens solve it if the store checks them.
+//! - Locks are not re-entrant: a holder that acquires the same lock again deadlocks.
+//! - Throughput is limited: every grant, queue item and change is a durable write on a quorum of
+//!   servers.
+//! - Without a quorum, no lock can be acquired, and current holders lose theirs when their leases
+//!   run out.
 
 #![warn(missing_docs)]
 #![cfg_attr(docsrs, feature(doc_cfg))]

@@ -103,16 +103,13 @@ async fn what_is_held_has_its_story_in_the_log() {
     let guard = lock.acquire().await.unwrap();
     let lease = guard.lease().clone();
     guard.release().await.unwrap();
-    assert_eq!(
-        log.story(&lease, "given back").await,
-        ["granted", "given back"]
-    );
+    assert_eq!(log.story(&lease, "released").await, ["granted", "released"]);
 
     let guard = lock.acquire().await.unwrap();
     client.delete(guard.lease().node()).await.unwrap();
     assert_eq!(
         log.story(guard.lease(), "lost").await,
-        ["granted", "told to stop", "lost"]
+        ["granted", "signalled to stop", "lost"]
     );
 
     let election = Election::new(&client, "/election").identity("b");
@@ -122,8 +119,8 @@ async fn what_is_held_has_its_story_in_the_log() {
     leadership.stopping().await;
     leadership.resign().await.unwrap();
     assert_eq!(
-        log.story(&lease, "given back").await,
-        ["elected", "told to stop", "given back"]
+        log.story(&lease, "released").await,
+        ["elected", "signalled to stop", "released"]
     );
 
     // Whoever waits for itself is warned.

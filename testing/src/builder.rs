@@ -41,7 +41,7 @@ const OWN_KEYS: [&str; 9] = [
     "standaloneEnabled",
 ];
 
-/// The options of an [`Ensemble`]; [`Builder::start`] starts it.
+/// A builder for configuring and starting an [`Ensemble`].
 ///
 /// ```
 /// # use std::time::Duration;
@@ -80,56 +80,59 @@ impl Default for Builder {
 }
 
 impl Builder {
-    /// How many servers, 1 to 9; one by default. All of them vote.
+    /// Sets the number of servers, from 1 to 9, all voting. Default: 1.
     #[must_use]
     pub fn servers(mut self, servers: usize) -> Self {
         self.servers = servers;
         self
     }
 
-    /// ZooKeeper's `tickTime`; 100 ms by default. Sessions end up to a tick late, and a server that
-    /// hears of no majority turns its clients away after `syncLimit` of them, which are 20: well above
-    /// the half second that an election takes.
+    /// Sets ZooKeeper's `tickTime`. Default: 100 ms.
+    ///
+    /// Sessions expire up to one tick late. A server that loses contact with the quorum rejects its
+    /// clients after `syncLimit` ticks (20 here), which should stay well above the half second that
+    /// an election takes.
     #[must_use]
     pub fn tick(mut self, tick: Duration) -> Self {
         self.tick = tick;
         self
     }
 
-    /// The shortest session timeout that is granted; two ticks by default.
+    /// Sets the minimum session timeout that the servers grant. Default: two ticks.
     #[must_use]
     pub fn min_session_timeout(mut self, timeout: Duration) -> Self {
         self.session_timeout_min = Some(timeout);
         self
     }
 
-    /// The longest session timeout that is granted; five minutes by default.
+    /// Sets the maximum session timeout that the servers grant. Default: five minutes.
     #[must_use]
     pub fn max_session_timeout(mut self, timeout: Duration) -> Self {
         self.session_timeout_max = timeout;
         self
     }
 
-    /// How long anything that a test awaits may take; a minute by default.
+    /// Sets the timeout for each operation that a test awaits on the ensemble. Default: one minute.
     #[must_use]
     pub fn patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
     }
 
-    /// Sets any key of `zoo.cfg` on all servers; of two with one key the later counts. Addresses,
-    /// folders and the list of servers are the ensemble's own.
+    /// Sets a `zoo.cfg` key on every server; the last value for a key wins. Addresses, data
+    /// directories and the server list are managed by the ensemble and cannot be set.
     #[must_use]
     pub fn config(mut self, key: &'static str, value: impl Into<String>) -> Self {
         self.config.push((key, value.into()));
         self
     }
 
-    /// Starts all servers, and returns when all of them serve.
+    /// Starts all servers and waits until they are serving clients.
     ///
     /// # Errors
     ///
-    /// [`Error`]: a setting is refused, the machine lacks something, or it takes too long.
+    /// [`Error`] if a setting is invalid, a port, thread or directory cannot be allocated, or
+    /// startup times out.
     pub async fn start(self) -> Result<Ensemble, Error> {
         if !(1..=SERVERS_MAX).contains(&self.servers) {
             let asked = self.servers;

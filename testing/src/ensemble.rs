@@ -19,9 +19,9 @@ use crate::server::Server;
 /// The pause before another attempt at the leader.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// Servers inside this process, with a proxy in front of each.
+/// An in-process ensemble, with a fault-injecting proxy in front of each server.
 ///
-/// Dropping it ends all of it, and removes its files.
+/// Dropping it stops every server and deletes their files.
 #[derive(Debug)]
 pub struct Ensemble {
     /// Dropped first: nothing is started any more, and no client is served.
@@ -34,16 +34,16 @@ pub struct Ensemble {
 }
 
 impl Ensemble {
-    /// Starts so many servers, and returns when all of them serve.
+    /// Starts `servers` servers and waits until they are serving clients.
     ///
     /// # Errors
     ///
-    /// [`Error`]: the machine lacks something, or it takes too long.
+    /// [`Error`] if a port, thread or directory cannot be allocated, or startup times out.
     pub async fn start(servers: usize) -> Result<Self, Error> {
         Self::builder().servers(servers).start().await
     }
 
-    /// Sets options before starting.
+    /// Returns a builder for setting options before starting.
     pub fn builder() -> Builder {
         Builder::default()
     }
@@ -64,62 +64,67 @@ impl Ensemble {
         self.run("the ensemble to start".to_owned(), started).await
     }
 
-    /// Where clients find the servers: `127.0.0.1:41234,127.0.0.1:41237,...`. It stays the same
-    /// whatever happens to them.
+    /// Returns the connect string, such as `127.0.0.1:41234,127.0.0.1:41237`. It does not change
+    /// across restarts or faults.
     pub fn connect_string(&self) -> String {
         let addresses: Vec<String> = self.servers.iter().map(Server::connect_string).collect();
         addresses.join(",")
     }
 
-    /// One of the servers.
+    /// Returns the server with this id.
     ///
     /// # Panics
     ///
-    /// If there is no server of this number; the first is 1.
+    /// Panics if there is no such server. Ids start at 1.
     #[track_caller]
     pub fn server(&self, id: u64) -> &Server {
         let server = self.servers.iter().find(|server| server.id() == id);
         match server {
             Some(server) => server,
-            None => panic!("there are servers 1 to {}, not {id}", self.servers.len()),
+            None => panic!(
+                "there is no server {id}: the ids are 1 to {}",
+                self.servers.len()
+            ),
         }
     }
 
-    /// All servers, those that are down as well.
+    /// Returns all servers, including those that are down.
     pub fn servers(&self) -> impl Iterator<Item = &Server> {
         self.servers.iter()
     }
 
-    /// The server that leads, unless there is none at the moment. One that was cut off from the
-    /// others does not count, whatever it believes.
+    /// Returns the leader's id, or `None` if there is no leader. A server that is partitioned from
+    /// the quorum does not count, even if it still considers itself the leader.
     pub fn leader(&self) -> Option<u64> {
         self.state.leader()
     }
 
-    /// Waits until a server leads, and says which.
+    /// Waits until there is a leader and returns its id.
     ///
     /// # Errors
     ///
-    /// [`Error::Late`]: too few servers are up and connected.
+    /// [`Error::Late`] if no quorum forms in time.
     pub async fn wait_for_leader(&self) -> Result<u64, Error> {
         let state = self.state.clone();
         let led = async move { Ok(state.led().await) };
-        self.run("a server to lead".to_owned(), led).await
+        self.run("a leader to be elected".to_owned(), led).await
     }
 
-    /// The server that a client with this session is connected to.
+    /// Returns the server that the client with this session is connected to.
     pub fn server_of(&self, session: impl Into<i64>) -> Option<&Server> {
         let session = session.into();
         self.servers.iter().find(|server| server.serves(session))
     }
 
-    /// Ends a session as if its client had been silent for its timeout: its ephemeral znodes go,
-    /// and its client learns that it has expired. On return it has ended on the leader, and on all
-    /// servers that are connected with it. One that had ended before is left as it is.
+    /// Expires a session as if its timeout had elapsed: its ephemeral znodes are deleted and its
+    /// client is notified.
+    ///
+    /// On return, the leader and every server connected to it have applied the expiry. Does nothing
+    /// if the session has already ended.
     ///
     /// # Errors
     ///
-    /// [`Error::NoSession`] for 0, or [`Error::Late`]: too few servers are up and connected.
+    /// [`Error::NoSession`] if `session` is 0, or [`Error::Late`] if there is no quorum.
     pub async fn expire(&self, session: impl Into<i64>) -> Result<(), Error> {
         let session = SessionId::new(session.into()).ok_or(Error::NoSession)?;
         let state = self.state.clone();
@@ -147,12 +152,12 @@ impl Ensemble {
             .await
     }
 
-    /// Cuts all connections between the servers of one group and those of the other, both ways and
-    /// at once. Clients still reach all of them. Cuts add up until [`Ensemble::heal`].
+    /// Partitions the servers in `some` from those in `others`, immediately and in both directions.
+    /// Clients can still reach every server. Partitions accumulate until [`Ensemble::heal`].
     ///
     /// # Panics
     ///
-    /// If there is no server of a number.
+    /// Panics if an id does not belong to a server.
     #[track_caller]
     pub fn partition(&self, some: &[u64], others: &[u64]) {
         for id in some.iter().chain(others) {
@@ -161,7 +166,7 @@ impl Ensemble {
         self.state.part(some, others);
     }
 
-    /// Connects all servers again.
+    /// Removes all partitions between servers.
     pub fn heal(&self) {
         self.state.heal();
     }
@@ -176,30 +181,30 @@ impl Ensemble {
     }
 }
 
-/// One server, which is all of its ensemble: enough for most tests.
+/// A standalone in-process server, sufficient for most tests.
 ///
-/// Everything that can happen to a [`Server`] can happen to it.
+/// It dereferences to [`Server`], so all server and connection faults are available.
 #[derive(Debug)]
 pub struct TestServer {
     ensemble: Ensemble,
 }
 
 impl TestServer {
-    /// Starts a server, and returns when it serves.
+    /// Starts a server and waits until it is serving clients.
     ///
     /// # Errors
     ///
-    /// [`Error`]: the machine lacks something, or it takes too long.
+    /// [`Error`] if a port, thread or directory cannot be allocated, or startup times out.
     pub async fn start() -> Result<Self, Error> {
         let ensemble = Ensemble::start(1).await?;
         Ok(Self { ensemble })
     }
 
-    /// As [`Ensemble::expire`].
+    /// Expires a session immediately. See [`Ensemble::expire`].
     ///
     /// # Errors
     ///
-    /// As [`Ensemble::expire`].
+    /// Same as [`Ensemble::expire`].
     pub async fn expire(&self, session: impl Into<i64>) -> Result<(), Error> {
         self.ensemble.expire(session).await
     }

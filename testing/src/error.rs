@@ -6,74 +6,77 @@ use std::time::Duration;
 use quorate_server::StartError;
 use quorate_server::config::ConfigError;
 
-/// Why an ensemble did not do what a test asked of it.
+/// An error from starting or controlling a test ensemble.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The machine has no port to give.
-    #[error("no port can be had on 127.0.0.1 ({0}): close some sockets of this machine")]
+    /// No local port could be reserved.
+    #[error(
+        "cannot reserve a port on 127.0.0.1 ({0}): check the open file limit and the number of \
+         ports in use"
+    )]
     Port(#[source] io::Error),
-    /// The machine has no room for the servers' files.
-    #[error("no folder for the servers' data can be made ({0}): check TMPDIR")]
+    /// The temporary data directory could not be created.
+    #[error("cannot create a temporary data directory ({0}): check TMPDIR")]
     Folder(#[source] io::Error),
-    /// The machine has no thread to give.
-    #[error("no thread for a server can be had ({0})")]
+    /// A server thread could not be started.
+    #[error("cannot start a server thread ({0})")]
     Thread(#[source] io::Error),
-    /// An ensemble cannot be of this size.
-    #[error("an ensemble has 1 to {max} servers, not {asked}", max = crate::builder::SERVERS_MAX)]
+    /// The requested number of servers is out of range.
+    #[error("an ensemble needs 1 to {max} servers, not {asked}", max = crate::builder::SERVERS_MAX)]
     Size {
-        /// The number that was asked for.
+        /// The requested number of servers.
         asked: usize,
     },
-    /// A setting that the ensemble makes for each server itself.
+    /// The configuration key is managed by the ensemble and cannot be set.
     #[error("{key} is set by the ensemble itself: remove it")]
     OwnKey {
         /// The key, as it was given.
         key: String,
     },
-    /// A setting that no server knows.
-    #[error("no server knows the setting {key}: correct its name, or remove it")]
+    /// The configuration key is unknown.
+    #[error("unknown configuration key {key}: correct its name, or remove it")]
     UnknownKey {
         /// The key, as it was given.
         key: String,
     },
-    /// A setting that no server takes.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A server did not come up.
-    #[error("server {server} does not start: {source}")]
+    /// A server failed to start.
+    #[error("server {server} failed to start: {source}")]
     Start {
-        /// Which.
+        /// The server's id.
         server: u64,
-        /// Why.
+        /// The startup error.
         source: StartError,
     },
-    /// A server ended where it should not have: by a panic, or because its disk has failed.
-    #[error("server {server} has ended by itself; its log says why")]
+    /// A server exited unexpectedly, after a panic or a disk failure.
+    #[error("server {server} exited unexpectedly; see its log for the reason")]
     Ended {
-        /// Which.
+        /// The server's id.
         server: u64,
     },
-    /// A server was to be started that is up.
-    #[error("server {server} is running already: stop or kill it first")]
+    /// The server is already running.
+    #[error("server {server} is already running: stop or kill it first")]
     Running {
-        /// Which.
+        /// The server's id.
         server: u64,
     },
-    /// A server was to be stopped that is down.
+    /// The server is not running.
     #[error("server {server} is not running: start it first")]
     NotRunning {
-        /// Which.
+        /// The server's id.
         server: u64,
     },
-    /// 0 stands for no session.
-    #[error("0 is no session id: open a session first")]
+    /// The session id was 0, which means no session.
+    #[error("0 is not a valid session id: open a session first")]
     NoSession,
-    /// It did not come about in time.
-    #[error("waited {patience:?} for {what}")]
+    /// A wait timed out.
+    #[error("timed out after {patience:?} waiting for {what}")]
     Late {
-        /// The condition that was not reached.
+        /// The condition that was awaited.
         what: String,
-        /// How long it was waited for.
+        /// The timeout, set by [`Builder::patience`](crate::Builder::patience).
         patience: Duration,
     },
 }

@@ -1,17 +1,19 @@
-//! An ensemble inside your test process, and the faults to try your service with.
+//! In-process ZooKeeper-compatible servers with fault injection, for testing your service.
 //!
-//! ZooKeeper's protocol on a port of this machine, a fraction of a second after you asked for it, with
-//! no Java, no container, and nothing to install. These are the servers of Quorate themselves, with
-//! their logs on disk and their elections, each on a thread of its own.
+//! Start with [`TestServer`] for one server or [`Ensemble`] for several; [`Server`] has the methods
+//! that inject faults. These are real Quorate servers, with on-disk logs and leader elections, each
+//! on its own thread. They start on a local port in a fraction of a second and need no Java or
+//! container.
 //!
 //! ```sh
 //! cargo add --dev quorate-testing --no-default-features --git "file://$(realpath ../quorate)"
 //! ```
 //!
-//! takes it from a copy of the repository beside your crate, or from the address that it was cloned from. It runs on Linux.
+//! This adds the crate from a clone of the repository next to yours; `--git` also accepts the URL
+//! you cloned from. The crate runs on Linux.
 //!
-//! It has whole servers in it, which take some minutes to compile the first time. This in your `Cargo.toml` spares a part of
-//! that, and most of the room:
+//! The first build compiles the whole server and takes a few minutes. This setting in your
+//! `Cargo.toml` saves some of that time and most of the disk space:
 //!
 //! ```toml
 //! # Nobody steps through dependencies.
@@ -19,10 +21,10 @@
 //! debug = false
 //! ```
 //!
-//! | Feature, on by default | is for tests that set |
+//! | Feature (enabled by default) | Required by tests that set |
 //! | --- | --- |
 //! | `http` | `metricsProvider.httpPort` |
-//! | `tls` | `secureClientPort`, `sslQuorum` or other keys of TLS |
+//! | `tls` | `secureClientPort`, `sslQuorum` or other TLS keys |
 //!
 //! ```
 //! use quorate_testing::TestServer;
@@ -41,12 +43,12 @@
 //! # }
 //! ```
 //!
-//! When the handle is dropped, also by a test that fails, all of it is gone: threads, ports, files.
-//! Ensembles do not share anything, so tests may run in parallel. All kinds of `#[tokio::test]` will do but
-//! `start_paused = true`, in which [no client works](#a-service-that-waits-for-hours), and other runtimes too: the servers
-//! do not run on yours.
+//! Dropping the handle, including in a failing test, releases all threads, ports and files.
+//! Ensembles share nothing, so tests can run in parallel. The servers do not run on your runtime,
+//! so any runtime and any `#[tokio::test]` flavor works, except `start_paused = true` (see [Testing
+//! long timers](#testing-long-timers)).
 //!
-//! # A service that bets on three servers
+//! # Server failures and partitions
 //!
 //! ```
 //! use quorate_testing::Ensemble;
@@ -70,11 +72,11 @@
 //! # }
 //! ```
 //!
-//! # What clients go through
+//! # Connection faults
 //!
-//! In front of each server stands a proxy that knows the protocol, so that a fault strikes the request
-//! it is meant for. These are the two that every client has to live through, and cannot tell apart: a
-//! request that was never seen, and one whose answer was lost.
+//! A protocol-aware proxy sits in front of each server, so a fault can target a specific request.
+//! This example shows two failures that every client must handle and cannot tell apart: a request
+//! that never arrived, and one whose response was lost.
 //!
 //! ```
 //! use quorate_testing::{OpCode, TestServer};
@@ -132,32 +134,32 @@
 //! # }
 //! ```
 //!
-//! | To see that your service | have a [`Server`] or the [`Ensemble`] |
+//! | To test that your service | Use |
 //! | --- | --- |
-//! | goes on when a connection breaks | [`Server::cut_connections`] |
-//! | does nothing twice, and leaves nothing out | [`Server::cut_before_next`], [`Server::cut_after_commit`] |
-//! | waits for a server that is away, and not for ever | [`Server::refuse_connections`], [`Server::stop`] and [`Server::start`] |
-//! | notices a server that says nothing | [`Server::hang`], [`Server::withhold_reply`] |
+//! | recovers from a broken connection | [`Server::cut_connections`] |
+//! | neither repeats nor skips a write | [`Server::cut_before_next`], [`Server::cut_after_commit`] |
+//! | waits for an unavailable server, with a timeout | [`Server::refuse_connections`], [`Server::stop`] and [`Server::start`] |
+//! | detects an unresponsive server | [`Server::hang`], [`Server::withhold_reply`] |
 //! | keeps its session on a slow network | [`Server::delay`] |
-//! | trusts no garbled answer | [`Server::corrupt_reply`] |
-//! | gives up what it held when its session expires | [`Ensemble::expire`] |
+//! | rejects a corrupt response | [`Server::corrupt_reply`] |
+//! | stops using its locks when its session expires | [`Ensemble::expire`] |
 //! | survives the loss of any one server | [`Server::kill`], [`Server::freeze`], [`Ensemble::partition`] |
 //!
 //! # Fidelity
 //!
-//! - A killed server ends where it stands, as by `SIGKILL`, and finds on disk what the operating system
-//!   was given. A power failure, which takes unsynced data along, is not tried here.
-//! - A partition ends the connections between servers at once, where a network would have them time
+//! - A killed server stops abruptly, as with `SIGKILL`, and on restart finds everything it had
+//!   handed to the operating system. Power loss, which discards unsynced data, is not simulated.
+//! - A partition closes connections between servers immediately; on a real network they would time
 //!   out.
-//! - A server that starts waits for its disk a few times. Where that is slow, let `TMPDIR` name a folder
-//!   in memory.
-//! - Time is real. Sessions expire by their timeouts, or by [`Ensemble::expire`] at once.
+//! - Server startup syncs to disk a few times. If that is slow, point `TMPDIR` at an in-memory file
+//!   system.
+//! - Time is real. Sessions expire after their timeout, or immediately with [`Ensemble::expire`].
 //!
-//! # A service that waits for hours
+//! # Testing long timers
 //!
-//! `start_paused = true` is not for tests with a client: tokio then moves its clock on whenever all tasks wait, also for an
-//! answer from a server, so that each of the client's time limits is over at once. Leave the clock running, and skip the time that
-//! your service waits:
+//! Do not use `start_paused = true` in a test with a client. Tokio then advances its clock whenever
+//! all tasks are idle, including while they wait for a server, so every client timeout fires
+//! immediately. Instead, leave the clock running and skip ahead explicitly:
 //!
 //! ```
 //! use std::time::Duration;
@@ -195,8 +197,9 @@
 //! # }
 //! ```
 //!
-//! Sessions and locks outlive the jump, as servers and leases do not go by tokio's clock; the client may connect anew. All timers of
-//! the test's runtime that are due by then fire at once, so skip to the next moment at which something happens, and wait for that.
+//! Sessions and locks survive the jump, because servers and leases do not use Tokio's clock,
+//! although the client may reconnect. All timers on the test's runtime that fall due fire together,
+//! so skip only as far as the next expected event and wait for it.
 
 #![warn(missing_docs)]
 

@@ -12,10 +12,10 @@ use crate::host::Host;
 use crate::port::Port;
 use crate::proxy::{Action, Corruption, Fault, Proxy, Settings, Which};
 
-/// One server of an [`crate::Ensemble`], with all that can happen to it.
+/// One server of an [`crate::Ensemble`], with methods to stop it and inject faults.
 ///
-/// Faults on connections concern those of clients to this server only, and stay in force while it is
-/// stopped and started.
+/// Connection faults affect only client connections to this server, and persist across its
+/// restarts.
 #[derive(Debug)]
 pub struct Server {
     pub(crate) id: u64,
@@ -27,28 +27,28 @@ pub struct Server {
 }
 
 impl Server {
-    /// Its number, from 1.
+    /// Returns the server's id, starting at 1.
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// Where clients find it, also after a restart.
+    /// Returns the address for clients, which does not change across restarts.
     pub fn address(&self) -> SocketAddr {
         self.proxy.address()
     }
 
-    /// [`Server::address`] as clients take it: `127.0.0.1:41234`.
+    /// Returns [`Server::address`] as a connect string, such as `127.0.0.1:41234`.
     pub fn connect_string(&self) -> String {
         self.address().to_string()
     }
 
-    /// Whether it has been started, and neither stopped nor killed since.
+    /// Returns true if the server has been started and not stopped or killed since.
     pub fn is_running(&self) -> bool {
         self.state.status(self.id).is_up()
     }
 
-    /// Stops it in order, as an operator would: it hands leadership over, disconnects its clients and
-    /// closes its log. Returns when nothing of it is left.
+    /// Shuts the server down gracefully and waits until it has exited. It hands over leadership,
+    /// disconnects its clients and closes its log.
     ///
     /// # Errors
     ///
@@ -57,8 +57,8 @@ impl Server {
         self.end(true).await
     }
 
-    /// Kills it, as by `SIGKILL`: it ends where it stands, all its connections with it. What it has
-    /// acknowledged is on disk; what it was about to say is never said.
+    /// Kills the server abruptly, as with `SIGKILL`, closing all its connections. Acknowledged
+    /// writes are on disk; pending responses are never sent.
     ///
     /// # Errors
     ///
@@ -91,12 +91,12 @@ impl Server {
         self.proxy.runtime.run(what, work).await
     }
 
-    /// Starts it again, at the same address and with its data. Returns when it serves; or, where too
-    /// few servers are up and connected to serve, when it is one of them.
+    /// Restarts the server with the same address and data. Waits until it serves clients or, if no
+    /// quorum is possible, only until it is up.
     ///
     /// # Errors
     ///
-    /// [`Error::Running`], or why it does not start.
+    /// [`Error::Running`], or the reason startup failed.
     pub async fn start(&self) -> Result<(), Error> {
         let launched = self.launch();
         let (state, id) = (self.state.clone(), self.id);
@@ -124,29 +124,28 @@ impl Server {
         }
     }
 
-    /// Has it stand still, as by `SIGSTOP`: its connections stay, and nothing is said on them. The others
-    /// go on without it. It can be stopped or killed all the same.
+    /// Pauses the server, as with `SIGSTOP`: its connections stay open but silent, and its peers
+    /// continue without it. A frozen server can still be stopped or killed.
     ///
     /// # Errors
     ///
     /// [`Error::NotRunning`].
     pub async fn freeze(&self) -> Result<(), Error> {
         let host = Arc::clone(&self.host);
-        self.run("stand still", async move { host.freeze().await })
-            .await
+        self.run("freeze", async move { host.freeze().await }).await
     }
 
-    /// Lets it go on after [`Server::freeze`].
+    /// Resumes the server after [`Server::freeze`].
     pub fn thaw(&self) {
         self.host.thaw();
     }
 
-    /// Waits until it has caught up with the others since it was started. A server that was cut off
-    /// meanwhile counts: it was there before.
+    /// Waits until the server has caught up with its peers since it was last started. A server that
+    /// caught up and was later partitioned still counts as ready.
     ///
     /// # Errors
     ///
-    /// [`Error::NotRunning`], or [`Error::Late`]: too few servers are up and connected.
+    /// [`Error::NotRunning`], or [`Error::Late`] if there is no quorum.
     pub async fn wait_until_ready(&self) -> Result<(), Error> {
         let (state, server) = (self.state.clone(), self.id);
         if !self.is_running() {
@@ -156,17 +155,18 @@ impl Server {
         self.run("serve", ready).await
     }
 
-    /// Whether a client with this session is connected to it. A connection that was just cut may count for
-    /// a moment longer.
+    /// Returns true if a client with this session is connected to the server. May remain true
+    /// briefly after the connection is cut.
     pub fn serves(&self, session: impl Into<i64>) -> bool {
         SessionId::new(session.into()).is_some_and(|session| self.proxy.serves(session))
     }
 
-    /// Waits until a client with this session is connected to it.
+    /// Waits until a client with this session is connected to the server.
     ///
     /// # Errors
     ///
-    /// [`Error::NoSession`] for 0, or [`Error::Late`]: it does not come.
+    /// [`Error::NoSession`] if `session` is 0, or [`Error::Late`] if the client does not connect in
+    /// time.
     pub async fn wait_until_it_serves(&self, session: impl Into<i64>) -> Result<(), Error> {
         let session = SessionId::new(session.into()).ok_or(Error::NoSession)?;
         let proxy = self.proxy.clone();
@@ -177,72 +177,71 @@ impl Server {
         self.run(&format!("serve session {session}"), served).await
     }
 
-    /// Cuts all connections of clients, in the middle of whatever was under way. They may connect
-    /// again at once.
+    /// Closes all client connections, even with requests in flight. Clients can reconnect
+    /// immediately.
     pub fn cut_connections(&self) {
         self.proxy.change(|settings| settings.cuts += 1);
     }
 
-    /// Refuses new connections, as if nobody listened; or no longer. Those that are there stay: see
-    /// [`Server::cut_connections`].
+    /// Starts or stops refusing new connections, as if nothing were listening. Existing connections
+    /// stay open; see [`Server::cut_connections`].
     pub async fn refuse_connections(&self, refuses: bool) {
         self.proxy
             .listen(|settings| settings.refuses = refuses)
             .await;
     }
 
-    /// Lets clients connect and then hear nothing: bytes are held back both ways. What was held is
-    /// passed on as soon as it hangs no longer.
+    /// Starts or stops stalling all client traffic. Clients can still connect, but bytes are held
+    /// in both directions and delivered when the hang ends.
     pub fn hang(&self, hangs: bool) {
         self.proxy.change(|settings| settings.hangs = hangs);
     }
 
-    /// Has everything take so much longer, each way. Zero for no longer.
+    /// Adds `delay` of latency in each direction. Zero removes it.
     pub fn delay(&self, delay: Duration) {
         self.proxy.change(|settings| settings.delay = delay);
     }
 
-    /// Has the server refuse the next request of this kind with
-    /// [`SystemError`](quorate_protocol::ErrorCode::SystemError), as one whose disk is full refuses writes:
-    /// the request has no effect, and the client cannot know.
+    /// Fails the next matching request with
+    /// [`SystemError`](quorate_protocol::ErrorCode::SystemError), as a server with a full disk
+    /// would. The request is not applied, but the client cannot tell that from the error.
     ///
-    /// Not for [`Which::Handshake`], whose answer has no errors.
+    /// Not supported for [`Which::Handshake`], whose response has no error code.
     pub fn refuse_next(&self, which: impl Into<Which>) -> Fault {
         self.proxy.strike(which.into(), Action::Refuse)
     }
 
-    /// Cuts the connection on which the next request of this kind comes, before the server sees it:
-    /// the request has no effect, and the client cannot know. What came before it is answered first.
+    /// Closes the connection on the next matching request, before the server sees it. The request
+    /// is not applied, but the client cannot tell. Earlier requests get their responses first.
     pub fn cut_before_next(&self, which: impl Into<Which>) -> Fault {
         self.proxy.strike(which.into(), Action::CutBefore)
     }
 
-    /// Has the server answer the next request of this kind, and cuts the connection in place of the
-    /// answer: the request has its effect, and the client cannot know. What was to be said before the
-    /// answer is said.
+    /// Lets the server process the next matching request, then closes the connection instead of
+    /// delivering the response. The request takes effect, but the client cannot tell. Earlier
+    /// responses and notifications are delivered.
     pub fn cut_after_commit(&self, which: impl Into<Which>) -> Fault {
         self.proxy.strike(which.into(), Action::CutAfter)
     }
 
-    /// Lets the next request of this kind through untouched: a fault that is asked for after this one
-    /// strikes the request after it. So a test tries every step of a longer conversation in turn.
+    /// Lets the next matching request through unchanged, so that a fault armed after this one hits
+    /// the following request. Use it to inject a fault at each step of a sequence in turn.
     pub fn pass_next(&self, which: impl Into<Which>) -> Fault {
         self.proxy.strike(which.into(), Action::Pass)
     }
 
-    /// Has the server answer the next request of this kind, and keeps the answer back for ever. All
-    /// else goes on.
+    /// Lets the server process the next matching request but never delivers its response. Other
+    /// traffic is unaffected.
     pub fn withhold_reply(&self, which: impl Into<Which>) -> Fault {
         self.proxy.strike(which.into(), Action::Withhold)
     }
 
-    /// Spoils the answer to the next request of this kind.
+    /// Corrupts the response to the next matching request.
     pub fn corrupt_reply(&self, which: impl Into<Which>, corruption: Corruption) -> Fault {
         self.proxy.strike(which.into(), Action::Corrupt(corruption))
     }
 
-    /// Takes back all that was done to the connections of this server: no refusal, delay or fault is
-    /// left, and nothing hangs.
+    /// Clears this server's connection faults: refusals, delays, hangs and armed faults.
     pub async fn heal_connections(&self) {
         self.proxy.disarm();
         let heal = |settings: &mut Settings| {

@@ -114,25 +114,31 @@ fn leadership_goes_where_it_is_sent_and_candidates_stand_again_by_themselves() {
 
         // Past b and c, who came before.
         assert!(observer.request_transfer("d").await.unwrap());
-        assert_eq!(next().await, said("a", "leadership goes to d"));
+        assert_eq!(
+            next().await,
+            said("a", "leadership is being transferred to d")
+        );
         assert_eq!(next().await, said("d", "leads"));
         // Nobody of that name, and the leader itself: nothing happens.
         for nobody in ["nobody", "d"] {
             observer.request_transfer(nobody).await.unwrap();
         }
         assert!(observer.request_step_down("maintenance").await.unwrap());
-        assert_eq!(next().await, said("d", "it was revoked: maintenance"));
+        assert_eq!(next().await, said("d", "revoked: maintenance"));
         assert_eq!(next().await, said("b", "leads"));
         in_line(4, || observer.candidates()).await;
 
         observer.prefer(Some("a")).await.unwrap();
-        assert_eq!(next().await, said("b", "leadership goes to a"));
+        assert_eq!(
+            next().await,
+            said("b", "leadership is being transferred to a")
+        );
         assert_eq!(next().await, said("a", "leads"));
         observer.prefer(None).await.unwrap();
         assert_eq!(observer.leader().await.unwrap().unwrap().identity, "a");
 
         shutdown.cancel();
-        assert_eq!(next().await, said("a", "the process shuts down"));
+        assert_eq!(next().await, said("a", "the process is shutting down"));
         let mut tokens = Vec::new();
         for run in running {
             tokens.extend(soon("the end", run).await.unwrap().unwrap());

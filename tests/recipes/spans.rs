@@ -47,7 +47,7 @@ fn what_is_logged_under_a_lock_is_in_the_span_of_the_caller() {
         .lines()
         .filter(|line| line.contains("/in-a-span"))
         .collect();
-    for what in ["granted", "a part of", "given back"] {
+    for what in ["granted", "a part of", "released"] {
         let count = lines.iter().filter(|line| line.contains(what)).count();
         assert!(count > 0, "{what}: {lines:?}");
     }

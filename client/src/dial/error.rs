@@ -18,114 +18,114 @@ const SHOWN_BYTES_MAX: usize = 40;
 
 /// Why an attempt to connect to a server failed.
 ///
-/// Of several addresses of one name, that of the address with which it got furthest.
+/// If a host name resolves to several addresses, the error is from the attempt that got furthest.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DialError {
-    /// The name has no address, or the resolver no answer.
-    #[error("{host}: the name cannot be resolved: {source}")]
+    /// The host name could not be resolved.
+    #[error("{host}: cannot resolve the host name: {source}")]
     Resolve {
-        /// The host with this name.
+        /// The host that could not be resolved.
         host: Host,
         /// The resolver's error.
         source: io::Error,
     },
-    /// No process listens, or there is no route.
+    /// The connection could not be opened: nothing is listening, or the host is unreachable.
     #[error("{address}: cannot connect: {source}")]
     Connect {
-        /// Where.
+        /// The server's address.
         address: SocketAddr,
         /// The operating system's error.
         source: io::Error,
     },
-    /// TLS was not agreed on.
+    /// The TLS handshake failed.
     #[error("{}: TLS failed: {fault}", At(.host, .address))]
     Tls {
         /// The host of the connect string.
         host: Host,
-        /// Where.
+        /// The server's address.
         address: SocketAddr,
         /// The cause.
         fault: TlsFault,
     },
-    /// Something else than a ZooKeeper server answers.
+    /// The peer is not a ZooKeeper-protocol server.
     #[error("{address}: {what}")]
     NotZooKeeper {
-        /// Where.
+        /// The server's address.
         address: SocketAddr,
-        /// Its likely kind.
+        /// What the peer appears to be.
         what: Stranger,
     },
-    /// The server closed the connection instead of an answer.
+    /// The server closed the connection before completing its response.
     #[error(
-        "{address}: the server closed the connection {}; it does so when it has no quorum, has \
-         too many connections (maxClientCnxns), or is behind what this client has seen; a TLS \
-         port does so too to a client without",
+        "{address}: the server closed the connection {}; it may have no quorum, have too many \
+         connections (maxClientCnxns), be behind the last zxid this client saw, or expect TLS on \
+         this port",
         Before(*.bytes)
     )]
     Closed {
-        /// Where.
+        /// The server's address.
         address: SocketAddr,
-        /// How many bytes of an answer had come.
+        /// The number of response bytes received.
         bytes: usize,
     },
-    /// The connection failed before the answer was there.
-    #[error("{address}: the connection broke: {source}")]
+    /// The connection failed before the response arrived.
+    #[error("{address}: connection failed: {source}")]
     Broken {
-        /// Where.
+        /// The server's address.
         address: SocketAddr,
         /// The operating system's error.
         source: io::Error,
     },
-    /// Time was up.
+    /// The attempt timed out.
     #[error(
-        "{host}: no session within {patience:?}, spent on {step}: the server is out of reach or \
-         overloaded, or is no ZooKeeper server"
+        "{host}: timed out after {patience:?} during {step}: the server is unreachable, \
+         overloaded, or not a ZooKeeper server"
     )]
     Late {
         /// The host of the connect string.
         host: Host,
-        /// The step that was not finished.
+        /// The step that was in progress.
         step: Step,
-        /// The time for the whole attempt.
+        /// The timeout for the whole attempt.
         patience: Duration,
     },
-    /// A server answers, and does not take the session in.
+    /// The server responded but did not create or resume the session.
     #[error("{address}: {what}")]
     NoSession {
-        /// Where.
+        /// The server's address.
         address: SocketAddr,
-        /// Its actual answer.
+        /// A description of the server's response.
         what: &'static str,
     },
-    /// The server closed the connection while the client logged in.
+    /// The server closed the connection during the SASL login.
     #[error(
-        "{address}: the server closed the connection during the login: it stops, or is an old one that does not know \
-         the password"
+        "{address}: the server closed the connection during SASL login: it is shutting down, or \
+         it is an older version that rejects a wrong password this way"
     )]
     LoginCut {
-        /// Where.
+        /// The server's address.
         address: SocketAddr,
     },
-    /// The server has granted a session, and does not let the client in.
+    /// The server granted a session but rejected the client's login.
     #[error("{address}: {fault}")]
     NotLetIn {
-        /// Where.
+        /// The server's address.
         address: SocketAddr,
-        /// Why not.
+        /// Why the login failed.
         fault: LoginFault,
     },
-    /// A server is there, and does not say whether it takes writes.
+    /// The server rejected `isro`, so the client cannot tell whether it is read-only.
     #[error(
         "{address}: the server does not allow isro: add it to 4lw.commands.whitelist for clients \
          that accept read-only servers"
     )]
     ProbeRefused {
-        /// Where.
+        /// The server's address.
         address: SocketAddr,
     },
-    /// The request cannot be sent: its password is longer than a frame can be.
-    #[error("the request to connect cannot be encoded: {0}")]
+    /// The connect request could not be encoded because its session password is too long.
+    #[error("cannot encode the connect request: {0}")]
     Request(#[source] jute::Error),
 }
 
@@ -150,8 +150,8 @@ impl DialError {
         }
     }
 
-    /// Whether the two ends do not agree on TLS, which trying again does not change: somebody has to change a
-    /// certificate or a setting.
+    /// Returns true for a TLS failure that retrying cannot fix: a certificate or setting must
+    /// change first.
     pub fn is_refusal(&self) -> bool {
         let Self::Tls { fault, .. } = self else {
             return false;
@@ -178,78 +178,80 @@ impl fmt::Display for At<'_> {
     }
 }
 
-/// "before it answered", or how far it came.
+/// "before responding", or how far it came.
 struct Before(usize);
 
 impl fmt::Display for Before {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            0 => f.write_str("before it answered"),
-            bytes => write!(f, "after {bytes} bytes of its answer"),
+            0 => f.write_str("before responding"),
+            bytes => write!(f, "after {bytes} bytes of its response"),
         }
     }
 }
 
-/// A step of an attempt to connect, in this order.
+/// A step of a connection attempt. The variants are in execution order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Step {
-    /// Asks for the addresses of the name.
+    /// Resolving the host name.
     Resolve,
-    /// Opens the connection.
+    /// Opening the connection.
     Connect,
-    /// Agrees on TLS.
+    /// Performing the TLS handshake.
     Tls,
-    /// Waits for the server's first frame.
+    /// Waiting for the server's connect response.
     Answer,
-    /// Logs in.
+    /// Logging in with SASL.
     Login,
 }
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Resolve => "resolving the name",
-            Self::Connect => "connecting",
+            Self::Resolve => "name resolution",
+            Self::Connect => "connection setup",
             Self::Tls => "the TLS handshake",
-            Self::Answer => "waiting for the server's answer",
-            Self::Login => "the login",
+            Self::Answer => "the session handshake",
+            Self::Login => "SASL login",
         })
     }
 }
 
-/// Something that answers, and is no ZooKeeper server.
+/// What was found at an address instead of a ZooKeeper-protocol server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Stranger {
-    /// It begins with `HTTP`.
-    #[error("an HTTP server answers, not ZooKeeper: is this the port of the admin server?")]
+    /// The response starts with `HTTP`.
+    #[error(
+        "this is an HTTP server, not a ZooKeeper client port: check that it is not the admin port"
+    )]
     Http,
-    /// It begins with `SSH-`.
-    #[error("an SSH server answers, not ZooKeeper: check the port")]
+    /// The response starts with `SSH-`.
+    #[error("this is an SSH server, not a ZooKeeper client port: check the port")]
     Ssh,
-    /// It begins like a record of TLS.
+    /// The response is a TLS record, but TLS is not enabled in the client.
     #[error(
         "the server speaks TLS: enable it in this client, or use the plain client port \
          (clientPort, not secureClientPort)"
     )]
     Tls,
-    /// Text of another kind.
-    #[error("the answer is text and not ZooKeeper's: \"{beginning}\"")]
+    /// The response is some other text.
+    #[error("expected a ZooKeeper response but received text: \"{beginning}\"")]
     Text {
-        /// Its first characters, escaped.
+        /// The first characters of the response, escaped.
         beginning: String,
     },
-    /// Anything else.
-    #[error("the answer is not ZooKeeper's; it begins with the bytes {beginning}")]
+    /// The response is unrecognized binary data.
+    #[error("expected a ZooKeeper response but received the bytes {beginning}")]
     Bytes {
         /// The first bytes in hexadecimal.
         beginning: String,
     },
-    /// A frame, and in it something else than a ConnectResponse.
-    #[error("the first frame is no answer of a ZooKeeper server to its client: {source}")]
+    /// The first frame is not a valid `ConnectResponse`.
+    #[error("the first frame is not a valid ZooKeeper connect response: {source}")]
     OtherFrame {
-        /// The fault in its answer.
+        /// The decoding error.
         source: jute::Error,
     },
 }
@@ -282,90 +284,93 @@ impl Stranger {
     }
 }
 
-/// Why client and server did not agree on TLS.
+/// Why the TLS handshake failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsFault {
-    /// The answer is no TLS.
-    #[error("the server does not speak TLS on this port: use secureClientPort, or no TLS")]
-    NotTls,
-    /// The server closed in the midst of the handshake, without a word.
+    /// The server's response is not TLS.
     #[error(
-        "the server closed the connection in the handshake: a port without TLS does so, and a \
-         server that has no protocol version or cipher in common with us"
+        "the server does not speak TLS on this port: connect to its secureClientPort, or disable \
+         TLS"
+    )]
+    NotTls,
+    /// The server closed the connection during the handshake without sending an alert.
+    #[error(
+        "the server closed the connection in the handshake: the port may not use TLS, or the \
+         server may have no TLS version or cipher suite in common with this client"
     )]
     Closed,
-    /// No certificate that we trust has signed the server's.
+    /// The server's certificate is not signed by a trusted CA.
     #[error(
-        "the server's certificate is signed by none of the trusted certificates: trust the \
-         certificate of the authority that signed it"
+        "the server's certificate is not signed by a trusted CA: add the issuing CA to the \
+         trusted certificates"
     )]
     UnknownIssuer,
-    /// The server shows the certificate of an authority as its own. That is believed now, as in Java: nobody gets
-    /// this fault any more.
+    /// The server presented a CA certificate as its own. Never returned: such certificates are
+    /// accepted, as they are in Java.
     #[error(
-        "the server shows the certificate of an authority (CA:TRUE) as its own: have that \
-         authority sign one for the server, or make it without CA:TRUE"
+        "the server presented a CA certificate (CA:TRUE) as its own: issue a server certificate \
+         without CA:TRUE"
     )]
     AuthorityAsServer,
-    /// Something else is wrong with the server's certificate, or with one above it.
+    /// The server's certificate chain failed validation for another reason.
     #[error("{reason}")]
     NotBelieved {
-        /// Which certificate it is, what is wrong, and what to do.
+        /// A message that names the certificate, the problem and the remedy.
         reason: String,
     },
-    /// The certificate is for others.
+    /// The server's certificate does not match the expected host name.
     #[error(
         "the server's certificate is not valid for the name {name:?}{}: connect by one of its \
          names, or set the server name to expect",
         Presented(.presented)
     )]
     WrongName {
-        /// The name that we expected.
+        /// The expected host name.
         name: String,
-        /// The names in the certificate, as far as they are known.
+        /// The names in the certificate, if known.
         presented: Vec<String>,
     },
-    /// The certificate was valid once.
+    /// The server's certificate has expired.
     #[error(
         "the server's certificate{} has expired: renew it, or check the clock of this machine",
         Ago(*.ago)
     )]
     Expired {
-        /// For how long, where that is known.
+        /// How long ago the certificate expired, if known.
         ago: Option<Duration>,
     },
-    /// The certificate will be valid.
+    /// The server's certificate is not valid yet.
     #[error("the server's certificate is not valid yet: check the clocks of both machines")]
     NotYetValid,
-    /// The host has no name that a certificate can have.
-    #[error("{name:?} is no name that a certificate can be for: set the server name to expect")]
+    /// The host name is not a valid TLS server name.
+    #[error("{name:?} is not a valid TLS server name: set the expected server name explicitly")]
     BadServerName {
         /// The name of the host.
         name: String,
     },
-    /// The server wants to know who we are, and we have nothing to show.
+    /// The server requires a client certificate, and none is configured.
     #[error(
-        "the server asks for a client certificate (ssl.clientAuth=need): give the client a \
-         certificate and its key"
+        "the server requires a client certificate (ssl.clientAuth=need): configure a client \
+         certificate and key"
     )]
     ClientCertificateRequired,
-    /// The server does not like our certificate.
+    /// The server rejected the client certificate.
     #[error(
-        "the server refuses the client certificate ({alert}): is it signed by an authority that \
-         the server trusts, and still valid? The server's log has the reason"
+        "the server rejected the client certificate ({alert}): check that it has not expired and \
+         that the server trusts its CA; the server's log has the reason"
     )]
     ClientCertificateRefused {
-        /// The alert, in the server's words.
+        /// The name of the TLS alert that the server sent.
         alert: String,
     },
-    /// The server ended the handshake for another reason.
+    /// The server aborted the handshake with another alert.
     #[error("the server ended TLS with the alert {alert}")]
     Alert {
-        /// The alert, in the server's words.
+        /// The name of the TLS alert that the server sent.
         alert: String,
     },
-    /// Everything else, with the words of the TLS library.
+    /// Any other TLS or I/O failure.
     #[error("{source}")]
     Failed {
         /// The TLS library's or the operating system's error.

@@ -50,7 +50,7 @@ impl Login {
             };
             let Some((header, answer)) = answer_in(&frame).filter(|(header, _)| header.xid == xid)
             else {
-                let what = "the server answers something else than the login";
+                let what = "unexpected response to the SASL login request";
                 return Err(Broken::Known(DialError::NoSession { address, what }));
             };
             if header.err != 0 {

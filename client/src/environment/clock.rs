@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::session::lease::LeaseInstant;
 
-/// Where a client, and the recipes on it, read the time. See
+/// The time source of a client and its recipes. See
 /// [`ClientBuilder::clock`](crate::ClientBuilder::clock).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Clock(Source);
@@ -23,16 +23,16 @@ enum Source {
 }
 
 impl Clock {
-    /// The machine's. Leases are on the clock that goes on while the machine sleeps.
+    /// Returns the system clock. Lease time keeps advancing while the machine is suspended.
     pub fn system() -> Self {
         Self::default()
     }
 
-    /// Tokio's: it stands still, and jumps, in a runtime with paused time. From now on the calendar
-    /// shows `calendar` and what has passed since.
+    /// Returns a clock that follows Tokio's time, including paused time. Its wall-clock time starts
+    /// at `calendar`.
     ///
-    /// For tests and simulations: this clock stops while a machine sleeps, and so a lease on it can
-    /// be believed for too long. It can be read on threads of the runtime only.
+    /// Use it only in tests and simulations: it stops while the machine is suspended, so a lease
+    /// can appear valid after it has expired. Read it only on the runtime's threads.
     pub fn tokio(calendar: SystemTime) -> Self {
         Self(Source::Tokio {
             began: Instant::now(),
@@ -40,12 +40,12 @@ impl Clock {
         })
     }
 
-    /// Whether any thread can read it.
+    /// Returns true for the system clock, which any thread can read.
     pub fn is_system(self) -> bool {
         matches!(self.0, Source::System)
     }
 
-    /// The present, for leases.
+    /// Returns the current time on the lease clock.
     pub fn lease_now(self) -> LeaseInstant {
         match self.0 {
             Source::System => LeaseInstant::now(),
@@ -53,7 +53,7 @@ impl Clock {
         }
     }
 
-    /// The present, by the calendar.
+    /// Returns the current wall-clock time.
     pub fn wall(self) -> SystemTime {
         match self.0 {
             Source::System => SystemTime::now(),

@@ -9,11 +9,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::connect_string::Host;
 
-/// The future of a [`Connector`]'s result. Dropped when it takes too long, or when the client is
-/// closed.
+/// The future returned by a [`Connector`] method. It is dropped on timeout or when the client
+/// closes.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
-/// A stream of bytes to a server and back.
+/// A bidirectional byte stream to a server.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
@@ -24,13 +24,13 @@ impl fmt::Debug for dyn Connection {
     }
 }
 
-/// Makes connections, instead of TCP to the hosts of the connect string. See
+/// A custom transport that replaces direct TCP connections. See
 /// [`ClientBuilder::connector`](crate::ClientBuilder::connector).
 ///
-/// The client sees to the rest: which host is tried when and for how long, TLS inside of the connection
-/// where it is asked for, the session. It flushes what it has written.
+/// The client still handles host selection, timeouts, TLS and the session. It flushes the stream
+/// after writing.
 ///
-/// Here all hosts are servers in the same process:
+/// This example connects every host to a server in the same process:
 ///
 /// ```
 /// use std::io;
@@ -78,11 +78,11 @@ impl fmt::Debug for dyn Connection {
 /// # }
 /// ```
 pub trait Connector: fmt::Debug + Send + Sync + 'static {
-    /// Where to connect to for a host: all addresses, each of which is given to
-    /// [`Connector::connect`] in turn. Asked at every attempt; 16 are heeded.
+    /// Resolves a host to addresses, which are passed to [`Connector::connect`] in turn. Called on
+    /// every attempt; at most 16 addresses are used.
     ///
-    /// As the operating system has it, unless it is replaced. Behind a proxy that looks names up by
-    /// itself this is the proxy's own address.
+    /// The default uses the system resolver. For a proxy that resolves names itself, return the
+    /// proxy's address.
     fn resolve<'a>(&'a self, host: &'a Host) -> Pending<'a, Vec<SocketAddr>> {
         Box::pin(async move {
             let found = tokio::net::lookup_host((host.name(), host.port())).await?;

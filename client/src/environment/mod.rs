@@ -1,15 +1,15 @@
-//! The environment of a client: connections, time, chance, and the process that runs it.
+//! Replaceable dependencies of a client: transport, clock, randomness and task scheduling.
 //!
-//! By default they are the machine's. Each can be another, for one client at a time:
+//! By default a client uses the operating system's. Each can be replaced per client:
 //!
-//! - [`Connector`]: connections through a proxy, or to a server in the same process;
-//! - [`Clock`]: leases in the time of a paused Tokio runtime;
-//! - [`Randomness`]: pauses, marks and the order of hosts from a seed;
-//! - [`Process`]: one that stands still when it is told to.
+//! - [`Connector`]: connect through a proxy, or to an in-process server;
+//! - [`Clock`]: measure leases in the time of a paused Tokio runtime;
+//! - [`Randomness`]: derive backoff jitter, unique name prefixes and host order from a seed;
+//! - [`Process`]: freeze the client's tasks to simulate a process pause.
 //!
-//! With the first three a run can be repeated exactly, on one thread (`current_thread`), with paused time and
-//! with Tokio's own choices from a seed (`rng_seed`): the client reads no other clock, draws nothing
-//! elsewhere, and does nothing in an order that a hash table has chosen.
+//! Replacing the first three makes a run deterministic, provided that the Tokio runtime is
+//! single-threaded (`current_thread`), has paused time and is seeded (`rng_seed`). The client uses
+//! no other clock or random source and does not depend on hash table iteration order.
 
 mod clock;
 mod connector;

@@ -8,12 +8,12 @@ use std::task::{Context, Poll, Waker};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-/// The owner of the tasks of a client, and of the recipes on it. See
+/// The owner of the tasks of a client and its recipes, which a test can freeze. See
 /// [`ClientBuilder::process`](crate::ClientBuilder::process).
 ///
-/// A process may stand still at any moment (a debugger, a full machine, a virtual machine that moves) and
-/// go on later as if nothing had been. One that is [`Process::simulated`] does so when it is told to: its
-/// timers go on meanwhile, and what others send it waits.
+/// A real process can pause at any time (a debugger, an overloaded host, a VM migration) and resume
+/// without noticing. A [`Process::simulated`] process pauses on demand: time keeps passing, and
+/// incoming data waits until it resumes.
 #[derive(Clone, Default)]
 pub struct Process(Option<Arc<Mutex<Standstill>>>);
 
@@ -34,25 +34,25 @@ impl fmt::Debug for Process {
 }
 
 impl Process {
-    /// The one that runs this: nothing but the machine stops it.
+    /// Returns the real process, which cannot be frozen.
     pub fn system() -> Self {
         Self::default()
     }
 
-    /// One that can be frozen. Clones are the same process.
+    /// Returns a process that can be frozen. Clones refer to the same process.
     pub fn simulated() -> Self {
         Self(Some(Arc::default()))
     }
 
-    /// Nothing of a simulated process runs from now on until [`Process::thaw`]: what it does at this
-    /// moment is a step that it still ends.
+    /// Stops polling a simulated process's tasks until [`Process::thaw`]. A poll already in
+    /// progress completes.
     pub fn freeze(&self) {
         if let Some(standstill) = &self.0 {
             standstill.lock().is_frozen = true;
         }
     }
 
-    /// Lets it go on.
+    /// Resumes a frozen process.
     pub fn thaw(&self) {
         let Some(standstill) = &self.0 else {
             return;
@@ -67,13 +67,13 @@ impl Process {
         }
     }
 
-    /// Whether it stands still.
+    /// Returns true if the process is frozen.
     pub fn is_frozen(&self) -> bool {
         let standstill = self.0.as_ref();
         standstill.is_some_and(|standstill| standstill.lock().is_frozen)
     }
 
-    /// Spawns a task of this process, on the runtime that this is called in.
+    /// Spawns a task that belongs to this process on the current Tokio runtime.
     pub fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
     where
         F: Future<Output: Send> + Send + 'static,

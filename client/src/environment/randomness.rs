@@ -6,26 +6,26 @@ use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-/// Where a client, and the recipes on it, draw what must not be the same for all: the order of hosts,
-/// the length of pauses, the marks in names. See [`ClientBuilder::seed`](crate::ClientBuilder::seed).
+/// The random source of a client and its recipes: host order, backoff jitter and unique name
+/// prefixes. See [`ClientBuilder::seed`](crate::ClientBuilder::seed).
 ///
-/// Clones share one sequence. Nothing secret is drawn: session passwords are the servers'.
+/// Clones share one sequence. It is never used for session passwords, which the server generates.
 #[derive(Clone, Debug, Default)]
 pub struct Randomness(Option<Arc<Mutex<SmallRng>>>);
 
 impl Randomness {
-    /// The machine's.
+    /// Returns the system's random source.
     pub fn system() -> Self {
         Self::default()
     }
 
-    /// The same sequence for the same seed. Of two clients with one seed, both would believe each
-    /// other's marks to be their own.
+    /// Returns a deterministic source. Two clients must not share a seed: each would mistake the
+    /// other's protected znodes for its own.
     pub fn seeded(seed: u64) -> Self {
         Self(Some(Arc::new(Mutex::new(SmallRng::seed_from_u64(seed)))))
     }
 
-    /// Any number, each as likely.
+    /// Returns a uniformly distributed random number.
     pub fn number(&self) -> u128 {
         match &self.0 {
             None => rand::random(),
@@ -33,7 +33,7 @@ impl Randomness {
         }
     }
 
-    /// From 0 up to, and without, 1.
+    /// Returns a random number in the range `[0, 1)`.
     pub fn fraction(&self) -> f64 {
         match &self.0 {
             None => rand::random(),
@@ -41,7 +41,8 @@ impl Randomness {
         }
     }
 
-    /// A span less up to a half at random: clients that failed together should not retry together.
+    /// Adds jitter by shortening `span` by up to half, so that clients that failed together do not
+    /// retry together.
     pub fn shorten(&self, span: std::time::Duration) -> std::time::Duration {
         span.mul_f64(0.5 + self.fraction() / 2.0)
     }

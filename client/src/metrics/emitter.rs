@@ -20,9 +20,9 @@ const DISCONNECTS: &str = "quorate_client_disconnects_total";
 const EXPIRED: &str = "quorate_client_sessions_expired_total";
 const FAILURES: &str = "quorate_client_connect_failures_total";
 
-/// Counts with the crate `metrics`:
+/// A [`Metrics`] implementation that reports to the `metrics` crate.
 ///
-/// | metric | |
+/// | Metric | Description |
 /// | --- | --- |
 /// | `quorate_client_request_duration_seconds` | histogram, by `operation` and `outcome` (`applied`, `not_applied`, `unknown`) |
 /// | `quorate_client_connected` | clients that have a connection |
@@ -30,14 +30,14 @@ const FAILURES: &str = "quorate_client_connect_failures_total";
 /// | `quorate_client_sessions_expired_total` | sessions that have expired, with all ephemeral znodes and locks |
 /// | `quorate_client_connect_failures_total` | attempts to connect to one host that have failed |
 ///
-/// One for each client, made when the recorder is installed.
+/// Create one per client, after installing the recorder.
 #[derive(Debug)]
 pub struct MetricsEmitter {
     is_connected: AtomicBool,
 }
 
 impl MetricsEmitter {
-    /// Describes the metrics to the recorder.
+    /// Creates an emitter and registers the metrics with the installed recorder.
     #[expect(clippy::new_without_default, reason = "it does something")]
     pub fn new() -> Self {
         describe_histogram!(REQUESTS, Unit::Seconds, "Time until a request was answered");

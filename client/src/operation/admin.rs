@@ -80,14 +80,15 @@ impl Reconfigure {
         self
     }
 
-    /// Replaces all members. Cannot be combined with the others.
+    /// Replaces the entire membership. Cannot be combined with `join` or `leave`.
     pub fn replace_all<S: AsRef<str>>(mut self, servers: impl IntoIterator<Item = S>) -> Self {
         let servers = servers.into_iter();
         self.members = Some(servers.map(|server| server.as_ref().to_owned()).collect());
         self
     }
 
-    /// Only if the configuration has this version, as its text says.
+    /// Applies the change only if the current configuration has this version (the `version=` line
+    /// of `/zookeeper/config`).
     pub fn if_version(mut self, version: i64) -> Self {
         self.version = version;
         self
@@ -103,7 +104,8 @@ impl Prepare for Reconfigure {
         if changes == self.members.is_some() {
             return Err(Error::InvalidArgument {
                 target,
-                what: "either servers to add and remove, or all of them",
+                what: "specify either servers to join or leave, or a complete membership, but not \
+                     both",
             });
         }
         let list = |servers: &[String]| (!servers.is_empty()).then(|| servers.join(","));
@@ -133,7 +135,7 @@ pub(crate) fn auth_bytes(scheme: &str, proof: &[u8]) -> usize {
 }
 
 /// Authenticates the connection. See [`Client::authenticate`].
-#[must_use = "it has been sent; await it to know the answer"]
+#[must_use = "the request has been sent; await it to get the result"]
 pub struct Authenticate(super::Sent<()>);
 
 impl std::fmt::Debug for Authenticate {

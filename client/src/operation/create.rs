@@ -26,9 +26,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A znode that was created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Created {
-    /// Its path, with the number of a sequential one.
+    /// The znode's path, including the sequence number of a sequential znode.
     pub path: String,
-    /// As it was created.
+    /// The znode's stat at creation.
     pub stat: Stat,
 }
 
@@ -99,7 +99,7 @@ impl Plan {
             None => None,
             Some(ttl) => match i64::try_from(ttl.as_millis()) {
                 Ok(ms @ 1..=quorate_protocol::types::TTL_MAX_MS) => Some(ms),
-                _ => return Err("a time to live is from 1 ms to about 34 years"),
+                _ => return Err("the TTL must be between 1 ms and about 34 years"),
             },
         };
         Ok(
@@ -113,10 +113,10 @@ impl Plan {
                 (false, true, false, Some(ttl_ms)) => {
                     CreateMode::PersistentSequentialWithTtl { ttl_ms }
                 }
-                (true, _, _, Some(_)) => return Err("an ephemeral znode has no time to live"),
-                (true, _, true, None) => return Err("a container is not ephemeral"),
-                (false, true, true, None) => return Err("a container is not sequential"),
-                (false, _, true, Some(_)) => return Err("a container has no time to live"),
+                (true, _, _, Some(_)) => return Err("an ephemeral znode cannot have a TTL"),
+                (true, _, true, None) => return Err("a container cannot be ephemeral"),
+                (false, true, true, None) => return Err("a container cannot be sequential"),
+                (false, _, true, Some(_)) => return Err("a container cannot have a TTL"),
             },
         )
     }
@@ -189,50 +189,53 @@ impl Create {
         }
     }
 
-    /// It goes when the session ends.
+    /// Makes the znode ephemeral: it is deleted when the session ends.
     pub fn ephemeral(mut self) -> Self {
         self.plan.set_ephemeral();
         self
     }
 
-    /// The server appends a number of ten digits to its name, larger than that of all siblings
-    /// before. The path may end with a slash.
+    /// Makes the znode sequential: the server appends a ten-digit number, larger than that of any
+    /// earlier sibling. The path may end with a slash.
     pub fn sequential(mut self) -> Self {
         self.plan.set_sequential();
         self
     }
 
-    /// The server deletes it some time after its last child has gone.
+    /// Makes the znode a container: the server deletes it some time after its last child is
+    /// deleted.
     pub fn container(mut self) -> Self {
         self.plan.set_container();
         self
     }
 
-    /// The server deletes it when it was not set for so long and has no children. Servers of Apache
-    /// ZooKeeper have to allow it (`extendedTypesEnabled`).
+    /// Sets a TTL: the server deletes the znode once it has no children and has not been modified
+    /// for `ttl`. Apache ZooKeeper requires `extendedTypesEnabled`.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.plan.set_ttl(ttl);
         self
     }
 
-    /// Its ACL. Open to everybody by default.
+    /// Sets the znode's ACL. The default is open (`world:anyone`).
     pub fn acl(mut self, acl: impl Into<Vec<AclEntry>>) -> Self {
         self.plan.set_acl(acl.into());
         self
     }
 
-    /// Finds out by itself what became of it when the connection is lost before the answer: the
-    /// name gets a mark in front (`_c_`, 32 digits and a hyphen, as Curator has it), and after a
-    /// reconnect the znode is looked for. So an error leaves no unknown znode behind, and no second
-    /// one is created.
+    /// Creates the znode exactly once, even if the connection is lost before the response.
     ///
-    /// Cancel safe: once sent it is completed, also if the caller has gone; see
+    /// The name gets a unique prefix (`_c_`, 32 hexadecimal digits and a hyphen, like Curator's
+    /// protected mode), and after a reconnect the client searches for that prefix before retrying.
+    /// A lost response therefore leaves neither an orphan nor a duplicate.
+    ///
+    /// Cancel safe: once sent, the create completes even if the future is dropped. See
     /// [`Create::delete_if_dropped`].
     ///
     /// # Errors
     ///
-    /// Its outcome is never unknown but for a parent that may not be read, and for a session that ends
-    /// meanwhile: then an ephemeral znode is gone, and another kind may be there.
+    /// The outcome is unknown in only two cases: the client has no permission to list the parent,
+    /// or the session ends first. If the session ends, an ephemeral znode is gone, but any other
+    /// kind may exist.
     pub fn protected(mut self) -> Self {
         self.protection.get_or_insert_with(|| Protection {
             mark: new_mark(&self.client).into(),
@@ -241,8 +244,8 @@ impl Create {
         self
     }
 
-    /// As [`Create::protected`]. If the future is dropped before it has resolved, the znode is
-    /// deleted as soon as it is known, as by [`Delete::guaranteed`](super::Delete::guaranteed).
+    /// Like [`Create::protected`], but also deletes the znode if the future is dropped before it
+    /// resolves. The delete is retried as with [`Delete::guaranteed`](super::Delete::guaranteed).
     pub fn delete_if_dropped(self) -> Self {
         let mut protected = self.protected();
         if let Some(protection) = &mut protected.protection {
@@ -465,7 +468,7 @@ pub(crate) fn created(client: &Client, path: &str, stat: Stat) -> Result<Created
             path: seen.to_owned(),
             stat,
         }),
-        None => Err(format!("it is about {path}")),
+        None => Err(format!("the path {path} is outside the chroot")),
     }
 }
 

@@ -14,13 +14,13 @@ use crate::watch::Event;
 /// Names in a page, unless told otherwise.
 const PAGE: usize = 1_000;
 
-/// Some of a znode's children.
+/// One page of a znode's children.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Page {
-    /// Sorted.
+    /// The children's names, sorted.
     pub names: Vec<String>,
-    /// The parent's.
+    /// The parent's stat.
     pub stat: Stat,
     /// Whether there are children after these.
     pub more: bool,
@@ -48,13 +48,15 @@ impl ChildrenAfter {
         }
     }
 
-    /// At most so many names: 1,000 by default. A page also ends at a megabyte.
+    /// Sets the maximum number of names in the page. Default: 1,000. A page is also limited to one
+    /// megabyte.
     pub fn limit(mut self, names: usize) -> Self {
         self.limit = names;
         self
     }
 
-    /// Leaves a watch on all children, as [`Children::watch`](super::Children::watch) does.
+    /// Also sets a one-shot watch on the whole child list, like
+    /// [`Children::watch`](super::Children::watch).
     pub fn watch(self) -> Watched<Self> {
         Watched(self)
     }
@@ -87,15 +89,16 @@ impl Prepare for ChildrenAfter {
 operation!(ChildrenAfter, Page);
 retried!(ChildrenAfter);
 
-/// What has happened after a write.
+/// The changes made after a given zxid. See [`Client::changes`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct History {
-    /// In their order, each with its znode if that was [asked for](Changes::with_data) and is still as it left it.
+    /// The changes in commit order. A change includes the znode if that was
+    /// [requested](Changes::with_data) and the znode has not changed again since.
     pub changes: Vec<(Event, Option<Node>)>,
-    /// These are all up to this write: what to ask with next.
+    /// The zxid up to which `changes` is complete. Pass it as `since` in the next request.
     pub up_to: Zxid,
-    /// Whether the server has later writes, which were too many for one answer.
+    /// True if the server has later changes that did not fit in this response.
     pub more: bool,
 }
 
@@ -122,13 +125,13 @@ impl Changes {
         }
     }
 
-    /// Of all that is below the znode, too.
+    /// Includes changes to all descendants of the znode.
     pub fn recursive(mut self) -> Self {
         self.asked.recursive = true;
         self
     }
 
-    /// The last change of each znode comes with its data and stat.
+    /// Includes the data and stat with the last change of each znode.
     pub fn with_data(mut self) -> Self {
         self.asked.with_data = true;
         self

@@ -1,9 +1,8 @@
-//! Requests, as their callers make them.
+//! Request builders, returned by the methods of [`Client`].
 //!
-//! Each is a builder. It takes its place among all requests of the client when [`send`] is called on
-//! it, or when it is awaited, and not when the future that comes of it is first polled. So what is
-//! sent first is done first, and dropping the future of a request that was not sent yet leaves it
-//! undone:
+//! A request joins the client's queue when [`send`] is called or the builder is awaited, not when
+//! the resulting future is first polled. Requests execute in queue order. Dropping the future
+//! cancels a request that has not reached the network yet.
 //!
 //! ```
 //! # use quorate_client::{Client, Error};
@@ -56,20 +55,19 @@ use crate::session::lease::FAR;
 use crate::session::request_queue::{Answer, Call, Parked};
 use crate::watch::registry::Interest;
 
-/// How often, and after which pauses, a request is made again that failed without having been
-/// applied.
+/// A retry policy with exponential backoff, for requests that failed without being applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retry {
-    /// In all, the first time included.
+    /// The total number of attempts, including the first.
     pub attempts: u32,
-    /// Before the second attempt; doubled each time.
+    /// The delay before the second attempt. It doubles after each attempt.
     pub pause: Duration,
-    /// The longest pause.
+    /// The maximum delay between attempts.
     pub pause_max: Duration,
 }
 
 impl Default for Retry {
-    /// Five attempts, 50 ms, one second.
+    /// Five attempts, with a delay that starts at 50 ms and is capped at one second.
     fn default() -> Self {
         Self {
             attempts: 5,
@@ -167,34 +165,38 @@ macro_rules! operation {
     };
     ($name:ident, $send:ident, $output:ty) => {
         impl $name {
-            /// Fails as soon as there is no connection, instead of waiting for one.
+            /// Fails immediately if the client is disconnected, instead of waiting for a reconnect.
             #[must_use = "nothing is sent before `.send()` or `.await`"]
             pub fn fail_fast(mut self) -> Self {
                 self.policy.wait = $crate::operation::Wait::FailFast;
                 self
             }
 
-            /// Waits for a connection for so long: from now, and again from when the one is lost on
-            /// which it was sent first. By default for the session's timeout.
+            /// Sets how long the request waits for a connection. Default: the session timeout.
+            ///
+            /// The wait starts when the request is issued, and restarts if the connection on which
+            /// it was first sent is lost.
             #[must_use = "nothing is sent before `.send()` or `.await`"]
             pub fn wait_for_reconnect(mut self, limit: std::time::Duration) -> Self {
                 self.policy.wait = $crate::operation::Wait::For(limit);
                 self
             }
 
-            /// Says that doing it twice is as good as once: it is sent again when the connection is
-            /// lost before the answer. Reads always are. If it is refused then, the first time may
-            /// be why: [`Error::outcome`](crate::Error::outcome) is not known.
+            /// Marks the request as safe to repeat: it is resent if the connection is lost before
+            /// the response. Reads are always resent.
+            ///
+            /// If the resent request is rejected, the first attempt may be the cause, so
+            /// [`Error::outcome`](crate::Error::outcome) is unknown.
             #[must_use = "nothing is sent before `.send()` or `.await`"]
             pub fn idempotent(mut self) -> Self {
                 self.policy.idempotent = true;
                 self
             }
 
-            /// Takes its place among the client's requests, now.
+            /// Queues the request immediately and returns a future for its response.
             ///
-            /// Cancel safe: dropping the future of a request that was not sent yet leaves it undone;
-            /// of one that was sent only the answer is lost.
+            /// Cancel safe: dropping the future cancels a request that has not reached the network;
+            /// otherwise only the response is discarded.
             pub fn send(self) -> $crate::operation::Sent<$output> {
                 self.$send()
             }
@@ -215,9 +217,9 @@ macro_rules! operation {
 macro_rules! retried {
     ($name:ident) => {
         impl $name {
-            /// Makes it again when it failed for a reason that may pass and was not applied; with
-            /// [`idempotent`](Self::idempotent) also when it may have been. A repetition takes a new
-            /// place among the client's requests.
+            /// Retries after a transient failure if the request was not applied. With
+            /// [`idempotent`](Self::idempotent), also retries when the outcome is unknown. Each
+            /// retry joins the back of the client's queue.
             #[must_use = "nothing is sent before `.send()` or `.await`"]
             pub fn retry(mut self, retry: $crate::operation::Retry) -> Self {
                 self.policy.retry = Some(retry);
@@ -229,10 +231,10 @@ macro_rules! retried {
 
 pub(crate) use {operation, retried};
 
-/// A request under way: resolves to its answer.
+/// A future for the response to a queued or in-flight request.
 ///
 /// Cancel safe; see [`Get::send`].
-#[must_use = "the answer is lost otherwise"]
+#[must_use = "the response is discarded unless this future is awaited"]
 pub struct Sent<T> {
     inner: Inner<T>,
 }
@@ -314,7 +316,7 @@ impl<T> Waiting<T> {
         // It ends here, and not when the answer is dropped.
         let span = std::mem::replace(&mut self.span, Span::none());
         if let Err(error) = &result {
-            tracing::debug!(%error, "a request has failed");
+            tracing::debug!(%error, "request failed");
             if let Error::Refused { reason, .. } = error {
                 span.record("db.response.status_code", debug(reason));
             }
@@ -490,7 +492,7 @@ pub(crate) fn decoded<T: serde::de::DeserializeOwned>(answer: &Answer) -> Result
 
 /// Data and stat, the data without copying.
 pub(crate) fn data_and_stat(mut body: Bytes) -> Result<(Option<Bytes>, Stat), String> {
-    const CUT_OFF: &str = "the answer is cut off";
+    const CUT_OFF: &str = "the response is truncated";
     let length = body.try_get_i32().map_err(|_| CUT_OFF)?;
     let data = match usize::try_from(length) {
         Ok(length) if length <= body.len() => Some(body.split_to(length)),

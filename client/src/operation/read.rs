@@ -76,13 +76,13 @@ read! {
 }
 
 read! {
-    /// As [`Get`], telling no data from empty data. See [`Get::or_none`].
+    /// Like [`Get`], but distinguishes null data from empty data. See [`Get::or_none`].
     GetWithoutData, "get", GetData, WatchedRequest { watch: false }, (Option<Bytes>, Stat),
     |answer: Answer| data_and_stat(answer.body)
 }
 
 impl Get {
-    /// Tells a znode without data (null) from one with none in it.
+    /// Returns `None` for a znode whose data is null, instead of empty bytes.
     pub fn or_none(self) -> GetWithoutData {
         GetWithoutData {
             policy: self.policy,
@@ -90,7 +90,7 @@ impl Get {
         }
     }
 
-    /// Leaves a watch: it tells of the first change or the deletion after this read.
+    /// Also sets a one-shot watch, which fires when the znode is next modified or deleted.
     pub fn watch(self) -> Watched<Self> {
         Watched(self)
     }
@@ -103,8 +103,8 @@ read! {
 }
 
 impl Children {
-    /// Leaves a watch: it tells when a child comes or goes after this read, or the znode itself is
-    /// deleted.
+    /// Also sets a one-shot watch, which fires when a child is next created or deleted, or the
+    /// znode itself is deleted.
     pub fn watch(self) -> Watched<Self> {
         Watched(self)
     }
@@ -146,8 +146,8 @@ impl Exists {
         }
     }
 
-    /// Leaves a watch, whether or not the znode exists: it tells of the first creation, change or
-    /// deletion after this read.
+    /// Also sets a one-shot watch, which fires when the znode is next created, modified or deleted.
+    /// The znode need not exist.
     pub fn watch(self) -> Watched<Self> {
         Watched(self)
     }
@@ -188,7 +188,7 @@ impl Prepare for Exists {
     }
 }
 
-/// A read that leaves a one-shot watch: its answer comes with a [`Watcher`].
+/// A read that also sets a one-shot watch. It resolves to the read's result and a [`Watcher`].
 #[derive(Clone, Debug)]
 #[must_use = "nothing is sent before `.send()` or `.await`"]
 pub struct Watched<R>(pub(super) R);
@@ -256,20 +256,20 @@ fn send_watched<P: Prepare>(
 macro_rules! watched {
     ($name:ident, $kind:ident, $output:ty, $convert:expr) => {
         impl Watched<$name> {
-            /// As [`Get::fail_fast`].
+            /// Same as [`Get::fail_fast`].
             pub fn fail_fast(mut self) -> Self {
                 self.0.policy.wait = super::Wait::FailFast;
                 self
             }
 
-            /// As [`Get::wait_for_reconnect`].
+            /// Same as [`Get::wait_for_reconnect`].
             pub fn wait_for_reconnect(mut self, limit: std::time::Duration) -> Self {
                 self.0.policy.wait = super::Wait::For(limit);
                 self
             }
 
-            /// Takes its place among the client's requests, now. Cancel safe: dropping the future
-            /// takes the watch away as well.
+            /// Queues the request immediately and returns a future for its response. Cancel safe:
+            /// dropping the future also removes the watch.
             pub fn send(self) -> super::Sent<($output, Watcher)> {
                 let client = self.0.client.clone();
                 match send_watched(&self.0, &client, self.0.policy, Kind::$kind) {
@@ -307,8 +307,8 @@ watched!(
 watched!(ChildrenAfter, Children, Page, std::convert::identity);
 watched!(Exists, Data, Option<Stat>, or_none);
 
-/// Watches until the stream is dropped, which has every event of a write that comes after this
-/// request. See [`Client::watch`].
+/// A request for a persistent watch, whose stream reports every write ordered after this request.
+/// See [`Client::watch`].
 #[derive(Clone, Debug)]
 #[must_use = "nothing is sent before `.send()` or `.await`"]
 pub struct Watch {
@@ -335,21 +335,21 @@ impl Watch {
         }
     }
 
-    /// Watches all znodes below as well. Such a watch tells of children by their own creation and
-    /// deletion, not by a change of their parent's children.
+    /// Also watches all descendants. A recursive watch reports each child's own creation and
+    /// deletion instead of a children-changed event on the parent.
     pub fn recursive(mut self) -> Self {
         self.recursive = true;
         self
     }
 
-    /// Begins with the events after this write, or with a gap if the server does not have them all.
+    /// Starts with the events after `zxid`, or with a gap if the server no longer has all of them.
     pub fn since(mut self, zxid: Zxid) -> Self {
         self.since = Some(zxid);
         self
     }
 
-    /// How many events may wait for a slow reader: 1,024 by default. More are dropped, and fetched from the server
-    /// when it is their turn, or become one gap.
+    /// Sets how many events are buffered for a slow reader. Default: 1,024. Events that overflow
+    /// the buffer are fetched from the server's history later, or reported as one gap.
     pub fn buffer(mut self, events: usize) -> Self {
         self.buffer = events;
         self

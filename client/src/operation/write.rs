@@ -40,7 +40,7 @@ impl Set {
         }
     }
 
-    /// Only if the znode has this version ([`Stat::version`]).
+    /// Applies the write only if the znode has this version ([`Stat::version`]).
     pub fn if_version(mut self, version: i32) -> Self {
         self.version = version;
         self
@@ -93,7 +93,7 @@ impl SetAcl {
         }
     }
 
-    /// Only if the ACL has this version ([`Stat::aversion`]).
+    /// Applies the write only if the ACL has this version ([`Stat::aversion`]).
     pub fn if_version(mut self, version: i32) -> Self {
         self.version = version;
         self
@@ -146,15 +146,17 @@ impl Delete {
         }
     }
 
-    /// Only if the znode has this version ([`Stat::version`]).
+    /// Deletes the znode only if it has this version ([`Stat::version`]).
     pub fn if_version(mut self, version: i32) -> Self {
         self.version = version;
         self
     }
 
-    /// Goes on, in the background and across lost connections, until the znode is gone, a server
-    /// refuses for good, or the session is over: also if the caller has gone. That the znode is
-    /// gone already is success.
+    /// Retries in the background, across reconnects, until the znode is gone, the server returns a
+    /// permanent error, or the session ends.
+    ///
+    /// Retrying continues even if the future is dropped. A znode that does not exist counts as
+    /// success.
     pub fn guaranteed(mut self) -> Self {
         self.guaranteed = true;
         self

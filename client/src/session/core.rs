@@ -61,9 +61,9 @@ pub(crate) struct Granted {
 /// Why a connection has to end.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Broken {
-    #[error("nothing was heard from the server for {} ms", .0.as_millis())]
+    #[error("no data received from the server for {} ms", .0.as_millis())]
     Silent(Duration),
-    #[error("the server breaks the protocol: {0}")]
+    #[error("protocol violation by the server: {0}")]
     Protocol(String),
     #[error(transparent)]
     Frame(#[from] FrameError),
@@ -71,7 +71,7 @@ pub(crate) enum Broken {
     #[error("{}", LoginFault::Required)]
     NotLetIn,
     /// Not the connection only.
-    #[error("the session is over")]
+    #[error("the session has ended")]
     Over(Over),
 }
 
@@ -254,7 +254,7 @@ impl Core {
         let asked_for = self.session.as_ref().map(|session| session.id);
         let Some(id) = response.session_id.filter(|_| timeout > 0) else {
             return match asked_for {
-                None => Attached::Refused("the server grants no session"),
+                None => Attached::Refused("the server did not grant a session"),
                 // Only a majority ends sessions.
                 Some(_) if read_only => {
                     Attached::Refused("the server is read-only and does not know the session")
@@ -263,7 +263,9 @@ impl Core {
             };
         };
         if !read_only && asked_for.is_some_and(|asked_for| asked_for != id) {
-            return Attached::Refused("the server grants another session than the one asked for");
+            return Attached::Refused(
+                "the server granted a different session than the one requested",
+            );
         }
         let timeout = Duration::from_millis(timeout);
         let resumed = asked_for == Some(id);
@@ -523,7 +525,9 @@ impl Core {
         if now >= up.last_ping + interval {
             // Bytes alone do not show that the server is alive: a frame may never end.
             if up.pings.len() >= pings_max {
-                return Err(Broken::Protocol("no ping is answered".to_owned()));
+                return Err(Broken::Protocol(
+                    "the server does not respond to pings".to_owned(),
+                ));
             }
             up.last_ping = now;
             let behind = up.requests;

@@ -28,8 +28,11 @@ const SENT_MAX: usize = 16;
 /// remembered.
 const SENT_PARTS: u32 = 24;
 
-/// A moment on the lease clock of a client. Those of different clocks cannot be compared in any useful
-/// way; [`Clock::lease_now`](crate::environment::Clock::lease_now) is the present on any of them.
+/// An instant on a client's lease clock.
+///
+/// Instants from different clocks are not comparable.
+/// [`Clock::lease_now`](crate::environment::Clock::lease_now) returns the current instant on a
+/// given clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaseInstant(Moment);
 
@@ -44,7 +47,7 @@ enum Moment {
 pub(crate) const FAR: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
 
 impl LeaseInstant {
-    /// The present, on the machine's clock: that of every client that was not given another.
+    /// Returns the current instant on the system clock, which clients use by default.
     pub fn now() -> Self {
         Self(Moment::Boot(since_boot()))
     }
@@ -53,7 +56,7 @@ impl LeaseInstant {
         Self(Moment::Tokio(Instant::now()))
     }
 
-    /// How long until then; zero once it is past.
+    /// Returns the time left until this instant, or zero if it has passed.
     pub fn remaining(self) -> Duration {
         self.since(match self.0 {
             Moment::Boot(_) => Self::now(),
@@ -61,7 +64,7 @@ impl LeaseInstant {
         })
     }
 
-    /// How long it is from `earlier` until then; zero if that comes later.
+    /// Returns the time from `earlier` to this instant, or zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
         match (self.0, earlier.0) {
             (Moment::Boot(this), Moment::Boot(earlier)) => this.saturating_sub(earlier),
@@ -73,7 +76,7 @@ impl LeaseInstant {
         }
     }
 
-    /// A moment later.
+    /// Returns the instant `span` after this one.
     #[must_use]
     pub fn after(self, span: Duration) -> Self {
         Self(match self.0 {
@@ -82,7 +85,7 @@ impl LeaseInstant {
         })
     }
 
-    /// A moment earlier.
+    /// Returns the instant `span` before this one.
     #[must_use]
     pub fn before(self, span: Duration) -> Self {
         Self(match self.0 {

@@ -23,12 +23,12 @@ use crate::watch::registry::{Interest, WatcherId};
 /// The size of a call in the queue beside its body, in bytes: about that of its records.
 const CALL_OVERHEAD: usize = 256;
 
-/// The most requests that may be under way.
+/// Limits on a client's queued and in-flight requests. At either limit, callers wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Requests.
+    /// The maximum number of requests.
     pub requests: usize,
-    /// Bytes of requests, with 256 for each beside its own.
+    /// The maximum total size of requests in bytes, counting 256 bytes of overhead for each.
     pub bytes: usize,
 }
 

@@ -13,33 +13,33 @@ use tokio::sync::watch;
 pub enum SessionState {
     /// No server has been reached yet.
     Connecting,
-    /// A new session, connected.
+    /// Connected with a new session.
     Connected {
-        /// The session.
+        /// The session id.
         session: SessionId,
     },
-    /// Connected to a server that is cut off from the majority: it answers reads, perhaps with old
-    /// data. Only if the client accepts that.
+    /// Connected to a read-only server, which is partitioned from the quorum and may return stale
+    /// data. Occurs only if the client allows read-only servers.
     ReadOnly,
-    /// The connection is lost. The session, its ephemeral znodes and watches may live on; whether
-    /// they do, only a server can tell.
+    /// The connection is lost. The session, with its ephemeral znodes and watches, may still be
+    /// alive; the client finds out when it reconnects.
     Suspended,
     /// Connected again, with the same session.
     Reconnected {
-        /// The session.
+        /// The session id.
         session: SessionId,
     },
-    /// The session has ended, and its ephemeral znodes and one-shot watches with it. Depending on
-    /// [`OnExpiry`](crate::OnExpiry) this is the last state, or a new session follows.
+    /// The session has expired, and its ephemeral znodes and one-shot watches are gone. Depending
+    /// on [`OnExpiry`](crate::OnExpiry), this state is final or a new session follows.
     Expired,
-    /// Authentication was refused. The last state.
+    /// Authentication failed. This state is final.
     AuthFailed,
-    /// The client was closed. The last state.
+    /// The client was closed. This state is final.
     Closed,
 }
 
 impl SessionState {
-    /// Whether requests are answered now.
+    /// Returns true if the client is connected to a server, including a read-only one.
     pub fn is_connected(self) -> bool {
         matches!(
             self,
@@ -47,16 +47,17 @@ impl SessionState {
         )
     }
 
-    /// Whether this is the last state, with a policy that does not begin a new session.
+    /// Returns true if the session has ended. No state follows, unless the client starts a new
+    /// session on expiry.
     pub fn is_over(self) -> bool {
         matches!(self, Self::Expired | Self::AuthFailed | Self::Closed)
     }
 }
 
-/// The states of a session, as they come.
+/// A stream of session state changes.
 ///
-/// A reader that is slow misses states in between, never the latest. Ends when the session is over
-/// for good.
+/// A slow reader may skip intermediate states but always receives the latest. The stream ends after
+/// the client's final state.
 #[derive(Debug)]
 pub struct SessionStates {
     receiver: watch::Receiver<SessionState>,
@@ -88,12 +89,12 @@ impl SessionStates {
         Self { receiver, changed }
     }
 
-    /// The state now.
+    /// Returns the current state.
     pub fn current(&self) -> SessionState {
         *self.receiver.borrow()
     }
 
-    /// Waits for the next state; `None` once there will be no other. Cancel safe.
+    /// Waits for the next state, or returns `None` after the final one. Cancel safe.
     pub async fn next(&mut self) -> Option<SessionState> {
         std::future::poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }

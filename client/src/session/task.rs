@@ -55,14 +55,14 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const PROBE_PAUSE_MIN: Duration = Duration::from_millis(100);
 const PROBE_PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The reaction to an expired session.
+/// What a client does when its session expires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum OnExpiry {
-    /// Nothing more: every request fails, and the client's owner decides.
+    /// Stay expired: every request fails, and the application decides how to recover.
     #[default]
     Stay,
-    /// A new session begins, after the state [`SessionState::Expired`] and a pause as between
-    /// attempts to connect. What was under way fails; persistent watches go on, with a gap.
+    /// Start a new session after reporting [`SessionState::Expired`] and backing off. In-flight
+    /// requests fail; persistent watches continue after a gap.
     NewSession,
 }
 
@@ -175,11 +175,11 @@ impl Task {
             self.core.lost(Instant::now());
             match ended {
                 Ended::Lost(reason) => {
-                    tracing::info!(session = self.session(), %reason, "the connection is lost");
+                    tracing::info!(session = self.session(), %reason, "connection lost");
                     self.publish(SessionState::Suspended);
                 }
                 Ended::NotLetIn(fault) => {
-                    tracing::info!(session = self.session(), %fault, "the server does not let the client in");
+                    tracing::info!(session = self.session(), %fault, "the server denied access");
                     if self.states.borrow().is_connected() {
                         self.publish(SessionState::Suspended);
                     }
@@ -192,7 +192,7 @@ impl Task {
                 Ended::Over(Over::Expired) if self.on_expiry == OnExpiry::NewSession => {
                     tracing::warn!(
                         session = self.session(),
-                        "the session has expired; a new one begins"
+                        "session expired; starting a new session"
                     );
                     self.core.over(Over::Expired, true);
                     *self.shared.ticket.lock() = None;
@@ -272,9 +272,9 @@ impl Task {
 
     fn on_attached(&mut self, attached: Attached, address: SocketAddr) {
         let what = match attached {
-            Attached::New => "connected, with a new session",
-            Attached::Resumed => "connected again, with the same session",
-            _ => "connected to a server that only reads",
+            Attached::New => "connected with a new session",
+            Attached::Resumed => "reconnected with the same session",
+            _ => "connected to a read-only server",
         };
         tracing::info!(session = self.session(), %address, "{what}");
         self.shared.failures.send_modify(Vec::clear);
@@ -358,8 +358,8 @@ impl Task {
         // Once for each time without a connection: it is tried again many times.
         let is_first = self.shared.failures.borrow().is_empty();
         match is_first {
-            true => tracing::info!(%host, %error, "no connection yet, trying again"),
-            false => tracing::debug!(%host, %error, "no connection"),
+            true => tracing::info!(%host, %error, "cannot connect, retrying"),
+            false => tracing::debug!(%host, %error, "connection attempt failed"),
         }
         self.shared.failures.send_modify(|failures| {
             failures.retain(|failure| failure.host != host);
@@ -484,7 +484,7 @@ impl Task {
                     Err(error) => return Ended::Lost(error.to_string()),
                 },
                 read = reader.read_buf(&mut input) => match read {
-                    Ok(0) => return Ended::Lost("the server has closed it".to_owned()),
+                    Ok(0) => return Ended::Lost("closed by the server".to_owned()),
                     Ok(length) => {
                         room = match length {
                             READ_BYTES_IDLE.. => READ_BYTES,

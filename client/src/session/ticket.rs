@@ -5,9 +5,11 @@ use std::str::FromStr;
 
 use quorate_protocol::{Password, SessionId, Zxid};
 
-/// A session's id and password, and how far its reads have come: its owner can go on with the
-/// session, in this process or in another one. As good as a secret: `Debug` hides it, and
-/// [`SessionTicket::export`] does not.
+/// The credentials for resuming a session in this or another process: its id, password and last
+/// seen zxid.
+///
+/// Treat a ticket as a secret. `Debug` hides the password, but [`SessionTicket::export`] includes
+/// it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SessionTicket {
     pub(crate) id: SessionId,
@@ -15,18 +17,18 @@ pub struct SessionTicket {
     pub(crate) last_zxid: Zxid,
 }
 
-/// A text that is no ticket.
+/// The error returned when a string is not a valid session ticket.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a session ticket: expected what `SessionTicket::export` returns")]
 pub struct InvalidTicket;
 
 impl SessionTicket {
-    /// The session.
+    /// Returns the session id.
     pub fn session(&self) -> SessionId {
         self.id
     }
 
-    /// As one line of text, for [`SessionTicket::from_str`].
+    /// Serializes the ticket as one line of text, which [`SessionTicket::from_str`] parses.
     pub fn export(&self) -> String {
         let mut text = format!("{:x}-{:x}-", self.id.get(), self.last_zxid.0);
         for byte in self.password.as_bytes() {

@@ -11,105 +11,105 @@ use tokio_rustls::rustls::{self, AlertDescription, InvalidMessage};
 use super::pem::{PemRole, PemSource};
 use crate::dial::TlsFault;
 
-/// Why there are no TLS options: which file or text is wrong, and what about it.
+/// An error from loading TLS certificates or keys.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsOptionsError {
-    /// The file is missing, unreadable or far too large.
+    /// The file is missing, unreadable or larger than 4 MiB.
     #[error("{role}: cannot read {}: {reason}", .file.display())]
     Read {
-        /// The role of the text.
+        /// What the PEM text was supposed to contain.
         role: PemRole,
-        /// Its name.
+        /// The path of the file.
         file: PathBuf,
         /// The operating system's error.
         reason: io::Error,
     },
-    /// There is no certificate where one belongs.
+    /// The PEM text contains no certificate.
     #[error(
         "{role}: {file} holds no certificate: it must be PEM, with a line \
          -----BEGIN CERTIFICATE-----"
     )]
     NoCertificate {
-        /// The role of the text.
+        /// What the PEM text was supposed to contain.
         role: PemRole,
-        /// Which it is.
+        /// The source of the PEM text.
         file: PemSource,
     },
-    /// There is no private key where one belongs.
+    /// The PEM text contains no private key.
     #[error(
         "client key: {file} holds no private key: it must be PEM, with a line \
          -----BEGIN PRIVATE KEY-----"
     )]
     NoKey {
-        /// Which it is.
+        /// The source of the PEM text.
         file: PemSource,
     },
     /// The key is encrypted.
     #[error(
         "client key: {file} is encrypted, which is not supported: decrypt it (openssl pkey -in \
-         ... -out ...) and let nobody else read the result"
+         ... -out ...) and restrict read access to the result"
     )]
     EncryptedKey {
-        /// Which it is.
+        /// The source of the PEM text.
         file: PemSource,
     },
-    /// The text is damaged.
-    #[error("{role}: {file} is no valid PEM: {fault}")]
+    /// The text is not valid PEM.
+    #[error("{role}: {file} is not valid PEM: {fault}")]
     Malformed {
-        /// The role of the text.
+        /// What the PEM text was supposed to contain.
         role: PemRole,
-        /// Which it is.
+        /// The source of the PEM text.
         file: PemSource,
-        /// The damage.
+        /// How the text is malformed.
         fault: PemFault,
     },
-    /// There is a certificate that cannot be used.
+    /// A certificate could not be parsed.
     #[error("{role}: {file} has a certificate that cannot be used: {reason}")]
     BadCertificate {
-        /// The role of the text.
+        /// What the PEM text was supposed to contain.
         role: PemRole,
-        /// Which it is.
+        /// The source of the PEM text.
         file: PemSource,
         /// The TLS library's error.
         reason: Box<dyn Error + Send + Sync>,
     },
-    /// A kind of key that cannot be used.
+    /// The private key is corrupt or of an unsupported type.
     #[error(
-        "client key: {file} has a key that is damaged or of a kind that is not supported: RSA of \
-         2048 bits and more, ECDSA on P-256, P-384 and P-521, and Ed25519 are"
+        "client key: {file} has a key that is corrupt or of a type that is not supported: use RSA \
+         (2048 bits or more), ECDSA (P-256, P-384 or P-521) or Ed25519"
     )]
     UnsupportedKey {
-        /// Which it is.
+        /// The source of the PEM text.
         file: PemSource,
     },
-    /// Certificate and key are not of one another.
+    /// The private key does not match any of the certificates.
     #[error("client key: {key} is not the key of any certificate in {certificate}")]
     KeyMismatch {
-        /// Where the certificate is.
+        /// The source of the certificates.
         certificate: PemSource,
-        /// Where the key is.
+        /// The source of the key.
         key: PemSource,
     },
-    /// No certificate can be for such a name.
-    #[error("{name:?} is neither a host name nor an address that a certificate can be for")]
+    /// The configured server name is not a valid host name or IP address.
+    #[error("{name:?} is not a valid TLS server name: use a host name or an IP address")]
     BadServerName {
         /// The name that was given.
         name: String,
     },
 }
 
-/// How a PEM text is damaged.
+/// How a PEM text is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PemFault {
-    /// The file may have been cut off.
-    #[error("a section has no END line; was the text cut off?")]
+    /// A section has no END line; the text may be truncated.
+    #[error("a section has no END line; the text may be truncated")]
     NoEnd,
-    /// The line breaks may have been lost.
-    #[error("a BEGIN line is damaged; were the line breaks lost?")]
+    /// A BEGIN line is malformed; line breaks may have been lost.
+    #[error("a BEGIN line is malformed; line breaks may have been lost")]
     BadBegin,
-    /// Something else than base64 within a section.
+    /// A section is not valid base64.
     #[error("a section is not base64")]
     NotBase64,
 }

@@ -20,11 +20,11 @@ const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Marks a key that only a passphrase opens: of PKCS #8, and of the older form (RFC 1421).
 const ENCRYPTED_MARKS: [&[u8]; 2] = [b"BEGIN ENCRYPTED PRIVATE KEY", b"Proc-Type: 4,ENCRYPTED"];
 
-/// The role of a PEM text.
+/// What a PEM text is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PemRole {
-    /// The certificates of the authorities that are trusted.
+    /// The trusted CA certificates.
     Trusted,
     /// The client's certificate.
     Certificate,
@@ -46,13 +46,13 @@ impl fmt::Display for PemRole {
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PemSource {
-    /// The file with that name.
+    /// A file at this path.
     File(PathBuf),
-    /// The program.
+    /// Text supplied by the program.
     Text(PemText),
 }
 
-/// A PEM text that the program has given. Its `Debug` does not show it.
+/// PEM text supplied by the program. Its `Debug` output omits the text.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PemText(Arc<[u8]>);
 

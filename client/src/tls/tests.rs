@@ -514,13 +514,13 @@ async fn connecting_ends_at_once_where_every_server_refuses_for_a_reason_that_la
     let strange = serve_simply(&foreign.server()).await;
     let outdated = serve_simply(&ours.issue("127.0.0.1", Valid::Once)).await;
     let text = refusal(&[strange, outdated], Some(trusting(&ours))).await;
-    for (server, what) in [(strange, "signed by none"), (outdated, "has expired")] {
+    for (server, what) in [(strange, "trusted CA"), (outdated, "has expired")] {
         assert!(text.contains(what), "{text}");
         assert_eq!(text.matches(&server.to_string()).count(), 1, "{text}");
     }
     let asks = server_config(&ours.server(), Some(&ours), rustls::ALL_VERSIONS);
     let text = refusal(&[serve(asks).await], Some(trusting(&ours))).await;
-    assert!(text.contains("asks for a client certificate"), "{text}");
+    assert!(text.contains("ssl.clientAuth=need"), "{text}");
     let text = refusal(&[strange], None).await;
     assert!(text.contains("the server speaks TLS"), "{text}");
 }
@@ -749,7 +749,7 @@ fn what_is_wrong_is_said_with_the_file_when_the_options_are_made() {
         ("client.key", &other.key, "is not the key of"),
         ("client.key", encrypted, "is encrypted"),
         ("client.key", encrypted_of_old, "is encrypted"),
-        ("client.key", cut_off, "cut off"),
+        ("client.key", cut_off, "no END line"),
         ("client.key", no_key, "not supported"),
     ];
     for (name, text, expected) in cases {

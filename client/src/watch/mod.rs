@@ -1,9 +1,10 @@
 //! Watches: notifications of changes.
 //!
-//! A one-shot watch ([`Watcher`]) comes with a read, and tells of the first change after it. A
-//! [`WatchStream`] goes on until it is dropped. Both survive a lost connection. A stream then gets what has
-//! happened meanwhile from the server's history. Where there is none, or no longer, it says with a [`Gap`] that
-//! something may have been missed, so that nothing is missed in silence.
+//! A one-shot watch ([`Watcher`]) is set by a read and fires on the first change after it. A
+//! persistent watch ([`WatchStream`]) lasts until it is dropped. Both survive a lost connection.
+//! After a reconnect, a stream fetches the missed events from the server's change history. If that
+//! history is unavailable or too short, the stream yields a [`Gap`], so events are never lost
+//! silently.
 
 pub(crate) mod catch_up;
 pub(crate) mod queue;
@@ -28,17 +29,19 @@ use crate::session::request_queue::{RequestQueue, Work};
 pub struct Event {
     /// The kind of event.
     pub kind: EventType,
-    /// To which znode, as this client names it.
+    /// The znode's path, relative to the client's chroot.
     pub path: String,
-    /// The write that did it, where the server says so: Quorate, and Apache ZooKeeper from 3.9 on.
+    /// The zxid of the write that caused the event. Reported by Quorate and by Apache ZooKeeper 3.9
+    /// or later.
     pub zxid: Option<Zxid>,
 }
 
-/// Events may be missing: the connection was lost for a while, or the reader was too slow, and
-/// the server does not have them. The reader has to read again.
+/// A notice that events may have been missed, so the reader must re-read the watched znodes.
+///
+/// A gap follows a disconnect or a buffer overflow when the server cannot replay the events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// No event of a write up to this one is missing.
+    /// The zxid up to which no event is missing.
     pub since: Zxid,
 }
 
@@ -46,9 +49,9 @@ pub struct Gap {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Item {
-    /// Something happened.
+    /// A znode changed.
     Event(Event),
-    /// Something may have happened.
+    /// Events may have been missed.
     Gap(Gap),
 }
 
@@ -57,17 +60,17 @@ pub enum Item {
 #[non_exhaustive]
 pub enum End {
     /// The session has expired.
-    #[error("the session has expired, and its watches with it")]
+    #[error("the watch ended because the session has expired")]
     Expired,
-    /// Authentication was refused.
-    #[error("authentication was refused, and the session is over")]
+    /// Authentication failed.
+    #[error("the watch ended because authentication failed")]
     AuthFailed,
     /// The client was closed.
     #[error("the client is closed")]
     Closed,
 }
 
-/// A one-shot watch: resolves when the first event after the read comes.
+/// A one-shot watch: a future that resolves to the first event after the read.
 ///
 /// Cancel safe. Dropping it removes the watch from the server, unless others share it.
 #[derive(Debug)]
@@ -97,7 +100,7 @@ impl Watcher {
     ///
     /// # Errors
     ///
-    /// [`End`]: the session is over before anything happened.
+    /// [`End`] if the session ends before the watch fires.
     pub async fn changed(self) -> Result<Event, End> {
         self.await
     }
@@ -147,23 +150,26 @@ impl WatchStream {
         }
     }
 
-    /// The next event or gap. Cancel safe.
+    /// Waits for the next event or gap. Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`End`]: the session is over, and nothing more will come.
+    /// [`End`] if the session has ended and no more events will arrive.
     pub async fn next(&mut self) -> Result<Item, End> {
         std::future::poll_fn(|context| self.poll_item(context)).await
     }
 
-    /// The next event that has come already; does not wait. `None` if there is none: then no answer so far has
-    /// shown a change that was not told. So events that would have to be fetched first are a gap here.
+    /// Returns the next buffered item without waiting.
+    ///
+    /// `None` means that every change visible in a response so far has been delivered. To keep that
+    /// guarantee, events that would first have to be fetched from the server are reported as a gap.
     pub fn try_next(&mut self) -> Option<Item> {
         self.next_at_hand()
             .or_else(|| self.catch_up.give_up().map(Item::Gap))
     }
 
-    /// As [`WatchStream::try_next`], but events that are being fetched are left for later.
+    /// Like [`WatchStream::try_next`], but leaves events that are still being fetched for a later
+    /// call instead of reporting a gap.
     pub fn next_at_hand(&mut self) -> Option<Item> {
         let mut context = Context::from_waker(std::task::Waker::noop());
         match self.poll_item(&mut context) {

@@ -390,7 +390,7 @@ async fn a_server_that_grants_no_session_is_asked_again_after_a_pause() {
         match within(connected).await {
             Err(ConnectError::NoServer { failures, .. }) => {
                 let text = failures[0].1.to_string();
-                assert!(text.contains("grants no session"), "{text}");
+                assert!(text.contains("did not grant a session"), "{text}");
             }
             other => panic!("{other:?}"),
         }

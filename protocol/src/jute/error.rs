@@ -2,15 +2,15 @@
 
 use std::fmt::Display;
 
-/// An error of encoding or decoding.
+/// An error from encoding or decoding jute.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The input ended inside a record.
     #[error("the record ends early: {needed} more bytes expected, {left} left")]
     Truncated {
-        /// The bytes that the next item takes.
+        /// The number of bytes that the next item needs.
         needed: usize,
-        /// The bytes that are there.
+        /// The number of bytes remaining.
         left: usize,
     },
     /// A string or buffer length below -1.
@@ -25,7 +25,7 @@ pub enum Error {
     /// A serde type without a jute encoding.
     #[error("jute has no encoding for {0}")]
     Unsupported(&'static str),
-    /// A value that decodes but that its type refuses.
+    /// A value was decoded but is not valid for its type.
     #[error("{0}")]
     Invalid(String),
 }

@@ -1,13 +1,13 @@
 //! Jute, ZooKeeper's record encoding, as a serde format.
 //!
-//! Integers are big-endian; a record is its fields one after another, without names, tags or
-//! padding. Strings, buffers and vectors start with an `i32` length, where -1 means null: `Option`
-//! of such a type maps to it, and a vector that cannot be null reads any negative count as empty,
-//! as ZooKeeper does. `bool` is one byte, any non-zero value is true.
+//! Integers are big-endian. A record is its fields in order, without names, tags or padding.
+//! Strings, buffers and vectors start with an `i32` length, where -1 means null and maps to `None`.
+//! As in ZooKeeper, a non-optional vector decodes any negative count as empty. `bool` is one byte,
+//! and any non-zero value is true.
 //!
-//! Strings that are not UTF-8 decode with U+FFFD in place of what is malformed, exactly as they do
-//! in ZooKeeper, whose path rules then refuse that character. Bytes after the end of a record are
-//! not an error: newer clients append fields.
+//! As in ZooKeeper, invalid UTF-8 in a string is replaced with U+FFFD, a character that the path
+//! rules then reject. Trailing bytes after a record are not an error, because newer clients append
+//! fields.
 
 mod de;
 mod error;
@@ -42,7 +42,7 @@ pub fn encode<T: Serialize + ?Sized>(value: &T, out: &mut BytesMut) -> Result<()
 ///
 /// # Errors
 ///
-/// Any [`Error`]: the input ends early, or a length in it is impossible.
+/// Any [`Error`], for example if the input is truncated or has an invalid length.
 pub fn decode<'de, T: Deserialize<'de>>(input: &'de [u8]) -> Result<T, Error> {
     T::deserialize(&mut Deserializer::new(input))
 }
@@ -51,7 +51,7 @@ pub fn decode<'de, T: Deserialize<'de>>(input: &'de [u8]) -> Result<T, Error> {
 ///
 /// # Errors
 ///
-/// As [`decode`]; `input` is then left where it was.
+/// Same as [`decode`]. On error, `input` is not advanced.
 pub fn decode_next<'de, T: Deserialize<'de>>(input: &mut &'de [u8]) -> Result<T, Error> {
     let mut deserializer = Deserializer::new(input);
     let value = T::deserialize(&mut deserializer)?;

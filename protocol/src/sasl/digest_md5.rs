@@ -1,38 +1,38 @@
-//! SASL DIGEST-MD5 (RFC 2831), as far as ZooKeeper's clients and servers speak it.
+//! The subset of SASL DIGEST-MD5 (RFC 2831) that ZooKeeper clients and servers use.
 
 use md5::{Digest as _, Md5};
 
-/// What ZooKeeper's servers call themselves, whatever their hosts are called.
+/// The fixed realm that ZooKeeper servers use, regardless of their host name.
 pub const REALM: &str = "zk-sasl-md5";
 
-/// What both sides put into their hashes.
+/// The values that both sides hash into their proofs.
 #[derive(Clone, Copy, Debug)]
 pub struct Exchange<'a> {
-    /// The server's random text.
+    /// The server's nonce.
     pub nonce: &'a [u8],
-    /// The client's random text.
+    /// The client's nonce.
     pub cnonce: &'a [u8],
-    /// How often the nonce was used, in eight hexadecimal digits.
+    /// The nonce count (`nc`), as eight hexadecimal digits.
     pub count: &'a [u8],
     /// The quality of protection.
     pub qop: &'a [u8],
-    /// For which service the client means its answer.
+    /// The `digest-uri`, which names the service.
     pub uri: &'a [u8],
-    /// Whom the client wants to be taken for.
+    /// The authorization identity (`authzid`) that the client wants to act as.
     pub authorization: Option<&'a [u8]>,
 }
 
-/// Whose proof a hash is.
+/// The side whose proof is computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// Its `response`.
+    /// The client, whose proof is the `response` directive.
     Client,
-    /// Its `rspauth`.
+    /// The server, whose proof is the `rspauth` directive.
     Server,
 }
 
 impl Exchange<'_> {
-    /// The proof that one side has the password of [`secret`] (RFC 2831, section 2.1.2.1).
+    /// Computes one side's proof that it knows the [`secret`] (RFC 2831, section 2.1.2.1).
     pub fn proof(&self, secret: &[u8; 16], side: Side) -> String {
         let (colon, authorization) = match self.authorization {
             Some(name) => (&b":"[..], name),
@@ -65,13 +65,13 @@ impl Exchange<'_> {
     }
 }
 
-/// The hash of a user, a realm and a password, from which all proofs are made.
+/// Hashes a user, realm and password into the secret from which proofs are computed.
 pub fn secret(user: &[u8], realm: &[u8], password: &[u8]) -> [u8; 16] {
     md5(&[user, b":", realm, b":", password])
 }
 
-/// A name or a password as it is hashed: in Latin-1 if that has all its characters, and else in UTF-8 (RFC 2831,
-/// section 2.1.2.1). Each for itself, as Java has it.
+/// Encodes a name or password for hashing: Latin-1 if possible, otherwise UTF-8 (RFC 2831, section
+/// 2.1.2.1). As in Java, the choice is made for each string separately.
 pub fn hashed_form(text: &str) -> Vec<u8> {
     let latin1: Option<Vec<u8>> = text
         .chars()
@@ -80,18 +80,18 @@ pub fn hashed_form(text: &str) -> Vec<u8> {
     latin1.unwrap_or_else(|| text.as_bytes().to_vec())
 }
 
-/// A value in quotes.
+/// Formats `value` as a quoted string.
 pub fn quoted(value: &str) -> String {
     let escaped = value.replace('\\', "\\\\").replace('"', "\\\"");
     format!("\"{escaped}\"")
 }
 
-/// A challenge, or an answer to it: `key=value,key="value"`, each key once.
+/// A parsed challenge or response: `key=value,key="value"`, with unique keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Directives(Vec<(String, Vec<u8>)>);
 
 impl Directives {
-    /// `None` if it is something else.
+    /// Parses a directive list, or returns `None` if it is malformed.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let mut found = Self(Vec::new());
         let mut rest = text.trim_ascii();
@@ -112,7 +112,7 @@ impl Directives {
         Some(found)
     }
 
-    /// The value of a key, which is known in any case.
+    /// Returns the value of `key`, matched case-insensitively.
     pub fn get(&self, key: &str) -> Option<&[u8]> {
         let mut all = self.0.iter();
         let found = all.find(|(known, _)| known.eq_ignore_ascii_case(key));

@@ -1,13 +1,13 @@
-//! What both sides of a login by SASL have to know alike: messages, and the hashes that prove a password.
+//! SASL message formats and password proofs, shared by client and server.
 //!
-//! ZooKeeper's clients and servers speak [DIGEST-MD5](digest_md5), Quorate's [SCRAM-SHA-256](scram) as well. Whose
-//! turn it is, and whom to believe, is for the client and the server to know. Random numbers arrive as arguments.
+//! ZooKeeper supports [DIGEST-MD5](digest_md5); Quorate also supports [SCRAM-SHA-256](scram). The
+//! caller drives the exchange, decides whether to accept it and supplies the nonces.
 
 pub mod digest_md5;
 pub mod scram;
 
-/// What ZooKeeper calls itself in both mechanisms.
+/// The SASL service name, used by both mechanisms.
 pub const SERVICE: &str = "zookeeper";
 
-/// A token is a name and some hashes. RFC 2831 allows so much.
+/// The maximum size of a SASL token in bytes, from RFC 2831.
 pub const TOKEN_BYTES_MAX: usize = 4096;

@@ -1,4 +1,4 @@
-//! SASL SCRAM-SHA-256 (RFC 5802, RFC 7677): the keys that follow from a password, and how names are written.
+//! SASL SCRAM-SHA-256 (RFC 5802, RFC 7677): key derivation and user name escaping.
 
 use std::num::NonZeroU32;
 
@@ -7,17 +7,18 @@ use sha2::{Digest as _, Sha256};
 /// The length of each key and hash.
 pub const HASH_BYTES: usize = 32;
 
-/// What both sides derive from a password. The server needs to keep the hash of one, and the other.
+/// The SCRAM `ClientKey` and `ServerKey` derived from a password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Keys {
-    /// Proves that the client has the password. The server keeps its [`sha256`] alone.
+    /// The `ClientKey`, which proves that the client knows the password. The server stores only its
+    /// [`sha256`].
     pub client: [u8; HASH_BYTES],
-    /// Proves that the server has the keys.
+    /// The `ServerKey`, which authenticates the server.
     pub server: [u8; HASH_BYTES],
 }
 
 impl Keys {
-    /// Takes as long as `iterations` want it to.
+    /// Derives the keys from a password. The running time is proportional to `iterations`.
     pub fn derive(password: &str, salt: &[u8], iterations: NonZeroU32) -> Self {
         // PBKDF2 (RFC 8018, section 5.2), whose result is one hash long here.
         let by_password = Hmac::new(password.as_bytes());
@@ -51,17 +52,17 @@ pub fn sha256(bytes: &[u8]) -> [u8; HASH_BYTES] {
     Sha256::digest(bytes).into()
 }
 
-/// Of each pair of bytes the bits in which they differ.
+/// Returns the bytewise XOR of two hashes.
 pub fn xor(a: &[u8; HASH_BYTES], b: &[u8; HASH_BYTES]) -> [u8; HASH_BYTES] {
     std::array::from_fn(|at| a[at] ^ b[at])
 }
 
-/// A name as it is written between commas.
+/// Escapes `,` and `=` in a user name for a SCRAM message.
 pub fn escaped(name: &str) -> String {
     name.replace('=', "=3D").replace(',', "=2C")
 }
 
-/// The name that was [`escaped`]. `None`: nothing else may stand behind the sign.
+/// Reverses [`escaped`]. Returns `None` for an invalid escape sequence.
 pub fn unescaped(written: &str) -> Option<String> {
     let mut parts = written.split('=');
     let mut name = parts.next()?.to_owned();

@@ -12,7 +12,7 @@ use base64::Engine as _;
 use serde::{Deserialize, Serialize};
 use sha1::{Digest as _, Sha1};
 
-/// A set of permission bits. ZooKeeper stores and returns any value as it came, so this does too.
+/// A set of permission bits. As in ZooKeeper, unknown bits are stored and returned unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Perms(pub i32);
@@ -31,12 +31,12 @@ impl Perms {
     /// All of the above.
     pub const ALL: Self = Self(31);
 
-    /// Whether they share a bit.
+    /// Returns true if the two sets have a permission in common.
     pub fn intersects(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 
-    /// The bits of both.
+    /// Returns the union of the two sets.
     #[must_use]
     pub fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
@@ -52,18 +52,17 @@ impl BitOr for Perms {
     }
 }
 
-/// An identity in a scheme of authentication: one that a connection has proved, or that an ACL
-/// names.
+/// An identity in an authentication scheme, either held by a connection or named in an ACL.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Id {
-    /// How the identity is known: `world`, `ip`, `digest`, ...
+    /// The scheme, such as `world`, `ip` or `digest`.
     pub scheme: String,
     /// The id, in the scheme's own notation.
     pub id: String,
 }
 
 impl Id {
-    /// As given; nothing is checked.
+    /// Creates an identity without validating it.
     pub fn new(scheme: impl Into<String>, id: impl Into<String>) -> Self {
         Self {
             scheme: scheme.into(),
@@ -81,24 +80,24 @@ impl Id {
         Self::new("digest", digest_id(credentials))
     }
 
-    /// The superuser, who may do everything.
+    /// Returns the superuser identity, which bypasses ACLs.
     pub fn superuser() -> Self {
         Self::new("super", "")
     }
 
-    /// Whether no ACL applies to this identity.
+    /// Returns true if this identity bypasses ACLs.
     pub fn is_superuser(&self) -> bool {
         self.scheme == "super"
     }
 
-    /// Whether this is the user `super` of SASL, whom ZooKeeper takes for every other one: an ACL
-    /// that lets some SASL user do something lets this one.
+    /// Returns true for the SASL user `super`. As in ZooKeeper, it matches every ACL entry of the
+    /// `sasl` scheme.
     pub fn is_sasl_super(&self) -> bool {
         self.scheme == "sasl" && self.id == "super"
     }
 
-    /// Whether the connection proved this, rather than merely having it: what the scheme `auth`
-    /// stands for in an ACL.
+    /// Returns true if this identity comes from authentication, unlike an IP address. The `auth`
+    /// scheme in an ACL expands to these identities.
     pub fn is_authenticated(&self) -> bool {
         matches!(self.scheme.as_str(), "digest" | "sasl" | "x509")
     }
@@ -134,19 +133,21 @@ fn grantee<'a>(scheme: &'a str, id: &'a str) -> (&'a str, &'a str) {
     }
 }
 
-/// How many entries an ACL may have, as sent and as the znode will have it. ZooKeeper takes what fits a
-/// frame, some 45,000. Every check of a permission walks the list on every server, in a multi once for
-/// each operation: a list as long as that would stop them all for minutes.
+/// The maximum number of entries in an ACL, both as sent and after expansion.
+///
+/// ZooKeeper accepts as many as fit in a frame, about 45,000. Every server scans the list on each
+/// permission check, once per operation in a multi, so a list that long could stall the ensemble
+/// for minutes.
 pub const ACL_ENTRIES_MAX: usize = 1_000;
 
 /// An ACL entry as a client sends it. Some clients leave the id null with the scheme `auth`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclEntry {
-    /// As sent: any number.
+    /// The permission bits, stored without validation.
     pub perms: Perms,
-    /// `None` is null, which no znode's ACL can have.
+    /// The scheme. `None` is null, which is invalid in a znode's ACL.
     pub scheme: Option<String>,
-    /// `None` is null, which the scheme `auth` does not mind.
+    /// The id. `None` is null, which the `auth` scheme allows.
     pub id: Option<String>,
 }
 
@@ -160,7 +161,7 @@ impl fmt::Debug for AclEntry {
 }
 
 impl AclEntry {
-    /// An entry as most clients send it, with nothing null.
+    /// Creates an entry with a non-null scheme and id.
     pub fn new(perms: Perms, scheme: &str, id: &str) -> Self {
         Self {
             perms,
@@ -169,25 +170,27 @@ impl AclEntry {
         }
     }
 
-    /// The same, also for all that is created below the znode from now on. Only Quorate knows it.
+    /// Marks the entry as inherited: it also applies to znodes created below this one from now on.
+    /// A Quorate extension.
     #[must_use]
     pub fn inherited(self) -> Self {
         let (scheme, id) = self.grantee();
         Self::new(self.perms, INHERIT, &format!("{scheme}:{id}"))
     }
 
-    /// Whether it is [inherited](Self::inherited).
+    /// Returns true if the entry is [inherited](Self::inherited).
     pub fn is_inherited(&self) -> bool {
         self.scheme.as_deref() == Some(INHERIT)
     }
 
-    /// The scheme and the id of whom it is for, inherited or not. Null is empty.
+    /// Returns the scheme and id that the entry grants access to, without any inheritance marker.
+    /// Null is returned as an empty string.
     pub fn grantee(&self) -> (&str, &str) {
         let [scheme, id] = [&self.scheme, &self.id].map(|it| it.as_deref().unwrap_or_default());
         grantee(scheme, id)
     }
 
-    /// Everything for everyone, which is what most clients send.
+    /// Returns the open entry: all permissions for `world:anyone`, the default of most clients.
     pub fn open() -> Self {
         Self::new(Perms::ALL, "world", "anyone")
     }
@@ -203,10 +206,10 @@ impl From<Acl> for AclEntry {
     }
 }
 
-/// One entry of a znode's ACL: its scheme is known and its id is one the scheme accepts.
+/// A validated entry of a znode's ACL: the scheme is known and the id is valid for it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Acl {
-    /// As sent: any number.
+    /// The permission bits, stored without validation.
     pub perms: Perms,
     id: Id,
 }
@@ -223,30 +226,30 @@ impl Ord for Perms {
     }
 }
 
-/// An ACL that no znode can have.
+/// Why an ACL is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidAcl {
-    /// A znode's ACL has at least one entry.
+    /// The list is empty; an ACL needs at least one entry.
     #[error("the list is empty")]
     Empty,
-    /// More than [`ACL_ENTRIES_MAX`], or inherited ones of more than 4 KiB.
+    /// The list has more than [`ACL_ENTRIES_MAX`] entries, or its inherited entries exceed 4 KiB.
     #[error(
         "the list has more than {ACL_ENTRIES_MAX} entries, or inherited ones of more than {INHERITED_BYTES_MAX} bytes"
     )]
     TooLong,
-    /// Not `world`, `ip`, `digest`, `sasl`, `x509`, `auth` or `inherit`, or null.
+    /// A scheme is null, or is not `world`, `ip`, `digest`, `sasl`, `x509`, `auth` or `inherit`.
     #[error("a scheme is unknown")]
     UnknownScheme,
     /// The scheme does not accept the id.
-    #[error("an id is not one its scheme accepts")]
+    #[error("an id is not valid for its scheme")]
     BadId,
-    /// `auth` stands for proved identities, and the connection has none.
+    /// The ACL uses the `auth` scheme, but the connection has not authenticated.
     #[error("the scheme auth needs a connection that has authenticated")]
     NotAuthenticated,
 }
 
 impl Acl {
-    /// An entry of a scheme that stands for itself (not `auth`).
+    /// Creates a validated entry. The `auth` scheme is not accepted here; see [`Acl::resolve`].
     ///
     /// # Errors
     ///
@@ -269,8 +272,8 @@ impl Acl {
         })
     }
 
-    /// An entry that another server has accepted, with whatever schemes that one knows. It grants
-    /// nothing to anybody who cannot prove that identity here.
+    /// Creates an entry without validation, for an ACL that another server already accepted. If the
+    /// scheme is unknown here, no client can authenticate as that identity.
     pub fn accepted_elsewhere(perms: Perms, id: Id) -> Self {
         Self { perms, id }
     }
@@ -283,12 +286,12 @@ impl Acl {
         }
     }
 
-    /// The ACL that a client asked for, as the znode will have it: exact duplicates removed, `auth`
-    /// replaced by the identities that the connection has proved, order kept.
+    /// Validates a client's ACL and converts it to the stored form: exact duplicates are removed,
+    /// `auth` is expanded to the connection's authenticated identities, and order is preserved.
     ///
     /// # Errors
     ///
-    /// [`InvalidAcl`], which a server answers with `InvalidAcl` whatever the reason.
+    /// [`InvalidAcl`]. A server reports every variant with the `InvalidAcl` error code.
     pub fn resolve(entries: &[AclEntry], identities: &[Id]) -> Result<Vec<Self>, InvalidAcl> {
         /// Up to here, comparing with each costs less than a tree.
         const FEW: usize = 8;
@@ -348,8 +351,10 @@ impl Acl {
         Self::check_length(resolved)
     }
 
-    /// The ACL of a new znode for which `own` was asked, below one with `parent`. `None` is the open ACL, which
-    /// clients send where nobody has thought of any: it gives way.
+    /// Computes a new znode's ACL from the requested ACL `own` and the inherited entries of
+    /// `parent`.
+    ///
+    /// `None` stands for the open ACL, which clients send by default; inherited entries replace it.
     ///
     /// # Errors
     ///
@@ -373,17 +378,18 @@ impl Acl {
         }
     }
 
-    /// Whether znodes that are created below get it, too.
+    /// Returns true if znodes created below also receive this entry.
     pub fn is_inherited(&self) -> bool {
         self.id.scheme == INHERIT
     }
 
-    /// The scheme and the id of whom it is for, inherited or not.
+    /// Returns the scheme and id that the entry grants access to, without any inheritance marker.
     pub fn grantee(&self) -> (&str, &str) {
         grantee(&self.id.scheme, &self.id.id)
     }
 
-    /// As clients are told it: see [`Self::grantee`].
+    /// Returns the identity as it is sent to clients, with any inheritance marker. See also
+    /// [`Self::grantee`].
     pub fn id(&self) -> &Id {
         &self.id
     }
@@ -406,7 +412,8 @@ impl Acl {
     }
 }
 
-/// `user:BASE64(SHA1(credentials))`, where user is what stands before the first colon.
+/// Computes the id for the `digest` scheme: `user:BASE64(SHA1(credentials))`, where `user` is the
+/// text before the first colon.
 pub fn digest_id(credentials: &[u8]) -> String {
     let user = credentials
         .split(|byte| *byte == b':')

@@ -1,46 +1,46 @@
 //! The seven kinds of create.
 
-/// The longest time to live, in milliseconds: 2^40 - 1, what ZooKeeper's storage format has room for.
+/// The maximum TTL in milliseconds: 2^40 - 1, the limit of ZooKeeper's storage format.
 pub const TTL_MAX_MS: i64 = (1 << 40) - 1;
 
-/// How a znode is created: what it is, and whether the server numbers it.
+/// The kind of znode to create, and whether its name gets a sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CreateMode {
     /// Stays until it is deleted.
     Persistent,
-    /// As `Persistent`, numbered.
+    /// Like `Persistent`, with a sequence number appended to the name.
     PersistentSequential,
-    /// Goes with the session that created it.
+    /// Deleted when the session that created it ends.
     Ephemeral,
-    /// As `Ephemeral`, numbered.
+    /// Like `Ephemeral`, with a sequence number appended to the name.
     EphemeralSequential,
-    /// Deleted by the server some time after its last child went.
+    /// Deleted by the server some time after its last child is deleted.
     Container,
-    /// Deleted by the server when it was not set for this long and has no children.
+    /// Deleted by the server once it has no children and has not been modified for the TTL.
     PersistentWithTtl {
-        /// How long it may go without being set, in milliseconds.
+        /// The TTL in milliseconds.
         ttl_ms: i64,
     },
-    /// As `PersistentWithTtl`, numbered.
+    /// Like `PersistentWithTtl`, with a sequence number appended to the name.
     PersistentSequentialWithTtl {
-        /// How long it may go without being set, in milliseconds.
+        /// The TTL in milliseconds.
         ttl_ms: i64,
     },
 }
 
-/// Flags and TTL that make no mode.
+/// Why create flags and a TTL do not form a valid mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadFlags {
     /// No mode has these flags.
     #[error("create flags {0} are unknown (0 to 6 are known)")]
     Unknown(i32),
-    /// Zero, negative, or above [`TTL_MAX_MS`].
+    /// The TTL is zero, negative or above [`TTL_MAX_MS`].
     #[error("a TTL of {0} ms is out of range (1 to {TTL_MAX_MS})")]
     TtlOutOfRange(i64),
     /// The mode has no time to live, and one was given.
     #[error("a TTL was given for a mode that has none")]
     UnexpectedTtl,
-    /// The mode has a time to live, and the request has no room for one.
+    /// The mode requires a TTL, but the request type has no TTL field.
     #[error("a TTL mode needs a TTL")]
     MissingTtl,
 }
@@ -48,11 +48,11 @@ pub enum BadFlags {
 impl CreateMode {
     /// The mode that `flags` and, from a createTTL request, `ttl_ms` stand for.
     ///
-    /// A negative TTL counts as none for the modes without one, as in ZooKeeper.
+    /// As in ZooKeeper, a negative TTL is ignored for modes that have no TTL.
     ///
     /// # Errors
     ///
-    /// [`BadFlags`], which a server answers with `BadArguments`.
+    /// [`BadFlags`], which a server reports as `BadArguments`.
     pub fn from_flags(flags: i32, ttl_ms: Option<i64>) -> Result<Self, BadFlags> {
         let plain = |mode| match ttl_ms {
             Some(0..) => Err(BadFlags::UnexpectedTtl),
@@ -75,7 +75,7 @@ impl CreateMode {
         }
     }
 
-    /// The number on the wire.
+    /// Returns the value used on the wire.
     pub fn flags(self) -> i32 {
         match self {
             Self::Persistent => 0,
@@ -98,12 +98,12 @@ impl CreateMode {
         )
     }
 
-    /// Whether the znode goes with its session.
+    /// Returns true if the znode is deleted when its session ends.
     pub fn is_ephemeral(self) -> bool {
         matches!(self, Self::Ephemeral | Self::EphemeralSequential)
     }
 
-    /// The time to live, of the modes that have one.
+    /// Returns the TTL in milliseconds, if the mode has one.
     pub fn ttl_ms(self) -> Option<i64> {
         match self {
             Self::PersistentWithTtl { ttl_ms } | Self::PersistentSequentialWithTtl { ttl_ms } => {

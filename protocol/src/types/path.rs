@@ -2,15 +2,15 @@
 
 use std::fmt;
 
-/// A path that a znode may have: absolute, without empty, `.` or `..` components, and without the
-/// characters ZooKeeper refuses.
+/// A valid znode path: absolute, with no empty, `.` or `..` components and no characters that
+/// ZooKeeper forbids.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ZnodePath(Box<str>);
 
-/// Why a string is no path.
+/// Why a string is not a valid znode path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
-    /// There is nothing.
+    /// The path is empty.
     #[error("a path may not be empty")]
     Empty,
     /// It does not start with a slash.
@@ -25,7 +25,7 @@ pub enum PathError {
     /// A component is `.` or `..`.
     #[error("a path may not have . or .. as a component")]
     RelativeComponent,
-    /// One of the characters that ZooKeeper refuses.
+    /// The path contains a character that ZooKeeper forbids.
     #[error("a path may not hold the character {0:?}")]
     Character(char),
 }
@@ -35,17 +35,17 @@ impl ZnodePath {
     ///
     /// # Errors
     ///
-    /// [`PathError`] with the first rule that is broken.
+    /// [`PathError`] for the first rule that the path violates.
     pub fn parse(path: &str) -> Result<Self, PathError> {
         Self::check(path)?;
         Ok(Self(path.into()))
     }
 
-    /// As [`Self::parse`], without a copy.
+    /// Like [`Self::parse`], but only validates and does not allocate.
     ///
     /// # Errors
     ///
-    /// [`PathError`] with the first rule that is broken.
+    /// [`PathError`] for the first rule that the path violates.
     pub fn check(path: &str) -> Result<(), PathError> {
         let Some(components) = path.strip_prefix('/') else {
             return Err(if path.is_empty() {
@@ -87,7 +87,7 @@ impl ZnodePath {
         self.0.rsplit('/').next().unwrap_or_default()
     }
 
-    /// `None` for the root.
+    /// Returns the parent's path, or `None` for the root.
     pub fn parent(&self) -> Option<&str> {
         match self.0.rfind('/')? {
             _ if self.is_root() => None,

@@ -14,12 +14,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub struct SessionId(i64);
 
 impl SessionId {
-    /// `None` for 0, which on the wire means "no session".
+    /// Wraps a raw id. Returns `None` for 0, which means "no session" on the wire.
     pub fn new(id: i64) -> Option<Self> {
         (id != 0).then_some(Self(id))
     }
 
-    /// The number on the wire.
+    /// Returns the value used on the wire.
     pub fn get(self) -> i64 {
         self.0
     }
@@ -27,7 +27,7 @@ impl SessionId {
 
 /// Zero is not a session id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("0 is no session id")]
+#[error("0 is not a valid session id")]
 pub struct ZeroSessionId;
 
 impl TryFrom<i64> for SessionId {
@@ -56,8 +56,8 @@ impl fmt::Debug for SessionId {
     }
 }
 
-/// The proof that a session is one's own: 16 bytes, because the C client reads a fixed structure.
-/// `Debug` does not show them.
+/// A session password, required to resume the session. It is always 16 bytes, because the C client
+/// reads a fixed-size structure. `Debug` does not show it.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Password([u8; Self::BYTES]);
 
@@ -65,13 +65,13 @@ impl Password {
     /// The length of every password.
     pub const BYTES: usize = 16;
 
-    /// The server draws the bytes; nothing here can.
+    /// Wraps password bytes. The caller must generate them randomly.
     pub fn new(bytes: [u8; Self::BYTES]) -> Self {
         Self(bytes)
     }
 
-    /// The password that Apache ZooKeeper gives a session: it follows from the id, so whoever sees an id has
-    /// it.
+    /// Returns the password that Apache ZooKeeper assigns to `session`. It is derived from the id,
+    /// so anyone who knows the id can compute it.
     pub fn of_zookeeper(session: SessionId) -> Self {
         /// Every server of ZooKeeper has this number, so that each can check what another has given.
         const SECRET: i64 = 0xB341_5C00;
@@ -89,12 +89,12 @@ impl Password {
         Self(bytes)
     }
 
-    /// For the wire and for storage only.
+    /// Returns the raw bytes, for encoding and storage. Use [`Self::matches`] to compare.
     pub fn as_bytes(&self) -> &[u8; Self::BYTES] {
         &self.0
     }
 
-    /// Compares with what a client sent, in a time that does not depend on where they differ.
+    /// Compares the password with the bytes a client sent, in constant time.
     pub fn matches(&self, sent: &[u8]) -> bool {
         sent.len() == Self::BYTES
             && self

@@ -4,30 +4,31 @@ use serde::{Deserialize, Serialize};
 
 use super::Zxid;
 
-/// The fields of `Stat`, letter for letter and in the order of `zookeeper.jute`: 68 bytes.
+/// A znode's metadata, with the same fields in the same order as `Stat` in `zookeeper.jute`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stat {
-    /// The write that created the znode.
+    /// The zxid of the write that created the znode.
     pub czxid: Zxid,
-    /// The write that last set its data.
+    /// The zxid of the write that last set the data.
     pub mzxid: Zxid,
-    /// Milliseconds since 1970, by the leader's clock.
+    /// The creation time in Unix milliseconds, by the leader's clock.
     pub ctime: i64,
-    /// When its data was last set; likewise.
+    /// The time of the last data change in Unix milliseconds, by the leader's clock.
     pub mtime: i64,
-    /// How often the data was set.
+    /// The number of changes to the data.
     pub version: i32,
-    /// How often a child came or went.
+    /// The number of child creations and deletions.
     pub cversion: i32,
-    /// How often the ACL was set.
+    /// The number of changes to the ACL.
     pub aversion: i32,
-    /// The session an ephemeral belongs to; 0 for every other kind, containers and TTL included.
+    /// The owning session of an ephemeral znode; 0 for every other kind, including containers and
+    /// TTL znodes.
     pub ephemeral_owner: i64,
-    /// In bytes; 0 for null, too.
+    /// The length of the data in bytes; 0 for null data.
     pub data_length: i32,
-    /// How many children it has now.
+    /// The number of children.
     pub num_children: i32,
-    /// The write that last added or removed a child.
+    /// The zxid of the write that last added or removed a child.
     pub pzxid: Zxid,
 }
 

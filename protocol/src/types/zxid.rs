@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The place of a write in the order of all writes. Clients only compare them and keep the highest
-/// they saw; 0 stands for "none yet".
+/// A transaction id: the position of a write in the total order of writes. Clients only compare
+/// zxids and remember the highest they have seen; 0 means none yet.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 pub struct Zxid(pub i64);
 
 impl Zxid {
-    /// Before the first write.
+    /// The zxid before the first write.
     pub const ZERO: Self = Self(0);
-    /// In notifications that stand for no single transaction, and in replies to what the server
-    /// does not implement.
+    /// The zxid in notifications not tied to one transaction, and in replies to unimplemented
+    /// operations.
     pub const NONE: Self = Self(-1);
 }
 
@@ -26,19 +26,18 @@ impl fmt::Display for Zxid {
     }
 }
 
-/// A number by which a client recognises the reply to a request. It means nothing to the server,
-/// which echoes it, whatever it is.
+/// A request id that matches a reply to its request. The server echoes it without interpreting it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Xid(pub i32);
 
 impl Xid {
-    /// In every notification.
+    /// The xid of every watch notification.
     pub const NOTIFICATION: Self = Self(-1);
-    /// In every reply to a ping, whatever xid the ping had.
+    /// The xid of every ping reply, regardless of the ping's own xid.
     pub const PING: Self = Self(-2);
-    /// Of auth packets, in most clients.
+    /// The xid that most clients use for `auth` requests.
     pub const AUTH: Self = Self(-4);
-    /// Of setWatches, in the C client.
+    /// The xid that the C client uses for `setWatches`.
     pub const SET_WATCHES: Self = Self(-8);
 }

@@ -34,10 +34,11 @@ struct Roll {
     members: Vec<String>,
 }
 
-/// A double barrier: a number of members begin work together, and end it together.
+/// A double barrier: a fixed number of members start a computation together and finish it together.
 ///
-/// [`DoubleBarrier::enter`] returns when all members are there; [`Inside::leave`] when all have
-/// left or died. An event alone lets no one in: the znodes are read again after each.
+/// [`DoubleBarrier::enter`] returns when all members have arrived, and [`Inside::leave`] when all
+/// have left or died. A watch event alone never admits a member: the znodes are re-read after each
+/// event.
 ///
 /// ```no_run
 /// # use quorate_client::Client;
@@ -52,12 +53,12 @@ struct Roll {
 /// # }
 /// ```
 ///
-/// # What it does not promise
+/// # Limitations
 ///
-/// - That the others stay: one that dies over the work counts as having left.
-/// - That there are no more than this number: one that comes while the others work joins them.
-/// - To a member that waits together with those of kazoo or Curator: what those libraries do wrong they
-///   still do. Curator's may be let in by any wake-up (its issue 1290).
+/// - A member that dies during the work counts as having left.
+/// - The member count is a minimum: a member that arrives while the others are working joins them.
+/// - kazoo and Curator members can share the barrier, but keep their own bugs. A Curator member can
+///   be admitted by any wake-up (Curator issue 1290).
 #[doc(alias("DistributedDoubleBarrier"))]
 #[derive(Clone, Debug)]
 pub struct DoubleBarrier {
@@ -129,7 +130,8 @@ fn is_member(name: &str) -> bool {
 }
 
 impl DoubleBarrier {
-    /// For so many members, at least 1. Nothing is created before the first enters.
+    /// Creates a handle for a barrier of `members` members, at least 1. The znode is created when
+    /// the first member enters.
     pub fn new(client: &Client, path: &str, members: usize) -> Self {
         Self {
             client: client.clone(),
@@ -141,26 +143,26 @@ impl DoubleBarrier {
         }
     }
 
-    /// The member's name, for others to see. Empty by default.
+    /// Sets the name under which other clients see this member. Default: empty.
     #[must_use]
     pub fn identity(mut self, identity: &str) -> Self {
         identity.clone_into(&mut self.identity);
         self
     }
 
-    /// The ACL of the znodes; open to everybody by default. Members need all permissions but that
-    /// to change ACLs.
+    /// Sets the ACL of the recipe's znodes. Default: open. Members need every permission except
+    /// ADMIN.
     #[must_use]
     pub fn acl(mut self, acl: impl Into<Vec<AclEntry>>) -> Self {
         self.acl = acl.into();
         self
     }
 
-    /// The identities of the members that are there, in the order of their names.
+    /// Lists the identities of the members that are present, ordered by znode name.
     ///
     /// # Errors
     ///
-    /// Those of a read.
+    /// Client errors.
     pub async fn present(&self) -> Result<Vec<String>, Error> {
         let names = match self.client.children(&self.path).await {
             Ok((names, _)) => members_of(names, &self.has_warned),
@@ -178,27 +180,29 @@ impl DoubleBarrier {
         Ok(identities.collect())
     }
 
-    /// Waits until all members are there. Lost connections are waited out; after an expired session the
-    /// member enters again, if the client begins a new one.
+    /// Joins the barrier and waits until all members have arrived.
     ///
-    /// Cancel safe: the member is gone, though it may have been counted.
+    /// The wait survives connection loss. If the session expires and the client starts a new one,
+    /// the member joins again.
+    ///
+    /// Cancel safe: the member is removed, although it may already have been counted.
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidArgument`]: no members. [`Error::OtherRecipe`]; those of reads and writes, when
-    /// the session is over or they are not permitted.
+    /// [`Error::InvalidArgument`] if the member count is 0; [`Error::OtherRecipe`]; client errors,
+    /// if the session has ended or permission is denied.
     pub async fn enter(&self) -> Result<Inside, Error> {
         let member = self.member()?;
         self.wait_for_all(&member).await?;
         Ok(Inside { member })
     }
 
-    /// As [`DoubleBarrier::enter`], for so long at most.
+    /// Like [`DoubleBarrier::enter`], with a timeout.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`]: the others were not let in either, unless the connection is lost at that
-    /// very moment, or another library's member lets them in.
+    /// [`Error::TimedOut`]. This member was then not counted towards opening the barrier, unless
+    /// the connection was lost at that moment or a member using another library opened it.
     pub async fn enter_at_most(&self, limit: Duration) -> Result<Inside, Error> {
         let member = self.member()?;
         let entered = Deadline::new(Some(limit)).bound(self.wait_for_all(&member));
@@ -216,13 +220,14 @@ impl DoubleBarrier {
         }
     }
 
-    /// Enters, works, and leaves; the work's result, when all have left.
+    /// Enters the barrier, runs `work` and leaves. Returns the work's result once all members have
+    /// left.
     ///
-    /// Cancel safe, as [`DoubleBarrier::enter`].
+    /// Cancel safe in the same way as [`DoubleBarrier::enter`].
     ///
     /// # Errors
     ///
-    /// As [`DoubleBarrier::enter`] and [`Inside::leave`].
+    /// The errors of [`DoubleBarrier::enter`] and [`Inside::leave`].
     pub async fn run<T>(&self, work: impl AsyncFnOnce() -> T) -> Result<T, Error> {
         let inside = self.enter().await?;
         let result = work().await;
@@ -232,7 +237,7 @@ impl DoubleBarrier {
 
     fn member(&self) -> Result<Member, Error> {
         if self.members == 0 {
-            let what = "a double barrier has at least one member";
+            let what = "a double barrier needs at least one member";
             return Err(Error::InvalidArgument(what.to_owned()));
         }
         let name = format!("{:032x}", self.client.randomness().number());
@@ -417,7 +422,10 @@ fn members_of(names: Vec<String>, has_warned: &AtomicBool) -> Vec<String> {
         if is_member(&name) {
             members.push(name);
         } else if name != READY && !has_warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(name, "a child of a double barrier is no member: ignored");
+            tracing::warn!(
+                name,
+                "ignoring a child of the double barrier that is not a member"
+            );
         }
     }
     members.sort();
@@ -449,36 +457,39 @@ impl Drop for Member {
     }
 }
 
-/// A member that is at work, with all others. Dropping it leaves without waiting for them.
+/// A member that has entered a [`DoubleBarrier`]. Dropping it leaves without waiting for the other
+/// members.
 #[derive(Debug)]
-#[must_use = "dropping it leaves"]
+#[must_use = "dropping it leaves the barrier"]
 pub struct Inside {
     member: Member,
 }
 
 impl Inside {
-    /// The session whose end takes the member away.
+    /// Returns the client's session id. The member is removed when its session ends.
     pub fn session(&self) -> Option<SessionId> {
         self.member.client.session()
     }
 
-    /// Leaves, and waits until all have left or died. Lost connections are waited out; a session that
-    /// has expired meanwhile counts as having left, and the others are still waited for.
+    /// Leaves the barrier and waits until all members have left or died.
+    ///
+    /// The wait survives connection loss. If the session expires, this member counts as having left
+    /// and still waits for the rest.
     ///
     /// Cancel safe: the member has left.
     ///
     /// # Errors
     ///
-    /// Those of reads and writes, when the session is over.
+    /// Client errors, once the session has ended.
     pub async fn leave(mut self) -> Result<(), Error> {
         self.member.leave().await
     }
 
-    /// As [`Inside::leave`], for so long at most.
+    /// Like [`Inside::leave`], with a timeout.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`]: this one has left, others have not.
+    /// [`Error::TimedOut`] if this member has left but others have not.
     pub async fn leave_at_most(mut self, limit: Duration) -> Result<(), Error> {
         let left = Deadline::new(Some(limit)).bound(self.member.leave());
         left.await

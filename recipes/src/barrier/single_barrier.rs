@@ -10,7 +10,7 @@ use crate::Error;
 use crate::shared::directory::{Kind, refuse_others};
 use crate::shared::waiting::{self, Deadline};
 
-/// A barrier: a znode that keeps others waiting for as long as it is there.
+/// A barrier: a znode that blocks waiters for as long as it exists.
 ///
 /// ```no_run
 /// # use quorate_client::Client;
@@ -24,12 +24,14 @@ use crate::shared::waiting::{self, Deadline};
 /// # }
 /// ```
 ///
-/// # What it does not promise
+/// # Limitations
 ///
-/// That it stays: any client with the permission may set or remove it, and it outlives the one that
-/// has set it. If it is removed and set again before a waiter reads it, that one waits on. Nor that
-/// all see at once that it is set: a waiter reads from the server that it is connected to, which
-/// may be a moment behind; [`Client::sync`] first where that matters.
+/// - Any client with permission can set or remove the barrier, and it outlives the client that set
+///   it.
+/// - If the barrier is removed and set again before a waiter re-reads it, that waiter keeps
+///   waiting.
+/// - A waiter reads from its own server, which may lag, so it may not see a barrier that was just
+///   set. Call [`Client::sync`] first if that matters.
 #[doc(alias("DistributedBarrier"))]
 #[derive(Clone, Debug)]
 pub struct Barrier {
@@ -39,7 +41,7 @@ pub struct Barrier {
 }
 
 impl Barrier {
-    /// Nothing is created before it is set.
+    /// Creates a handle for the recipe at `path`. The znode is created on first use.
     pub fn new(client: &Client, path: &str) -> Self {
         Self {
             client: client.clone(),
@@ -48,20 +50,20 @@ impl Barrier {
         }
     }
 
-    /// The ACL of the znode, if this creates it; open to everybody by default.
+    /// Sets the ACL used if this handle creates the znode. Default: open.
     #[must_use]
     pub fn acl(mut self, acl: impl Into<Vec<AclEntry>>) -> Self {
         self.acl = acl.into();
         self
     }
 
-    /// Sets it. That it is set already is success.
+    /// Sets the barrier. Succeeds if it is already set.
     ///
-    /// Cancel safe: dropped before it has resolved, it may have been set.
+    /// Cancel safe: if the future is dropped early, the barrier may still be set.
     ///
     /// # Errors
     ///
-    /// [`Error::OtherRecipe`]; those of a write.
+    /// [`Error::OtherRecipe`]; client errors.
     pub async fn set(&self) -> Result<(), Error> {
         let mark = serde_json::json!({ "recipe": Kind::Barrier }).to_string();
         loop {
@@ -88,13 +90,13 @@ impl Barrier {
         }
     }
 
-    /// Removes it; `false` if it was not set.
+    /// Removes the barrier. Returns `false` if it was not set.
     ///
-    /// Cancel safe: dropped before it has resolved, it may have been removed.
+    /// Cancel safe: if the future is dropped early, the barrier may still be removed.
     ///
     /// # Errors
     ///
-    /// [`Error::OtherRecipe`]; [`Reason::NotEmpty`]; those of a write.
+    /// [`Error::OtherRecipe`]; [`Reason::NotEmpty`]; client errors.
     pub async fn remove(&self) -> Result<bool, Error> {
         loop {
             let stat = match self.client.get(&self.path).await {
@@ -120,22 +122,22 @@ impl Barrier {
         }
     }
 
-    /// Whether it is set.
+    /// Returns true if the barrier is set.
     ///
     /// # Errors
     ///
-    /// Those of a read.
+    /// Client errors.
     pub async fn is_set(&self) -> Result<bool, Error> {
         Ok(self.client.exists(&self.path).await?.is_some())
     }
 
-    /// Waits until it is not set. Lost connections are waited out.
+    /// Waits until the barrier is not set. The wait survives connection loss.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     ///
-    /// Those of a read, when the session is over.
+    /// Client errors, once the session has ended.
     pub async fn wait(&self) -> Result<(), Error> {
         loop {
             let read =
@@ -148,11 +150,11 @@ impl Barrier {
         }
     }
 
-    /// As [`Barrier::wait`], for so long at most.
+    /// Like [`Barrier::wait`], with a timeout.
     ///
     /// # Errors
     ///
-    /// [`Error::TimedOut`]; as [`Barrier::wait`].
+    /// [`Error::TimedOut`], or the errors of [`Barrier::wait`].
     pub async fn wait_at_most(&self, limit: Duration) -> Result<(), Error> {
         Deadline::new(Some(limit)).bound(self.wait()).await
     }

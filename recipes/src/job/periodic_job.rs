@@ -31,7 +31,8 @@ const PAUSE: Duration = Duration::from_secs(30);
 /// How often a runner without work looks at the record and at the clock, which may have been set.
 const LOOK: Duration = Duration::from_secs(60);
 
-/// A job that is done once for each period, by one of all processes that run it. Cheap to clone.
+/// A distributed cron job: runs once per period, on one of the processes that register it. Cheap to
+/// clone.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -54,35 +55,41 @@ const LOOK: Duration = Duration::from_secs(60);
 /// # async fn write_part(_: &str, _: u32, _: u64) {}
 /// ```
 ///
-/// # What it promises
+/// # Guarantees
 ///
-/// - A period for which the work has returned `Ok` is not run again, by nobody: not by a process that comes
-///   late, nor by one whose clock is behind. Nor is any period before it.
-/// - One process at a time works, as under a [`Mutex`](crate::Mutex): it is told to stop and dropped before
-///   another can begin.
-/// - A period that has begun is finished before another begins. If its runner is lost, the next in line goes on from
-///   the progress that was saved. If the work fails, it is tried again after [a pause](PeriodicJob::retry_after), by
-///   any process; [for ever](PeriodicJob::attempts), if no other period is due.
+/// - Once the work returns `Ok` for a period, no process runs that period or any earlier one again,
+///   even a process that starts late or whose clock is behind.
+/// - Only one process runs the work at a time, as under a [`Mutex`](crate::Mutex): the work is
+///   signalled to stop and dropped before another runner can start.
+/// - A started period is finished before the next starts. If its runner dies, the next runner
+///   resumes from the saved progress. Failed work is retried by any process after [a
+///   delay](PeriodicJob::retry_after), [without limit](PeriodicJob::attempts) as long as no later
+///   period is due.
 ///
-/// # What the work has to do
+/// # Requirements on the work
 ///
-/// What was done after the last [`JobRun::save`] is done again if the runner is lost there. So each part either may be
-/// done twice, or shows the [token](JobRun::token) to a store that knows what it has.
+/// If a runner dies, everything after its last [`JobRun::save`] is repeated. Each step must
+/// therefore be idempotent, or pass the [fencing token](JobRun::token) to a store that can detect
+/// the repeat.
 ///
-/// `Ok` says that the period is done. Work that is told to stop before returns an error, such as the one of
-/// [`JobRun::step`]; that is no failure, and another process goes on at once. Work that hangs keeps the job: put a limit on its time,
-/// and return that as an error.
+/// Returning `Ok` marks the period as done. Work that is signalled to stop early must return an
+/// error, such as the one from [`JobRun::step`]; this does not count as a failure, and another
+/// process resumes immediately. Work that hangs blocks the job, so give it a timeout and return
+/// that as an error.
 ///
-/// # Time
+/// # Scheduling
 ///
-/// A period begins when the first clock of all processes says so. One that nobody has begun in time, as all were down, is
-/// run late, and once: of several only the last. See [`PeriodicJob::start_within`]. A run that takes longer than its
-/// period is followed by that of the last that has begun meanwhile. A job that has never run does so at once.
+/// A period starts as soon as any process's clock reaches it. If periods were missed because every
+/// process was down, only the latest is run, late; see [`PeriodicJob::start_within`]. Likewise, a
+/// run that overruns its period is followed by a run for the latest period only. A job that has
+/// never run starts immediately.
 ///
-/// Periods have an order, that of their names (numbers in them by value: a date, a week, a count). A clock that
-/// is a year ahead makes the job wait for a year; the log warns of it. `quorate set PATH ''` has the job begin anew.
+/// Periods are ordered by name, comparing embedded numbers numerically. After a run by a process
+/// whose clock is a year ahead, the job waits for a year and logs a warning. To reset the job, run
+/// `quorate set PATH ''`.
 ///
-/// While two versions of a service run with other schedules, each period of either is run, if it has another name.
+/// While two versions of a service run with different schedules, every distinctly named period of
+/// either schedule is run.
 #[doc(alias("CronJob", "Scheduler", "ShedLock", "SchedulerLock", "cron"))]
 #[derive(Clone, Debug)]
 pub struct PeriodicJob {
@@ -104,7 +111,8 @@ enum Turn {
 }
 
 impl PeriodicJob {
-    /// A job whose record is at a path, which need not exist. Nothing is sent.
+    /// Creates a handle for the job whose record is at `path`, which need not exist. No request is
+    /// sent.
     pub fn new(client: &Client, path: &str) -> Self {
         Self {
             options: Options::new(client, &format!("{path}/{LOCK}"), Kind::Lock),
@@ -120,22 +128,23 @@ impl PeriodicJob {
 options!(PeriodicJob);
 
 impl PeriodicJob {
-    /// The pause after a failure, whoever tries next; 30 seconds by default.
+    /// Sets the delay between a failure and the next attempt by any process. Default: 30 seconds.
     #[must_use]
     pub fn retry_after(mut self, pause: Duration) -> Self {
         self.retry_after = pause.min(waiting::FAR);
         self
     }
 
-    /// How often a period is tried once another is due; 10 by default. Then it is given up, and the log says so.
+    /// Sets how many attempts a period gets before it is abandoned in favor of a later period that
+    /// is due. Default: 10. Abandoning a period is logged.
     #[must_use]
     pub fn attempts(mut self, attempts: u32) -> Self {
         self.attempts = attempts;
         self
     }
 
-    /// How late [`PeriodicJob::run`] may begin a period. One that nobody has begun by then is left out. By default
-    /// it may be until the next.
+    /// Sets how late [`PeriodicJob::run`] may start a period; a period not started by then is
+    /// skipped. By default, a period may start until the next one is due.
     #[must_use]
     #[doc(alias = "startingDeadlineSeconds")]
     pub fn start_within(mut self, limit: Duration) -> Self {
@@ -143,22 +152,25 @@ impl PeriodicJob {
         self
     }
 
-    /// Has the work told to stop, and [`PeriodicJob::run`] return, when cancelled.
+    /// Sets a shutdown token. Cancelling it signals the work to stop and makes [`PeriodicJob::run`]
+    /// return.
     #[must_use]
     pub fn shutdown(mut self, shutdown: CancellationToken) -> Self {
         self.shutdown = shutdown;
         self
     }
 
-    /// Runs `work` for each period, here or elsewhere, until the [shutdown](PeriodicJob::shutdown).
+    /// Ensures that `work` runs for each period, in this or another process, until
+    /// [shutdown](PeriodicJob::shutdown).
     ///
-    /// Cancel safe: the work is dropped, and others go on.
+    /// Cancel safe: the work is dropped, and another process takes over.
     ///
     /// # Errors
     ///
-    /// Those that do not pass: [`Error::InvalidArgument`], [`Error::OtherRecipe`], [`Error::Foreign`], the session is
-    /// over and the client begins no other, a server refuses for good (ACL, quota). Errors of the work are logged and
-    /// on record.
+    /// Only permanent errors: [`Error::InvalidArgument`], [`Error::OtherRecipe`],
+    /// [`Error::Foreign`], a session that ended and is not replaced, or a rejection such as an ACL
+    /// or quota error. Errors from the work are logged and stored in the job's status, not
+    /// returned.
     pub async fn run<F, W, E>(&self, every: Every, mut work: F) -> Result<(), Error>
     where
         F: FnMut(JobRun) -> W,
@@ -187,19 +199,20 @@ impl PeriodicJob {
         }
     }
 
-    /// Sees to it that one period is done, whose name the caller gives: a date, say, for calendars of any kind. Returns
-    /// when it is, and whether by this call.
+    /// Ensures that the period named `period` is done, and waits until it is. Returns `true` if
+    /// this call did the work. Use it for custom calendars.
     ///
-    /// `work` asks [`JobRun::period`] what to do: one before that was left unfinished comes first.
+    /// `work` must check [`JobRun::period`], because an earlier unfinished period is run first.
     ///
-    /// Names have an order, in which numbers count by their value (`2026-12-22`, `2026-W52`, `17`); one that comes before
-    /// the last that was run counts as done.
+    /// Names are ordered with embedded numbers compared numerically (`2026-12-22`, `2026-W52`,
+    /// `17`). A period that sorts before the last one run counts as done.
     ///
-    /// Cancel safe: the work is dropped, and others go on.
+    /// Cancel safe: the work is dropped, and another process takes over.
     ///
     /// # Errors
     ///
-    /// [`Error::Stopped`]: it was [shut down](PeriodicJob::shutdown). As [`PeriodicJob::run`].
+    /// [`Error::Stopped`] on [shutdown](PeriodicJob::shutdown), or the errors of
+    /// [`PeriodicJob::run`].
     pub async fn run_period<F, W, E>(&self, period: &str, mut work: F) -> Result<bool, Error>
     where
         F: FnMut(JobRun) -> W,
@@ -207,18 +220,18 @@ impl PeriodicJob {
         E: std::fmt::Display,
     {
         if period.is_empty() {
-            let what = "the name of a period is empty: 2026-12-22 would be one";
+            let what = "the period name is empty: use a name such as 2026-12-22";
             return Err(Error::InvalidArgument(what.to_owned()));
         }
         let done = self.settle(&|| Some(period.to_owned()), &mut work).await?;
         Ok(done.is_some_and(|done| compare(&done, period).is_eq()))
     }
 
-    /// Reads the last run; `None` if there was none.
+    /// Reads the status of the latest run, or `None` if the job has never run.
     ///
     /// # Errors
     ///
-    /// [`Error::OtherRecipe`], [`Error::Foreign`]; those of a read.
+    /// [`Error::OtherRecipe`], [`Error::Foreign`]; client errors.
     pub async fn status(&self) -> Result<Option<JobStatus>, Error> {
         match self.options.client().get(&self.path).await {
             Ok((data, _)) => JobStatus::parse(&self.path, &data),
@@ -249,7 +262,7 @@ impl PeriodicJob {
                     last_done = done.or(last_done);
                 }
                 Err(error) if self.may_pass(&error) => {
-                    tracing::warn!(path = self.path, %error, "the job is tried again");
+                    tracing::warn!(path = self.path, %error, "job coordination failed, retrying");
                     let waited = retry.wait_after_any(client, session, &error);
                     if !self.unless_shut_down(waited).await? {
                         return Err(error);
@@ -297,7 +310,7 @@ impl PeriodicJob {
                     now,
                     last = last.period,
                     by = last.identity,
-                    "the last run was for a later period than there is now: is a clock wrong?"
+                    "the last run was for a period in the future; check the clocks"
                 );
             }
             return Ok(Turn::Nothing);
@@ -350,7 +363,7 @@ impl PeriodicJob {
                 period = last.period,
                 attempts = last.attempt,
                 error = last.error,
-                "given up: another period is due"
+                "abandoning a failed period because a later one is due"
             );
         }
         let status = JobStatus::begin(last, &period, &lease, clock.wall());
@@ -359,7 +372,7 @@ impl PeriodicJob {
             path = self.path,
             period,
             attempt = run.attempt(),
-            "the job begins"
+            "job started"
         );
         let began = Instant::now();
         // As text at once: not every error can be sent to another thread.
@@ -370,11 +383,11 @@ impl PeriodicJob {
         run.write(|status| status.end(done.as_ref().err(), was_told, took))
             .await?;
         match &done {
-            Ok(()) => tracing::info!(path = self.path, period, ?took, "the job is done"),
+            Ok(()) => tracing::info!(path = self.path, period, ?took, "job finished"),
             Err(error) if was_told => {
-                tracing::info!(path = self.path, period, error, "the job was stopped");
+                tracing::info!(path = self.path, period, error, "job stopped");
             }
-            Err(error) => tracing::warn!(path = self.path, period, error, "the job has failed"),
+            Err(error) => tracing::warn!(path = self.path, period, error, "job failed"),
         }
         Ok(Turn::Ran(done.ok().map(|()| period)))
     }

@@ -9,7 +9,7 @@ const DAY_SECONDS: u64 = 24 * 60 * 60;
 /// The last second that RFC 3339 can write.
 const LAST_SECOND: u64 = 253_402_300_799;
 
-/// Periods of a fixed length, counted from 1970-01-01 00:00:00 UTC, a Thursday.
+/// A schedule of fixed-length periods, counted from 1970-01-01 00:00:00 UTC (a Thursday).
 ///
 /// ```
 /// # use std::time::Duration;
@@ -19,8 +19,8 @@ const LAST_SECOND: u64 = 253_402_300_799;
 /// let mondays = Every::new(7 * 24 * HOUR).offset(4 * 24 * HOUR);
 /// ```
 ///
-/// A period is called by its beginning: `2026-12-22` if the length is whole days, otherwise
-/// `2026-12-22T14:05:00Z`.
+/// A period is named after its start: `2026-12-22` if the length is a whole number of days,
+/// otherwise `2026-12-22T14:05:00Z`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Every {
     length: Duration,
@@ -28,7 +28,8 @@ pub struct Every {
 }
 
 impl Every {
-    /// Whole seconds, at least one.
+    /// Creates a schedule with periods of `length`, which must be a whole number of seconds, at
+    /// least one.
     pub fn new(length: Duration) -> Self {
         Self {
             length,
@@ -36,7 +37,8 @@ impl Every {
         }
     }
 
-    /// How much later each begins: whole seconds, less than the length.
+    /// Delays the start of each period by `offset`, which must be a whole number of seconds and
+    /// less than the length.
     #[must_use]
     pub fn offset(mut self, offset: Duration) -> Self {
         self.offset = offset;
@@ -49,11 +51,11 @@ impl Every {
     pub(crate) fn check(self) -> Result<(), Error> {
         let Self { length, offset } = self;
         let what = if length.is_zero() || length.subsec_nanos() != 0 {
-            format!("a period of {length:?}: its length is in whole seconds, at least 1")
+            format!("invalid period length {length:?}: use whole seconds, at least 1")
         } else if offset.subsec_nanos() != 0 {
-            format!("an offset of {offset:?}: it is in whole seconds")
+            format!("invalid offset {offset:?}: use whole seconds")
         } else if offset >= length {
-            format!("an offset of {offset:?}: it is less than the length of a period, {length:?}")
+            format!("invalid offset {offset:?}: it must be less than the period length, {length:?}")
         } else {
             return Ok(());
         };

@@ -13,7 +13,8 @@ use crate::shared::retry::Retry;
 use crate::shared::waiting;
 use crate::{Error, FencingToken, Lease};
 
-/// A run of a [`PeriodicJob`](crate::PeriodicJob), as the work sees it. Cheap to clone.
+/// The context passed to the work of a [`PeriodicJob`](crate::PeriodicJob) for one run. Cheap to
+/// clone.
 #[derive(Clone, Debug)]
 pub struct JobRun {
     lease: Lease,
@@ -58,50 +59,56 @@ impl JobRun {
         Ok(run)
     }
 
-    /// The period that is to be done. Not always the one that has just begun: one that was left unfinished
-    /// comes first.
+    /// Returns the name of the period to process. This may be an earlier, unfinished period rather
+    /// than the current one.
     pub fn period(&self) -> &str {
         &self.begun.period
     }
 
-    /// 1 at first; more after failures, and after runners that were lost.
+    /// Returns the attempt number, starting at 1. It increases after a failure or a lost runner.
     pub fn attempt(&self) -> u32 {
         self.begun.attempt
     }
 
-    /// Greater than that of every run before. See [`Lease::token`].
+    /// Returns the fencing token, which is greater than that of every earlier run. See
+    /// [`Lease::token`].
     pub fn token(&self) -> FencingToken {
         self.lease.token()
     }
 
-    /// What the run is held by: to spawn parts of the work, and for transactions that only this run can make.
+    /// Returns the run's lease, for spawning tasks and for fenced transactions.
     pub fn lease(&self) -> &Lease {
         &self.lease
     }
 
-    /// How far the runs of this period before this one have come: what the last [`JobRun::save`] was
-    /// given. `None` if there was none.
+    /// Returns the progress that an earlier attempt at this period last stored with
+    /// [`JobRun::save`], or `None` if there is none.
     ///
     /// # Errors
     ///
-    /// [`Error::Foreign`]: it is something else, of another version of the service, say.
+    /// [`Error::Foreign`] if the stored progress does not deserialize as `T`, for example because
+    /// another version of the service wrote it.
     pub fn progress<T: DeserializeOwned>(&self) -> Result<Option<T>, Error> {
         let read = self.begun.progress.clone().map(serde_json::from_value);
         read.transpose().map_err(|error| Error::Foreign {
             path: self.path.to_string(),
-            found: format!("progress that cannot be read ({error})"),
-            wanted: "what this work saves",
+            found: format!("unreadable progress ({error})"),
+            wanted: "the progress type of this job",
         })
     }
 
-    /// Stores how far the work has come, as JSON, in place of what was stored before. The next runner goes on
-    /// from there if this one is lost. Only the runner can: once the job is another's, the servers refuse it.
+    /// Stores a progress checkpoint as JSON, replacing the previous one. If this runner dies, the
+    /// next resumes from it.
     ///
-    /// One write for each call. Cancel safe: dropped before it has resolved, it may have been done.
+    /// The write is fenced: the servers reject it once another runner holds the job.
+    ///
+    /// Each call is one write. Cancel safe: if the future is dropped early, the write may still be
+    /// applied.
     ///
     /// # Errors
     ///
-    /// [`Error::Lost`]: the job may be another's by now. [`Error::Unwritable`]; those of a write.
+    /// [`Error::Lost`] if another runner may now hold the job; [`Error::Unwritable`]; client
+    /// errors.
     pub async fn save<T: Serialize + ?Sized>(&self, progress: &T) -> Result<(), Error> {
         let progress = serde_json::to_value(progress).map_err(|error| Error::Unwritable {
             path: self.path.to_string(),
@@ -110,11 +117,11 @@ impl JobRun {
         self.write(|status| status.progress = Some(progress)).await
     }
 
-    /// Does a part of the work unless, or until, the run has to stop. What is under way is dropped then.
+    /// Runs one step of the work, dropping it if the run is signalled to stop.
     ///
     /// # Errors
     ///
-    /// [`Error::Stopped`]: have the work return it.
+    /// [`Error::Stopped`] if the run must stop. Return this error from the work.
     pub async fn step<F: Future>(&self, part: F) -> Result<F::Output, Error> {
         match self.lease.until_stopping(part).await {
             Some(done) => Ok(done),

@@ -12,16 +12,17 @@ use crate::{Error, Lease};
 /// What is kept of a failure's text.
 const ERROR_CHARS_MAX: usize = 1_000;
 
-/// The last run of a periodic job, as its znode has it: as JSON, for any client.
+/// The status of a periodic job's latest run. It is stored as JSON in the job's znode, where any
+/// client can read it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct JobStatus {
-    /// The period it was for.
+    /// The name of the run's period.
     pub period: String,
-    /// The result.
+    /// The state of the run.
     pub state: JobState,
-    /// How often this period was begun. Runs that were told to stop do not count.
+    /// The number of attempts at this period, excluding runs that were signalled to stop.
     pub attempt: u32,
     /// The identity of the runner.
     pub identity: String,
@@ -30,13 +31,13 @@ pub struct JobStatus {
     /// When the run began, by the runner's clock.
     #[serde(with = "rfc3339")]
     pub began: SystemTime,
-    /// How many seconds it took; `None` while it goes on, and if the runner was lost.
+    /// The duration of the run in seconds; `None` while it is running or if the runner died.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seconds: Option<f64>,
-    /// Why the last run that has failed did so, until the period is done.
+    /// The error of the latest failed attempt. Cleared when the period is done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The last period that is done: this one, if it is.
+    /// The latest completed period, which may be this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_done: Option<PeriodDone>,
     /// As the work has saved it.
@@ -44,30 +45,30 @@ pub struct JobStatus {
     pub(crate) progress: Option<Value>,
 }
 
-/// A period that is done.
+/// A completed period of a periodic job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct PeriodDone {
-    /// Its name.
+    /// The name of the period.
     pub period: String,
-    /// The identity of the runner that has done it.
+    /// The identity of the runner that completed it.
     pub identity: String,
     /// When it was done, by the runner's clock.
     #[serde(with = "rfc3339")]
     pub at: SystemTime,
 }
 
-/// The result of a run.
+/// The state of a job run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum JobState {
-    /// It goes on, or its runner was lost.
+    /// The run is in progress, or its runner died.
     Running,
-    /// It was told to stop, and the next runner goes on.
+    /// The run was signalled to stop; the next runner resumes it.
     Stopped,
-    /// It has failed, and is tried again.
+    /// The run failed and will be retried.
     Failed,
     /// The period is done.
     Done,
@@ -94,8 +95,8 @@ impl JobStatus {
         }
         let foreign = |error: serde_json::Error| Error::Foreign {
             path: path.to_owned(),
-            found: format!("{} bytes that are none ({error})", data.len()),
-            wanted: "the record of a periodic job",
+            found: format!("{} bytes of unrecognized data ({error})", data.len()),
+            wanted: "a periodic job record",
         };
         let value: Value = serde_json::from_slice(data).map_err(foreign)?;
         let is_mark = value.get("recipe").is_some() && value.get("period").is_none();

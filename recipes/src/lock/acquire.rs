@@ -21,26 +21,28 @@ use crate::{Error, Lease};
 /// The time to read who holds it, for the error of a request that was refused.
 const HOLDER_LIMIT: Duration = Duration::from_secs(1);
 
-/// A request for a lock or the like, and how long to wait for it. Awaiting it resolves to a
-/// [`Guard`].
+/// A pending request for a lock or permit. Awaiting it returns a [`Guard`].
 ///
-/// Cancel safe: if the future is dropped at any point, no place in the line stays behind.
+/// Cancel safe: dropping the future at any point removes the request from the wait queue.
 ///
 /// # Errors
 ///
-/// [`Error::WouldBlock`] and [`Error::HeldByAnother`] where the wait was limited, but
-/// [`Error::TimedOut`] if nobody is found to hold it when the time is up, as where servers are slower than
-/// that, and [`quorate_client::Error::Disconnected`] if there is no connection;
-/// [`Error::OtherRecipe`] and [`Error::Foreign`] where the path is not this recipe's;
-/// [`Error::Displaced`] and those of a session that is over, where the policy is
-/// [`OnSessionLoss::Fail`](crate::OnSessionLoss::Fail) or nothing can be hoped for;
-/// [`Error::InvalidArgument`] where the options contradict each other, or the identity is one of
-/// the words by which a holder is asked for something (`__REVOKE__`); [`Error::Timing`] if the
-/// session is now shorter than the timings allow; [`Error::NoWatchdog`]; those of a server that
-/// refuses (ACL, quota), and [`quorate_client::Error::TimedOut`] where a request had no connection
-/// for as long as a session lives without one. A request that only waits for others outlasts that.
+/// - [`Error::WouldBlock`] or [`Error::HeldByAnother`] if the wait was limited and another client
+///   holds the lock.
+/// - [`Error::TimedOut`] if the wait limit passed but no holder was found, for example because the
+///   servers were slow; [`quorate_client::Error::Disconnected`] if there was no connection.
+/// - [`Error::OtherRecipe`] or [`Error::Foreign`] if the path does not belong to this recipe.
+/// - [`Error::Displaced`] or a session error if the place in the queue is lost, and either the
+///   policy is [`OnSessionLoss::Fail`](crate::OnSessionLoss::Fail) or no new session will follow.
+/// - [`Error::InvalidArgument`] if the options conflict or the identity is a reserved word such as
+///   `__REVOKE__`.
+/// - [`Error::Timing`] if the session timeout is too short for the timing settings.
+/// - [`Error::NoWatchdog`].
+/// - A rejection by the server, such as an ACL or quota error.
+/// - [`quorate_client::Error::TimedOut`] if a request had no connection for a whole session
+///   timeout. A contender that is only waiting in the queue survives such an outage.
 #[derive(Clone, Debug)]
-#[must_use = "nothing is asked for before `.await`"]
+#[must_use = "the lock is not requested before `.await`"]
 pub struct Acquire {
     pub(crate) options: Options,
     pub(crate) role: Role,
@@ -69,23 +71,24 @@ impl Acquire {
         }
     }
 
-    /// Does not wait: fails at once if another holds it or waits for it, and as soon as there is no connection.
+    /// Fails immediately instead of waiting if another client holds or is queued for the lock, or
+    /// if there is no connection.
     pub fn try_now(mut self) -> Self {
         self.wait_limit = WaitLimit::DoNotWait;
         self
     }
 
-    /// Waits for so long at most.
+    /// Waits at most `limit`.
     pub fn wait_at_most(mut self, limit: Duration) -> Self {
         self.wait_limit = WaitLimit::AtMost(limit);
         self
     }
 
-    /// Runs `work` while it is held: see [`Guard::run`].
+    /// Acquires the lock, runs `work` and releases the lock. See [`Guard::run`].
     ///
     /// # Errors
     ///
-    /// Those of acquiring it, and [`Error::Lost`] if the work was dropped.
+    /// Any acquisition error, or [`Error::Lost`] if the lock was lost and the work was dropped.
     pub async fn run<F, W, T>(self, work: F) -> Result<T, Error>
     where
         F: FnOnce(Lease) -> W,
@@ -112,12 +115,13 @@ impl Acquire {
 
     fn check(&self) -> Result<(), Error> {
         if self.role == Role::Shared && self.options.naming == Naming::JavaRecipe {
-            let what = "ZooKeeper's Java recipes have no lock for readers: choose another naming";
+            let what = "Naming::JavaRecipe does not support read locks: choose another naming";
             return Err(Error::InvalidArgument(what.to_owned()));
         }
         if let Some(identity) = self.options.identity.as_deref().filter(|it| is_asked(it)) {
-            let what =
-                format!("the identity {identity:?} reads as something that is asked of a holder");
+            let what = format!(
+                "the identity {identity:?} is reserved for revocation and transfer requests"
+            );
             return Err(Error::InvalidArgument(what));
         }
         if let Some(permits) = &self.permits {
@@ -185,7 +189,7 @@ impl Acquire {
                 Err(error) => {
                     let policy = self.options.on_session_loss;
                     after_loss(&line.client, session, policy, error).await?;
-                    tracing::info!(path = %line.path, "the place in the line was lost; again");
+                    tracing::info!(path = %line.path, "lost the place in the wait queue; requeueing");
                 }
             }
         }
@@ -345,7 +349,7 @@ impl Acquire {
             });
         }
         tracing::info!(path = %line.path, ?delay, holder = %last.holder_identity,
-            "the last holder was lost: a delay before the next");
+            "the previous holder did not release the lock; waiting for the lock delay");
         tokio::time::sleep(delay).await;
         if self.role == Role::Shared {
             line.note_loss(place, &last.node).await?;

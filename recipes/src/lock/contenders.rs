@@ -322,8 +322,8 @@ impl Contenders {
                 Child::Other(found) => return Err(self.foreign(found)),
                 Child::Leases if self.has_leases(names).await? => {
                     return Err(self.foreign(
-                        "leases, as Curator's InterProcessSemaphoreMutex has them (a Semaphore of 1 \
-                         excludes it),",
+                        "the leases of a Curator InterProcessSemaphoreMutex (use a Semaphore with \
+                         1 permit to share it)",
                     ));
                 }
                 Child::Leases | Child::Stranger => {
@@ -374,7 +374,7 @@ impl Contenders {
         Error::Foreign {
             path: self.path.clone(),
             found: found.to_owned(),
-            wanted: "a line of contenders",
+            wanted: "a queue of contenders",
         }
     }
 
@@ -439,9 +439,9 @@ impl Contenders {
         match is_waited_for {
             _ if known.is_some() => {}
             true => tracing::warn!(path = %self.path, name,
-                "a child may be a contender of an unknown library: it is waited for"),
+                "waiting for an unrecognized child, which may be a contender from another library"),
             false => tracing::warn!(path = %self.path, name,
-                "a child that is no contender is ignored"),
+                "ignoring a child that is not a contender"),
         }
     }
 
@@ -510,7 +510,7 @@ impl Contenders {
                 match before.find(|other| held_here::is_held(&self.child(&other.name))) {
                     Some(_) => held_here::tell(&self.path),
                     None => {
-                        tracing::info!(path = %self.path, %ahead, "waiting for the one before");
+                        tracing::info!(path = %self.path, %ahead, "waiting for the preceding contender");
                     }
                 }
                 is_told = true;

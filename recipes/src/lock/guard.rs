@@ -49,9 +49,9 @@ macro_rules! tell {
     }};
 }
 
-/// A lock or permit that is held. Dropping it gives it back, in the background; [`Guard::release`]
-/// does the same and waits for it.
-#[must_use = "it is given back at once otherwise"]
+/// A held lock or permit. Dropping the guard releases it in the background; [`Guard::release`] also
+/// waits for the release.
+#[must_use = "dropping the guard releases the lock immediately"]
 pub struct Guard {
     lease: Lease,
     orders: mpsc::UnboundedSender<Order>,
@@ -172,12 +172,13 @@ impl Guard {
         })
     }
 
-    /// The lease, for the work under it.
+    /// Returns the lease, to pass to the work done under the lock.
     pub fn lease(&self) -> &Lease {
         &self.lease
     }
 
-    /// Greater than that of every grant before. See [`Lease::token`].
+    /// Returns the fencing token, which is greater than that of every earlier grant. See
+    /// [`Lease::token`].
     pub fn token(&self) -> FencingToken {
         self.lease.token()
     }
@@ -187,33 +188,36 @@ impl Guard {
         self.lease.is_held()
     }
 
-    /// Waits until the work has to stop, and says why. Cancel safe.
+    /// Waits for the stop signal and returns its reason. Cancel safe.
     pub async fn stopping(&self) -> StopReason {
         self.lease.stopping().await
     }
 
-    /// Waits until it is held no more, and says why: [`StopReason::is_loss`] tells a loss from what was
-    /// given back.
+    /// Waits until the lock is no longer held and returns the reason. [`StopReason::is_loss`]
+    /// distinguishes a loss from a release.
     ///
     /// Cancel safe.
     pub async fn lost(&self) -> StopReason {
         self.lease.lost().await
     }
 
-    /// Begins a transaction that is applied only while this is held. See [`Lease::transaction`].
+    /// Starts a transaction that is applied only while the lock is held. See
+    /// [`Lease::transaction`].
     pub fn transaction(&self) -> Transaction {
         self.lease.transaction()
     }
 
-    /// Gives it back, and waits until others can have it: what was spawned has ended, the znode is
-    /// gone. Cancel safe: it goes on.
+    /// Releases the lock and waits until another client can acquire it: spawned tasks have ended
+    /// and the znode is deleted. Cancel safe: the release continues in the background.
     ///
     /// # Errors
     ///
-    /// [`Error::Lost`]: it had been lost before, perhaps unnoticed, and the next holder may have
-    /// held it at the same time. Or no server could be reached until the session may be over: it
-    /// goes on in the background, and others can have it at the latest when the session has ended.
-    /// Those of a server that refuses to delete the znode: it then goes with the session.
+    /// - [`Error::Lost`] if the lock had already been lost, possibly unnoticed, so the next holder
+    ///   may have overlapped with this one.
+    /// - [`Error::Lost`] also if no server was reachable before the lease ran out. The release
+    ///   continues in the background, and the lock is free at the latest when the session ends.
+    /// - A client error if the server rejects the delete. The znode then remains until the session
+    ///   ends.
     pub async fn release(self) -> Result<(), Error> {
         self.give_back(StopReason::Released).await
     }
@@ -236,12 +240,12 @@ impl Guard {
         self.orders.send(order).ok();
     }
 
-    /// Runs `work` while this is held, then gives it back. The work is told to stop by the lease, and
-    /// dropped where it does not.
+    /// Runs `work` while the lock is held, then releases it. The lease signals the work to stop;
+    /// work that does not stop in time is dropped.
     ///
     /// # Errors
     ///
-    /// [`Error::Lost`]: the work was dropped.
+    /// [`Error::Lost`] if the lock was lost and the work was dropped.
     pub async fn run<F, W, T>(self, work: F) -> Result<T, Error>
     where
         F: FnOnce(Lease) -> W,
@@ -255,7 +259,7 @@ impl Guard {
             Some(done) => {
                 // The work is done, whatever becomes of the znode.
                 if let Err(error) = self.give_back(StopReason::Released).await {
-                    tracing::warn!(path = lease.path(), %error, "not given back in order");
+                    tracing::warn!(path = lease.path(), %error, "release failed");
                 }
                 Ok(done)
             }
@@ -394,8 +398,8 @@ impl Watch {
             }
         };
         match &released {
-            Ok(()) => tell!(info, lease, %reason, "given back"),
-            Err(error) => tell!(warn, lease, %error, "not given back in order"),
+            Ok(()) => tell!(info, lease, %reason, "released"),
+            Err(error) => tell!(warn, lease, %error, "release failed"),
         }
         if let Some(done) = done {
             done.send(released).ok();
@@ -427,7 +431,7 @@ impl Watch {
         if self.is_told.swap(true, Ordering::Relaxed) || *reason == StopReason::Released {
             return;
         }
-        tell!(info, &self.lease, %reason, "told to stop");
+        tell!(info, &self.lease, %reason, "signalled to stop");
         self.count(|metrics| metrics.on_stopping(self.lease.path(), reason));
     }
 
@@ -436,7 +440,7 @@ impl Watch {
         if let Some(metrics) = &self.options.metrics {
             let told = catch_unwind(AssertUnwindSafe(|| tell(metrics.as_ref())));
             if told.is_err() {
-                tracing::error!(path = self.lease.path(), "the metrics have panicked");
+                tracing::error!(path = self.lease.path(), "a metrics callback panicked");
             }
         }
     }
@@ -585,7 +589,7 @@ impl Watchdog {
         if !clock.is_system() {
             return Err(Error::NoWatchdog {
                 path: lease.path().to_owned(),
-                why: "no thread can read the client's clock, which is not the machine's".to_owned(),
+                why: "it requires the system clock, but the client uses a custom one".to_owned(),
             });
         }
         let (told, asked) = std::sync::mpsc::channel();
@@ -608,7 +612,7 @@ impl Watchdog {
                     tracing::error!(
                         parent: &span,
                         path = lease.path(),
-                        "the work goes on after the lease: abort"
+                        "aborting the process: work is still running after its lease ended"
                     );
                     std::process::abort();
                 }

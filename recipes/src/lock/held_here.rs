@@ -45,6 +45,6 @@ pub(crate) fn is_holder(path: &str, identity: &str) -> bool {
 pub(crate) fn tell(path: &str) {
     tracing::warn!(
         path,
-        "waiting for a guard that this process holds itself, until that is dropped"
+        "waiting for a lock that this process already holds; drop its guard to avoid a deadlock"
     );
 }

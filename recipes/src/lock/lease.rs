@@ -16,11 +16,13 @@ use tracing::Instrument;
 
 use crate::lock::timing::{Phase, Schedule};
 
-/// A number that grows with every grant at a path: the zxid of a write that belongs to the grant. A
-/// store that remembers the highest it has seen, and refuses lower ones, is safe from former
-/// holders that do not know yet that they have lost it.
+/// A number that increases with every grant at a path, for rejecting writes from former holders.
 ///
-/// It is from 1 to `i64::MAX`, and so fits a `BIGINT`:
+/// The token is the zxid of a write that is part of the grant. A store that remembers the highest
+/// token it has seen and rejects lower ones is safe from a holder that has lost the lock without
+/// noticing.
+///
+/// Tokens range from 1 to `i64::MAX`, so they fit in a SQL `BIGINT`:
 ///
 /// ```
 /// # use quorate_recipes::{FencingToken, Lease};
@@ -41,7 +43,7 @@ impl FencingToken {
         Self(zxid.0.unsigned_abs() & i64::MAX.unsigned_abs())
     }
 
-    /// The number, for a store.
+    /// Returns the token as a number, to pass to a store.
     pub fn get(self) -> u64 {
         self.0
     }
@@ -53,14 +55,15 @@ impl From<FencingToken> for u64 {
     }
 }
 
-/// For a column or a parameter of a database.
+/// Converts the token for a database column or parameter.
 impl From<FencingToken> for i64 {
     fn from(token: FencingToken) -> Self {
         token.0.cast_signed()
     }
 }
 
-/// As a database gives it back. Fails for a negative number, which is no token; 0 is less than all.
+/// Converts a token read from a database. Fails for a negative number; 0 sorts below every real
+/// token.
 impl TryFrom<i64> for FencingToken {
     type Error = std::num::TryFromIntError;
 
@@ -75,16 +78,15 @@ impl fmt::Display for FencingToken {
     }
 }
 
-/// Why a holder has to stop, or has lost what it held.
+/// Why a holder must stop, or why it lost its lock, permit or leadership.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopReason {
-    /// No server has confirmed the session for so long that it may be over soon: the renew deadline
-    /// is past.
+    /// The renew deadline passed without a server confirming the session, which may expire soon.
     #[error("the session was not confirmed by its renew deadline")]
     Unproven,
-    /// The session is over, or may be: another may hold it.
-    #[error("the session is over, or was not confirmed for as long as it lives")]
+    /// The session has ended or may have ended; another client may hold the lock.
+    #[error("the session has ended, or was not confirmed within its timeout")]
     SessionOver,
     /// The holder's znode was deleted.
     #[error("the holder's znode was deleted")]
@@ -92,37 +94,38 @@ pub enum StopReason {
     /// The holder may no longer read its own znode: its ACL was changed.
     #[error("the ACL of the holder's znode was changed")]
     NoAccess,
-    /// It was revoked.
-    #[error("it was revoked: {reason}")]
+    /// A client asked the holder to release the lock.
+    #[error("revoked: {reason}")]
     Revoked {
         /// The reason that was given; may be empty.
         reason: String,
     },
-    /// Leadership goes to another candidate.
-    #[error("leadership goes to {to}")]
+    /// Leadership is being transferred to another candidate.
+    #[error("leadership is being transferred to {to}")]
     Transferred {
         /// The candidate's identity.
         to: String,
     },
-    /// The holder gives it up by itself.
-    #[error("it is given back")]
+    /// The holder released the lock voluntarily.
+    #[error("released by the holder")]
     Released,
-    /// The process is asked to end.
-    #[error("the process shuts down")]
+    /// A shutdown was requested.
+    #[error("the process is shutting down")]
     ShutDown,
 }
 
 impl StopReason {
-    /// Whether it is lost already: the next may hold it now.
+    /// Returns true if the lock is already lost; another client may hold it.
     pub fn is_loss(&self) -> bool {
         matches!(self, Self::SessionOver | Self::NodeDeleted)
     }
 }
 
-/// A lock, leadership or permit that is held, as the work under it sees it. Cheap to clone.
+/// The handle through which work observes the lock, permit or leadership it runs under. Cheap to
+/// clone.
 ///
-/// It is held until it is told to stop, and still for a while after that, so that the work can end in
-/// order; then what of the work still runs is dropped, before the session can have ended.
+/// After the stop signal, the lock stays held for a grace period so that the work can finish
+/// cleanly. Work still running at [`Lease::deadline`] is dropped, before the session can expire.
 #[derive(Clone)]
 pub struct Lease {
     inner: Arc<Inner>,
@@ -229,12 +232,13 @@ impl Lease {
         }
     }
 
-    /// Greater than that of every grant before, in this directory and by any holder.
+    /// Returns the fencing token, which is greater than that of every earlier grant at this path to
+    /// any holder.
     pub fn token(&self) -> FencingToken {
         self.inner.token
     }
 
-    /// The holder's name, as others see it.
+    /// Returns the holder's identity, as other clients see it.
     pub fn identity(&self) -> &str {
         &self.inner.identity
     }
@@ -244,55 +248,57 @@ impl Lease {
         &self.inner.path
     }
 
-    /// The path of the holder's znode: as long as it exists, it is held.
+    /// Returns the path of the holder's znode. No other client can take over while that znode
+    /// exists.
     pub fn node(&self) -> &str {
         &self.inner.node
     }
 
-    /// The client whose session holds it.
+    /// Returns the client whose session holds the lock.
     pub fn client(&self) -> &Client {
         &self.inner.client
     }
 
-    /// The latest time until which the work may run: a margin before the session can end. It moves
-    /// on as servers answer.
+    /// Returns the time at which the work is dropped: a safety margin before the session can
+    /// expire. The deadline advances as servers confirm the session.
     pub fn deadline(&self) -> LeaseInstant {
         self.end().before(self.inner.schedule.margin)
     }
 
-    /// The time at which the work is told to stop, unless the session is proven before. It moves on as
-    /// [`Lease::deadline`] does, and comes before it.
+    /// Returns the time at which the work is signalled to stop unless the session is confirmed
+    /// first. It precedes [`Lease::deadline`] and advances with it.
     pub fn renew_deadline(&self) -> LeaseInstant {
         self.end().before(self.inner.schedule.grace)
     }
 
-    /// Whether it is held now, as far as this machine can tell: false as soon as the session might
-    /// be over, also right after the process was stopped and goes on. Check it before anything that
-    /// must not be done by two; where that is not enough, because the write may arrive late, use
-    /// [`Lease::token`].
+    /// Returns true if the lock is still held, as far as this process can tell.
+    ///
+    /// Returns false as soon as the session may have expired, including immediately after a process
+    /// pause. Check it before any action that must be exclusive. If a write could arrive late, that
+    /// check is not enough: use [`Lease::token`].
     pub fn is_held(&self) -> bool {
         self.look() != Phase::Over
     }
 
-    /// Whether it is held, and the work need not stop.
+    /// Returns true if the lock is held and the work has not been signalled to stop.
     pub fn is_good(&self) -> bool {
         matches!(self.look(), Phase::Held { .. }) && !self.inner.stopping.is_cancelled()
     }
 
-    /// Waits until the work has to stop, and says why. Cancel safe.
+    /// Waits for the stop signal and returns its reason. Cancel safe.
     pub async fn stopping(&self) -> StopReason {
         self.inner.stopping.cancelled().await;
         self.stop_reason().unwrap_or(StopReason::Released)
     }
 
-    /// Why the work has to stop, if it has to.
+    /// Returns the reason for the stop signal, or `None` if there has been none.
     pub fn stop_reason(&self) -> Option<StopReason> {
         let state = self.inner.state.lock();
         state.stop.clone().or_else(|| state.over.clone())
     }
 
-    /// Waits until it is held no more, and says why: [`StopReason::is_loss`] tells a loss from what was
-    /// given back.
+    /// Waits until the lock is no longer held and returns the reason. [`StopReason::is_loss`]
+    /// distinguishes a loss from a release.
     ///
     /// Cancel safe.
     pub async fn lost(&self) -> StopReason {
@@ -300,13 +306,13 @@ impl Lease {
         self.over().unwrap_or(StopReason::Released)
     }
 
-    /// Cancelled when the work has to stop, for code that takes such a token.
+    /// Returns a `CancellationToken` that is cancelled on the stop signal.
     pub fn cancellation_token(&self) -> CancellationToken {
         self.inner.stopping.child_token()
     }
 
-    /// Does something unless, or until, the work has to stop: `None` then. What is under way is
-    /// dropped.
+    /// Runs `work` until it completes or the stop signal arrives. On the stop signal, drops `work`
+    /// and returns `None`.
     pub async fn until_stopping<F: Future>(&self, work: F) -> Option<F::Output> {
         if !self.is_good() {
             return None;
@@ -318,11 +324,11 @@ impl Lease {
         }
     }
 
-    /// Spawns a part of the work. It belongs to the holder: what is held is given back only when it
-    /// has ended, and it is dropped when it is lost. The result is `None` then.
+    /// Spawns a task that is tied to the lock. The lock is released only after the task ends; if
+    /// the lock is lost, the task is dropped and yields `None`.
     ///
-    /// A task of `tokio::spawn` is not part of the work, and goes on after the loss. The log lines of the work
-    /// are in the `tracing` span of the caller.
+    /// A task started with `tokio::spawn` is not tied to the lock and keeps running after a loss. A
+    /// task spawned here runs in the caller's `tracing` span.
     pub fn spawn<F>(&self, work: F) -> tokio::task::JoinHandle<Option<F::Output>>
     where
         F: Future + Send + 'static,
@@ -334,9 +340,10 @@ impl Lease {
         self.inner.client.process().spawn(tracked.in_current_span())
     }
 
-    /// Begins a transaction that is applied only while it is held: ZooKeeper itself refuses it
-    /// ([`quorate_client::Reason::NoNode`], at the first operation) once it is not, however late the
-    /// request arrives.
+    /// Starts a transaction that is applied only while the lock is held.
+    ///
+    /// Once the holder's znode is gone, the server rejects the transaction, however late it
+    /// arrives, with [`quorate_client::Reason::NoNode`] at the first operation.
     pub fn transaction(&self) -> Transaction {
         self.inner.client.transaction().check(&self.inner.node)
     }
@@ -502,10 +509,10 @@ impl Lease {
     }
 }
 
-/// Transactions that the server refuses once the lease is over.
+/// An extension trait that makes a transaction conditional on a lease.
 pub trait HeldBy {
-    /// Adds the condition that `lease` is held: its holder's znode exists. The transaction must be of a
-    /// client with the same chroot as the holder's.
+    /// Adds a check that the holder's znode for `lease` still exists. The transaction's client must
+    /// have the same chroot as the holder's.
     #[must_use = "nothing is sent before `.send()` or `.await`"]
     fn held_by(self, lease: impl AsRef<Lease>) -> Self;
 }

@@ -9,27 +9,30 @@ use std::time::{Duration, SystemTime};
 pub use self::emitter::MetricsEmitter;
 use crate::lock::lease::StopReason;
 
-/// Receives the events of locks, elections and periodic jobs. Called on the tasks that do the work: it must not
-/// block.
+/// A receiver of metrics events from locks, elections and periodic jobs. Methods are called on the
+/// recipes' own tasks and must not block.
 pub trait Metrics: Send + Sync {
-    /// Something was granted, after so long in line.
+    /// Called when a lock, permit or term is granted, after `waited` in the queue.
     fn on_granted(&self, path: &str, waited: Duration) {
         let _ = (path, waited);
     }
 
-    /// A holder is told to stop.
+    /// Called when a holder is signalled to stop.
     fn on_stopping(&self, path: &str, reason: &StopReason) {
         let _ = (path, reason);
     }
 
-    /// A holder has given it back or lost it, for this reason, after so long.
-    /// [`StopReason::is_loss`] tells what was lost from what was given back.
+    /// Called when a holder releases or loses its grant, after holding it for `held`.
+    /// [`StopReason::is_loss`] distinguishes a loss from a release.
     fn on_ended(&self, path: &str, reason: &StopReason, held: Duration) {
         let _ = (path, reason, held);
     }
 
-    /// A periodic job's last period that is done, and when it was. Told by each runner, whoever has done it, as often as it
-    /// looks for work: once a minute at least, but not while it works or waits to.
+    /// Reports a periodic job's latest completed period and its completion time, whichever runner
+    /// completed it.
+    ///
+    /// Each runner calls this whenever it checks for work: at least once a minute, except while it
+    /// is running the job or queued for it.
     fn on_period_done(&self, path: &str, period: &str, at: SystemTime) {
         let _ = (path, period, at);
     }

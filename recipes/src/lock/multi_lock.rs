@@ -13,9 +13,10 @@ use crate::lock::acquire::{Acquire, WaitLimit};
 use crate::lock::lease::while_held;
 use crate::{Error, FencingToken, Guard, HeldBy, Lease, Mutex, OnSessionLoss, StopReason};
 
-/// Several locks, which are held all together or not at all. They are acquired one after the other,
-/// in the order of their paths, so that two clients that want some of the same never deadlock.
-/// Cheap to clone.
+/// A set of locks that are held all together or not at all. Cheap to clone.
+///
+/// The locks are acquired sequentially in path order, so clients with overlapping sets cannot
+/// deadlock.
 ///
 /// ```no_run
 /// # use quorate_client::Client;
@@ -28,12 +29,12 @@ use crate::{Error, FencingToken, Guard, HeldBy, Lease, Mutex, OnSessionLoss, Sto
 /// # async fn transfer(_: quorate_recipes::MultiLease) {}
 /// ```
 ///
-/// The work has the promises of [`Mutex`], for each of the locks: it is told to stop when any of
-/// them asks for that, and dropped when any of them is lost. The others are given back then.
+/// The work has the guarantees of [`Mutex`] for each lock. It is signalled to stop when any lock
+/// signals, and dropped when any lock is lost; the remaining locks are then released.
 ///
-/// It does not promise fairness among clients that want different locks: while one waits for a
-/// lock, it holds those before it. If one of these is lost or revoked by then, all are given back,
-/// and where the locks' policy is [`OnSessionLoss::Requeue`] it begins anew.
+/// Acquisition is not fair between clients with different sets: while waiting for one lock, a
+/// client holds the earlier ones. If one of those is lost or revoked meanwhile, all are released,
+/// and with [`OnSessionLoss::Requeue`] the acquisition restarts.
 #[doc(alias("InterProcessMultiLock"))]
 #[derive(Clone, Debug)]
 pub struct MultiLock {
@@ -41,14 +42,15 @@ pub struct MultiLock {
 }
 
 impl MultiLock {
-    /// Of these locks, each with its own options. All need the same chroot. Nothing is sent.
+    /// Combines `locks`, each with its own options. All must use the same chroot. No request is
+    /// sent.
     pub fn new(locks: impl IntoIterator<Item = Mutex>) -> Self {
         Self {
             locks: locks.into_iter().collect(),
         }
     }
 
-    /// Asks for all of them. Resolves to a [`MultiGuard`].
+    /// Requests all the locks. Awaiting the request returns a [`MultiGuard`].
     pub fn acquire(&self) -> AcquireAll {
         AcquireAll {
             locks: self.locks.clone(),
@@ -60,7 +62,7 @@ impl MultiLock {
     ///
     /// # Errors
     ///
-    /// As [`AcquireAll`]; [`Error::Lost`] if the work was dropped.
+    /// Same as [`AcquireAll`]; [`Error::Lost`] if the work was dropped.
     pub async fn run<F, W, T>(&self, work: F) -> Result<T, Error>
     where
         F: FnOnce(MultiLease) -> W,
@@ -70,30 +72,30 @@ impl MultiLock {
     }
 }
 
-/// Several locks that are asked for, and how long to wait for them. Awaiting it resolves to a
-/// [`MultiGuard`].
+/// A pending request for several locks. Awaiting it returns a [`MultiGuard`].
 ///
-/// Cancel safe: if the future is dropped at any point, nothing stays behind.
+/// Cancel safe: dropping the future at any point releases the locks acquired so far.
 ///
 /// # Errors
 ///
-/// As [`Acquire`]; [`Error::Lost`] if one of them was lost while the others were waited for, and the
-/// policy is [`OnSessionLoss::Fail`]; [`Error::InvalidArgument`] if there is none, or one twice.
+/// The errors of [`Acquire`]; [`Error::Lost`] if one lock is lost while waiting for another and the
+/// policy is [`OnSessionLoss::Fail`]; [`Error::InvalidArgument`] if the set is empty or has a
+/// duplicate.
 #[derive(Clone, Debug)]
-#[must_use = "nothing is asked for before `.await`"]
+#[must_use = "the locks are not requested before `.await`"]
 pub struct AcquireAll {
     locks: Vec<Mutex>,
     wait_limit: WaitLimit,
 }
 
 impl AcquireAll {
-    /// Does not wait for others: if any of the locks is held or waited for, that is an error at once.
+    /// Fails immediately if another client holds or is queued for any of the locks.
     pub fn try_now(mut self) -> Self {
         self.wait_limit = WaitLimit::DoNotWait;
         self
     }
 
-    /// Waits for so long at most, for all of them together.
+    /// Waits at most `limit` in total for all the locks.
     pub fn wait_at_most(mut self, limit: Duration) -> Self {
         self.wait_limit = WaitLimit::AtMost(limit);
         self
@@ -103,7 +105,7 @@ impl AcquireAll {
     ///
     /// # Errors
     ///
-    /// Those of acquiring them, and [`Error::Lost`] if the work was dropped.
+    /// Any acquisition error, or [`Error::Lost`] if a lock was lost and the work was dropped.
     pub async fn run<F, W, T>(self, work: F) -> Result<T, Error>
     where
         F: FnOnce(MultiLease) -> W,
@@ -126,7 +128,7 @@ impl AcquireAll {
             match all_of(&asked, self.wait_limit, until).await? {
                 Ok(guard) => return Ok(guard),
                 Err((lost, reason)) => {
-                    tracing::info!(path = lost.path(), %reason, "lost while others were waited for; again");
+                    tracing::info!(path = lost.path(), %reason, "lost one lock while waiting for another; restarting acquisition");
                 }
             }
         }
@@ -147,17 +149,15 @@ fn in_order(mut locks: Vec<Mutex>) -> Result<Vec<Acquire>, Error> {
     locks.sort_by(|one, other| one.path().cmp(other.path()));
     let invalid = |what: &str| Err(Error::InvalidArgument(what.to_owned()));
     let Some(first) = locks.first() else {
-        return invalid("a lock over several paths needs at least one");
+        return invalid("a MultiLock needs at least one lock");
     };
     for pair in locks.windows(2) {
         if pair[0].path() == pair[1].path() {
             let twice = pair[0].path();
-            return invalid(&format!(
-                "{twice} is asked for twice, and would wait for itself"
-            ));
+            return invalid(&format!("{twice} is listed twice, which would deadlock"));
         }
         if pair[1].client().chroot() != first.client().chroot() {
-            return invalid("locks below different chroots cannot be put in order");
+            return invalid("all locks of a MultiLock must use the same chroot");
         }
     }
     Ok(locks.iter().map(Mutex::acquire).collect())
@@ -252,17 +252,17 @@ async fn first_of<F: Future>(futures: impl IntoIterator<Item = F>) -> (usize, F:
     .await
 }
 
-/// Several locks that are held together. Dropping it gives them back, in the background;
-/// [`MultiGuard::release`] does the same and waits for it.
+/// A guard for several locks held together. Dropping it releases them in the background;
+/// [`MultiGuard::release`] also waits for the release.
 #[derive(Debug)]
-#[must_use = "they are given back at once otherwise"]
+#[must_use = "dropping the guard releases the locks immediately"]
 pub struct MultiGuard {
     lease: MultiLease,
     guards: Vec<Guard>,
 }
 
 impl MultiGuard {
-    /// The leases, for the work under them.
+    /// Returns the leases, to pass to the work done under the locks.
     pub fn lease(&self) -> &MultiLease {
         &self.lease
     }
@@ -292,21 +292,22 @@ impl MultiGuard {
         self.lease.transaction()
     }
 
-    /// Gives them back, and waits until others can have them. Cancel safe: it goes on.
+    /// Releases all the locks and waits until other clients can acquire them. Cancel safe: the
+    /// release continues in the background.
     ///
     /// # Errors
     ///
-    /// As [`Guard::release`], of the first that has one; the others are given back all the same.
+    /// The first error from [`Guard::release`]. The other locks are still released.
     pub async fn release(self) -> Result<(), Error> {
         give_back(self.guards).await
     }
 
-    /// Runs `work` while all are held, then gives them back. The work is told to stop by the lease, and
-    /// dropped where it does not.
+    /// Runs `work` while all the locks are held, then releases them. The lease signals the work to
+    /// stop; work that does not stop in time is dropped.
     ///
     /// # Errors
     ///
-    /// [`Error::Lost`]: the work was dropped.
+    /// [`Error::Lost`] if the lock was lost and the work was dropped.
     pub async fn run<F, W, T>(self, work: F) -> Result<T, Error>
     where
         F: FnOnce(MultiLease) -> W,
@@ -318,7 +319,7 @@ impl MultiGuard {
         if let Some(done) = done.await {
             // The work is done, whatever becomes of the znodes.
             if let Err(error) = self.release().await {
-                tracing::warn!(%error, "not given back in order");
+                tracing::warn!(%error, "release failed");
             }
             return Ok(done);
         }
@@ -330,7 +331,7 @@ impl MultiGuard {
     }
 }
 
-/// The locks that a [`MultiGuard`] holds, as the work under them sees them. Cheap to clone.
+/// The combined lease of the locks in a [`MultiGuard`]. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct MultiLease {
     /// In the order of their paths; at least one.
@@ -338,12 +339,12 @@ pub struct MultiLease {
 }
 
 impl MultiLease {
-    /// The single ones, in the order of their paths.
+    /// Returns the individual leases, in path order.
     pub fn leases(&self) -> &[Lease] {
         &self.leases
     }
 
-    /// The path and the token of each.
+    /// Returns the path and fencing token of each lock.
     pub fn tokens(&self) -> impl Iterator<Item = (&str, FencingToken)> {
         self.leases
             .iter()
@@ -361,19 +362,21 @@ impl MultiLease {
         self.leases.iter().all(Lease::is_held)
     }
 
-    /// Until when the work may run, as things stand: the earliest of [`Lease::deadline`].
+    /// Returns the time at which the work is dropped: the earliest [`Lease::deadline`] of the
+    /// locks.
     pub fn deadline(&self) -> LeaseInstant {
         let deadlines = self.leases[1..].iter().map(Lease::deadline);
         deadlines.fold(self.leases[0].deadline(), LeaseInstant::min)
     }
 
-    /// Waits until the work has to stop because any of them asks for that, and says why. Cancel safe.
+    /// Waits for a stop signal from any of the locks and returns its reason. Cancel safe.
     pub async fn stopping(&self) -> StopReason {
         let (_, reason) = first_of(self.leases.iter().map(Lease::stopping)).await;
         self.loss().map_or(reason, |(_, loss)| loss)
     }
 
-    /// Waits until any of them is held no more, and says why: see [`Lease::lost`]. Cancel safe.
+    /// Waits until any of the locks is no longer held and returns the reason. See [`Lease::lost`].
+    /// Cancel safe.
     pub async fn lost(&self) -> StopReason {
         self.first_lost().await.1
     }
@@ -402,8 +405,8 @@ impl MultiLease {
         process.spawn(wait.in_current_span());
     }
 
-    /// Spawns a part of the work: see [`Lease::spawn`]. It is dropped when any of them is lost, and
-    /// none is given back before it has ended.
+    /// Spawns a task that is tied to all the locks; see [`Lease::spawn`]. The task is dropped if
+    /// any lock is lost, and no lock is released before it ends.
     pub fn spawn<F>(&self, work: F) -> tokio::task::JoinHandle<Option<F::Output>>
     where
         F: Future + Send + 'static,

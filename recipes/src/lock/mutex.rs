@@ -11,8 +11,9 @@ use crate::lock::view::{Contender, Holder};
 use crate::shared::directory::Kind;
 use crate::{Error, Lease};
 
-/// An exclusive lock, held in the order of arrival. Not re-entrant: a holder that asks for it again
-/// waits for itself. Cheap to clone.
+/// A fair, exclusive distributed lock, granted in FIFO order. Cheap to clone.
+///
+/// The lock is not re-entrant: a holder that acquires it again deadlocks.
 ///
 /// ```no_run
 /// # use quorate_client::Client;
@@ -29,7 +30,7 @@ use crate::{Error, Lease};
 /// # async fn write_report(_: u64) {}
 /// ```
 ///
-/// Work that may fail has a `Result` of its own, inside that of the lock:
+/// If the work can fail, its `Result` is nested inside the lock's:
 ///
 /// ```no_run
 /// # use quorate_recipes::Mutex;
@@ -48,18 +49,18 @@ use crate::{Error, Lease};
 /// # async fn publish(_: &[String], _: u64) -> Result<(), std::io::Error> { Ok(()) }
 /// ```
 ///
-/// # What it promises
+/// # Guarantees
 ///
-/// - Work inside of [`Mutex::run`] is told to stop when the session was not confirmed for two thirds of
-///   its timeout, and dropped a twelfth of the timeout before the session can end ([`Timing`]). No step
-///   of it begins after that, also if the process or the machine had stood still.
-/// - The next holder comes in after the work, and what it spawned by [`Lease::spawn`], has ended; or,
-///   if this process is dead or cut off, when its session has ended.
-/// - Tokens grow with every grant. [`Lease::transaction`] is refused by the server once the lock is
-///   another's.
+/// - Work in [`Mutex::run`] is signalled to stop when the session has been unconfirmed for two
+///   thirds of its timeout, and dropped one twelfth of the timeout before the session can expire
+///   ([`Timing`]). It is never polled after that, even following a process or machine pause.
+/// - The next holder acquires the lock after the work and its [`Lease::spawn`] tasks have ended or,
+///   if this process is dead or partitioned, after its session has expired.
+/// - Fencing tokens increase with every grant. The server rejects a [`Lease::transaction`] once
+///   another client holds the lock.
 ///
-/// It does not promise that a request that was on its way when the lock was lost does not arrive
-/// later: that is what tokens are for.
+/// A request that was in flight when the lock was lost can still arrive later. Use the fencing
+/// token to reject it.
 ///
 /// [`Timing`]: crate::Timing
 #[doc(alias("InterProcessMutex", "Lock", "WriteLock"))]
@@ -69,7 +70,7 @@ pub struct Mutex {
 }
 
 impl Mutex {
-    /// A lock at a path, which need not exist. Nothing is sent.
+    /// Creates a handle for the lock at `path`, which need not exist. No request is sent.
     pub fn new(client: &Client, path: &str) -> Self {
         Self {
             options: Options::new(client, path, Kind::Lock),
@@ -80,15 +81,16 @@ impl Mutex {
 options!(Mutex);
 
 impl Mutex {
-    /// The libraries that it is to work with. See [`Naming`].
+    /// Sets the znode naming scheme, which determines the libraries that can share this lock. See
+    /// [`Naming`].
     #[must_use]
     pub fn naming(mut self, naming: Naming) -> Self {
         self.options.naming = naming;
         self
     }
 
-    /// How long the next holder waits if the last one was lost and did not give it back: requests
-    /// of that one may still arrive somewhere. Zero by default.
+    /// Sets how long a new holder waits if the previous one lost the lock without releasing it, so
+    /// that its in-flight requests can drain. Default: zero.
     #[must_use]
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.options.lock_delay = delay;
@@ -103,16 +105,17 @@ impl Mutex {
         self.options.client()
     }
 
-    /// Asks for it. Resolves to a [`Guard`](crate::Guard).
+    /// Requests the lock. Awaiting the request returns a [`Guard`](crate::Guard).
     pub fn acquire(&self) -> Acquire {
         Acquire::new(&self.options, Role::Exclusive)
     }
 
-    /// Runs `work` while it is held: the form to prefer. See [`Guard::run`](crate::Guard::run).
+    /// Acquires the lock, runs `work` and releases the lock. Prefer this to holding a guard,
+    /// because the work is dropped if the lock is lost. See [`Guard::run`](crate::Guard::run).
     ///
     /// # Errors
     ///
-    /// As [`Acquire`]; [`Error::Lost`] if the work was dropped.
+    /// Same as [`Acquire`]; [`Error::Lost`] if the work was dropped.
     pub async fn run<F, W, T>(&self, work: F) -> Result<T, Error>
     where
         F: FnOnce(Lease) -> W,
@@ -121,32 +124,34 @@ impl Mutex {
         self.acquire().run(work).await
     }
 
-    /// Reads who holds it and who waits, in their order.
+    /// Lists the holders and waiters in queue order.
     ///
     /// # Errors
     ///
-    /// [`Error::OtherRecipe`]; those of any read.
+    /// [`Error::OtherRecipe`]; client errors.
     #[doc(alias = "getParticipantNodes")]
     pub async fn contenders(&self) -> Result<Vec<Contender>, Error> {
         self.options.line.view().await
     }
 
-    /// Reads who holds it.
+    /// Reads the current holder, if any.
     ///
     /// # Errors
     ///
-    /// As [`Mutex::contenders`].
+    /// Same as [`Mutex::contenders`].
     pub async fn holder(&self) -> Result<Option<Holder>, Error> {
         self.options.line.holder().await
     }
 
-    /// Asks the holder to give it back ([`StopReason::Revoked`](crate::StopReason::Revoked)),
-    /// whatever library it uses; of Curator's holders, those that were made revocable comply.
-    /// `false` if there is none.
+    /// Asks the holder to release the lock ([`StopReason::Revoked`](crate::StopReason::Revoked)).
+    /// Returns `false` if there is no holder.
+    ///
+    /// The request is written whichever library the holder uses; a Curator holder complies only if
+    /// it was made revocable.
     ///
     /// # Errors
     ///
-    /// As [`Mutex::contenders`], and those of any write.
+    /// Same as [`Mutex::contenders`]; client errors.
     #[doc(alias = "attemptRevoke")]
     pub async fn revoke(&self, reason: &str) -> Result<bool, Error> {
         self.options.line.revoke(reason).await

@@ -10,23 +10,26 @@ use crate::shared::directory::Kind;
 use crate::shared::mark::is_mark;
 use crate::shared::sequence::Number;
 
-/// How the znodes of our contenders are named: decides which libraries exclude us.
+/// The naming scheme for contender znodes, which determines the other libraries that can share a
+/// lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Naming {
-    /// As Curator's `InterProcessMutex` (`_c_…-lock-0000000007`): excludes, and is excluded by,
-    /// Curator, go-zookeeper, ZooKeeper's own recipes in Java (`WriteLock`) and C, and kazoo where
-    /// it is told of these names: by `extra_lock_patterns=["-lock-"]`, or by a subclass of its
-    /// `Lock` with `_NODE_NAME = "-lock-"` and `_EXCLUDE_NAMES = ["-lock-"]`, which Curator
-    /// excludes as well (one with the first of the two alone excludes no one). A stock kazoo `Lock`
-    /// does not see it.
+    /// Curator `InterProcessMutex` names (`_c_…-lock-0000000007`). Mutually exclusive with Curator,
+    /// go-zookeeper, and ZooKeeper's own Java (`WriteLock`) and C recipes.
+    ///
+    /// A stock kazoo `Lock` does not see these names. Pass it `extra_lock_patterns=["-lock-"]`, or
+    /// subclass it with both `_NODE_NAME = "-lock-"` and `_EXCLUDE_NAMES = ["-lock-"]`; such a
+    /// subclass is also mutually exclusive with Curator. A subclass that sets only `_NODE_NAME`
+    /// provides no exclusion at all.
     #[default]
     Curator,
-    /// As kazoo's `Lock` (`_c_…-__lock__0000000007`): excludes, and is excluded by, kazoo and
-    /// go-zookeeper. Curator and ZooKeeper's own recipes do not wait for it.
+    /// kazoo `Lock` names (`_c_…-__lock__0000000007`). Mutually exclusive with kazoo and
+    /// go-zookeeper. Curator and ZooKeeper's own recipes do not wait for these contenders.
     Kazoo,
-    /// As the `WriteLock` of ZooKeeper's Java recipes (`_c_…-x-<session>-0000000007`): excludes, and is
-    /// excluded by, that one and the C recipe alone. go-zookeeper's lock fails where it finds such a name.
+    /// The names of `WriteLock` in ZooKeeper's Java recipes (`_c_…-x-<session>-0000000007`).
+    /// Mutually exclusive only with that recipe and the C recipe. go-zookeeper's lock fails if it
+    /// finds such a name.
     JavaRecipe,
 }
 

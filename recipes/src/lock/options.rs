@@ -11,27 +11,28 @@ use crate::lock::naming::Naming;
 use crate::lock::timing::{Schedule, Timing, TimingError};
 use crate::shared::directory::Kind;
 
-/// The reaction of those who wait to the end of their session, or to the loss of their place.
+/// What a waiter does when its session ends or its place in the queue is lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum OnSessionLoss {
-    /// They join again, at the end of the line, as soon as there is a new session. With
-    /// [`quorate_client::OnExpiry::Stay`] there will be none, and they fail.
+    /// Rejoin at the back of the queue once there is a new session. With
+    /// [`quorate_client::OnExpiry::Stay`] no new session follows, so the wait fails.
     #[default]
     Requeue,
-    /// They fail.
+    /// Fail the wait.
     Fail,
 }
 
-/// The reaction if the work still runs when the session may end. Work that awaits is dropped
-/// before; this is about work that does not, and so cannot be dropped.
+/// What to do if work is still running when the session may expire.
+///
+/// Work that awaits is dropped in time. This policy covers blocking work, which cannot be dropped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Overrun {
-    /// It goes on. Its writes are refused where they carry the token.
+    /// Let the work continue. Only writes that are checked against the fencing token are rejected.
     #[default]
     Tolerate,
-    /// The process is aborted, by a thread of its own, before the session can end; half a margin
-    /// after the loss if the znode was deleted. A [`Guard`](crate::Guard) that is not dropped counts
-    /// as work.
+    /// Abort the process from a watchdog thread before the session can expire, or half the timing
+    /// margin after the holder's znode is deleted. A [`Guard`](crate::Guard) that has not been
+    /// dropped counts as running work.
     Abort,
 }
 
@@ -92,47 +93,47 @@ impl Options {
 macro_rules! options {
     ($name:ident) => {
         impl $name {
-            /// The name that others see. The session's id by default.
+            /// Sets the name under which other clients see this contender. Default: the session id.
             #[must_use]
             pub fn identity(mut self, identity: impl Into<String>) -> Self {
                 self.options.identity = Some(identity.into());
                 self
             }
 
-            /// The ACL of our znodes. Open to everybody by default.
+            /// Sets the ACL of the znodes that this handle creates. Default: open.
             #[must_use]
             pub fn acl(mut self, acl: impl Into<Vec<quorate_client::AclEntry>>) -> Self {
                 self.options.line.acl = acl.into();
                 self
             }
 
-            /// The reaction if our session ends while we wait.
+            /// Sets what happens if the session ends while waiting.
             #[must_use]
             pub fn on_session_loss(mut self, policy: $crate::OnSessionLoss) -> Self {
                 self.options.on_session_loss = policy;
                 self
             }
 
-            /// The reaction to work that does not stop in time.
+            /// Sets what happens if the work does not stop in time.
             #[must_use]
             pub fn overrun(mut self, overrun: $crate::Overrun) -> Self {
                 self.options.overrun = overrun;
                 self
             }
 
-            /// How the session's timeout is divided.
+            /// Sets when the work is signalled to stop and when it is dropped.
             ///
             /// # Errors
             ///
-            /// [`Error::Timing`](crate::Error::Timing): they contradict each other, or do not fit the
-            /// session.
+            /// [`Error::Timing`](crate::Error::Timing) if the settings conflict or do not fit in
+            /// the session timeout.
             pub fn timing(mut self, timing: $crate::Timing) -> Result<Self, $crate::Error> {
                 self.options.timing = timing;
                 self.options.schedule()?;
                 Ok(self)
             }
 
-            /// Receives grants and losses.
+            /// Sets the receiver of metrics events such as grants and losses.
             #[must_use]
             pub fn metrics(mut self, metrics: std::sync::Arc<dyn $crate::Metrics>) -> Self {
                 self.options.metrics = Some(metrics);

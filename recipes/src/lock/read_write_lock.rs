@@ -11,10 +11,11 @@ use crate::lock::options::{Options, options};
 use crate::lock::view::{Contender, Holder};
 use crate::shared::directory::Kind;
 
-/// A lock that any number of readers hold together, or one writer alone. Fair, in the order of
-/// arrival: a reader waits for the nearest writer before it, a writer for the contender right
-/// before it, so that neither starves the other. Not re-entrant, and a reader does not become a
-/// writer: a holder of one that asks for the other waits for itself. Cheap to clone.
+/// A fair read/write lock, held by any number of readers or by one writer. Cheap to clone.
+///
+/// Requests are granted in arrival order, so neither side starves: a reader waits for the nearest
+/// writer ahead of it, and a writer for the contender immediately ahead. The lock is not re-entrant
+/// and cannot be upgraded or downgraded: a holder that requests the other mode deadlocks.
 ///
 /// ```no_run
 /// # use quorate_client::Client;
@@ -28,9 +29,9 @@ use crate::shared::directory::Kind;
 /// # async fn publish(_: u64) {}
 /// ```
 ///
-/// A holder's work, session and token have the promises of [`Mutex`](crate::Mutex). Readers have
-/// tokens as well, each its own; they grow across readers and writers. Readers do not wait for each
-/// other's writes.
+/// Each holder has the guarantees of [`Mutex`](crate::Mutex) for its work, session and token. Every
+/// reader has its own fencing token, and tokens increase across readers and writers. Readers do not
+/// wait for each other's znode writes when acquiring the lock.
 #[doc(alias(
     "InterProcessReadWriteLock",
     "InterProcessReadWriteMutex",
@@ -43,7 +44,7 @@ pub struct ReadWriteLock {
 }
 
 impl ReadWriteLock {
-    /// A lock at a path, which need not exist. Nothing is sent.
+    /// Creates a handle for the lock at `path`, which need not exist. No request is sent.
     pub fn new(client: &Client, path: &str) -> Self {
         Self {
             options: Options::new(client, path, Kind::ReadWriteLock),
@@ -54,50 +55,52 @@ impl ReadWriteLock {
 options!(ReadWriteLock);
 
 impl ReadWriteLock {
-    /// The libraries that it is to work with: [`Naming::Curator`] names readers `__READ__` and writers
-    /// `__WRIT__` as its `InterProcessReadWriteLock`, [`Naming::Kazoo`] `__rlock__` and `__lock__` as
-    /// its `ReadLock` and `WriteLock`. [`Naming::JavaRecipe`] has no readers.
+    /// Sets the znode naming scheme, which determines the libraries that can share this lock.
+    ///
+    /// [`Naming::Curator`] uses `__READ__` and `__WRIT__`, like Curator's
+    /// `InterProcessReadWriteLock`. [`Naming::Kazoo`] uses `__rlock__` and `__lock__`, like kazoo's
+    /// `ReadLock` and `WriteLock`. [`Naming::JavaRecipe`] does not support readers.
     #[must_use]
     pub fn naming(mut self, naming: Naming) -> Self {
         self.options.naming = naming;
         self
     }
 
-    /// How long the next holder waits if the last writer was lost and did not give it back:
-    /// requests of that one may still arrive somewhere. Zero by default. Lost readers cause no
-    /// delay.
+    /// Sets how long a new holder waits if the previous writer lost the lock without releasing it,
+    /// so that its in-flight requests can drain. Default: zero. A lost reader causes no delay.
     #[must_use]
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.options.lock_delay = delay;
         self
     }
 
-    /// Asks for it beside other readers. Resolves to a [`Guard`](crate::Guard).
+    /// Requests shared (read) access. Awaiting the request returns a [`Guard`](crate::Guard).
     ///
-    /// [`Acquire::try_now`] also fails if a writer only waits: readers would starve it otherwise.
+    /// [`Acquire::try_now`] also fails if a writer is merely queued, so that readers cannot starve
+    /// it.
     pub fn read(&self) -> Acquire {
         Acquire::new(&self.options, Role::Shared)
     }
 
-    /// Asks for it alone. Resolves to a [`Guard`](crate::Guard).
+    /// Requests exclusive (write) access. Awaiting the request returns a [`Guard`](crate::Guard).
     pub fn write(&self) -> Acquire {
         Acquire::new(&self.options, Role::Exclusive)
     }
 
-    /// Reads who holds it and who waits, in their order.
+    /// Lists the holders and waiters in queue order.
     ///
     /// # Errors
     ///
-    /// [`Error::OtherRecipe`]; those of any read.
+    /// [`Error::OtherRecipe`]; client errors.
     pub async fn contenders(&self) -> Result<Vec<Contender>, Error> {
         self.options.line.view().await
     }
 
-    /// Reads who holds it: one writer, or readers in the order of their arrival.
+    /// Lists the current holders: one writer, or the readers in arrival order.
     ///
     /// # Errors
     ///
-    /// As [`ReadWriteLock::contenders`].
+    /// Same as [`ReadWriteLock::contenders`].
     pub async fn holders(&self) -> Result<Vec<Holder>, Error> {
         let line = &self.options.line;
         let readers = line.readers_in_front().await?;
@@ -107,12 +110,12 @@ impl ReadWriteLock {
         line.shared_holders(readers).await
     }
 
-    /// Asks all who hold it to give it back ([`StopReason::Revoked`](crate::StopReason::Revoked)).
-    /// `false` if there is none.
+    /// Asks every holder to release the lock ([`StopReason::Revoked`](crate::StopReason::Revoked)).
+    /// Returns `false` if there is no holder.
     ///
     /// # Errors
     ///
-    /// As [`ReadWriteLock::contenders`], and those of any write.
+    /// Same as [`ReadWriteLock::contenders`]; client errors.
     pub async fn revoke(&self, reason: &str) -> Result<bool, Error> {
         let line = &self.options.line;
         let readers = line.readers_in_front().await?;

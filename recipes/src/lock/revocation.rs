@@ -12,12 +12,15 @@ const REVOKE: &str = "__REVOKE__";
 const TRANSFER: &str = "__TRANSFER__";
 const TAKE_OVER: &str = "__TAKE_OVER__";
 
-/// Asks one holder to give back its lock or permit, or one leader to step down, whoever else holds it or comes to.
-/// `znode` is the whole path of its [`Holder::node`](crate::Holder::node). `false` if that has gone.
+/// Asks one specific holder to release its lock or permit, or one specific leader to step down.
+/// Other and later holders are unaffected.
+///
+/// `znode` is the full path of the holder's [`Holder::node`](crate::Holder::node). Returns `false`
+/// if that znode no longer exists.
 ///
 /// # Errors
 ///
-/// Those of any write.
+/// Client errors.
 pub async fn revoke_holder(client: &Client, znode: &str, reason: &str) -> Result<bool, Error> {
     let name = znode.rsplit('/').next().unwrap_or_default();
     tell(client, znode, revoke(name, reason)).await

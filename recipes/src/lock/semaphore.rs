@@ -35,8 +35,10 @@ const ATTEMPTS_MAX: u32 = 16;
 /// second where a request takes 10 ms.
 const AHEAD_MAX: usize = 16;
 
-/// A semaphore: at most so many clients hold a permit at a time, in the order of arrival. Some that arrive in the
-/// same moment may change places, and a later one may pass when several in front have given up. Cheap to clone.
+/// A distributed semaphore: at most `limit` clients hold a permit at a time. Cheap to clone.
+///
+/// Permits are granted in arrival order, except that simultaneous arrivals may be reordered and a
+/// waiter may overtake when several ahead of it give up.
 ///
 /// ```no_run
 /// # use quorate_client::Client;
@@ -49,9 +51,9 @@ const AHEAD_MAX: usize = 16;
 /// # async fn download() {}
 /// ```
 ///
-/// A holder's work, session and token have the promises of [`Mutex`](crate::Mutex). It shares
-/// permits with Curator's `InterProcessSemaphoreV2`; that one does not look at the limit which is
-/// agreed on here, and has to be given the same.
+/// Each holder has the guarantees of [`Mutex`](crate::Mutex) for its work, session and token.
+/// Permits are shared with Curator's `InterProcessSemaphoreV2`, which does not read the stored
+/// limit and must be configured with the same one.
 #[doc(alias("InterProcessSemaphoreV2", "InterProcessSemaphoreMutex"))]
 #[derive(Clone, Debug)]
 pub struct Semaphore {
@@ -60,8 +62,8 @@ pub struct Semaphore {
 }
 
 impl Semaphore {
-    /// A semaphore at a path, which need not exist, with so many permits. All who use it have to name
-    /// the same number. Nothing is sent.
+    /// Creates a handle for a semaphore with `limit` permits at `path`, which need not exist. Every
+    /// client must pass the same limit. No request is sent.
     pub fn new(client: &Client, path: &str, limit: u32) -> Self {
         Self {
             options: Options::new(client, path, Kind::Semaphore),
@@ -73,10 +75,10 @@ impl Semaphore {
 options!(Semaphore);
 
 impl Semaphore {
-    /// Asks for a permit. Resolves to a [`Guard`](crate::Guard).
+    /// Requests a permit. Awaiting the request returns a [`Guard`](crate::Guard).
     ///
-    /// Besides the errors of [`Acquire`], [`Error::LimitMismatch`]: others use it with another number
-    /// of permits.
+    /// Fails with the errors of [`Acquire`], or with [`Error::LimitMismatch`] if other clients use
+    /// a different limit.
     pub fn acquire(&self) -> Acquire {
         let mut acquire = Acquire::new(&self.options, Role::Permit);
         acquire.permits = Some(self.permits.with_acl_of(&self.options));
@@ -87,7 +89,7 @@ impl Semaphore {
     ///
     /// # Errors
     ///
-    /// As [`Semaphore::acquire`]; [`Error::Lost`] if the work was dropped.
+    /// Same as [`Semaphore::acquire`]; [`Error::Lost`] if the work was dropped.
     pub async fn run<F, W, T>(&self, work: F) -> Result<T, Error>
     where
         F: FnOnce(Lease) -> W,
@@ -96,11 +98,11 @@ impl Semaphore {
         self.acquire().run(work).await
     }
 
-    /// Reads who holds a permit, then who waits for one, in their order.
+    /// Lists the permit holders and then the waiters, in queue order.
     ///
     /// # Errors
     ///
-    /// [`Error::OtherRecipe`]; those of any read.
+    /// [`Error::OtherRecipe`]; client errors.
     pub async fn contenders(&self) -> Result<Vec<Contender>, Error> {
         let mut contenders = self.permits.leases.view().await?;
         contenders.truncate(self.permits.limit());
@@ -108,23 +110,24 @@ impl Semaphore {
         Ok(contenders)
     }
 
-    /// Reads who holds a permit.
+    /// Lists the permit holders.
     ///
     /// # Errors
     ///
-    /// As [`Semaphore::contenders`].
+    /// Same as [`Semaphore::contenders`].
     pub async fn holders(&self) -> Result<Vec<Holder>, Error> {
         let mut held = self.permits.held().await?;
         held.truncate(self.permits.limit());
         self.permits.leases.shared_holders(held).await
     }
 
-    /// Asks one holder to give its permit back ([`StopReason::Revoked`](crate::StopReason::Revoked)):
-    /// the one of [`Semaphore::holders`] with this [`Holder::node`]. `false` if there is none.
+    /// Asks one holder to release its permit ([`StopReason::Revoked`](crate::StopReason::Revoked)).
+    /// `node` is a [`Holder::node`] from [`Semaphore::holders`]. Returns `false` if there is no
+    /// such holder.
     ///
     /// # Errors
     ///
-    /// As [`Semaphore::contenders`], and those of any write.
+    /// Same as [`Semaphore::contenders`]; client errors.
     pub async fn revoke(&self, node: &str, reason: &str) -> Result<bool, Error> {
         let held = self.permits.held().await?;
         let mut asked: Vec<_> = held.into_iter().take(self.permits.limit()).collect();
@@ -193,7 +196,7 @@ impl Permits {
 
     pub(crate) fn check(&self) -> Result<(), Error> {
         if self.limit == 0 {
-            let what = "a semaphore without permits would never be entered";
+            let what = "a semaphore needs at least one permit";
             return Err(Error::InvalidArgument(what.to_owned()));
         }
         Ok(())

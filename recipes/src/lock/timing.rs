@@ -15,8 +15,11 @@ use std::time::Duration;
 
 use quorate_client::LeaseInstant;
 
-/// How the session's timeout is divided. The default divides it by itself: told to stop at two thirds,
-/// work dropped a twelfth before the end.
+/// When a holder's work is signalled to stop and when it is dropped, relative to the session
+/// timeout.
+///
+/// By default, the signal comes two thirds of the timeout after the session was last confirmed, and
+/// the work is dropped one twelfth of the timeout before the session can expire.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Timing {
     renew_deadline: Option<Duration>,
@@ -24,71 +27,77 @@ pub struct Timing {
     retry_period: Option<Duration>,
 }
 
-/// Why timings cannot be kept.
+/// Why a [`Timing`] is invalid for a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TimingError {
-    /// The session would end before its work is told to stop and has time to.
+    /// The renew deadline plus the margin is not shorter than the session timeout, which leaves the
+    /// work no time to stop.
     #[error(
         "a renew deadline of {renew_deadline:?} and a margin of {margin:?} do not fit into a session \
          timeout of {session_timeout:?}: make the two shorter, or ask for a longer session"
     )]
     DeadlineTooLate {
-        /// As asked for.
+        /// The configured value.
         renew_deadline: Duration,
-        /// As asked for.
+        /// The configured value.
         margin: Duration,
-        /// As granted.
+        /// The session timeout that the server granted.
         session_timeout: Duration,
     },
-    /// A deadline that passes between two heartbeats passes without a fault. They are a sixth of
-    /// the session's timeout apart, and against Apache ZooKeeper one proves only what was sent two
-    /// before.
+    /// The renew deadline is less than half the session timeout, so it could pass on a healthy
+    /// connection. Heartbeats are a sixth of the timeout apart, and with Apache ZooKeeper each
+    /// confirms only what was sent two heartbeats earlier.
     #[error(
         "a renew deadline of {renew_deadline:?} is less than half of the session timeout of \
          {session_timeout:?}, so it would pass between heartbeats: make it longer"
     )]
     DeadlineTooSoon {
-        /// As asked for.
+        /// The configured value.
         renew_deadline: Duration,
-        /// As granted.
+        /// The session timeout that the server granted.
         session_timeout: Duration,
     },
-    /// There would be no second attempt before the renew deadline.
+    /// The retry period is not shorter than the renew deadline, so no retry could happen in time.
     #[error(
         "a retry period of {retry_period:?} is not shorter than the renew deadline of \
          {renew_deadline:?}: make it shorter"
     )]
     RetryTooLate {
-        /// As asked for.
+        /// The configured value.
         retry_period: Duration,
-        /// As asked for.
+        /// The configured value.
         renew_deadline: Duration,
     },
-    /// A margin or period of nothing.
-    #[error("the {what} is zero: leave it out for the default")]
+    /// The margin or the retry period is zero.
+    #[error("the {what} must not be zero: omit it to use the default")]
     Zero {
-        /// Which.
+        /// The name of the setting.
         what: &'static str,
     },
 }
 
 impl Timing {
-    /// How long after the last proof of the session a holder is told to stop.
+    /// Sets how long after the session was last confirmed the holder is signalled to stop. Default:
+    /// two thirds of the session timeout.
     pub fn renew_deadline(mut self, deadline: Duration) -> Self {
         self.renew_deadline = Some(deadline);
         self
     }
 
-    /// How long before the session may end the work is dropped: room for clocks that run at
-    /// different rates, and for what a dropped future still has to put away.
+    /// Sets how long before the session can expire the work is dropped. Default: one twelfth of the
+    /// session timeout.
+    ///
+    /// The margin allows for clock drift and for the dropped future's cleanup.
     pub fn margin(mut self, margin: Duration) -> Self {
         self.margin = Some(margin);
         self
     }
 
-    /// How soon a holder looks after its own znode again if that has failed. While a watch tells of changes, it looks a
-    /// thirtieth as often.
+    /// Sets how soon a holder re-reads its own znode after a failed read. Default: one third of the
+    /// session timeout.
+    ///
+    /// While a watch on the znode is active, the holder re-reads it only every 30 retry periods.
     pub fn retry_period(mut self, period: Duration) -> Self {
         self.retry_period = Some(period);
         self

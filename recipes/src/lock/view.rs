@@ -19,15 +19,15 @@ const READS_MAX: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Contender {
-    /// Its identity; of other libraries often an address.
+    /// The contender's identity. Other libraries often store an address here.
     pub identity: String,
-    /// The name of its znode.
+    /// The name of the contender's znode.
     pub node: String,
-    /// Its session.
+    /// The session that owns the znode.
     pub session: Option<SessionId>,
-    /// When it joined, by the leader's clock.
+    /// When the contender joined, by the clock of the ensemble's leader.
     pub since: std::time::SystemTime,
-    /// Whether it is a reader.
+    /// True if the contender requested a read lock.
     pub is_reader: bool,
 }
 
@@ -35,11 +35,11 @@ pub struct Contender {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Holder {
-    /// Its identity.
+    /// The holder's identity.
     pub identity: String,
-    /// The name of its znode.
+    /// The name of the holder's znode.
     pub node: String,
-    /// Its token; `None` for a holder of another library, which has none.
+    /// The fencing token; `None` if the holder uses another library.
     pub token: Option<FencingToken>,
 }
 

@@ -175,7 +175,7 @@ impl<E: Entry> Follow<E> {
             tracing::warn!(
                 directory,
                 name,
-                "a child that is not the recipe's: left alone"
+                "ignoring a child that does not belong to this recipe"
             );
         }
         entry

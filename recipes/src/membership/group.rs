@@ -16,7 +16,7 @@ use crate::membership::follow::{Entry, Follow, Step, join, read};
 use crate::membership::persistent_node::{KeptNode, NodeState, NodeStates, PersistentNode};
 use crate::shared::directory::{Kind, claim_with_acl};
 
-/// A group: processes that know of each other.
+/// Group membership: a set of live processes that can list and watch each other.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, OnExpiry};
@@ -52,18 +52,19 @@ pub struct Group {
     kind: Kind,
 }
 
-/// A member, as it was read last.
+/// A group member, as last read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its name, which no other member has.
+    /// The member's id, unique within the group.
     pub id: String,
-    /// The data that it has published.
+    /// The data that the member has published.
     pub data: Bytes,
-    /// Its session.
+    /// The member's session.
     pub session: SessionId,
-    /// The write by which it joined: in the order of joining, and another one when it joins again.
+    /// The zxid at which the member joined. It orders members by join time and changes if the
+    /// member rejoins.
     pub joined: Zxid,
-    /// The write that last changed its data, or that of joining.
+    /// The zxid of the member's last data change, or of its join.
     pub changed: Zxid,
 }
 
@@ -84,7 +85,7 @@ impl Entry for Member {
 }
 
 impl Group {
-    /// The group with this directory. It is created when the first member joins.
+    /// Creates a handle for the group at `path`. The znode is created when the first member joins.
     pub fn new(client: &Client, path: &str) -> Self {
         Self::of_kind(client, path, Kind::Group)
     }
@@ -99,30 +100,32 @@ impl Group {
         }
     }
 
-    /// The ACL of members that join through this handle, and of the directory if this creates it:
-    /// the permissions to create and delete there decide who can be a member. Open to everybody by
-    /// default.
+    /// Sets the ACL of members that join through this handle, and of the group's znode if this
+    /// handle creates it. Default: open.
+    ///
+    /// CREATE and DELETE permission on the group's znode determine who can be a member.
     pub fn acl(mut self, acl: impl Into<Vec<AclEntry>>) -> Self {
         self.acl = acl.into();
         self
     }
 
-    /// The directory.
+    /// Returns the group's path.
     pub fn path(&self) -> &str {
         &self.path
     }
 
-    /// Joins, under a name that no other member has, and stays until the [`Membership`] is dropped:
-    /// also after the session has expired, if the client begins another one.
+    /// Joins the group under a unique `id` until the [`Membership`] is dropped. If the session
+    /// expires and the client starts a new one, the member rejoins automatically.
     ///
-    /// Cancel safe: a future that is dropped leaves no member.
+    /// Cancel safe: dropping the future leaves no member behind.
     ///
     /// # Errors
     ///
-    /// [`Error::Taken`]: another member has the id, or one from a former run of this process whose
-    /// session has not ended yet; see [`Join::former_session`] and [`Join::wait_at_most`].
-    /// [`Error::OtherRecipe`]; [`Error::InvalidArgument`] for an id that is no name of a znode; those
-    /// of any request.
+    /// - [`Error::Taken`] if another member has the id, possibly an earlier run of this process
+    ///   whose session has not expired yet. See [`Join::former_session`] and
+    ///   [`Join::wait_at_most`].
+    /// - [`Error::InvalidArgument`] if `id` is not a valid znode name.
+    /// - [`Error::OtherRecipe`]; client errors.
     pub fn join(&self, id: &str, data: impl AsRef<[u8]>) -> Join {
         Join {
             group: self.clone(),
@@ -133,23 +136,24 @@ impl Group {
         }
     }
 
-    /// Reads the members, in the order of joining. Not a snapshot of one moment: changes meanwhile
-    /// may be in it or not. No directory has no members.
+    /// Lists the members in join order. The listing is not atomic, so concurrent changes may or may
+    /// not appear. A group that does not exist has no members.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Error::OtherRecipe`]; those of any request.
+    /// [`Error::OtherRecipe`]; client errors.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
         read(&self.client, &self.path, self.kind).await
     }
 
-    /// Follows the members: [`GroupChanges::members`] at first, and then every change.
+    /// Watches the membership. [`GroupChanges::members`] has the initial members, and each later
+    /// change is reported.
     ///
     /// # Errors
     ///
-    /// As [`Group::members`].
+    /// Same as [`Group::members`].
     pub async fn changes(&self) -> Result<GroupChanges, Error> {
         Ok(GroupChanges {
             follow: Follow::open(&self.client, &self.path, self.kind).await?,
@@ -169,15 +173,15 @@ pub struct Join {
 }
 
 impl Join {
-    /// A session of a former run of this process, whose member is replaced. Earlier sessions of
-    /// this client are known without it.
+    /// Names a session from an earlier run of this process; its member is replaced. Earlier
+    /// sessions of this client are recognized automatically.
     pub fn former_session(mut self, session: SessionId) -> Self {
         self.former.push(session);
         self
     }
 
-    /// Waits for the id to be free, instead of failing at once; then fails with [`Error::Taken`], or
-    /// [`Error::TimedOut`] if it is something else that takes so long.
+    /// Waits up to `limit` for the id to become free, instead of failing immediately. Then fails
+    /// with [`Error::Taken`], or with [`Error::TimedOut`] if the delay had another cause.
     pub fn wait_at_most(mut self, limit: Duration) -> Self {
         self.limit = Some(limit);
         self
@@ -213,7 +217,7 @@ impl Join {
     }
 
     async fn begin(&self) -> Result<KeptNode, Error> {
-        check_name(&self.id, "the id of a member")?;
+        check_name(&self.id, "a member id")?;
         let group = &self.group;
         claim_with_acl(&group.client, &group.path, group.kind, &group.acl).await?;
         let path = join(&group.path, &self.id);
@@ -240,13 +244,14 @@ impl IntoFuture for Join {
 pub(crate) fn check_name(name: &str, what: &str) -> Result<(), Error> {
     if name.is_empty() || name.contains('/') || name == "." || name == ".." {
         return Err(Error::InvalidArgument(format!(
-            "{name:?} cannot be {what}: it is to be the name of a znode"
+            "{name:?} cannot be used as {what}: it must be a valid znode name, without a slash"
         )));
     }
     Ok(())
 }
 
-/// A membership of a group: ends, in the background, when its last clone is dropped.
+/// A handle to this process's membership of a group. Dropping the last clone leaves the group in
+/// the background.
 #[derive(Clone, Debug)]
 pub struct Membership {
     id: String,
@@ -254,46 +259,47 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// The name.
+    /// Returns the member's id.
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// Whether the others see us.
+    /// Returns the state of the member's znode, that is, whether other clients can see the member.
     pub fn state(&self) -> NodeState {
         self.node.state()
     }
 
-    /// The states of this membership. [`Absent::Taken`](crate::Absent::Taken): our session had
-    /// expired, and another member has joined with our id before we could again; when that one
-    /// leaves, we are back.
+    /// Returns a stream of this membership's states.
+    ///
+    /// [`Absent::Taken`](crate::Absent::Taken) means that the session expired and another member
+    /// took the id first. This member rejoins when that one leaves.
     pub fn states(&self) -> NodeStates {
         self.node.states()
     }
 
-    /// Waits until the others see us.
+    /// Waits until other clients can see the member.
     ///
     /// # Errors
     ///
-    /// As [`KeptNode::present`].
+    /// Same as [`KeptNode::present`].
     pub async fn present(&self) -> Result<Zxid, Error> {
         self.node.present().await
     }
 
-    /// Publishes other data. As [`KeptNode::set`].
+    /// Replaces the member's data. See [`KeptNode::set`].
     ///
     /// # Errors
     ///
-    /// As [`KeptNode::set`].
+    /// Same as [`KeptNode::set`].
     pub async fn set(&self, data: impl AsRef<[u8]>) -> Result<(), Error> {
         self.node.set(data).await
     }
 
-    /// Leaves, and waits until the others see that. As [`KeptNode::close`].
+    /// Leaves the group and waits until the member's znode is deleted. See [`KeptNode::close`].
     ///
     /// # Errors
     ///
-    /// As [`KeptNode::close`].
+    /// Same as [`KeptNode::close`].
     pub async fn leave(self) -> Result<(), Error> {
         self.node.close().await
     }
@@ -303,26 +309,27 @@ impl Membership {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GroupChange {
-    /// A member has joined. One that had left meanwhile and joined again has first [`Left`].
+    /// A member joined. A member that left and rejoined is first reported as [`Left`].
     ///
     /// [`Left`]: GroupChange::Left
     Joined(Member),
     /// A member has left, or its session has ended.
     Left(Member),
-    /// A member has published other data.
+    /// A member's data changed.
     Updated {
-        /// As it is now.
+        /// The state after the change.
         new: Member,
-        /// As it was.
+        /// The state before the change.
         old: Member,
     },
-    /// Everything was read again after a lost connection: the changes since, which may be none.
+    /// Everything was re-read after a lost connection. Contains the differences from the previous
+    /// state, which may be empty.
     Resynced(Vec<GroupChange>),
 }
 
 /// The members of a group, and their changes. See [`Group::changes`].
 ///
-/// Changes in quick succession may be seen as one; the last is never missed.
+/// Changes in quick succession may be coalesced, but the latest state is never missed.
 #[derive(Debug)]
 pub struct GroupChanges {
     follow: Follow<Member>,
@@ -334,13 +341,14 @@ impl GroupChanges {
         self.follow.entries()
     }
 
-    /// The next change; `None` when the session is over. After an error that can be retried it goes on.
+    /// Waits for the next change, or returns `None` when the session has ended. After a retryable
+    /// error, call it again.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     ///
-    /// As [`Group::members`].
+    /// Same as [`Group::members`].
     pub async fn next(&mut self) -> Option<Result<GroupChange, Error>> {
         let step = self.follow.next().await?;
         Some(step.map(GroupChange::from).map_err(Error::from))

@@ -21,7 +21,7 @@ const FORMER_MAX: usize = 8;
 /// Attempts in a row at a znode that others change each time, before there is a pause.
 const ATTEMPTS_MAX: u32 = 16;
 
-/// An ephemeral znode that is created again whenever it is gone: its options.
+/// A builder for an ephemeral znode that is recreated automatically whenever it disappears.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, OnExpiry};
@@ -49,7 +49,7 @@ pub struct PersistentNode {
 }
 
 impl PersistentNode {
-    /// At this path. What is above it is created where it is missing.
+    /// Starts a builder for the znode at `path`. Missing ancestors are created with it.
     pub fn new(client: &Client, path: &str) -> Self {
         Self {
             client: client.clone(),
@@ -60,31 +60,31 @@ impl PersistentNode {
         }
     }
 
-    /// Its data. Empty by default.
+    /// Sets the znode's data. Default: empty.
     pub fn data(mut self, data: impl AsRef<[u8]>) -> Self {
         self.data = Bytes::copy_from_slice(data.as_ref());
         self
     }
 
-    /// Its ACL; open to everybody by default. It has to let this client read and write.
+    /// Sets the znode's ACL, which must let this client read and write. Default: open.
     pub fn acl(mut self, acl: impl Into<Vec<AclEntry>>) -> Self {
         self.acl = acl.into();
         self
     }
 
-    /// A session that was ours before this process began, as it was written down then: if it still owns
-    /// the znode, that one is deleted instead of waited for. Sessions of this client are remembered
-    /// without it.
+    /// Names a session from an earlier run of this process. If that session still owns the znode,
+    /// the znode is deleted instead of waited for. Earlier sessions of this client are recognized
+    /// automatically.
     pub fn former_session(mut self, session: SessionId) -> Self {
         self.former.push(session);
         self
     }
 
-    /// Creates it, and keeps it until the handle is dropped.
+    /// Creates the znode in the background and maintains it until the returned handle is dropped.
     ///
     /// # Panics
     ///
-    /// Outside of a Tokio runtime.
+    /// Panics if called outside a Tokio runtime.
     pub fn keep(self) -> KeptNode {
         let stop = CancellationToken::new();
         let (wanted, wanted_seen) = watch::channel(Wanted {
@@ -124,51 +124,51 @@ impl PersistentNode {
     }
 }
 
-/// Whether the znode is there, as far as its keeper knows. While the client is not connected, this
-/// is the last known state.
+/// Whether a maintained znode exists. While the client is disconnected, this is the last known
+/// state.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum NodeState {
-    /// It is.
+    /// The znode exists.
     Present {
         /// The session that owns it.
         session: SessionId,
-        /// The write that created it: another one each time.
+        /// The zxid that created the znode. It changes each time the znode is recreated.
         created: Zxid,
     },
-    /// It is not, and why.
+    /// The znode does not exist, or belongs to another session.
     Absent(Absent),
 }
 
 impl NodeState {
-    /// Whether it is there.
+    /// Returns true if the znode exists.
     pub fn is_present(&self) -> bool {
         matches!(self, Self::Present { .. })
     }
 }
 
-/// The reason why a kept znode is absent.
+/// Why a maintained znode is absent.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Absent {
-    /// It has not been created yet.
+    /// The znode has not been created yet.
     Starting,
-    /// It was deleted, and is being created again.
+    /// The znode was deleted and is being recreated.
     Deleted,
-    /// The session has expired. It is created again in the next one.
+    /// The session has expired. The znode is recreated in the next session.
     SessionExpired,
-    /// The one that is there is from an earlier session of ours, and about to go.
+    /// The existing znode belongs to an earlier session of this process and is about to be deleted.
     FormerSession(SessionId),
-    /// Another client's znode is in its place. Ours is created when that one has gone.
+    /// Another client's znode occupies the path. This one is created after that znode is deleted.
     Taken {
         /// The session that owns it; `None` if it is not ephemeral.
         owner: Option<SessionId>,
     },
-    /// It cannot be created, or its data not be set. Tried again from time to time.
+    /// Creating the znode or setting its data failed. The operation is retried periodically.
     Failed(quorate_client::Error),
-    /// The client has no session any more, and begins no other. The end.
+    /// The session has ended and is not replaced. This state is final.
     SessionOver(quorate_client::Error),
-    /// The handle was closed or dropped. The end.
+    /// The handle was closed or dropped. This state is final.
     Closed,
 }
 
@@ -195,17 +195,16 @@ impl Absent {
     }
 }
 
-/// A znode that is there for as long as this handle, or a clone of it, is.
+/// A handle that maintains an ephemeral znode for as long as the handle or a clone exists.
 ///
-/// When the last clone is dropped the znode is deleted in the background; [`KeptNode::close`] does the
-/// same and waits for it.
+/// Dropping the last clone deletes the znode in the background; [`KeptNode::close`] also waits for
+/// the deletion.
 ///
-/// It does not promise that the znode is there at any moment: between its going and its being created
-/// again there is at least a round trip, and as long as no server is reached nothing happens. Others
-/// may change its data: that is left as it is until the next [`KeptNode::set`], or until it is created
-/// again.
+/// The znode can be briefly absent: recreating it takes at least a round trip and requires a
+/// reachable server. If another client changes its data, that change stays until the next
+/// [`KeptNode::set`] or until the znode is recreated.
 ///
-/// Two handles for one path on one client get in each other's way: the second sees
+/// Two separate handles for the same path conflict, even on one client: the second sees
 /// [`Absent::Taken`].
 #[derive(Clone)]
 pub struct KeptNode {
@@ -246,42 +245,43 @@ struct Status {
 }
 
 impl KeptNode {
-    /// Where it is.
+    /// Returns the znode's path.
     pub fn path(&self) -> &str {
         &self.path
     }
 
-    /// Whether it is there.
+    /// Returns the znode's current state.
     pub fn state(&self) -> NodeState {
         self.shared.status.borrow().state.clone()
     }
 
-    /// Its states from now on.
+    /// Returns a stream of future state changes.
     pub fn states(&self) -> NodeStates {
         let mut receiver = self.shared.status.clone();
         receiver.mark_unchanged();
         NodeStates { receiver }
     }
 
-    /// Waits until it is there; returns the write that created it.
+    /// Waits until the znode exists and returns the zxid that created it.
     ///
-    /// Cancel safe: what has begun goes on.
+    /// Cancel safe: the operation continues in the background.
     ///
     /// # Errors
     ///
-    /// [`Error::Taken`]: another client has it, and the keeper waits until that one has gone. Those
-    /// of any request; the keeper tries again if that makes sense. [`Error::Closed`].
+    /// [`Error::Taken`] if another client owns the path (the handle keeps waiting in the
+    /// background); [`Error::Closed`]; client errors (the handle retries where it can).
     pub async fn present(&self) -> Result<Zxid, Error> {
         self.reached(0).await
     }
 
-    /// Sets its data: now, and each time that it is created again. Returns when that is done.
+    /// Sets the znode's data, now and whenever it is recreated, and waits until it is written.
     ///
-    /// Cancel safe: the data is set all the same.
+    /// Cancel safe: the data is still set.
     ///
     /// # Errors
     ///
-    /// As [`KeptNode::present`]. The new data is kept, and used when it is there again.
+    /// Same as [`KeptNode::present`]. The new data is retained and used when the znode is
+    /// recreated.
     pub async fn set(&self, data: impl AsRef<[u8]>) -> Result<(), Error> {
         let mut number = 0;
         self.shared.wanted.send_modify(|wanted| {
@@ -313,14 +313,15 @@ impl KeptNode {
         }
     }
 
-    /// Deletes it, and waits until it is gone: also for all clones. If no server is reached for the
-    /// session's timeout it goes with the session.
+    /// Closes the handle and all its clones, and waits until the znode is deleted. If no server is
+    /// reachable for a session timeout, the znode is left to expire with the session.
     ///
-    /// Cancel safe: it goes on.
+    /// Cancel safe: the operation continues in the background.
     ///
     /// # Errors
     ///
-    /// It may not be deleted (an ACL). It goes with the session.
+    /// A client error if the delete is rejected, for example by an ACL. The znode then remains
+    /// until the session ends.
     pub async fn close(self) -> Result<(), Error> {
         self.stop.cancel();
         let mut status = self.shared.status.clone();
@@ -331,8 +332,8 @@ impl KeptNode {
     }
 }
 
-/// The states of a kept znode, as they come. A slow reader misses states in between, never the
-/// latest.
+/// A stream of a maintained znode's states. A slow reader may skip intermediate states but always
+/// receives the latest.
 #[derive(Clone)]
 pub struct NodeStates {
     receiver: watch::Receiver<Status>,
@@ -345,12 +346,12 @@ impl fmt::Debug for NodeStates {
 }
 
 impl NodeStates {
-    /// The state now.
+    /// Returns the current state.
     pub fn current(&self) -> NodeState {
         self.receiver.borrow().state.clone()
     }
 
-    /// Waits for the next state; `None` once there will be no other. Cancel safe.
+    /// Waits for the next state, or returns `None` after the final one. Cancel safe.
     pub async fn next(&mut self) -> Option<NodeState> {
         self.receiver.changed().await.ok()?;
         Some(self.receiver.borrow_and_update().state.clone())
@@ -429,7 +430,7 @@ impl Keeper {
         }
         let unclean = self.retire().await.err();
         if let Some(error) = &unclean {
-            tracing::warn!(path = self.path, %error, "a kept znode is left to its session");
+            tracing::warn!(path = self.path, %error, "cannot delete the maintained znode; it remains until the session ends");
         }
         self.finish(unclean);
     }
@@ -455,7 +456,7 @@ impl Keeper {
     }
 
     fn on_error(&mut self, error: &quorate_client::Error) {
-        tracing::debug!(path = self.path, %error, "a kept znode: an attempt has failed");
+        tracing::debug!(path = self.path, %error, "cannot create or update the maintained znode");
         if error.needs_new_session() {
             self.publish(NodeState::Absent(Absent::SessionExpired));
         } else if !error.is_retryable() && error.outcome() != Outcome::Unknown {

@@ -15,17 +15,17 @@ use crate::queue::item_name::Style;
 use crate::queue::items::{Item, Items, Taken, millis};
 use crate::shared::directory::Kind;
 
-/// A queue whose items have a time before which they cannot be taken: the earliest first, and of
-/// one millisecond first in, first out.
+/// A queue whose items become available at a due time. The earliest is delivered first; items due
+/// in the same millisecond are FIFO.
 ///
-/// The promises are those of [`Queue`](crate::Queue).
+/// The guarantees are those of [`Queue`](crate::Queue).
 ///
-/// # Which time
+/// # Clocks
 ///
-/// That of the wall clock, since it has to mean the same on all machines: the putter's clock decides
-/// for [`DelayQueue::put_in`], the taker's clock whether an item is due. Where clocks differ, items are
-/// early or late by the difference. A taker that waits notices a clock that was set only when an item
-/// comes, or when the time it computed before is over.
+/// Due times are wall-clock times. [`DelayQueue::put_in`] uses the producer's clock, and the
+/// consumer's clock decides whether an item is due, so clock skew makes items early or late. A
+/// waiting consumer notices a clock adjustment only when a new item arrives or its current timer
+/// fires.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -45,7 +45,7 @@ pub struct DelayQueue {
 }
 
 impl DelayQueue {
-    /// Nothing is created before it is used.
+    /// Creates a handle for the recipe at `path`. The znode is created on first use.
     pub fn new(client: &Client, path: &str) -> Self {
         let items = Items::new(client, path, Kind::DelayQueue, Style::Time);
         Self { items }
@@ -55,37 +55,37 @@ impl DelayQueue {
 options!(DelayQueue);
 
 impl DelayQueue {
-    /// Another clock than that of the client, which is the machine's by default.
+    /// Replaces the wall clock. Default: the client's clock.
     #[must_use]
     pub fn clock(mut self, now: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
         self.items.clock = Arc::new(now);
         self
     }
 
-    /// Puts an item that is due at this time, in whole milliseconds. Waits for room if the queue has a
-    /// bound.
+    /// Enqueues an item that is due at `due`, with millisecond precision. Waits for capacity if the
+    /// queue is bounded.
     ///
-    /// Cancel safe: dropped before it has resolved, it may have been put.
+    /// Cancel safe: if the future is dropped early, the item may still be enqueued.
     ///
     /// # Errors
     ///
-    /// [`Error::OtherRecipe`], [`Error::Contended`]; those of reads and writes.
+    /// [`Error::OtherRecipe`], [`Error::Contended`]; client errors.
     pub async fn put_at(&self, due: SystemTime, item: impl Into<Bytes>) -> Result<(), Error> {
         let items = &[item.into()];
         self.items.put_when_there_is_room(millis(due), items).await
     }
 
-    /// Puts an item that is due after so long, by this machine's clock.
+    /// Enqueues an item that is due after `delay`, by this machine's clock.
     ///
-    /// Cancel safe, as [`DelayQueue::put_at`].
+    /// Cancel safe in the same way as [`DelayQueue::put_at`].
     ///
     /// # Errors
     ///
-    /// As [`DelayQueue::put_at`]; [`Error::InvalidArgument`]: no clock goes so far.
+    /// Same as [`DelayQueue::put_at`], plus [`Error::InvalidArgument`] if the due time overflows.
     pub async fn put_in(&self, delay: Duration, item: impl Into<Bytes>) -> Result<(), Error> {
-        let due = (self.items.clock)().checked_add(delay).ok_or_else(|| {
-            Error::InvalidArgument(format!("{delay:?} from now is beyond all clocks"))
-        })?;
+        let due = (self.items.clock)()
+            .checked_add(delay)
+            .ok_or_else(|| Error::InvalidArgument(format!("the delay {delay:?} is too large")))?;
         self.put_at(due, item).await
     }
 }

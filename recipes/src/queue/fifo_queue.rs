@@ -17,21 +17,21 @@ use crate::queue::items::{Item, Items, Taken};
 use crate::shared::directory::Kind;
 use crate::shared::waiting::Deadline;
 
-/// A queue: first in, first out.
+/// A distributed FIFO queue.
 ///
-/// An item is put exactly once, wherever the connection breaks ([`Error::outcome`] is unknown only if
-/// the session ends just then). It is taken in one of two ways:
+/// An item is enqueued exactly once, even if the connection is lost; [`Error::outcome`] is unknown
+/// only if the session also ends at that moment. There are two delivery modes:
 ///
-/// - **At most once**, with [`Queue::take`]: it is off the queue before the caller has it. If the
-///   caller dies over the work, the work is not done.
-/// - **At least once**, with `take().locked()`: the caller gets an [`Item`], which is off the queue
-///   when the caller says [`Item::done`]. If the caller dies before, another taker gets it, and its
-///   work may be done twice.
+/// - **At most once**, with [`Queue::take`]. The item is removed before the caller receives it. If
+///   the consumer crashes, the item is lost.
+/// - **At least once**, with `take().locked()`. The caller receives an [`Item`], which is removed
+///   only by [`Item::done`]. If the consumer crashes first, the item is redelivered and may be
+///   processed twice.
 ///
-/// Both may be used with the same queue. Items are handed out in the order in which they were put; one
-/// that is put back has its old place.
+/// Both modes can be used on the same queue. Items are delivered in enqueue order, and a locked
+/// item that is put back keeps its position.
 ///
-/// Cheap to clone. Puts of a handle and its clones are made one after the other.
+/// Cheap to clone. Writes through a handle and its clones are serialized.
 ///
 /// ```no_run
 /// # use quorate_client::Client;
@@ -48,17 +48,18 @@ use crate::shared::waiting::Deadline;
 /// # }
 /// ```
 ///
-/// # What it does not promise
+/// # Limitations
 ///
-/// - The order in which items are *done*: takers work at the same time.
-/// - Speed: each item costs a few writes on the ensemble. Listing the directory is one answer, so there
-///   is room for some ten thousand items, not millions (`jute.maxbuffer`). Every taker that waits is
-///   told of every item that comes.
-/// - That kazoo's `Queue` and `LockingQueue`, which have other names, take part; see
-///   [`PriorityQueue`](crate::PriorityQueue).
+/// - Items may *complete* out of order, because consumers work concurrently.
+/// - Each item costs a few writes. The queue is listed in one response, which limits it to tens of
+///   thousands of items (`jute.maxbuffer`). Every waiting consumer is woken for every new item.
+/// - kazoo's `Queue` and `LockingQueue` name their items differently and cannot share this queue;
+///   see [`PriorityQueue`](crate::PriorityQueue).
 ///
-/// A handle that has put keeps one ephemeral child (`own-` and 32 digits) in the directory until it is
-/// dropped, by which it recognises its own writes. The libraries named above ignore it, with a warning in their logs.
+/// After its first put, a handle keeps one ephemeral child (`own-` and 32 digits) in the queue's
+/// znode until it is dropped, to detect whether a write with a lost response was applied.
+/// ZooKeeper's `DistributedQueue` and Curator's `SimpleDistributedQueue` ignore that child and log
+/// a warning.
 #[doc(alias("DistributedQueue", "SimpleDistributedQueue", "LockingQueue"))]
 #[derive(Clone, Debug)]
 pub struct Queue {
@@ -69,31 +70,33 @@ pub struct Queue {
 macro_rules! options {
     ($name:ident) => {
         impl $name {
-            /// The taker's name, for others to see. Empty by default.
+            /// Sets the name under which other clients see this consumer. Default: empty.
             #[must_use]
             pub fn identity(mut self, identity: &str) -> Self {
                 self.items.identity = identity.into();
                 self
             }
 
-            /// The ACL of the items, and of the directory if this creates it; open to everybody by
-            /// default. A taker needs all permissions but that to change ACLs.
+            /// Sets the ACL of the items, and of the queue's znode if this handle creates it.
+            /// Default: open. A consumer needs every permission except ADMIN.
             #[must_use]
             pub fn acl(mut self, acl: impl Into<Vec<AclEntry>>) -> Self {
                 self.items.acl = acl.into();
                 self
             }
 
-            /// The largest number of items. Puts wait for room. All clients have to use the same
-            /// bound.
+            /// Sets the queue's capacity. When the queue is full, puts wait. Every client must use
+            /// the same bound.
             #[must_use]
             pub fn bound(mut self, items: usize) -> Self {
                 self.items.bound = Some(items);
                 self
             }
 
-            /// Waits for an item, and takes it off the queue. See [`Take`]. Drop one that is given up before the client
-            /// is closed: what it has taken goes back then.
+            /// Waits for an item and removes it from the queue. See [`Take`].
+            ///
+            /// If you abandon the future, drop it before closing the client, so that an item it
+            /// already removed is put back.
             pub fn take(&self) -> Take {
                 Take {
                     items: self.items.clone(),
@@ -101,44 +104,44 @@ macro_rules! options {
                 }
             }
 
-            /// Takes the first item that is free off the queue; `None` if there is none.
+            /// Removes and returns the first unlocked item, or `None` if there is none.
             ///
-            /// Cancel safe: an item that was taken for a caller that has gone is put back, behind
-            /// the others.
+            /// Cancel safe: an item that was removed for a dropped future is enqueued again at the
+            /// back.
             ///
             /// # Errors
             ///
-            /// [`Error::OtherRecipe`]; those of reads and writes. The outcome is unknown only if the
-            /// session ends just then.
+            /// [`Error::OtherRecipe`]; client errors. The outcome is unknown only if the session
+            /// ends just then.
             pub async fn try_take(&self) -> Result<Option<Bytes>, Error> {
                 self.items.try_take().await
             }
 
-            /// The first item that is free, for the caller to work on; `None` if there is none.
+            /// Locks and returns the first unlocked item, or `None` if there is none.
             ///
-            /// Cancel safe: it stays on the queue.
+            /// Cancel safe: the item stays in the queue.
             ///
             /// # Errors
             ///
-            /// [`Error::OtherRecipe`]; those of reads and writes.
+            /// [`Error::OtherRecipe`]; client errors.
             pub async fn try_take_locked(&self) -> Result<Option<Item>, Error> {
                 self.items.try_lock().await
             }
 
-            /// The number of items, with those that are being worked on.
+            /// Returns the number of items, including locked ones.
             ///
             /// # Errors
             ///
-            /// [`Error::OtherRecipe`]; those of a read.
+            /// [`Error::OtherRecipe`]; client errors.
             pub async fn count(&self) -> Result<usize, Error> {
                 self.items.count().await
             }
 
-            /// The items that are being worked on, and by whom. Not a snapshot of one moment.
+            /// Lists the locked items and their consumers. The listing is not atomic.
             ///
             /// # Errors
             ///
-            /// [`Error::OtherRecipe`]; those of a read.
+            /// [`Error::OtherRecipe`]; client errors.
             pub async fn taken(&self) -> Result<Vec<Taken>, Error> {
                 self.items.taken().await
             }
@@ -149,7 +152,7 @@ macro_rules! options {
 pub(crate) use options;
 
 impl Queue {
-    /// Nothing is created before it is used.
+    /// Creates a handle for the recipe at `path`. The znode is created on first use.
     pub fn new(client: &Client, path: &str) -> Self {
         let items = Items::new(client, path, Kind::Queue, Style::Plain);
         Self { items }
@@ -159,25 +162,25 @@ impl Queue {
 options!(Queue);
 
 impl Queue {
-    /// Puts an item at the end. Waits for room if the queue has a bound.
+    /// Enqueues an item at the back. Waits for capacity if the queue is bounded.
     ///
-    /// Cancel safe: dropped before it has resolved, it may have been put.
+    /// Cancel safe: if the future is dropped early, the item may still be enqueued.
     ///
     /// # Errors
     ///
-    /// [`Error::OtherRecipe`], [`Error::Contended`]; those of reads and writes.
+    /// [`Error::OtherRecipe`], [`Error::Contended`]; client errors.
     pub async fn put(&self, item: impl Into<Bytes>) -> Result<(), Error> {
         self.put_all([item]).await
     }
 
-    /// Puts items at the end, one behind the other, all or none. As many as fit into one request.
+    /// Enqueues several items atomically and in order. They must fit in one request.
     ///
-    /// Cancel safe, as [`Queue::put`].
+    /// Cancel safe in the same way as [`Queue::put`].
     ///
     /// # Errors
     ///
-    /// As [`Queue::put`]; [`quorate_client::Error::TooLarge`]; [`Error::InvalidArgument`]: more than
-    /// the bound.
+    /// Same as [`Queue::put`], plus [`quorate_client::Error::TooLarge`], or
+    /// [`Error::InvalidArgument`] if the batch exceeds the bound.
     pub async fn put_all<I: Into<Bytes>>(
         &self,
         items: impl IntoIterator<Item = I>,
@@ -186,13 +189,13 @@ impl Queue {
         self.items.put_when_there_is_room(0, &items).await
     }
 
-    /// Puts an item at the end; `false` if the queue is full.
+    /// Enqueues an item at the back without waiting. Returns `false` if the queue is full.
     ///
-    /// Cancel safe, as [`Queue::put`].
+    /// Cancel safe in the same way as [`Queue::put`].
     ///
     /// # Errors
     ///
-    /// As [`Queue::put`].
+    /// Same as [`Queue::put`].
     pub async fn try_put(&self, item: impl Into<Bytes>) -> Result<bool, Error> {
         self.items.put(0, &[item.into()]).await
     }
@@ -200,15 +203,15 @@ impl Queue {
 
 type Running<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
 
-/// Takes an item off a queue: at most once. Await it.
+/// A pending at-most-once take. Awaiting it removes an item from the queue and returns its data.
 ///
-/// Cancel safe: an item that was taken for a caller that has gone is put back, behind the others.
+/// Cancel safe: an item that was removed for a dropped future is enqueued again at the back.
 ///
 /// # Errors
 ///
-/// [`Error::OtherRecipe`], [`Error::TimedOut`]; those of reads and writes. The outcome is unknown only
-/// if the session ends just then. An item whose ACL forbids taking it is passed over; where there is no
-/// other, that is an error ([`quorate_client::Reason::NoAuth`]).
+/// [`Error::OtherRecipe`], [`Error::TimedOut`]; client errors. The outcome is unknown only if the
+/// session ends during the take. An item whose ACL denies the take is skipped; if no other item is
+/// available, the take fails with [`quorate_client::Reason::NoAuth`].
 #[derive(Clone, Debug)]
 #[must_use = "nothing is taken before `.await`"]
 pub struct Take {
@@ -217,13 +220,14 @@ pub struct Take {
 }
 
 impl Take {
-    /// Gives up after so long.
+    /// Fails with [`Error::TimedOut`] after `limit`.
     pub fn wait_at_most(mut self, limit: Duration) -> Self {
         self.limit = Some(limit);
         self
     }
 
-    /// Leaves it on the queue until the work is done: at least once. See [`Item`].
+    /// Switches to at-least-once delivery: the item is locked and stays in the queue until it is
+    /// marked done. See [`Item`].
     pub fn locked(self) -> TakeLocked {
         TakeLocked(self)
     }
@@ -239,19 +243,19 @@ impl IntoFuture for Take {
     }
 }
 
-/// Takes an item to work on: at least once. Await it.
+/// A pending at-least-once take. Awaiting it locks an item and returns it.
 ///
 /// Cancel safe: the item stays on the queue.
 ///
 /// # Errors
 ///
-/// [`Error::OtherRecipe`], [`Error::TimedOut`]; those of reads and writes.
+/// [`Error::OtherRecipe`], [`Error::TimedOut`]; client errors.
 #[derive(Clone, Debug)]
 #[must_use = "nothing is taken before `.await`"]
 pub struct TakeLocked(Take);
 
 impl TakeLocked {
-    /// Gives up after so long.
+    /// Fails with [`Error::TimedOut`] after `limit`.
     pub fn wait_at_most(mut self, limit: Duration) -> Self {
         self.0.limit = Some(limit);
         self

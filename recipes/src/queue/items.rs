@@ -111,7 +111,11 @@ impl Items {
                 None if is_mark(&name) => {}
                 None => {
                     if !self.has_warned.swap(true, Ordering::Relaxed) {
-                        tracing::warn!(path = self.path, name, "a child is no item: ignored");
+                        tracing::warn!(
+                            path = self.path,
+                            name,
+                            "ignoring a child that is not a queue item"
+                        );
                     }
                 }
             }
@@ -240,7 +244,7 @@ impl Items {
         items: &[Bytes],
     ) -> Result<(), Error> {
         if self.bound.is_some_and(|bound| items.len() > bound) {
-            let what = "more items at once than the queue has room for";
+            let what = "the batch has more items than the queue's bound";
             return Err(Error::InvalidArgument(what.to_owned()));
         }
         loop {
@@ -560,13 +564,13 @@ pub(crate) fn millis(time: SystemTime) -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// An item that is being worked on.
+/// A description of a queue item that a consumer has locked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Taken {
-    /// The item's name in the directory.
+    /// The name of the item's znode.
     pub name: String,
-    /// The identity of its owner.
+    /// The identity of the consumer.
     pub by: String,
 }
 
@@ -593,7 +597,7 @@ impl Drop for Unclaimed {
             let process = items.client.process().clone();
             process.spawn(async move {
                 if let Err(error) = items.put_again(&prefix, data).await {
-                    tracing::warn!(path = items.path, %error, "an item could not be put back");
+                    tracing::warn!(path = items.path, %error, "cannot put an item back in the queue");
                 }
                 drop(unfinished);
             });
@@ -601,10 +605,10 @@ impl Drop for Unclaimed {
     }
 }
 
-/// An item of a queue, while its owner is at work on it.
+/// A locked queue item that a consumer is processing.
 ///
-/// No other taker gets it. When the owner's session ends, or this is dropped, it is back in its old
-/// place, and another gets it.
+/// No other consumer receives the item while it is locked. If this value is dropped or the session
+/// ends, the item is unlocked in its original position and redelivered.
 #[derive(Debug)]
 #[must_use = "dropping it puts the item back"]
 pub struct Item {
@@ -619,20 +623,20 @@ impl Item {
         &self.data
     }
 
-    /// The item's path. It is the same for all who get it, so it identifies work that is done
-    /// twice.
+    /// Returns the item's path. It is the same on every redelivery, so it can serve as a
+    /// deduplication key.
     pub fn path(&self) -> &str {
         &self.path
     }
 
-    /// The work is done: takes the item off the queue.
+    /// Acknowledges the item and removes it from the queue.
     ///
-    /// Cancel safe: dropped before it has resolved, the item is off the queue or put back.
+    /// Cancel safe: if the future is dropped early, the item is either removed or put back.
     ///
     /// # Errors
     ///
-    /// [`Error::ItemLost`]: the session has ended meanwhile, and another taker gets the item. Those
-    /// of a transaction; the outcome is unknown only if the session ended just then.
+    /// [`Error::ItemLost`] if the session has ended and the item is redelivered; client errors. The
+    /// outcome is unknown only if the session ends during this call.
     pub async fn done(mut self) -> Result<(), Error> {
         let held = &self.held;
         let mut retry = Retry::new(&held.client);
@@ -682,14 +686,14 @@ impl Item {
         })
     }
 
-    /// Puts the item back where it was, and waits until it is. Dropping it does the same in the
-    /// background.
+    /// Unlocks the item in its original position and waits for that. Dropping the item does the
+    /// same in the background.
     ///
-    /// Cancel safe: it goes on.
+    /// Cancel safe: the operation continues in the background.
     ///
     /// # Errors
     ///
-    /// Those of a transaction. It is put back at the latest when the session ends.
+    /// Client errors. The item is unlocked at the latest when the session ends.
     pub async fn put_back(mut self) -> Result<(), Error> {
         self.held.is_armed = false;
         let releasing = self.held.client.process().spawn(self.held.release());

@@ -15,13 +15,13 @@ use crate::shared::directory::Kind;
 /// The last to be served.
 const PRIORITY_MAX: u16 = 999;
 
-/// A queue by priority: the lowest number first, and of one number first in, first out.
+/// A priority queue. The lowest number is delivered first; items of equal priority are FIFO.
 ///
-/// The promises are those of [`Queue`](crate::Queue). An item of a low number that comes while
-/// others are being worked on does not interrupt them.
+/// The guarantees are those of [`Queue`](crate::Queue). A new high-priority item does not preempt
+/// items that are being processed.
 ///
-/// kazoo's `Queue` may put items (its default priority is 100), and should not take them: it does not
-/// know of items that somebody works on, and takes every child for an item.
+/// kazoo's `Queue` can produce items (its default priority is 100) but must not consume them: it
+/// ignores item locks and treats every child as an item.
 ///
 /// ```no_run
 /// # use quorate_client::Client;
@@ -41,7 +41,7 @@ pub struct PriorityQueue {
 }
 
 impl PriorityQueue {
-    /// Nothing is created before it is used.
+    /// Creates a handle for the recipe at `path`. The znode is created on first use.
     pub fn new(client: &Client, path: &str) -> Self {
         let items = Items::new(client, path, Kind::PriorityQueue, Style::Priority);
         Self { items }
@@ -51,25 +51,25 @@ impl PriorityQueue {
 options!(PriorityQueue);
 
 impl PriorityQueue {
-    /// Puts an item behind those of its priority, 0 to 999. Waits for room if the queue has a bound.
+    /// Enqueues an item with a priority from 0 to 999. Waits for capacity if the queue is bounded.
     ///
-    /// Cancel safe: dropped before it has resolved, it may have been put.
+    /// Cancel safe: if the future is dropped early, the item may still be enqueued.
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidArgument`]: no such priority. [`Error::OtherRecipe`], [`Error::Contended`];
-    /// those of reads and writes.
+    /// [`Error::InvalidArgument`] if the priority is out of range; [`Error::OtherRecipe`];
+    /// [`Error::Contended`]; client errors.
     pub async fn put(&self, priority: u16, item: impl Into<Bytes>) -> Result<(), Error> {
         self.put_all(priority, [item]).await
     }
 
-    /// Puts items behind those of their priority, all or none. As many as fit into one request.
+    /// Enqueues several items atomically with one priority. They must fit in one request.
     ///
-    /// Cancel safe, as [`PriorityQueue::put`].
+    /// Cancel safe in the same way as [`PriorityQueue::put`].
     ///
     /// # Errors
     ///
-    /// As [`PriorityQueue::put`]; [`quorate_client::Error::TooLarge`].
+    /// Same as [`PriorityQueue::put`]; [`quorate_client::Error::TooLarge`].
     pub async fn put_all<I: Into<Bytes>>(
         &self,
         priority: u16,
@@ -80,13 +80,13 @@ impl PriorityQueue {
         self.items.put_when_there_is_room(rank, &items).await
     }
 
-    /// Puts an item; `false` if the queue is full.
+    /// Enqueues an item without waiting. Returns `false` if the queue is full.
     ///
-    /// Cancel safe, as [`PriorityQueue::put`].
+    /// Cancel safe in the same way as [`PriorityQueue::put`].
     ///
     /// # Errors
     ///
-    /// As [`PriorityQueue::put`].
+    /// Same as [`PriorityQueue::put`].
     pub async fn try_put(&self, priority: u16, item: impl Into<Bytes>) -> Result<bool, Error> {
         self.items.put(rank(priority)?, &[item.into()]).await
     }
@@ -94,7 +94,7 @@ impl PriorityQueue {
 
 fn rank(priority: u16) -> Result<u64, Error> {
     if priority > PRIORITY_MAX {
-        let what = format!("a priority is from 0 to {PRIORITY_MAX}, not {priority}");
+        let what = format!("the priority must be from 0 to {PRIORITY_MAX}, not {priority}");
         return Err(Error::InvalidArgument(what));
     }
     Ok(priority.into())

@@ -11,7 +11,7 @@ use quorate_client::{AclEntry, Client, Reason};
 use crate::Error;
 use crate::shared::retry::Retry;
 
-/// A recipe, as it marks the znodes that are its own.
+/// The kind of a recipe, stored in its znode so that other recipes do not reuse the path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -108,8 +108,8 @@ pub(crate) fn refuse_strangers(path: &str, data: &[u8], wanted: Kind) -> Result<
     if owner(data).is_none() && !data.is_empty() {
         return Err(Error::Foreign {
             path: path.to_owned(),
-            found: format!("{} bytes of something else", data.len()),
-            wanted: "a recipe's record, or nothing",
+            found: format!("{} bytes of unrecognized data", data.len()),
+            wanted: "a recipe record or empty data",
         });
     }
     Ok(())

@@ -52,8 +52,8 @@ pub struct Version {
 }
 
 impl Version {
-    /// How often the data was replaced since the znode was created ([`Stat::version`]). One that was
-    /// deleted and created again begins at 0.
+    /// Returns how many times the data has been set since the znode was created
+    /// ([`Stat::version`]). It restarts at 0 if the znode is recreated.
     pub fn number(&self) -> i32 {
         self.number
     }

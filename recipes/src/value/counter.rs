@@ -9,20 +9,20 @@ use crate::value::integer::{Integer, Layout};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum CounterFormat {
-    /// Decimal digits, as kazoo's `Counter` writes integers. The default: any shell reads it.
+    /// Decimal text, compatible with kazoo's `Counter` and readable from a shell. The default.
     #[default]
     Text,
-    /// 4 bytes, big-endian, from -2,147,483,648 to 2,147,483,647: as Curator's `SharedCount`, and
-    /// kazoo's `Counter` with `support_curator`.
+    /// A 32-bit big-endian signed integer, compatible with Curator's `SharedCount` and with kazoo's
+    /// `Counter` when `support_curator` is set.
     SharedCount,
 }
 
-/// A counter that any client may change, each change exactly once.
+/// A shared counter whose updates are applied exactly once.
 ///
-/// The promises about lost connections are those of [`SharedValue`](crate::SharedValue). A znode
-/// that does not exist, or has no data, counts as 0.
+/// It has the same guarantees on connection loss as [`SharedValue`](crate::SharedValue). A missing
+/// or empty znode counts as 0.
 ///
-/// Cheap to clone. Changes by a handle and its clones are made one after the other.
+/// Cheap to clone. Writes through a handle and its clones are serialized.
 ///
 /// ```no_run
 /// # use quorate_client::Client;
@@ -40,13 +40,13 @@ pub struct Counter {
 }
 
 impl Counter {
-    /// Nothing is created before the first change.
+    /// Creates a handle for the recipe at `path`. The znode is created on first use.
     pub fn new(client: &Client, path: &str) -> Self {
         let integer = Integer::new(client, path, Layout::Text);
         Self { integer }
     }
 
-    /// The format. All clients have to use the same.
+    /// Sets the storage format. Every client must use the same one.
     #[must_use]
     pub fn format(mut self, format: CounterFormat) -> Self {
         self.integer.layout = match format {
@@ -56,15 +56,15 @@ impl Counter {
         self
     }
 
-    /// The ACL of the znode, if this creates it; open to everybody by default. A client that
-    /// changes it needs the permission to create children, too.
+    /// Sets the ACL used if this handle creates the znode. Default: open. Writers also need CREATE
+    /// permission on the znode.
     #[must_use]
     pub fn acl(mut self, acl: impl Into<Vec<AclEntry>>) -> Self {
         self.integer.cell.set_acl(acl.into());
         self
     }
 
-    /// Attempts at a change while other clients are faster; 64 by default.
+    /// Sets how many times a change is attempted under contention. Default: 64.
     #[must_use]
     pub fn attempts(mut self, attempts: u32) -> Self {
         self.integer.cell.set_attempts(attempts);
@@ -77,40 +77,40 @@ impl Counter {
     ///
     /// # Errors
     ///
-    /// [`Error::Foreign`]: the data is not in the format; those of a read.
+    /// [`Error::Foreign`] if the data is not in the configured format; client errors.
     pub async fn get(&self) -> Result<i64, Error> {
         Ok(self.integer.get().await?.unwrap_or(0))
     }
 
-    /// Sets the value, whatever it was.
+    /// Sets the value unconditionally.
     ///
-    /// Cancel safe: dropped before it has resolved, it may have been done.
+    /// Cancel safe: if the future is dropped early, the write may still be applied.
     ///
     /// # Errors
     ///
-    /// [`Error::Unwritable`]: out of the format's range; those of a write.
+    /// [`Error::Unwritable`] if the value is out of the format's range; client errors.
     pub async fn set(&self, value: i64) -> Result<(), Error> {
         self.integer.set(value).await
     }
 
-    /// Adds to it; returns the value right after that.
+    /// Adds `change` atomically and returns the new value.
     ///
-    /// Cancel safe, as [`Counter::set`].
+    /// Cancel safe in the same way as [`Counter::set`].
     ///
     /// # Errors
     ///
-    /// [`Error::Overflow`], [`Error::Foreign`], [`Error::Contended`]; those of a read and a write.
+    /// [`Error::Overflow`], [`Error::Foreign`], [`Error::Contended`]; client errors.
     pub async fn add(&self, change: i64) -> Result<i64, Error> {
         self.integer.add(change).await
     }
 
-    /// Subtracts from it; returns the value right after that.
+    /// Subtracts `change` atomically and returns the new value.
     ///
-    /// Cancel safe, as [`Counter::set`].
+    /// Cancel safe in the same way as [`Counter::set`].
     ///
     /// # Errors
     ///
-    /// As [`Counter::add`].
+    /// Same as [`Counter::add`].
     pub async fn subtract(&self, change: i64) -> Result<i64, Error> {
         self.integer.subtract(change).await
     }

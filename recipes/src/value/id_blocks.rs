@@ -27,12 +27,13 @@ struct Record {
     next: u64,
 }
 
-/// Hands out unique ids: no other handle on the same path, on any machine, hands out the same.
+/// A generator of ids that are unique across all handles on the same path, allocated in blocks.
 ///
-/// They grow within a handle, not from handle to handle, and have gaps: the rest of a block is lost
-/// when its handle is dropped, and a whole block when its request is.
+/// Ids increase within one handle but are not ordered across handles. There are gaps: dropping a
+/// handle discards the rest of its block, and dropping an allocation request can discard a whole
+/// block.
 ///
-/// Cheap to clone; clones hand out of the same block.
+/// Cheap to clone; clones share the current block.
 ///
 /// ```no_run
 /// # use quorate_client::Client;
@@ -44,7 +45,7 @@ struct Record {
 /// # }
 /// ```
 ///
-/// # What it does not promise
+/// # Limitations
 ///
 /// Ids stay unique only as long as the znode is neither deleted nor restored from a backup.
 #[derive(Clone, Debug)]
@@ -57,7 +58,7 @@ pub struct IdBlocks {
 }
 
 impl IdBlocks {
-    /// Nothing is created before the first id.
+    /// Creates a handle for the recipe at `path`. The znode is created on first use.
     pub fn new(client: &Client, path: &str) -> Self {
         let mut cell = Cell::new(client, path);
         cell.set_kind(Kind::IdBlocks);
@@ -69,35 +70,36 @@ impl IdBlocks {
         }
     }
 
-    /// How many ids one write takes, at least 1; 1,000 by default. Handles may differ.
+    /// Sets how many ids each write reserves, at least 1. Default: 1,000. Handles may use different
+    /// sizes.
     #[must_use]
     pub fn block(mut self, ids: u64) -> Self {
         self.block = ids;
         self
     }
 
-    /// The first id, if this creates the znode; 0 by default.
+    /// Sets the first id, used if this handle creates the znode. Default: 0.
     #[must_use]
     pub fn first(mut self, id: u64) -> Self {
         self.first = id;
         self
     }
 
-    /// The ACL of the znode, if this creates it; open to everybody by default. A client that takes
-    /// a block needs the permission to create children, too.
+    /// Sets the ACL used if this handle creates the znode. Default: open. Writers also need CREATE
+    /// permission on the znode.
     #[must_use]
     pub fn acl(mut self, acl: impl Into<Vec<AclEntry>>) -> Self {
         self.cell.set_acl(acl.into());
         self
     }
 
-    /// The next id. Waits for a server only at the end of a block.
+    /// Returns the next id. Contacts a server only when the current block is exhausted.
     ///
-    /// Cancel safe: what was being taken is lost as a gap.
+    /// Cancel safe: a block that was being reserved becomes a gap.
     ///
     /// # Errors
     ///
-    /// As [`IdBlocks::take_block`].
+    /// Same as [`IdBlocks::take_block`].
     pub async fn next(&self) -> Result<u64, Error> {
         let mut left = self.left.lock().await;
         loop {
@@ -108,18 +110,18 @@ impl IdBlocks {
         }
     }
 
-    /// Takes so many ids at once, for the caller alone.
+    /// Reserves a range of `ids` consecutive ids for the caller.
     ///
-    /// Cancel safe: what was being taken is lost as a gap.
+    /// Cancel safe: a block that was being reserved becomes a gap.
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidArgument`]: none. [`Error::OtherRecipe`], [`Error::Foreign`]: the znode is not
-    /// one of ids. [`Error::Overflow`]: all ids of 64 bits are used up. [`Error::Contended`]; those of
-    /// a read and a write.
+    /// [`Error::InvalidArgument`] if `ids` is 0; [`Error::OtherRecipe`] or [`Error::Foreign`] if
+    /// the znode is not an id generator; [`Error::Overflow`] if the 64-bit range is exhausted;
+    /// [`Error::Contended`]; client errors.
     pub async fn take_block(&self, ids: u64) -> Result<Range<u64>, Error> {
         if ids == 0 {
-            let what = "a block has at least one id";
+            let what = "a block needs at least one id";
             return Err(Error::InvalidArgument(what.to_owned()));
         }
         let mut attempt = 1;
@@ -157,8 +159,8 @@ impl IdBlocks {
             // Another recipe's is refused when it is read.
             _ => Err(Error::Foreign {
                 path: self.cell.path().to_owned(),
-                found: format!("{} bytes of something else", data.len()),
-                wanted: "a record of ids",
+                found: format!("{} bytes of unrecognized data", data.len()),
+                wanted: "an id generator record",
             }),
         }
     }

@@ -69,7 +69,7 @@ impl Integer {
     pub(crate) fn decode(&self, data: &[u8]) -> Result<i64, Error> {
         self.layout.decode(data).ok_or_else(|| Error::Foreign {
             path: self.cell.path().to_owned(),
-            found: format!("{} bytes that are none", data.len()),
+            found: format!("{} bytes of unrecognized data", data.len()),
             wanted: self.layout.name(),
         })
     }

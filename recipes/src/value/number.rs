@@ -6,22 +6,23 @@ use crate::Error;
 use crate::value::cas::Base;
 use crate::value::integer::{Integer, Layout};
 
-/// A number of 64 bits that any client may change, each change exactly once.
+/// A shared 64-bit integer whose updates are applied exactly once.
 ///
-/// The znode's data are its 8 bytes, big-endian, as those of Curator's `DistributedAtomicLong`. That
-/// one wraps around where this one refuses.
+/// The value is stored as 8 big-endian bytes, compatible with Curator's `DistributedAtomicLong`. On
+/// overflow, Curator wraps around, whereas this type returns an error.
 ///
 /// # Exactly once
 ///
-/// Each change is a transaction that sets the number if no other client has changed it, and with it
-/// a mark of this handle, an ephemeral child of the znode. If the connection is lost before the
-/// answer, the mark tells whether the change was applied, whatever others have written since; it is
-/// then neither left out nor made twice. The mark goes with the session: if that ends before the
-/// mark was read, an unchanged version still tells that the change was not applied. If others have
-/// changed the number as well, it cannot be known, and the error's [`Error::outcome`] is unknown.
-/// So it is, too, where the caller drops the future of a change that is under way.
+/// Each update is a transaction that compares and sets the value and also writes a marker, an
+/// ephemeral child owned by this handle. If the response is lost, the marker shows whether the
+/// update was applied, regardless of later writes, so the update is neither skipped nor repeated.
 ///
-/// Cheap to clone. Changes by a handle and its clones are made one after the other.
+/// The marker is deleted when the session ends. If that happens first, an unchanged version still
+/// shows that the update was not applied; if the version has changed, the error's
+/// [`Error::outcome`] is unknown. The outcome is also unknown if the caller drops the future of an
+/// in-flight update.
+///
+/// Cheap to clone. Writes through a handle and its clones are serialized.
 ///
 /// ```no_run
 /// # use quorate_client::Client;
@@ -41,70 +42,70 @@ pub struct Number {
 }
 
 impl Number {
-    /// Nothing is created before the first change.
+    /// Creates a handle for the recipe at `path`. The znode is created on first use.
     pub fn new(client: &Client, path: &str) -> Self {
         let integer = Integer::new(client, path, Layout::Bytes8);
         Self { integer }
     }
 
-    /// The ACL of the znode, if this creates it; open to everybody by default. A client that
-    /// changes it needs the permission to create children, too.
+    /// Sets the ACL used if this handle creates the znode. Default: open. Writers also need CREATE
+    /// permission on the znode.
     #[must_use]
     pub fn acl(mut self, acl: impl Into<Vec<AclEntry>>) -> Self {
         self.integer.cell.set_acl(acl.into());
         self
     }
 
-    /// Attempts at a change while other clients are faster; 64 by default.
+    /// Sets how many times a change is attempted under contention. Default: 64.
     #[must_use]
     pub fn attempts(mut self, attempts: u32) -> Self {
         self.integer.cell.set_attempts(attempts);
         self
     }
 
-    /// The number; `None` if there is no such znode.
+    /// Reads the value, or `None` if the znode does not exist.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Error::Foreign`]: the data are not 8 bytes; those of a read.
+    /// [`Error::Foreign`] if the data is not 8 bytes long; client errors.
     pub async fn get(&self) -> Result<Option<i64>, Error> {
         self.integer.get().await
     }
 
-    /// Creates the znode with this number; `false` if there is one already.
+    /// Creates the znode with `value`. Returns `false` if it already exists.
     ///
-    /// Cancel safe: dropped before it has resolved, it may have been done.
+    /// Cancel safe: if the future is dropped early, the write may still be applied.
     ///
     /// # Errors
     ///
-    /// Those of a write.
+    /// Client errors.
     pub async fn initialize(&self, value: i64) -> Result<bool, Error> {
         let data = self.integer.encode(value)?;
         let written = self.integer.cell.write(Base::Absent, &data).await?;
         Ok(written.is_some())
     }
 
-    /// Replaces the number, whatever it is.
+    /// Sets the value unconditionally.
     ///
-    /// Cancel safe, as [`Number::initialize`].
+    /// Cancel safe in the same way as [`Number::initialize`].
     ///
     /// # Errors
     ///
-    /// Those of a write.
+    /// Client errors.
     pub async fn set(&self, value: i64) -> Result<(), Error> {
         self.integer.set(value).await
     }
 
-    /// Replaces the number if it is the expected one; `false` if it is another. A znode that does not
-    /// exist counts as 0.
+    /// Sets the value to `new` if it equals `expected`, and returns whether it did. A missing znode
+    /// counts as 0.
     ///
-    /// Cancel safe, as [`Number::initialize`].
+    /// Cancel safe in the same way as [`Number::initialize`].
     ///
     /// # Errors
     ///
-    /// [`Error::Foreign`], [`Error::Contended`]; those of a read and a write.
+    /// [`Error::Foreign`], [`Error::Contended`]; client errors.
     pub async fn compare_and_set(&self, expected: i64, new: i64) -> Result<bool, Error> {
         let integer = &self.integer;
         let updated = integer.cell.update(|data| {
@@ -117,24 +118,24 @@ impl Number {
         Ok(updated.await?.answer)
     }
 
-    /// Adds to it; returns the number right after that. A znode that does not exist counts as 0.
+    /// Adds `change` atomically and returns the new value. A missing znode counts as 0.
     ///
-    /// Cancel safe, as [`Number::initialize`].
+    /// Cancel safe in the same way as [`Number::initialize`].
     ///
     /// # Errors
     ///
-    /// [`Error::Overflow`], [`Error::Foreign`], [`Error::Contended`]; those of a read and a write.
+    /// [`Error::Overflow`], [`Error::Foreign`], [`Error::Contended`]; client errors.
     pub async fn add(&self, change: i64) -> Result<i64, Error> {
         self.integer.add(change).await
     }
 
-    /// Subtracts from it; returns the number right after that.
+    /// Subtracts `change` atomically and returns the new value.
     ///
-    /// Cancel safe, as [`Number::initialize`].
+    /// Cancel safe in the same way as [`Number::initialize`].
     ///
     /// # Errors
     ///
-    /// As [`Number::add`].
+    /// Same as [`Number::add`].
     pub async fn subtract(&self, change: i64) -> Result<i64, Error> {
         self.integer.subtract(change).await
     }
@@ -143,7 +144,7 @@ impl Number {
     ///
     /// # Errors
     ///
-    /// As [`Number::add`].
+    /// Same as [`Number::add`].
     pub async fn increment(&self) -> Result<i64, Error> {
         self.add(1).await
     }
@@ -152,7 +153,7 @@ impl Number {
     ///
     /// # Errors
     ///
-    /// As [`Number::add`].
+    /// Same as [`Number::add`].
     pub async fn decrement(&self) -> Result<i64, Error> {
         self.subtract(1).await
     }

@@ -19,7 +19,7 @@ use crate::shared::directory::owner;
 use crate::shared::waiting;
 use crate::value::cas::{Base, Cell, Version};
 
-/// The format of a value.
+/// How a [`SharedValue`] is encoded in its znode.
 pub struct Format<T> {
     /// The name of such a value in errors.
     wanted: &'static str,
@@ -28,7 +28,8 @@ pub struct Format<T> {
 }
 
 impl<T> Format<T> {
-    /// A format of your own. `wanted` names it in errors: `"a protobuf of Config"`.
+    /// Defines a custom format. `wanted` describes it in error messages, for example
+    /// `"a protobuf of Config"`.
     pub const fn new(
         wanted: &'static str,
         encode: fn(&T) -> Result<Vec<u8>, String>,
@@ -52,7 +53,7 @@ impl<T: Serialize + DeserializeOwned> Format<T> {
 }
 
 impl Format<Bytes> {
-    /// The bytes as they are.
+    /// Raw bytes.
     pub const BYTES: Self = Self::new(
         "bytes",
         |value| Ok(value.to_vec()),
@@ -79,17 +80,17 @@ impl<T> std::fmt::Debug for Format<T> {
 pub struct Versioned<T> {
     /// The value.
     pub value: T,
-    /// For [`SharedValue::try_set`].
+    /// The version, to pass to [`SharedValue::try_set`].
     pub version: Version,
 }
 
-/// A value that all clients see and any may replace.
+/// A shared value that any client can read, replace and watch.
 ///
-/// Each write is applied exactly once, or not at all: also where the connection breaks before its
-/// answer. Only if the session ends just then, and somebody else writes as well, may it be impossible
-/// to find out; the error says so ([`Error::outcome`]).
+/// Each write is applied exactly once or not at all, even if the connection is lost before the
+/// response. The outcome ([`Error::outcome`]) can be unknown only if the session also ends at that
+/// moment and another client writes too.
 ///
-/// Cheap to clone. Writes of a handle and its clones are made one after the other.
+/// Cheap to clone. Writes through a handle and its clones are serialized.
 ///
 /// ```no_run
 /// # use quorate_client::Client;
@@ -118,11 +119,11 @@ pub struct Versioned<T> {
 /// # }
 /// ```
 ///
-/// # What it does not promise
+/// # Limitations
 ///
-/// Reads are of the server the client is connected to, which may be a moment behind; ask for
-/// [`Client::sync`](quorate_client::Client::sync) first where that matters. A value that others
-/// delete just when the connection that creates it is lost is created again.
+/// Reads come from the connected server, which may lag; call
+/// [`Client::sync`](quorate_client::Client::sync) first if that matters. If the response to a
+/// create is lost and another client deletes the value meanwhile, the value is created again.
 #[doc(alias("NodeCache", "DistributedAtomicValue"))]
 pub struct SharedValue<T = Bytes> {
     cell: Cell,
@@ -148,48 +149,49 @@ impl<T> std::fmt::Debug for SharedValue<T> {
 }
 
 impl SharedValue {
-    /// Of bytes. Nothing is created before the first write.
+    /// Creates a handle for a value of raw bytes. The znode is created on the first write.
     pub fn new(client: &quorate_client::Client, path: &str) -> Self {
         Self::with_format(client, path, Format::BYTES)
     }
 }
 
 impl<T: Serialize + DeserializeOwned> SharedValue<T> {
-    /// Written as JSON.
+    /// Creates a handle for a value stored as JSON.
     pub fn json(client: &quorate_client::Client, path: &str) -> Self {
         Self::with_format(client, path, Format::JSON)
     }
 }
 
 impl<T> SharedValue<T> {
-    /// In any format.
+    /// Creates a handle for a value stored in `format`.
     pub fn with_format(client: &quorate_client::Client, path: &str, format: Format<T>) -> Self {
         let cell = Cell::new(client, path);
         Self { cell, format }
     }
 
-    /// The ACL of the znode, if this creates it; open to everybody by default. A client that writes
-    /// needs the permission to create children, too.
+    /// Sets the ACL used if this handle creates the znode. Default: open. Writers also need CREATE
+    /// permission on the znode.
     #[must_use]
     pub fn acl(mut self, acl: impl Into<Vec<AclEntry>>) -> Self {
         self.cell.set_acl(acl.into());
         self
     }
 
-    /// Attempts of [`SharedValue::update`] while other clients are faster; 64 by default.
+    /// Sets how many times [`SharedValue::update`] is attempted under contention. Default: 64.
     #[must_use]
     pub fn attempts(mut self, attempts: u32) -> Self {
         self.cell.set_attempts(attempts);
         self
     }
 
-    /// The value; `None` if there is no such znode.
+    /// Reads the value and its version, or `None` if the znode does not exist.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Error::Foreign`]: the data is not in the format, or a recipe's; those of a read.
+    /// [`Error::Foreign`] if the data is not in the format or belongs to another recipe; client
+    /// errors.
     pub async fn get(&self) -> Result<Option<Versioned<T>>, Error> {
         let Some((data, stat)) = self.cell.read().await? else {
             return Ok(None);
@@ -199,51 +201,52 @@ impl<T> SharedValue<T> {
         Ok(Some(Versioned { value, version }))
     }
 
-    /// Replaces the value, whatever it is, and creates the znode if there is none.
+    /// Replaces the value unconditionally, creating the znode if necessary.
     ///
-    /// Cancel safe: dropped before it has resolved, it may have been done.
+    /// Cancel safe: if the future is dropped early, the write may still be applied.
     ///
     /// # Errors
     ///
-    /// [`Error::Unwritable`]; [`Error::Foreign`]: the znode is a recipe's; those of a write.
+    /// [`Error::Unwritable`]; [`Error::Foreign`] if the znode belongs to another recipe; client
+    /// errors.
     pub async fn set(&self, value: &T) -> Result<Version, Error> {
         let data = self.encode(value)?;
         self.cell.put(&data).await
     }
 
-    /// Replaces the value if it is still of this version; `None` if it is not, or gone, or another was
-    /// created in its place.
+    /// Replaces the value if it still has `version`. Returns `None` if the value was changed,
+    /// deleted or recreated.
     ///
-    /// Cancel safe, as [`SharedValue::set`].
+    /// Cancel safe in the same way as [`SharedValue::set`].
     ///
     /// # Errors
     ///
-    /// As [`SharedValue::set`].
+    /// Same as [`SharedValue::set`].
     pub async fn try_set(&self, value: &T, version: Version) -> Result<Option<Version>, Error> {
         let data = self.encode(value)?;
         self.cell.write(Base::At(version), &data).await
     }
 
-    /// Creates the znode with this value; `None` if there is one already.
+    /// Creates the znode with `value`. Returns `None` if it already exists.
     ///
-    /// Cancel safe, as [`SharedValue::set`].
+    /// Cancel safe in the same way as [`SharedValue::set`].
     ///
     /// # Errors
     ///
-    /// As [`SharedValue::set`].
+    /// Same as [`SharedValue::set`].
     pub async fn initialize(&self, value: &T) -> Result<Option<Version>, Error> {
         let data = self.encode(value)?;
         self.cell.write(Base::Absent, &data).await
     }
 
-    /// Replaces the value by the closure's result. If another client writes in between, the closure
-    /// is called again, with the new value. `None` stands for no such znode.
+    /// Replaces the value atomically with the result of `change`, which receives `None` if the
+    /// znode does not exist. On a conflicting write, `change` is called again with the new value.
     ///
-    /// Cancel safe, as [`SharedValue::set`].
+    /// Cancel safe in the same way as [`SharedValue::set`].
     ///
     /// # Errors
     ///
-    /// [`Error::Contended`]; [`Error::Foreign`]; those of a read and a write.
+    /// [`Error::Contended`]; [`Error::Foreign`]; client errors.
     pub async fn update(
         &self,
         mut change: impl FnMut(Option<T>) -> T,
@@ -255,13 +258,13 @@ impl<T> SharedValue<T> {
         }
     }
 
-    /// As [`SharedValue::update`]; where the closure answers `None`, the value is left as it is.
+    /// Like [`SharedValue::update`], but leaves the value unchanged if `change` returns `None`.
     ///
-    /// Cancel safe, as [`SharedValue::set`].
+    /// Cancel safe in the same way as [`SharedValue::set`].
     ///
     /// # Errors
     ///
-    /// As [`SharedValue::update`].
+    /// Same as [`SharedValue::update`].
     pub async fn try_update(
         &self,
         mut change: impl FnMut(Option<T>) -> Option<T>,
@@ -278,14 +281,14 @@ impl<T> SharedValue<T> {
         Ok(value.map(|(value, version)| Versioned { value, version }))
     }
 
-    /// Deletes the znode; `false` if there is none.
+    /// Deletes the znode. Returns `false` if it does not exist.
     ///
-    /// Cancel safe, as [`SharedValue::set`].
+    /// Cancel safe in the same way as [`SharedValue::set`].
     ///
     /// # Errors
     ///
-    /// [`Reason::NotEmpty`]: others keep children there; [`Error::Foreign`]: it is a recipe's; those of
-    /// a write.
+    /// [`Reason::NotEmpty`] if the znode has unrelated children; [`Error::Foreign`] if it belongs
+    /// to another recipe; client errors.
     pub async fn remove(&self) -> Result<bool, Error> {
         self.cell.remove().await
     }
@@ -314,8 +317,8 @@ impl<T> SharedValue<T> {
 }
 
 impl<T: Send + 'static> SharedValue<T> {
-    /// The value as it is, and then as it becomes. A reader that is slow misses values in between,
-    /// never the latest; no value comes twice.
+    /// Returns a stream of the current value and its later versions. A slow reader may skip
+    /// intermediate versions but always receives the latest, and never receives one twice.
     pub fn watch(&self) -> Values<T> {
         Values {
             state: State::Idle(Box::new(Watching {
@@ -327,10 +330,11 @@ impl<T: Send + 'static> SharedValue<T> {
     }
 }
 
-/// The values of a znode: `None` while there is no such znode. See [`SharedValue::watch`].
+/// A stream of a znode's values, with `None` while the znode does not exist. See
+/// [`SharedValue::watch`].
 ///
-/// Lost connections are waited out. An [`Error::Foreign`] is an item like any other, and the next
-/// value follows it; any other error is the last item.
+/// The stream survives connection loss. It continues after an [`Error::Foreign`]; any other error
+/// ends it.
 #[derive(Debug)]
 pub struct Values<T> {
     state: State<T>,
@@ -403,11 +407,12 @@ impl<T> Watching<T> {
 }
 
 impl<T: Send + 'static> Values<T> {
-    /// The next value; `None` after the last. Cancel safe.
+    /// Waits for the next value, or returns `None` when the stream has ended. Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Error::Foreign`], after which it goes on; those of a read, when the session is over.
+    /// [`Error::Foreign`], after which the stream continues; client errors, once the session has
+    /// ended.
     pub async fn next(&mut self) -> Option<Result<Option<Versioned<T>>, Error>> {
         std::future::poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }

@@ -153,16 +153,16 @@ async fn who_does_not_wait_takes_what_there_is_and_dropped_callers_take_nothing(
         assert_eq!(version().await, before, "nobody has asked for more");
         for (limit, permits, named) in [
             (limit.clone(), 4, "4 permits at once"),
-            (limit.clone().burst(0), 1, "a burst of 0"),
+            (limit.clone().burst(0), 1, "burst"),
             (
                 RateLimiter::new(&client, PATH, 0, SECOND),
                 1,
-                "of 0 permits",
+                "at least 1 permit",
             ),
             (
                 RateLimiter::new(&client, PATH, 1, Duration::ZERO),
                 1,
-                "a time of 0",
+                "longer than zero",
             ),
         ] {
             let refused = limit.acquire_many(permits).await.unwrap_err();

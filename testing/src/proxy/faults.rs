@@ -10,15 +10,16 @@ use tokio::sync::watch;
 use crate::Error;
 use crate::runtime::RuntimeHandle;
 
-/// The requests that a fault may strike. It strikes the first of them that comes, and no other.
+/// Selects the request that a fault applies to. A fault fires once, on the first matching request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Which {
-    /// Any request but pings, which come at any time.
+    /// Any request except pings and the handshake.
     Any,
-    /// Those that ask for this. A ping has to be meant to be struck.
+    /// Requests with this operation code. This is the only way to match a ping.
     Op(OpCode),
-    /// Those that change znodes: creates, deletes, `setData`, `setACL`, `multi`.
+    /// Requests that change znodes: the create operations, `delete`, `setData`, `setACL` and
+    /// `multi`.
     Write,
     /// The request that opens or resumes a session, the first on each connection.
     Handshake,
@@ -64,15 +65,15 @@ fn is_write(op: OpCode) -> bool {
     )
 }
 
-/// How a reply is spoiled.
+/// How [`Server::corrupt_reply`](crate::Server::corrupt_reply) corrupts a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Corruption {
-    /// It answers a request that was never sent.
+    /// The response has the xid of a request that was never sent.
     WrongXid,
-    /// Its frame is whole, and ends in the middle of the reply.
+    /// The frame is complete, but the response inside it is truncated.
     Truncated,
-    /// Its frame announces a length that cannot be.
+    /// The frame has an invalid length prefix.
     BadLength,
 }
 
@@ -88,7 +89,7 @@ pub(crate) enum Action {
     Corrupt(Corruption),
 }
 
-/// A fault that was asked for. It strikes once, also when this handle is gone.
+/// A handle to an armed fault. The fault fires once, even if the handle is dropped.
 #[derive(Debug)]
 pub struct Fault {
     faults: Faults,
@@ -98,14 +99,15 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// Waits until the fault has struck: until then, the test that asked for it has tested nothing.
+    /// Waits until the fault has fired. Call it to make sure that the test really exercised the
+    /// fault.
     ///
     /// # Errors
     ///
-    /// [`Error::Late`]: no request came that it could strike.
+    /// [`Error::Late`] if no matching request arrives in time.
     pub async fn happened(&self) -> Result<(), Error> {
         let mut happened = self.happened.clone();
-        let what = format!("a fault to strike {:?}", self.which);
+        let what = format!("a fault to fire on {:?}", self.which);
         let struck = async move {
             // An end of the proxy is an end of the test.
             happened.wait_for(|happened| *happened).await.ok();
@@ -114,12 +116,12 @@ impl Fault {
         self.runtime.run(what, struck).await
     }
 
-    /// Whether the fault has struck.
+    /// Returns true if the fault has fired.
     pub fn has_happened(&self) -> bool {
         *self.happened.borrow()
     }
 
-    /// Takes the fault back. Returns whether it was in time.
+    /// Cancels the fault. Returns `false` if it was no longer armed.
     pub fn disarm(self) -> bool {
         let is_this = |armed: &Armed| armed.told.subscribe().same_channel(&self.happened);
         self.faults.take_first(is_this).is_some()

@@ -86,10 +86,8 @@ async fn settings_that_cannot_be_are_refused() {
     assert!(matches!(error, Error::OwnKey { .. }), "{error}");
     let error = Ensemble::builder().config("tikTime", "1").start().await;
     let error = error.expect_err("nobody knows it");
-    assert_eq!(
-        error.to_string(),
-        "no server knows the setting tikTime: correct its name, or remove it"
-    );
+    assert!(matches!(error, Error::UnknownKey { .. }), "{error}");
+    assert!(error.to_string().contains("tikTime"), "{error}");
     let error = Ensemble::builder().config("skipACL", "maybe").start().await;
     let error = error.expect_err("neither yes nor no");
     assert!(matches!(error, Error::Config(_)), "{error}");

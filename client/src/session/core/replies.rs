@@ -43,12 +43,15 @@ impl Core {
         match self.in_flight.front() {
             Some(due) if due.xid == header.xid => {}
             Some(due) => {
-                let what = format!("answer {} where {} was due", header.xid.0, due.xid.0);
+                let what = format!(
+                    "received a response with xid {}, expected xid {}",
+                    header.xid.0, due.xid.0
+                );
                 return Err(Broken::Protocol(what));
             }
             None if self.close_xid == Some(header.xid) => return Err(Broken::Over(Over::Closed)),
             None => {
-                let what = "an answer that nobody asked for".to_owned();
+                let what = "received a response with no request in flight".to_owned();
                 return Err(Broken::Protocol(what));
             }
         }
@@ -117,10 +120,13 @@ impl Core {
 
     fn notified(&mut self, header: ReplyHeader, body: &[u8]) -> Result<(), Broken> {
         let event: WatcherEvent<'_> = jute::decode(body)
-            .map_err(|error| Broken::Protocol(format!("an event that is none ({error})")))?;
+            .map_err(|error| Broken::Protocol(format!("invalid watch event ({error})")))?;
         // A later release may send other types.
         let Some(kind) = EventType::from_code(event.event_type) else {
-            tracing::debug!(code = event.event_type, "an event of an unknown type");
+            tracing::debug!(
+                code = event.event_type,
+                "ignoring a watch event of unknown type"
+            );
             return Ok(());
         };
         let event = Event {
@@ -140,7 +146,9 @@ impl Core {
             return Ok(());
         };
         let Some(ping) = up.pings.pop_front() else {
-            return Err(Broken::Protocol("an answer to no ping".to_owned()));
+            return Err(Broken::Protocol(
+                "received a ping response with no ping in flight".to_owned(),
+            ));
         };
         // Servers answer in order: a request that was passed over will never be answered.
         if self
@@ -149,7 +157,7 @@ impl Core {
             .is_some_and(|flight| flight.number <= ping.behind)
         {
             return Err(Broken::Protocol(
-                "a request was left without an answer".to_owned(),
+                "the server skipped the response to a request".to_owned(),
             ));
         }
         up.has_ponged = true;
@@ -187,13 +195,15 @@ impl Core {
             return Ok(());
         };
         if up.set_watches == 0 {
-            return Err(Broken::Protocol("an answer to no setWatches".to_owned()));
+            return Err(Broken::Protocol(
+                "received a setWatches response with no such request in flight".to_owned(),
+            ));
         }
         up.set_watches -= 1;
         if header.err != 0 {
             let reason = Reason::from_code(header.err);
             return Err(Broken::Protocol(format!(
-                "watches were not set again ({reason})"
+                "cannot restore watches after reconnecting ({reason})"
             )));
         }
         Ok(())

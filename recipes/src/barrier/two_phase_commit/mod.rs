@@ -49,9 +49,9 @@ const VOTE: &str = "vote-";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Vote {
-    /// It can commit, and will be able to, whatever happens to it: also after a crash.
+    /// The participant has prepared and promises that it can commit, even after a crash.
     Commit,
-    /// It cannot.
+    /// The participant cannot commit.
     Abort,
 }
 
@@ -70,14 +70,13 @@ impl Vote {
     }
 }
 
-/// The outcome of a transaction: the same for everybody, and final.
+/// The outcome of a transaction. It is final and the same for every party.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Decision {
-    /// All have voted for it.
+    /// Every participant voted to commit.
     Commit,
-    /// A participant has voted against it or has not voted in time, or the coordinator has aborted
-    /// it.
+    /// A participant voted to abort or did not vote in time, or the coordinator aborted.
     Abort,
 }
 
@@ -95,27 +94,28 @@ struct Record {
     reason: Option<String>,
 }
 
-/// Two-phase commit: all participants act, or none does.
+/// Two-phase commit: either all participants commit or none does.
 ///
 /// The coordinator [begins](TwoPhaseCommit::begin) a transaction and waits for the decision. Each
-/// participant [learns](Participant::next) of it, prepares, votes, waits for the decision, acts on it,
-/// and says that it is done.
+/// participant [receives](Participant::next) the transaction, prepares, votes, waits for the
+/// decision, acts on it, and calls [`Ballot::done`].
 ///
-/// # What it promises
+/// # Guarantees
 ///
-/// - The decision is the same for all, and never changes. It is to commit only if all
-///   participants have voted to.
-/// - It comes: a client that has waited for the transaction's timeout, by its own clock, has it
-///   aborted, unless all votes are in. A dead coordinator holds up no one.
-/// - A participant that has died over a transaction is given it again when it is back, with the vote it
-///   has cast; so is a coordinator ([`TwoPhaseCommit::unfinished`]). Nothing is deleted before all
-///   have said that they are done.
+/// - Every party sees the same decision, and it never changes. The decision is to commit only if
+///   every participant voted to commit.
+/// - A decision is always reached, even if the coordinator dies. If votes are missing, any party
+///   that has waited for the transaction's timeout, by its own clock, aborts it.
+/// - A participant that crashes receives its unfinished transactions again on restart, with the
+///   votes it cast. So does a coordinator ([`TwoPhaseCommit::unfinished`]). A transaction is
+///   deleted only after every party has called `done`.
 ///
-/// # What it does not promise
+/// # Limitations
 ///
-/// - That participants act on the decision: one that has died does so when it comes back.
-/// - That they act once: one that dies after it has acted and before it has said so is told again.
-///   Acting has to bear that, by the transaction's id.
+/// - A crashed participant acts on the decision only when it restarts.
+/// - Decisions are delivered at least once. A participant that crashes after acting but before
+///   calling `done` receives the transaction again, so its action must be idempotent, keyed by the
+///   transaction id.
 ///
 /// ```no_run
 /// # use quorate_client::Client;
@@ -158,7 +158,7 @@ pub struct TwoPhaseCommit {
 }
 
 impl TwoPhaseCommit {
-    /// Nothing is created before it is used.
+    /// Creates a handle for the recipe at `path`. The znode is created on first use.
     pub fn new(client: &Client, path: &str) -> Self {
         Self {
             client: client.clone(),
@@ -169,38 +169,39 @@ impl TwoPhaseCommit {
         }
     }
 
-    /// The coordinator's name, by which it finds its transactions again. Empty by default.
+    /// Sets the coordinator's name, which it uses to find its transactions after a restart.
+    /// Default: empty.
     #[must_use]
     pub fn identity(mut self, identity: &str) -> Self {
         identity.clone_into(&mut self.identity);
         self
     }
 
-    /// How long to wait for the votes on transactions that this begins; 30 seconds by default.
+    /// Sets how long transactions begun through this handle wait for votes. Default: 30 seconds.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout.min(waiting::FAR);
         self
     }
 
-    /// The ACL of the znodes; open to everybody by default. All clients need all permissions but
-    /// that to change ACLs.
+    /// Sets the ACL of the recipe's znodes. Default: open. All clients need every permission except
+    /// ADMIN.
     #[must_use]
     pub fn acl(mut self, acl: impl Into<Vec<AclEntry>>) -> Self {
         self.acl = acl.into();
         self
     }
 
-    /// Begins a transaction. An id is used once and never again; ids and names have no slash.
+    /// Begins a transaction. Never reuse an id. Ids and participant names must not contain a slash.
     ///
-    /// Cancel safe: dropped before it has resolved, it may have begun, and is among the
-    /// [unfinished](TwoPhaseCommit::unfinished).
+    /// Cancel safe: if the future is dropped early, the transaction may still have begun, and is
+    /// then listed as [unfinished](TwoPhaseCommit::unfinished).
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidArgument`]: no participants, more than 1,000, one of them twice, or a name that
-    /// is none. [`Reason::NodeExists`]: there is a transaction of this id. [`Error::OtherRecipe`];
-    /// those of a write.
+    /// [`Error::InvalidArgument`] for no participants, more than 1,000, a duplicate, or an invalid
+    /// name or id; [`Reason::NodeExists`] if a transaction with this id exists;
+    /// [`Error::OtherRecipe`]; client errors.
     pub async fn begin<P: Into<String>>(
         &self,
         id: &str,
@@ -263,12 +264,12 @@ impl TwoPhaseCommit {
         })
     }
 
-    /// The transactions begun under this identity whose coordinator has not said that it is done, by
-    /// their ids: for a coordinator that is back after a crash.
+    /// Lists this coordinator's transactions for which it has not called `done`, sorted by id. Use
+    /// it to recover after a crash.
     ///
     /// # Errors
     ///
-    /// [`Error::OtherRecipe`], [`Error::Foreign`]; those of a read.
+    /// [`Error::OtherRecipe`], [`Error::Foreign`]; client errors.
     pub async fn unfinished(&self) -> Result<Vec<Proposal>, Error> {
         claim_with_acl(&self.client, &self.path, Kind::TwoPhaseCommit, &self.acl).await?;
         let mut ids = waiting::read(&self.client, || self.client.children(&self.path))
@@ -285,7 +286,7 @@ impl TwoPhaseCommit {
         Ok(proposals)
     }
 
-    /// The participant of this name.
+    /// Returns a handle for acting as the participant `name`.
     pub fn participant(&self, name: &str) -> Participant {
         Participant {
             commits: self.clone(),
@@ -345,7 +346,7 @@ fn decode(path: &str, data: &[u8]) -> Result<Record, Error> {
     serde_json::from_slice(data).map_err(|error| Error::Foreign {
         path: path.to_owned(),
         found: format!("other data ({error})"),
-        wanted: "the record of a transaction",
+        wanted: "a transaction record",
     })
 }
 
@@ -367,20 +368,25 @@ fn check_names(id: &str, participants: &[String]) -> Result<(), Error> {
     if participants.is_empty() || participants.len() > PARTICIPANTS_MAX {
         let count = participants.len();
         return refuse(format!(
-            "a transaction has 1 to {PARTICIPANTS_MAX} participants, not {count}"
+            "a transaction needs 1 to {PARTICIPANTS_MAX} participants, not {count}"
         ));
     }
     let mut seen = BTreeSet::new();
     for name in participants {
         if name.is_empty() || name.contains('/') {
-            return refuse(format!("{name:?} is no name"));
+            return refuse(format!(
+                "{name:?} is not a valid participant name: it must be non-empty and contain no \
+                 slash"
+            ));
         }
         if !seen.insert(name) {
-            return refuse(format!("{name} participates twice"));
+            return refuse(format!("participant {name} is listed twice"));
         }
     }
     if id.is_empty() || id.contains('/') {
-        return refuse(format!("{id:?} is no name"));
+        return refuse(format!(
+            "{id:?} is not a valid transaction id: it must be non-empty and contain no slash"
+        ));
     }
     Ok(())
 }

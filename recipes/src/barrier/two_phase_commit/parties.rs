@@ -12,37 +12,37 @@ use crate::shared::directory::{Kind, claim_patiently};
 use crate::shared::retry::Retry;
 use crate::shared::waiting;
 
-/// A transaction, as its coordinator sees it.
+/// The coordinator's handle to a transaction.
 #[derive(Clone, Debug)]
 pub struct Proposal {
     pub(super) round: Round,
 }
 
 impl Proposal {
-    /// As it was given.
+    /// Returns the transaction id.
     pub fn id(&self) -> &str {
         &self.round.id
     }
 
-    /// Waits for the decision, and makes it when the votes are there. After the timeout it is to abort,
-    /// unless all have voted by then.
+    /// Waits for the votes and returns the decision. If votes are still missing after the timeout,
+    /// the decision is to abort.
     ///
-    /// Cancel safe, and safe to repeat.
+    /// Cancel safe and idempotent.
     ///
     /// # Errors
     ///
-    /// Those of reads and writes, when the session is over. Ask again: the decision is the same.
+    /// Client errors, once the session has ended. Retrying is safe: the decision never changes.
     pub async fn decision(&self) -> Result<Decision, Error> {
         self.round.decision(Role::Coordinator).await
     }
 
-    /// Aborts it, unless it is decided; returns the decision.
+    /// Aborts the transaction unless it is already decided, and returns the decision.
     ///
-    /// Cancel safe, and safe to repeat.
+    /// Cancel safe and idempotent.
     ///
     /// # Errors
     ///
-    /// As [`Proposal::decision`].
+    /// Same as [`Proposal::decision`].
     pub async fn abort(&self) -> Result<Decision, Error> {
         loop {
             let settled = self.round.settle(Some("called off")).await?;
@@ -52,14 +52,14 @@ impl Proposal {
         }
     }
 
-    /// The coordinator knows the decision. When all participants are done as well, the transaction is
-    /// deleted.
+    /// Acknowledges the decision as coordinator. The transaction is deleted once every participant
+    /// has acknowledged it too.
     ///
-    /// Cancel safe, and safe to repeat.
+    /// Cancel safe and idempotent.
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidArgument`]: there is no decision yet. Those of reads and writes.
+    /// [`Error::InvalidArgument`] if there is no decision yet. Client errors.
     pub async fn done(&self) -> Result<(), Error> {
         self.round.finish(COORDINATOR).await
     }
@@ -77,14 +77,17 @@ pub struct Participant {
 }
 
 impl Participant {
-    /// The next transaction that this participant is not done with, in the order in which they began:
-    /// each once for each [`Participant`]. Lost connections are waited out.
+    /// Waits for the next transaction that this participant has not finished, in the order they
+    /// began.
+    ///
+    /// Each [`Participant`] handle returns a transaction only once. The wait survives connection
+    /// loss.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Error::OtherRecipe`], [`Error::Foreign`]; those of a read, when the session is over.
+    /// [`Error::OtherRecipe`], [`Error::Foreign`]; client errors, once the session has ended.
     pub async fn next(&mut self) -> Result<Ballot, Error> {
         let TwoPhaseCommit {
             client, path, acl, ..
@@ -143,7 +146,7 @@ impl Participant {
     }
 }
 
-/// A transaction, as a participant sees it.
+/// A participant's handle to a transaction.
 #[derive(Clone, Debug)]
 pub struct Ballot {
     round: Round,
@@ -163,33 +166,34 @@ impl Ballot {
         &self.payload
     }
 
-    /// The vote that this participant had cast when it got the ballot: before a crash, say.
+    /// Returns the vote that this participant had already cast when it received the ballot, for
+    /// example before a crash.
     pub fn cast(&self) -> Option<Vote> {
         self.cast
     }
 
-    /// Votes, and waits for the decision. After the timeout that is to abort, unless all have voted by
-    /// then.
+    /// Votes and waits for the decision. If votes are still missing after the timeout, the decision
+    /// is to abort.
     ///
-    /// Cancel safe, and safe to repeat.
+    /// Cancel safe and idempotent.
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidArgument`]: it has voted otherwise before. [`Reason::NoNode`]: it has said that
-    /// it is done. Those of reads and writes, when the session is over: the vote may be cast, and the
-    /// participant bound by it; ask again.
+    /// [`Error::InvalidArgument`] if this participant already voted differently; [`Reason::NoNode`]
+    /// if it already called `done`. Client errors, once the session has ended: the vote may have
+    /// been cast and is then binding, so retry.
     pub async fn vote(&self, vote: Vote) -> Result<Decision, Error> {
         self.cast_vote(vote).await?;
         self.decision().await
     }
 
-    /// Waits for the decision without a vote.
+    /// Waits for the decision without voting.
     ///
-    /// Cancel safe, and safe to repeat.
+    /// Cancel safe and idempotent.
     ///
     /// # Errors
     ///
-    /// Those of reads and writes, when the session is over. Ask again: the decision is the same.
+    /// Client errors, once the session has ended. Retrying is safe: the decision never changes.
     pub async fn decision(&self) -> Result<Decision, Error> {
         self.round.decision(Role::Participant).await
     }
@@ -211,7 +215,9 @@ impl Ballot {
             match Vote::parse(&data) {
                 Some(cast) if cast == vote => return Ok(()),
                 Some(cast) => {
-                    let what = format!("{path}: the vote was {cast:?}, and is not changed");
+                    let what = format!(
+                        "{path}: this participant already voted {cast:?}; a vote cannot be changed"
+                    );
                     return Err(Error::InvalidArgument(what));
                 }
                 None => retry.pause_if_refused(&error).await,
@@ -223,13 +229,14 @@ impl Ballot {
         })
     }
 
-    /// The participant has acted on the decision, and is not told of the transaction again.
+    /// Records that this participant has acted on the decision, so the transaction is not delivered
+    /// to it again.
     ///
-    /// Cancel safe, and safe to repeat.
+    /// Cancel safe and idempotent.
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidArgument`]: there is no decision yet. Those of reads and writes.
+    /// [`Error::InvalidArgument`] if there is no decision yet. Client errors.
     pub async fn done(&self) -> Result<(), Error> {
         self.round.finish(&self.child).await
     }

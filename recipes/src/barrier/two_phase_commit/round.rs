@@ -225,7 +225,8 @@ impl Round {
                         tracing::warn!(
                             path = self.path,
                             name,
-                            "a child that is none of the transaction's: both stay"
+                            "cannot delete a finished transaction because it has an unrecognized \
+                             child"
                         );
                         steps.set(&self.path, data).if_version(stat.version)
                     }

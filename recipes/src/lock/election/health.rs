@@ -7,7 +7,7 @@ use quorate_client::LeaseInstant;
 
 use crate::lock::lease::{FencingToken, Lease};
 
-/// The health of a candidate. Clones show the same.
+/// A handle to a candidate's health, for liveness probes. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub struct Health(Arc<Mutex<State>>);
 
@@ -22,18 +22,18 @@ struct State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HealthState {
-    /// It does not stand for election.
+    /// The candidate is not campaigning.
     Idle,
-    /// It stands, and does not lead.
+    /// The candidate is campaigning but is not the leader.
     Standing,
-    /// It leads.
+    /// The candidate is the leader.
     Leading {
         /// The term's token.
         token: FencingToken,
-        /// Until when its work may run, as things stand.
+        /// The current deadline for the leader's work.
         until: LeaseInstant,
     },
-    /// Its lease is over, and its work has not ended: the process should be restarted.
+    /// The lease has ended but the work is still running. Restart the process.
     Overdue {
         /// The term's token.
         token: FencingToken,
@@ -41,7 +41,7 @@ pub enum HealthState {
 }
 
 impl Health {
-    /// The state now.
+    /// Returns the current state.
     pub fn state(&self) -> HealthState {
         let state = self.0.lock();
         let is_overdue = |lease: &&Lease| !lease.is_held() && lease.is_at_work();
@@ -60,7 +60,8 @@ impl Health {
         }
     }
 
-    /// The answer for a liveness probe: false if work goes on that should have ended.
+    /// Returns `false` if work is still running after its lease has ended. Use it as a liveness
+    /// probe.
     pub fn is_live(&self) -> bool {
         !matches!(self.state(), HealthState::Overdue { .. })
     }

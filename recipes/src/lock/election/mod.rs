@@ -36,19 +36,19 @@ const PREFER_ATTEMPTS_MAX: u32 = 8;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Compat {
-    /// Candidates of this crate only. They and those of Curator's `LeaderLatch` wait for each
-    /// other, but observers do not see the latter lead.
+    /// Only candidates that use this crate. They still exclude Curator `LeaderLatch` candidates and
+    /// are excluded by them, but observers do not see such a candidate as the leader.
     #[default]
     Native,
-    /// Those of Curator's `LeaderLatch` as well.
+    /// Also candidates that use Curator's `LeaderLatch`.
     Latch,
-    /// Those of Curator's `LeaderSelector`.
+    /// Also candidates that use Curator's `LeaderSelector`.
     Selector,
-    /// Those of kazoo's `Election`.
+    /// Also candidates that use kazoo's `Election`.
     Kazoo,
 }
 
-/// An election: of all candidates at a path one leads, for a term. Cheap to clone.
+/// Leader election: one of the candidates at a path leads for a term. Cheap to clone.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, OnExpiry};
@@ -74,18 +74,18 @@ pub enum Compat {
 /// # }
 /// ```
 ///
-/// # What it promises
+/// # Guarantees
 ///
-/// The promises of [`Mutex`](crate::Mutex), for a term:
-/// - The closure starts after the term is on record, with a token greater than that of every term
-///   before.
-/// - It is told to stop when the session was not confirmed for two thirds of its timeout, when somebody
-///   asks, or when leadership goes elsewhere; it is dropped before the session can end.
-/// - The next leader comes in when the closure, and what it spawned by [`Term::spawn`], has ended.
-/// - [`Election::run`] stands for election again, for ever, until the closure returns without having
-///   been told to stop, or the election is shut down. Use a client with
-///   [`OnExpiry::NewSession`](quorate_client::OnExpiry::NewSession), so that there is a session to do it
-///   with.
+/// Each term has the guarantees of a [`Mutex`](crate::Mutex):
+/// - The closure starts after the term has been recorded, with a fencing token greater than that of
+///   every earlier term.
+/// - The closure is signalled to stop if the session is unconfirmed for two thirds of its timeout,
+///   if a client requests a step-down, or if leadership is transferred. It is dropped before the
+///   session can expire.
+/// - Leadership is released only after the closure and its [`Term::spawn`] tasks have ended.
+/// - [`Election::run`] campaigns again after each term, until the closure returns without having
+///   been signalled to stop or the election is shut down. To continue after a session expiry, build
+///   the client with [`OnExpiry::NewSession`](quorate_client::OnExpiry::NewSession).
 #[doc(alias("LeaderSelector", "LeaderLatch", "LeaderElectionSupport"))]
 #[derive(Clone, Debug)]
 pub struct Election {
@@ -111,7 +111,7 @@ enum Ended<T> {
 }
 
 impl Election {
-    /// An election at a path, which need not exist. Nothing is sent.
+    /// Creates a handle for the election at `path`, which need not exist. No request is sent.
     pub fn new(client: &Client, path: &str) -> Self {
         Self {
             options: Options::new(client, path, Kind::Election),
@@ -129,7 +129,7 @@ impl Election {
 options!(Election);
 
 impl Election {
-    /// The libraries whose candidates take part.
+    /// Sets which other libraries' candidates take part in the election.
     #[must_use]
     pub fn compat(mut self, compat: Compat) -> Self {
         self.is_mixed = compat != Compat::Native;
@@ -141,38 +141,39 @@ impl Election {
         self
     }
 
-    /// The value that [`Election::run`] publishes with the grant: an address, say.
+    /// Sets the value that [`Election::run`] publishes when elected, such as the leader's address.
     #[must_use]
     pub fn value(mut self, value: impl Into<String>) -> Self {
         self.value = Some(value.into());
         self
     }
 
-    /// How long [`Election::run`] stands back after it gave up leadership because it was asked to:
-    /// zero by default, that is behind all who stand now.
+    /// Sets how long [`Election::run`] waits before campaigning again after it was asked to step
+    /// down. Default: zero, which requeues behind all current candidates.
     #[must_use]
     pub fn hold_off(mut self, hold_off: Duration) -> Self {
         self.hold_off = hold_off.min(crate::shared::waiting::FAR);
         self
     }
 
-    /// How long the preferred candidate must have stood before a leader hands over to it. Five
-    /// seconds by default.
+    /// Sets how long the preferred candidate must have been campaigning before the leader hands
+    /// over to it. Default: five seconds.
     #[must_use]
     pub fn prefer_after(mut self, stable_for: Duration) -> Self {
         self.prefer_after = stable_for.min(crate::shared::waiting::FAR);
         self
     }
 
-    /// How long the next leader waits if the last one was lost without resigning. Zero by default.
+    /// Sets how long a new leader waits if the previous one was lost without resigning. Default:
+    /// zero.
     #[must_use]
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.options.lock_delay = delay;
         self
     }
 
-    /// Ends [`Election::run`] when cancelled: the closure is told to stop, and its result is
-    /// returned.
+    /// Sets a shutdown token. Cancelling it signals the closure to stop, and [`Election::run`]
+    /// returns the closure's result.
     #[must_use]
     pub fn shutdown(mut self, shutdown: CancellationToken) -> Self {
         self.shutdown = shutdown;
@@ -184,32 +185,32 @@ impl Election {
         self.health.clone()
     }
 
-    /// Stands for election and waits until it leads, with `value` proclaimed. The result is the
-    /// leadership: it lasts until it is given back, dropped or lost.
+    /// Campaigns until elected, then publishes `value`. The returned leadership lasts until it is
+    /// resigned, dropped or lost.
     ///
-    /// Cancel safe: nothing stays behind.
+    /// Cancel safe: dropping the future withdraws the candidate.
     ///
     /// # Errors
     ///
-    /// As [`Acquire`].
+    /// Same as [`Acquire`].
     pub async fn campaign(&self, value: impl Into<String>) -> Result<Leadership, Error> {
         self.stand(Some(value.into()), WaitLimit::Forever).await
     }
 
-    /// Leads if there is no other candidate.
+    /// Becomes the leader if there is no other candidate, without waiting.
     ///
     /// # Errors
     ///
-    /// [`Error::WouldBlock`]; as [`Acquire`].
+    /// [`Error::WouldBlock`] if there is another candidate, or the errors of [`Acquire`].
     pub async fn try_campaign(&self, value: impl Into<String>) -> Result<Leadership, Error> {
         self.stand(Some(value.into()), WaitLimit::DoNotWait).await
     }
 
-    /// As [`Election::campaign`], for so long at most.
+    /// Like [`Election::campaign`], with a timeout.
     ///
     /// # Errors
     ///
-    /// [`Error::HeldByAnother`]; as [`Acquire`].
+    /// [`Error::HeldByAnother`] on timeout, or the errors of [`Acquire`].
     pub async fn campaign_at_most(
         &self,
         limit: Duration,
@@ -234,13 +235,14 @@ impl Election {
         Ok(Leadership::new(self, guard))
     }
 
-    /// Stands for election term after term: `work` is called for each. Returns what `work` returned
-    /// when it ended without having been told to stop, or because of the
-    /// [shutdown](Election::shutdown). `None` if it was shut down while it did not lead, or the
-    /// work was dropped as it did not end in time.
+    /// Campaigns repeatedly and calls `work` for each term won.
     ///
-    /// If `work` ends after it was told to stop for another reason, its result is dropped, an error noted
-    /// in the log, and it stands again.
+    /// Returns the result of `work` if it finishes without a stop signal or stops because of
+    /// [shutdown](Election::shutdown). Returns `None` if the shutdown came while this candidate was
+    /// not leading, or if the work did not stop in time and was dropped.
+    ///
+    /// If `work` returns after a stop signal for any other reason, its result is discarded (an
+    /// error is logged) and the candidate campaigns again.
     ///
     /// # Errors
     ///
@@ -266,7 +268,7 @@ impl Election {
                     if !may_pass(&error) {
                         return Err(error.into());
                     }
-                    tracing::warn!(path = %self.path(), %error, "the election is tried again");
+                    tracing::warn!(path = %self.path(), %error, "campaign failed, retrying");
                     let is_hopeful = tokio::select! {
                         biased;
                         () = self.shutdown.cancelled() => return Ok(None),
@@ -288,11 +290,11 @@ impl Election {
                     return done.map(Some).map_err(RunError::Work);
                 }
                 Ended::Stopped(Err(error)) => {
-                    tracing::warn!(path = %self.path(), %error, "the work has failed on its way out");
+                    tracing::warn!(path = %self.path(), %error, "the leader's work failed while stopping");
                 }
                 Ended::Stopped(Ok(_)) => {}
                 Ended::Dropped => {
-                    tracing::warn!(path = %self.path(), "the work was dropped: it did not stop in time");
+                    tracing::warn!(path = %self.path(), "the leader's work was dropped because it did not stop in time");
                 }
             }
             if matches!(
@@ -309,11 +311,11 @@ impl Election {
         }
     }
 
-    /// As [`Election::run`], for one term only, however it ends.
+    /// Like [`Election::run`], but returns after one term, however that term ends.
     ///
     /// # Errors
     ///
-    /// [`RunError`]; [`Error::Lost`] in it if the work was dropped.
+    /// [`RunError`], containing [`Error::Lost`] if the work was dropped.
     pub async fn run_once<F, W, T, E>(&self, work: F) -> Result<Option<T>, RunError<E>>
     where
         F: FnOnce(Term) -> W,
@@ -359,7 +361,7 @@ impl Election {
         if let Err(error) = leadership.give_back(reason).await
             && done.is_some()
         {
-            tracing::info!(path = %self.path(), %error, "the term was lost before it was given back");
+            tracing::info!(path = %self.path(), %error, "leadership was lost before it was resigned");
         }
         match (done, was_told) {
             (Some(done), None) => Ended::Done(done),
@@ -379,17 +381,19 @@ impl Election {
         &self.options.line.path
     }
 
-    /// Reads the leader; `None` if there is none, also while the next candidate waits to lead.
-    /// Leaders of other libraries are seen as far as [`Election::compat`] says.
+    /// Reads the current leader. Returns `None` if there is none, including while the next
+    /// candidate has not taken over yet.
+    ///
+    /// Leaders that use other libraries are visible only if enabled with [`Election::compat`].
     ///
     /// # Errors
     ///
-    /// [`Error::OtherRecipe`]; those of any read.
+    /// [`Error::OtherRecipe`]; client errors.
     pub async fn leader(&self) -> Result<Option<Leader>, Error> {
         observe::leader(&self.options.line, self.is_mixed).await
     }
 
-    /// Follows changes of the leader.
+    /// Returns a stream of leadership changes, without campaigning.
     pub fn observe(&self) -> LeaderEvents {
         LeaderEvents::new(&self.options.line, self.is_mixed)
     }
@@ -398,17 +402,18 @@ impl Election {
     ///
     /// # Errors
     ///
-    /// As [`Election::leader`].
+    /// Same as [`Election::leader`].
     #[doc(alias = "getParticipants")]
     pub async fn candidates(&self) -> Result<Vec<Contender>, Error> {
         self.options.line.view().await
     }
 
-    /// Asks the leader to step down, whichever library it uses. `false` if there is no leader.
+    /// Asks the leader to step down, whichever library it uses. Returns `false` if there is no
+    /// leader.
     ///
     /// # Errors
     ///
-    /// As [`Election::leader`], and those of any write.
+    /// Same as [`Election::leader`]; client errors.
     #[doc(alias = "attemptRevoke")]
     pub async fn request_step_down(&self, reason: &str) -> Result<bool, Error> {
         match self.options.line.holder().await? {
@@ -422,12 +427,12 @@ impl Election {
         }
     }
 
-    /// Asks the leader to hand over to a candidate. `false` if there is no leader.
-    /// [`Election::observe`] shows whether it does.
+    /// Asks the leader to transfer leadership to the candidate `to`. Returns `false` if there is no
+    /// leader. Use [`Election::observe`] to see whether the transfer happens.
     ///
     /// # Errors
     ///
-    /// As [`Election::leader`], and those of any write.
+    /// Same as [`Election::leader`]; client errors.
     pub async fn request_transfer(&self, to: &str) -> Result<bool, Error> {
         match self.options.line.holder().await? {
             Some(leader) => {
@@ -438,12 +443,12 @@ impl Election {
         }
     }
 
-    /// Sets the preferred candidate, or none: a leader hands over to it when it has stood for a
-    /// while ([`Election::prefer_after`]).
+    /// Sets or clears the preferred candidate. The leader hands over once that candidate has been
+    /// campaigning for [`Election::prefer_after`].
     ///
     /// # Errors
     ///
-    /// [`Error::OtherRecipe`], [`Error::Contended`]; those of any write.
+    /// [`Error::OtherRecipe`], [`Error::Contended`]; client errors.
     pub async fn prefer(&self, candidate: Option<&str>) -> Result<(), Error> {
         let line = &self.options.line;
         let wanted = candidate.map(str::to_owned);

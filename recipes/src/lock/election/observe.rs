@@ -23,21 +23,21 @@ const EVENTS_MAX: usize = 16;
 /// The pause after a failure.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A leader.
+/// The leader of an election.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Leader {
-    /// Its identity.
+    /// The leader's identity.
     pub identity: String,
-    /// The value that it has published.
+    /// The value that the leader has published.
     pub value: Option<String>,
-    /// Its term's token; `None` for a leader of another library, which has none.
+    /// The term's fencing token; `None` if the leader uses another library.
     pub token: Option<FencingToken>,
-    /// Since when, by its own wall clock.
+    /// When the term began, by the leader's wall clock.
     pub since: Option<SystemTime>,
-    /// How often leadership has gone from one identity to another: 0 for the first leader.
+    /// How many times leadership has changed from one identity to another; 0 for the first leader.
     pub transitions: u64,
-    /// The name of its znode.
+    /// The name of the leader's znode.
     pub node: String,
 }
 
@@ -45,19 +45,20 @@ pub struct Leader {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LeaderEvent {
-    /// This one leads now.
+    /// A new term has begun with this leader.
     Elected(Leader),
-    /// The same leader has published another value.
+    /// The same leader published a new value.
     Proclaimed(Leader),
     /// There is no leader.
     Vacant,
-    /// There is no connection to a server: the last known leader may lead no more.
+    /// The observer is disconnected, so the last known leader may no longer lead.
     Unknown,
 }
 
-/// The leaders of an election: the current one first, then every change. Changes while the reader
-/// is busy may come as one; the last is never missed. Ends with the session, if there will be no
-/// other.
+/// A stream of leadership events: the current state first, then every change.
+///
+/// Changes may be coalesced while the reader is busy, but the latest is never missed. The stream
+/// ends when the client's last session ends.
 #[derive(Debug)]
 pub struct LeaderEvents {
     events: mpsc::Receiver<Result<LeaderEvent, Error>>,
@@ -87,11 +88,11 @@ impl LeaderEvents {
         }
     }
 
-    /// The next event; `None` when there will be none. Cancel safe.
+    /// Waits for the next event, or returns `None` when the stream has ended. Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Error::OtherRecipe`]; those of a server that refuses. They are the last.
+    /// [`Error::OtherRecipe`], or a rejection by the server. An error ends the stream.
     pub async fn next(&mut self) -> Option<Result<LeaderEvent, Error>> {
         self.events.recv().await
     }

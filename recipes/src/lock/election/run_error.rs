@@ -8,10 +8,11 @@ use crate::Error;
 
 type Boxed = Box<dyn StdError + Send + Sync>;
 
-/// Why [`Election::run`](super::Election::run) has ended.
+/// The error returned by [`Election::run`](super::Election::run).
 ///
-/// The work may fail with anything that can be printed, so its error is the
-/// [source](std::error::Error::source) only where it is one, boxed. [`RunError::boxed`] sees to that:
+/// The work's error type only has to implement `Display`, so it is exposed as the
+/// [source](std::error::Error::source) only if it is a boxed error. [`RunError::boxed`] does that
+/// conversion:
 ///
 /// ```no_run
 /// # use quorate_recipes::Election;
@@ -25,15 +26,15 @@ type Boxed = Box<dyn StdError + Send + Sync>;
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum RunError<E> {
-    /// It cannot go on: a server refuses for good (ACL, quota), the path is not an election's, or the
-    /// session is over and the client begins no other.
+    /// The election cannot continue: a server rejected it permanently (ACL, quota), the path is not
+    /// an election, or the session ended and is not replaced.
     Election(Error),
-    /// The closure has failed while it led.
+    /// The leader's work returned an error.
     Work(E),
 }
 
 impl<E: Into<Boxed>> RunError<E> {
-    /// The same, with the work's error as a source that can be followed, and found by its type.
+    /// Boxes the work's error so that it appears in the source chain and can be downcast.
     pub fn boxed(self) -> RunError<Boxed> {
         match self {
             Self::Election(error) => RunError::Election(error),
@@ -52,7 +53,7 @@ impl<E: fmt::Display> fmt::Display for RunError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Election(error) => error.fmt(f),
-            Self::Work(error) => write!(f, "the leader's work has failed: {error}"),
+            Self::Work(error) => write!(f, "the leader's work failed: {error}"),
         }
     }
 }
@@ -101,6 +102,6 @@ mod tests {
     fn work_may_fail_with_what_is_no_error() {
         let error = RunError::Work("no ink");
         assert!(error.source().is_none());
-        assert_eq!(error.to_string(), "the leader's work has failed: no ink");
+        assert_eq!(error.to_string(), "the leader's work failed: no ink");
     }
 }

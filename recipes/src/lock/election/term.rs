@@ -10,16 +10,16 @@ use crate::lock::contenders::Contenders;
 use crate::lock::lease::{FencingToken, Lease, StopReason};
 use crate::{Error, Guard};
 
-/// A leadership, held until it is given back, dropped or lost: the result of
+/// A guard for leadership, held until it is resigned, dropped or lost. Returned by
 /// [`Election::campaign`].
-#[must_use = "it is given back at once otherwise"]
+#[must_use = "dropping it resigns leadership immediately"]
 #[derive(Debug)]
 pub struct Leadership {
     guard: Guard,
     term: Term,
 }
 
-/// A term as the work of the leader sees it. Cheap to clone.
+/// The context passed to a leader's work for one term. Cheap to clone.
 #[derive(Clone)]
 pub struct Term {
     lease: Lease,
@@ -69,13 +69,13 @@ impl Leadership {
         self.term.is_held()
     }
 
-    /// Waits until the work has to stop, and says why. Cancel safe.
+    /// Waits for the stop signal and returns its reason. Cancel safe.
     pub async fn stopping(&self) -> StopReason {
         self.term.stopping().await
     }
 
-    /// Waits until it leads no more, and says why: [`StopReason::is_loss`] tells a loss from what was
-    /// given back.
+    /// Waits until leadership has ended and returns the reason. [`StopReason::is_loss`]
+    /// distinguishes a loss from a resignation.
     ///
     /// Cancel safe.
     pub async fn lost(&self) -> StopReason {
@@ -86,7 +86,7 @@ impl Leadership {
     ///
     /// # Errors
     ///
-    /// As [`Term::proclaim`].
+    /// Same as [`Term::proclaim`].
     pub async fn proclaim(&self, value: impl Into<String>) -> Result<(), Error> {
         self.term.proclaim(value).await
     }
@@ -95,16 +95,17 @@ impl Leadership {
     ///
     /// # Errors
     ///
-    /// As [`Term::transfer_to`].
+    /// Same as [`Term::transfer_to`].
     pub async fn transfer_to(&self, candidate: &str) -> Result<(), Error> {
         self.term.transfer_to(candidate).await
     }
 
-    /// Gives it back, and waits until another may lead. Cancel safe: it goes on.
+    /// Resigns and waits until another candidate can lead. Cancel safe: the resignation continues
+    /// in the background.
     ///
     /// # Errors
     ///
-    /// As [`Guard::release`].
+    /// Same as [`Guard::release`].
     pub async fn resign(self) -> Result<(), Error> {
         let reason = self.term.lease.stop_reason();
         self.guard
@@ -118,12 +119,13 @@ impl Leadership {
 }
 
 impl Term {
-    /// The lease of this term, with everything that a lock's holder can do.
+    /// Returns the term's lease, which offers everything available to a lock holder.
     pub fn lease(&self) -> &Lease {
         &self.lease
     }
 
-    /// Greater than that of every term before. See [`Lease::token`].
+    /// Returns the fencing token, which is greater than that of every earlier term. See
+    /// [`Lease::token`].
     pub fn token(&self) -> FencingToken {
         self.lease.token()
     }
@@ -143,7 +145,7 @@ impl Term {
         self.lease.is_held()
     }
 
-    /// Waits until the work has to stop, and says why. Cancel safe.
+    /// Waits for the stop signal and returns its reason. Cancel safe.
     pub async fn stopping(&self) -> StopReason {
         self.lease.stopping().await
     }
@@ -167,12 +169,12 @@ impl Term {
         self.lease.transaction()
     }
 
-    /// Publishes a value for observers: an address, an epoch. Refused by the server once another
-    /// leads.
+    /// Publishes a value for observers, such as an address. The server rejects the write once
+    /// another candidate leads.
     ///
     /// # Errors
     ///
-    /// [`Error::Displaced`]: it leads no more. Those of any write.
+    /// [`Error::Displaced`] if this candidate no longer leads; client errors.
     pub async fn proclaim(&self, value: impl Into<String>) -> Result<(), Error> {
         let value = Some(value.into());
         let name = self.name().to_owned();
@@ -188,25 +190,28 @@ impl Term {
         Ok(())
     }
 
-    /// Tells the work to stop: leadership is given back when it has. [`Election::run`] then stands back
-    /// for `hold_off` before it stands again.
+    /// Signals the work to stop; leadership is released once it has. [`Election::run`] then waits
+    /// for `hold_off` before campaigning again.
     pub fn step_down(&self, hold_off: Duration) {
         self.lease.set_hold_off(hold_off);
         self.lease.stop(StopReason::Released);
     }
 
-    /// Hands over to a candidate: it takes the place right behind this leader, before all others; then
-    /// the work is told to stop ([`StopReason::Transferred`]), and when it has ended the candidate
-    /// leads. Returns when the work is told to stop. If the candidate dies meanwhile, the next in line
-    /// leads. Of several with that identity, one that stands.
+    /// Transfers leadership to the candidate with the identity `candidate`.
     ///
-    /// If the future is dropped, the leader goes on, and the request is withdrawn; a candidate that
-    /// had taken its place by then is the next leader.
+    /// The candidate moves to the front of the queue, and then the leader's work is signalled to
+    /// stop ([`StopReason::Transferred`]), at which point this method returns. The candidate leads
+    /// once the work has ended. If it dies first, the next queued candidate leads. If several
+    /// candidates share the identity, one of them is chosen.
+    ///
+    /// If the future is dropped, the request is withdrawn and the leader continues. A candidate
+    /// that had already moved to the front stays there.
     ///
     /// # Errors
     ///
-    /// [`Error::NoSuccessor`]: the leader goes on, or is told to stop for another reason.
-    /// [`Error::Displaced`]: it leads no more. Those of any request: the leader goes on.
+    /// - [`Error::NoSuccessor`]: the leader continues, unless it is stopping for another reason.
+    /// - [`Error::Displaced`]: this candidate no longer leads.
+    /// - Client errors: the leader continues.
     pub async fn transfer_to(&self, candidate: &str) -> Result<(), Error> {
         super::transfer::hand_over(&self.line, &self.lease, candidate).await
     }

@@ -146,10 +146,10 @@ pub(super) async fn hand_over(
     // One at a time: of two candidates that are asked only one can be next.
     let handing_over = lease.handing_over().await;
     if lease.stop_reason().is_some() {
-        return Err(refused("the leader is to stop already"));
+        return Err(refused("the leader is already stopping"));
     }
     if candidate == lease.identity() {
-        return Err(refused("it leads already"));
+        return Err(refused("that candidate is already the leader"));
     }
     let own = lease.node().rsplit('/').next().unwrap_or_default();
     let candidates = line.view().await?;
@@ -161,16 +161,18 @@ pub(super) async fn hand_over(
     // An earlier attempt, whose caller has gone, may have asked it.
     let next = candidates.iter().find(|other| has_our_place(&other.node));
     if next.is_some_and(|next| next.identity != candidate) {
-        return Err(refused("another stands behind the leader already"));
+        return Err(refused("a transfer to another candidate is pending"));
     }
     let mut found = candidates
         .iter()
         .filter(|other| other.identity == candidate && other.node != own);
     let Some(successor) = next.or_else(|| found.next()) else {
-        return Err(refused("nobody of that name stands"));
+        return Err(refused("no candidate has that identity"));
     };
     if revocation::is_curators(&successor.node) {
-        return Err(refused("it uses a library that cannot be asked"));
+        return Err(refused(
+            "that candidate uses a library that does not support transfers",
+        ));
     }
     let asking = PendingTransfer {
         line: line.clone(),
@@ -191,8 +193,8 @@ pub(super) async fn hand_over(
             lease.stop(StopReason::Transferred { to });
             return Ok(());
         }
-        Ok(false) if lease.stop_reason().is_some() => Ok("the leader is to stop already"),
-        Ok(false) => Ok("it does not answer"),
+        Ok(false) if lease.stop_reason().is_some() => Ok("the leader is already stopping"),
+        Ok(false) => Ok("that candidate did not respond"),
         Err(error) => Err(error),
     };
     asking.take_back().await;
@@ -246,7 +248,7 @@ impl PendingTransfer {
                 note(&line, &lease, None).await
             };
             if let Err(error) = take_back.await {
-                tracing::info!(path = %line.path, %error, "still on record as handing over");
+                tracing::info!(path = %line.path, %error, "cannot clear the pending transfer from the election record");
             }
             drop(handing_over);
         }))

@@ -41,7 +41,7 @@ pub(super) fn start(term: &Term, prefer_after: Duration) {
                     Err(error) => Err(error),
                 };
                 if let Err(error) = served {
-                    tracing::info!(path = term.lease().path(), %error, "not handed over");
+                    tracing::info!(path = term.lease().path(), %error, "leadership transfer failed");
                     tokio::time::sleep(PAUSE).await;
                 }
             }

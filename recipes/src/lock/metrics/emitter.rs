@@ -31,38 +31,39 @@ const STOPS: [StopReason; 7] = [
     StopReason::ShutDown,
 ];
 
-/// Counts locks, permits and terms of leaders with the crate `metrics`:
+/// A [`Metrics`] implementation that reports locks, permits, terms and jobs to the `metrics` crate.
 ///
-/// | metric | |
+/// | Metric | Description |
 /// | --- | --- |
-/// | `quorate_recipes_wait_duration_seconds` | histogram: time in line until it was granted |
-/// | `quorate_recipes_held` | those that are held now |
-/// | `quorate_recipes_told_to_stop_total` | holders that were told to stop, by `reason` |
-/// | `quorate_recipes_hold_duration_seconds` | histogram: how long it was held, by `reason` of its end; `session_over` and `node_deleted` are losses |
-/// | `quorate_recipes_job_last_done_timestamp_seconds` | when the last period of a periodic job was done, in seconds since 1970, by `path` |
+/// | `quorate_recipes_wait_duration_seconds` | histogram: time queued before a grant |
+/// | `quorate_recipes_held` | locks, permits and terms currently held |
+/// | `quorate_recipes_told_to_stop_total` | stop signals sent to holders, by `reason` |
+/// | `quorate_recipes_hold_duration_seconds` | histogram: hold time, by the `reason` it ended; `session_over` and `node_deleted` are losses |
+/// | `quorate_recipes_job_last_done_timestamp_seconds` | Unix time at which a periodic job last completed a period, by `path` |
 ///
-/// Make it when the recorder is installed.
+/// Create it after installing the recorder.
 #[derive(Clone, Copy, Debug)]
 pub struct MetricsEmitter {
     by_path: bool,
 }
 
 impl MetricsEmitter {
-    /// Describes the metrics to the recorder.
+    /// Creates an emitter and registers the metrics with the installed recorder.
     #[expect(clippy::new_without_default, reason = "it does something")]
     pub fn new() -> Self {
-        describe_histogram!(WAITED, Unit::Seconds, "Time in line until it was granted");
+        describe_histogram!(WAITED, Unit::Seconds, "Time queued before a grant");
         describe_gauge!(HOLDERS, "Locks, permits and terms that are held");
-        describe_counter!(STOPPING, "Holders that were told to stop");
-        describe_histogram!(HELD, Unit::Seconds, "How long it was held");
-        let done = "When the last period of a job was done, since 1970";
+        describe_counter!(STOPPING, "Stop signals sent to holders");
+        describe_histogram!(HELD, Unit::Seconds, "Time a lock, permit or term was held");
+        let done = "Unix time at which a periodic job last completed a period";
         describe_gauge!(DONE, Unit::Seconds, done);
         let emitter = Self { by_path: false };
         emitter.start_at_zero("");
         emitter
     }
 
-    /// Adds the label `path` to all: for a few locks and elections that have names of their own.
+    /// Adds a `path` label to every metric. Use it only with a small, fixed set of paths, because
+    /// each path creates its own series.
     #[must_use]
     pub fn by_path(mut self) -> Self {
         self.by_path = true;

@@ -6,21 +6,22 @@
 
 use std::collections::BTreeMap;
 
-/// The input of an assignment.
+/// The input to a partition assignment function.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
-    /// All partitions, in the order of their names.
+    /// All partitions, sorted by name.
     pub partitions: &'a [String],
-    /// All members, in the order of their names; at least one.
+    /// All members, sorted by name. Never empty.
     pub members: &'a [String],
     /// The current owner of each partition that has one.
     pub owners: &'a BTreeMap<String, String>,
 }
 
-/// Divides the partitions so that no member has two more than another, and moves as few as can be.
+/// Assigns partitions evenly, so that members' counts differ by at most one, while moving as few as
+/// possible.
 ///
-/// It is the default of a [`Partitioner`](crate::Partitioner). A member of several with as many
-/// partitions is the first whose name comes first.
+/// This is the default for a [`Partitioner`](crate::Partitioner). Ties between members are broken
+/// by name.
 pub fn balanced(view: &View<'_>) -> BTreeMap<String, String> {
     let mut assigned: BTreeMap<String, String> = BTreeMap::new();
     if view.members.is_empty() {

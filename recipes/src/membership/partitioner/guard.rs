@@ -9,17 +9,19 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use crate::FencingToken;
 
-/// A change of what a member has. A partition may be both lost and acquired anew: `revoked` and
-/// `lost` are about earlier guards, so handle them first.
+/// A change in the partitions that a member owns.
+///
+/// Handle `revoked` and `lost` first: they refer to earlier guards, and the same partition may also
+/// appear in `acquired`.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Assignment {
-    /// New partitions.
+    /// Guards for the newly acquired partitions.
     pub acquired: Vec<Partition>,
-    /// Partitions to give back: drop their guards when the work on them has ended.
+    /// Partitions to release. Drop each guard once the work on that partition has ended.
     pub revoked: Vec<String>,
-    /// Partitions that it has lost, or may have lost: all work on them has to end now. Their guards
-    /// have no effect any more.
+    /// Partitions that are or may be lost. Stop all work on them immediately; their guards no
+    /// longer protect anything.
     pub lost: Vec<String>,
 }
 
@@ -33,10 +35,10 @@ pub(super) enum Hold {
     Released,
 }
 
-/// A partition that is ours, until this is dropped.
+/// A guard for a partition that this member owns.
 ///
-/// Dropping it gives the partition back in the background; [`Partition::release`] waits for that. One
-/// that is given back without having been revoked is assigned anew, most often to the same member.
+/// Dropping the guard releases the partition in the background; [`Partition::release`] also waits.
+/// A partition released without being revoked is reassigned, usually to the same member.
 pub struct Partition {
     name: String,
     token: Zxid,
@@ -62,43 +64,44 @@ impl fmt::Debug for Partition {
 }
 
 impl Partition {
-    /// Which.
+    /// Returns the partition's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Greater than that of any owner before. A store that has seen a greater one should refuse
-    /// requests with this.
+    /// Returns the fencing token, which is greater than that of any earlier owner. A store that has
+    /// seen a greater token should reject requests with this one.
     pub fn fencing_token(&self) -> FencingToken {
         FencingToken::of(self.token)
     }
 
-    /// [`Partition::fencing_token`] as a zxid: that of the write that made the partition ours.
+    /// Returns [`Partition::fencing_token`] as a zxid: that of the write that acquired the
+    /// partition.
     pub fn token(&self) -> Zxid {
         self.token
     }
 
-    /// Whether it is to be given back, or is lost.
+    /// Returns true if the partition is revoked or lost.
     pub fn is_revoked(&self) -> bool {
         *self.hold.borrow() != Hold::Held
     }
 
-    /// Whether another member may have it.
+    /// Returns true if another member may own the partition.
     pub fn is_lost(&self) -> bool {
         // A task that is gone cannot have said so.
         matches!(*self.hold.borrow(), Hold::Lost | Hold::Released)
             || self.hold.has_changed().is_err()
     }
 
-    /// Waits until it is to be given back, or is lost. Cancel safe.
+    /// Waits until the partition is revoked or lost. Cancel safe.
     pub async fn revoked(&self) {
         let mut hold = self.hold.clone();
         hold.wait_for(|hold| *hold != Hold::Held).await.ok();
     }
 
-    /// Gives it back, and waits until others may have it.
+    /// Releases the partition and waits until another member can acquire it.
     ///
-    /// Cancel safe: it goes on.
+    /// Cancel safe: the operation continues in the background.
     pub async fn release(self) {
         let mut hold = self.hold.clone();
         drop(self);

@@ -30,7 +30,7 @@ use crate::shared::directory::{Kind, claim_with_acl, create};
 /// The time without a change of members before partitions move.
 const HOLD_OFF: Duration = Duration::from_secs(2);
 
-/// Divides partitions among members: the options of one member.
+/// Divides a set of partitions among live members. This type configures and joins one member.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, OnExpiry};
@@ -83,7 +83,7 @@ impl fmt::Debug for Partitioner {
 }
 
 impl Partitioner {
-    /// The partitioner in this directory, and what it is to divide: the same names for all members.
+    /// Creates a member of the partitioner at `path`. Every member must pass the same `partitions`.
     pub fn new(
         client: &Client,
         path: &str,
@@ -101,23 +101,27 @@ impl Partitioner {
         }
     }
 
-    /// Our name among the members. A random one by default.
+    /// Sets this member's name. Default: a random name.
     pub fn identity(mut self, identity: impl Into<String>) -> Self {
         self.identity = identity.into();
         self
     }
 
-    /// The time without a change of members before partitions move: a member that is back by then
-    /// finds its own as they were. If members keep changing, partitions move after ten times as
-    /// long. Two seconds by default.
+    /// Sets how long the membership must be stable before partitions are rebalanced. Default: two
+    /// seconds.
+    ///
+    /// A member that returns within this time keeps its assignment. If the membership keeps
+    /// changing, partitions are rebalanced after ten times this duration.
     pub fn hold_off(mut self, hold_off: Duration) -> Self {
         self.hold_off = hold_off.min(crate::shared::waiting::FAR);
         self
     }
 
-    /// Computes the owner of each partition: a pure function, the same for all members, that
-    /// returns its own result unchanged when that is in force. A partition without an owner, or
-    /// with one that is no member, stays free. [`balanced`] by default.
+    /// Sets the function that maps each partition to its owner. Default: [`balanced`].
+    ///
+    /// The function must be pure, identical on all members, and stable: given its own result as the
+    /// current owners, it must return that result. A partition that it omits or assigns to a
+    /// non-member stays unowned.
     pub fn assign_with(
         mut self,
         assign: impl Fn(&View<'_>) -> std::collections::BTreeMap<String, String> + Send + Sync + 'static,
@@ -126,21 +130,21 @@ impl Partitioner {
         self
     }
 
-    /// The ACL of the znodes that this creates. Open to everybody by default.
+    /// Sets the ACL of the znodes that this member creates. Default: open.
     pub fn acl(mut self, acl: impl Into<Vec<AclEntry>>) -> Self {
         self.acl = acl.into();
         self
     }
 
-    /// Becomes a member, and takes part until the [`Partitions`] are dropped: also after the session has
-    /// expired, if the client begins another one.
+    /// Joins as a member until the returned [`Partitions`] is dropped. If the session expires and
+    /// the client starts a new one, the member rejoins automatically.
     ///
-    /// Cancel safe: a future that is dropped leaves no member.
+    /// Cancel safe: dropping the future leaves no member behind.
     ///
     /// # Errors
     ///
-    /// [`Error::Taken`]: another member has the identity. [`Error::InvalidArgument`] for partitions or
-    /// an identity that are no names of znodes; [`Error::OtherRecipe`]; those of any request.
+    /// [`Error::Taken`] if another member has the identity; [`Error::InvalidArgument`] if a
+    /// partition or the identity is not a valid znode name; [`Error::OtherRecipe`]; client errors.
     pub async fn join(self) -> Result<Partitions, Error> {
         for partition in &self.partitions {
             check_name(partition, "a partition")?;
@@ -183,37 +187,40 @@ impl Partitioner {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PartitionerState {
-    /// The members have changed, or its partitions are not free yet.
+    /// The membership has changed, or the partitions assigned to this member are not free yet.
     Allocating,
-    /// It has the partitions assigned to it.
+    /// The member owns exactly its assigned partitions.
     Acquired,
-    /// It has to give partitions back, and their guards still exist.
+    /// Some partitions are revoked, and their guards have not been dropped yet.
     Release,
-    /// The session is over for good. The end.
+    /// The session has ended and is not replaced. This state is final.
     Failed,
-    /// It has left. The end.
+    /// The member has left. This state is final.
     Left,
 }
 
-/// The partitions of one member, as they come and go.
+/// A member's handle to a [`Partitioner`], which reports partitions as they are acquired, revoked
+/// and lost.
 ///
-/// # What it promises
+/// # Guarantees
 ///
-/// No partition has two owners: each [`Partition`] has an ephemeral znode, and it is given back
-/// only when its guard has been dropped. A member that can reach no server any more is told that it
-/// has *lost* its partitions before its session can have ended: a twelfth of the session's timeout
-/// before [`Client::lease_deadline`], also while it is connected to a server that is cut off. That depends
-/// on a clock, and on a process that runs. Work that must never be done twice, even by a process
-/// that stood still, has to check the [token](Partition::token), which grows with each owner.
+/// A partition never has two owners. Each [`Partition`] is backed by an ephemeral znode, which is
+/// deleted only after the guard is dropped. A member that cannot reach a quorum is notified that
+/// its partitions are *lost* before its session can expire: one twelfth of the session timeout
+/// before [`Client::lease_deadline`].
 ///
-/// # What it does not
+/// That notification depends on the clock and on the process not being paused. Work that must never
+/// overlap, even after a process pause, must use the [fencing token](Partition::token), which
+/// increases with each owner.
 ///
-/// That a partition has an owner at any moment, or that the division is even while members come and
-/// go. Members that are given different partitions, or different ways to assign them, may hold some
-/// back from each other for good; never do they share one.
+/// # Limitations
 ///
-/// When this is dropped the member leaves: all its guards are revoked, and each partition is free when
-/// its guard is dropped.
+/// A partition may temporarily have no owner, and the assignment may be uneven while members join
+/// and leave. Members configured with different partitions or assignment functions may withhold
+/// partitions from each other indefinitely, but never share one.
+///
+/// Dropping this handle leaves the group: all its guards are revoked, and each partition becomes
+/// free when its guard is dropped.
 pub struct Partitions {
     shared: Arc<Shared>,
     state: watch::Receiver<PartitionerState>,
@@ -230,8 +237,8 @@ impl fmt::Debug for Partitions {
 }
 
 impl Partitions {
-    /// The next change; `None` when the session is over for good, and all is lost. Several changes
-    /// may come as one.
+    /// Waits for the next change; several changes may be coalesced. Returns `None` when the
+    /// client's last session has ended and every partition is lost.
     ///
     /// Cancel safe.
     pub async fn next(&mut self) -> Option<Assignment> {
@@ -245,24 +252,25 @@ impl Partitions {
         }
     }
 
-    /// The partitions it has now, with those that it has to give back.
+    /// Returns the partitions that this member holds, including revoked ones not yet released.
     pub fn held(&self) -> Vec<String> {
         self.shared.held()
     }
 
-    /// Where it stands.
+    /// Returns the member's state.
     pub fn state(&self) -> PartitionerState {
         *self.state.borrow()
     }
 
-    /// Waits until it has exactly the partitions assigned to it, with the members as they are now.
+    /// Waits until the member owns exactly the partitions assigned to it under the current
+    /// membership.
     ///
-    /// Cancel safe. Guards have to be taken from [`Partitions::next`] and dropped meanwhile where they
-    /// are revoked.
+    /// Cancel safe. Meanwhile, the caller must keep receiving guards from [`Partitions::next`] and
+    /// dropping revoked ones.
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`]: the session is over for good.
+    /// [`Error::Closed`] if the session has ended and is not replaced.
     pub async fn settled(&self) -> Result<(), Error> {
         let mut state = self.state.clone();
         let settled = state.wait_for(|state| {
@@ -276,9 +284,10 @@ impl Partitions {
         }
     }
 
-    /// Leaves, and waits until all its partitions are free: until the last guard is dropped, elsewhere.
+    /// Leaves the group and waits until all this member's partitions are free, which requires other
+    /// tasks to drop their guards.
     ///
-    /// Cancel safe: it goes on.
+    /// Cancel safe: the operation continues in the background.
     pub async fn leave(self) {
         let Self {
             shared,

@@ -192,7 +192,7 @@ impl Task {
                         // They go with it.
                         Err(error) if error.needs_new_session() => return PartitionerState::Left,
                         Err(error) => {
-                            tracing::debug!(%error, "what a partitioner leaves is not cleared yet");
+                            tracing::debug!(%error, "partitioner cleanup failed, retrying");
                             if !retry.wait_after(&self.client, self.session, &error).await {
                                 return PartitionerState::Left;
                             }
@@ -210,7 +210,7 @@ impl Task {
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "a round of a partitioner has failed");
+                    tracing::debug!(%error, "partitioner rebalance failed");
                     if !retry.wait_after(&self.client, self.session, &error).await {
                         return PartitionerState::Failed;
                     }
@@ -232,7 +232,7 @@ impl Task {
         if let Some(membership) = self.membership.take()
             && let Err(error) = membership.leave().await
         {
-            tracing::warn!(%error, "a member of a partitioner stays until its session ends");
+            tracing::warn!(%error, "cannot leave the partitioner; the member remains until its session ends");
         }
         self.shared.revoke(&self.shared.held());
     }
@@ -401,7 +401,7 @@ impl Task {
             let is_known = self.partitions.iter().any(|partition| partition == name);
             if !is_known || record.is_none() {
                 if self.strangers.len() < PIPELINED && self.strangers.insert(name.to_owned()) {
-                    tracing::warn!(path, "no partition that we know: left alone");
+                    tracing::warn!(path, "ignoring the znode of an unknown partition");
                 }
                 if !is_known {
                     continue;
@@ -433,7 +433,7 @@ impl Task {
             if read.await?.is_none_or(|stat| stat.czxid != token) {
                 tracing::warn!(
                     name,
-                    "somebody has deleted the znode of a partition of ours"
+                    "another client deleted the znode of a partition that this member owned"
                 );
                 self.shared.lose(&name);
             }

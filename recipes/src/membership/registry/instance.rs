@@ -27,31 +27,31 @@ use crate::shared::sequence::parse_number;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Instance {
-    /// The service it is an instance of.
+    /// The name of the service.
     pub name: String,
-    /// Its own name, which no other instance of the service has. Of Curator's `DYNAMIC_SEQUENTIAL`
-    /// instances, which may share an id, this is the id with the number that the server has added.
+    /// The instance id, unique within the service. For Curator's `DYNAMIC_SEQUENTIAL` instances,
+    /// which may share an id, it includes the sequence number that the server appended.
     pub id: String,
-    /// Where it is found: a host name or an IP address.
+    /// The instance's host name or IP address.
     pub address: String,
-    /// Its port.
+    /// The instance's port.
     pub port: Option<u16>,
-    /// Its port for TLS.
+    /// The instance's TLS port.
     pub ssl_port: Option<u16>,
-    /// Whether it is to be selected: an operator may take it out of service without ending it.
+    /// Whether selectors may choose the instance. An operator can disable it without stopping it.
     pub enabled: bool,
-    /// When it was registered, in milliseconds since 1970, by its own clock.
+    /// The registration time in Unix milliseconds, by the instance's own clock.
     pub registered_ms: u64,
-    /// Labels, to find it by.
+    /// Tags for filtering instances.
     pub tags: BTreeSet<String>,
-    /// Everything else that callers should know.
+    /// Arbitrary key-value data for callers.
     pub metadata: BTreeMap<String, String>,
     /// Other fields of its znode, kept when it is written again.
     rest: serde_json::Map<String, Value>,
 }
 
 impl Instance {
-    /// An instance, that is in service.
+    /// Creates an enabled instance of the service `name`.
     pub fn new(name: impl Into<String>, id: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -67,51 +67,53 @@ impl Instance {
         }
     }
 
-    /// Where it is found.
+    /// Sets the host name or IP address.
     #[must_use]
     pub fn address(mut self, address: impl Into<String>) -> Self {
         self.address = address.into();
         self
     }
 
-    /// Its port.
+    /// Sets the port.
     #[must_use]
     pub fn port(mut self, port: u16) -> Self {
         self.port = Some(port);
         self
     }
 
-    /// Its port for TLS.
+    /// Sets the TLS port.
     #[must_use]
     pub fn ssl_port(mut self, port: u16) -> Self {
         self.ssl_port = Some(port);
         self
     }
 
-    /// Adds a label, to find it by.
+    /// Adds a tag.
     #[must_use]
     pub fn tag(mut self, tag: impl Into<String>) -> Self {
         self.tags.insert(tag.into());
         self
     }
 
-    /// Adds to its metadata.
+    /// Adds a metadata entry.
     #[must_use]
     pub fn metadata(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.metadata.insert(key.into(), value.into());
         self
     }
 
-    /// Whether it is to be selected.
+    /// Sets whether selectors may choose the instance.
     #[must_use]
     pub fn enabled(mut self, enabled: bool) -> Self {
         self.enabled = enabled;
         self
     }
 
-    /// The payload for readers that use Curator; null by default. The object needs the key
-    /// `@class`, with the name of the class that they expect. Without it they get a `Map`, and
-    /// those who expect something else fail, for the whole service.
+    /// Sets the payload for Curator readers. Default: null.
+    ///
+    /// The object needs an `@class` key naming the Java class that the readers expect. Without it
+    /// they receive a `Map`, and a reader that expects another class fails to read the whole
+    /// service.
     #[must_use]
     pub fn with_payload(mut self, payload: Value) -> Self {
         match payload {
@@ -127,8 +129,8 @@ impl Instance {
     }
 
     pub(super) fn check(&self) -> Result<(), Error> {
-        check_name(&self.name, "the name of a service")?;
-        check_name(&self.id, "the id of an instance")
+        check_name(&self.name, "a service name")?;
+        check_name(&self.id, "an instance id")
     }
 
     pub(super) fn to_json(&self) -> Vec<u8> {

@@ -30,7 +30,7 @@ use crate::membership::persistent_node::{KeptNode, NodeState, PersistentNode};
 use crate::shared::directory::{Kind, claim, refuse_others};
 use crate::shared::retry::Retry;
 
-/// A registry of services.
+/// Service registration and discovery, compatible with Curator's `x-discovery`.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, OnExpiry};
@@ -66,7 +66,8 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// The registry in this directory. It is created when the first instance is registered.
+    /// Creates a handle for the registry at `base`. The znode is created when the first instance
+    /// registers.
     pub fn new(client: &Client, base: &str) -> Self {
         Self {
             client: client.clone(),
@@ -75,13 +76,13 @@ impl Registry {
         }
     }
 
-    /// The ACL of instances that are registered through this handle. Open to everybody by default.
+    /// Sets the ACL of instances registered through this handle. Default: open.
     pub fn acl(mut self, acl: impl Into<Vec<AclEntry>>) -> Self {
         self.acl = acl.into();
         self
     }
 
-    /// Prepares to register an instance: [`Registration::ready`] does it.
+    /// Prepares a registration. The instance becomes visible only after [`Registration::ready`].
     pub fn register(&self, instance: Instance) -> Registration {
         Registration {
             shared: Arc::new(Registering {
@@ -92,14 +93,14 @@ impl Registry {
         }
     }
 
-    /// Reads the names of all services that there have ever been, in the order of the alphabet; those
-    /// without instances as well.
+    /// Lists the names of all services ever registered, sorted, including those with no current
+    /// instances.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Error::OtherRecipe`]; those of any request.
+    /// [`Error::OtherRecipe`]; client errors.
     pub async fn services(&self) -> Result<Vec<String>, Error> {
         let names = match self.client.get(&self.base).await {
             Ok((data, _)) => {
@@ -118,14 +119,14 @@ impl Registry {
         }
     }
 
-    /// Reads the instances of a service, in the order in which they were registered. Not a snapshot
-    /// of one moment: changes meanwhile may be in it or not. An unknown service has none.
+    /// Lists a service's instances in registration order. The listing is not atomic, so concurrent
+    /// changes may or may not appear. An unknown service has no instances.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`Error::OtherRecipe`], [`Error::InvalidArgument`]; those of any request.
+    /// [`Error::OtherRecipe`], [`Error::InvalidArgument`]; client errors.
     pub async fn instances(&self, service: &str) -> Result<Vec<Instance>, Error> {
         let directory = self.directory(service)?;
         let found = read::<Registered>(&self.client, &directory, Kind::Registry).await?;
@@ -139,17 +140,18 @@ impl Registry {
     ///
     /// # Errors
     ///
-    /// As [`Registry::instances`]; [`Error::Foreign`]: the znode of this name is no instance.
+    /// Same as [`Registry::instances`], plus [`Error::Foreign`] if the znode is not a valid
+    /// instance.
     pub async fn instance(&self, service: &str, id: &str) -> Result<Option<Instance>, Error> {
-        check_name(id, "the id of an instance")?;
+        check_name(id, "an instance id")?;
         let path = join(&self.directory(service)?, id);
         match self.client.get(&path).await {
             Ok((data, stat)) => match Registered::read(id, &data, &stat) {
                 Some(found) => Ok(Some(found.instance.as_ref().clone())),
                 None => Err(Error::Foreign {
                     path,
-                    found: "something else".to_owned(),
-                    wanted: "an instance of a service",
+                    found: "unrecognized data".to_owned(),
+                    wanted: "a service instance",
                 }),
             },
             Err(error) if error.is(Reason::NoNode) => Ok(None),
@@ -157,12 +159,12 @@ impl Registry {
         }
     }
 
-    /// Follows the instances of a service: [`RegistryChanges::instances`] at first, and then every
-    /// change of it.
+    /// Watches a service's instances. [`RegistryChanges::instances`] has the initial list, and each
+    /// later change is reported.
     ///
     /// # Errors
     ///
-    /// As [`Registry::instances`].
+    /// Same as [`Registry::instances`].
     pub async fn changes(&self, service: &str) -> Result<RegistryChanges, Error> {
         let directory = self.directory(service)?;
         Ok(RegistryChanges {
@@ -170,12 +172,12 @@ impl Registry {
         })
     }
 
-    /// Keeps the instances of a service in memory, up to date as long as the handle or a clone of it is
-    /// there.
+    /// Caches a service's instances in memory and keeps them up to date while the returned handle
+    /// or a clone exists.
     ///
     /// # Errors
     ///
-    /// As [`Registry::instances`].
+    /// Same as [`Registry::instances`].
     pub async fn follow(&self, service: &str) -> Result<Service, Error> {
         let changes = self.changes(service).await?;
         let (seen, instances) = watch::channel(changes.instances().into());
@@ -191,7 +193,7 @@ impl Registry {
     }
 
     fn directory(&self, service: &str) -> Result<String, Error> {
-        check_name(service, "the name of a service")?;
+        check_name(service, "a service name")?;
         Ok(join(&self.base, service))
     }
 }
@@ -216,7 +218,7 @@ async fn follow(
                 seen.send_replace(changes.instances().into());
             }
             Some(Err(Error::Client(error))) => {
-                tracing::debug!(%error, "a service cannot be read now");
+                tracing::debug!(%error, "cannot refresh the service's instances");
                 tokio::select! {
                     () = stop.cancelled() => return,
                     goes_on = retry.wait_after(&client, client.session(), &error) => if !goes_on {
@@ -229,9 +231,9 @@ async fn follow(
     }
 }
 
-/// An instance, on its way into the registry or there.
+/// A handle to an instance that is registered or about to be.
 ///
-/// When the last clone is dropped it is deregistered, in the background.
+/// Dropping the last clone deregisters the instance in the background.
 #[derive(Clone)]
 pub struct Registration {
     shared: Arc<Registering>,
@@ -258,14 +260,15 @@ impl Registration {
         self.shared.instance.lock().clone()
     }
 
-    /// Registers it: others see it from now on. Does nothing if it is registered.
+    /// Registers the instance, making it visible to other clients. Does nothing if it is already
+    /// registered.
     ///
-    /// Cancel safe: once begun it goes on, until [`Registration::not_ready`].
+    /// Cancel safe: once started, the registration continues until [`Registration::not_ready`].
     ///
     /// # Errors
     ///
-    /// [`Error::Taken`]: another instance of the service has the id. [`Error::OtherRecipe`],
-    /// [`Error::InvalidArgument`]; those of any request.
+    /// [`Error::Taken`] if another instance of the service has the id; [`Error::OtherRecipe`];
+    /// [`Error::InvalidArgument`]; client errors.
     pub async fn ready(&self) -> Result<(), Error> {
         let mut kept = self.shared.kept.lock().await;
         if let Some(node) = &*kept {
@@ -294,14 +297,14 @@ impl Registration {
         present.map(drop)
     }
 
-    /// Takes it out again until the next [`Registration::ready`], and returns when others see it no
-    /// more. Does nothing if it is not registered.
+    /// Withdraws the instance until the next [`Registration::ready`], and waits until its znode is
+    /// deleted. Does nothing if it is not registered.
     ///
-    /// Cancel safe: once begun it goes on.
+    /// Cancel safe: the operation continues in the background.
     ///
     /// # Errors
     ///
-    /// As [`KeptNode::close`].
+    /// Same as [`KeptNode::close`].
     pub async fn not_ready(&self) -> Result<(), Error> {
         let node = self.shared.kept.lock().await.take();
         match node {
@@ -310,13 +313,14 @@ impl Registration {
         }
     }
 
-    /// Changes its data: at once if it is registered, otherwise when it will be. Its names stay.
+    /// Updates the instance's data, immediately if it is registered and otherwise on registration.
+    /// Changes to `name` and `id` are ignored.
     ///
-    /// Cancel safe: once begun it goes on.
+    /// Cancel safe: the operation continues in the background.
     ///
     /// # Errors
     ///
-    /// As [`KeptNode::set`].
+    /// Same as [`KeptNode::set`].
     pub async fn update(&self, change: impl FnOnce(&mut Instance)) -> Result<(), Error> {
         let kept = self.shared.kept.lock().await;
         let data = {
@@ -332,17 +336,17 @@ impl Registration {
         }
     }
 
-    /// Whether others see it; `None` before it is ready.
+    /// Returns the state of the instance's znode, or `None` if the instance is not marked ready.
     pub async fn state(&self) -> Option<NodeState> {
         let kept = self.shared.kept.lock().await;
         kept.as_ref().map(KeptNode::state)
     }
 
-    /// Takes it out for good. As [`Registration::not_ready`].
+    /// Deregisters the instance and consumes the handle. See [`Registration::not_ready`].
     ///
     /// # Errors
     ///
-    /// As [`KeptNode::close`].
+    /// Same as [`KeptNode::close`].
     pub async fn deregister(self) -> Result<(), Error> {
         self.not_ready().await
     }
@@ -383,16 +387,17 @@ impl Entry for Registered {
 pub enum RegistryChange {
     /// An instance was registered.
     Added(Arc<Instance>),
-    /// An instance is gone.
+    /// An instance was removed.
     Removed(Arc<Instance>),
-    /// An instance has other data.
+    /// An instance's data changed.
     Updated {
-        /// As it is now.
+        /// The state after the change.
         new: Arc<Instance>,
-        /// As it was.
+        /// The state before the change.
         old: Arc<Instance>,
     },
-    /// Everything was read again after a lost connection: the changes since, which may be none.
+    /// Everything was re-read after a lost connection. Contains the differences from the previous
+    /// state, which may be empty.
     Resynced(Vec<RegistryChange>),
 }
 
@@ -412,15 +417,14 @@ impl From<Step<Registered>> for RegistryChange {
 
 /// The instances of a service, and their changes. See [`Registry::changes`].
 ///
-/// Changes in quick succession may be seen as one; the last is never missed.
+/// Changes in quick succession may be coalesced, but the latest state is never missed.
 #[derive(Debug)]
 pub struct RegistryChanges {
     follow: Follow<Registered>,
 }
 
 impl RegistryChanges {
-    /// Those there are, in the order in which they were registered, as the last
-    /// [`RegistryChanges::next`] left them.
+    /// Returns the instances in registration order, as of the last [`RegistryChanges::next`].
     pub fn instances(&self) -> Vec<Arc<Instance>> {
         let mut all: Vec<&Registered> = self.follow.entries().values().collect();
         all.sort_by_key(|one| one.created);
@@ -429,23 +433,23 @@ impl RegistryChanges {
             .collect()
     }
 
-    /// The next change; `None` when the session is over. After an error that can be retried it goes on.
+    /// Waits for the next change, or returns `None` when the session has ended. After a retryable
+    /// error, call it again.
     ///
     /// Cancel safe.
     ///
     /// # Errors
     ///
-    /// As [`Registry::instances`].
+    /// Same as [`Registry::instances`].
     pub async fn next(&mut self) -> Option<Result<RegistryChange, Error>> {
         let step = self.follow.next().await?;
         Some(step.map(RegistryChange::from).map_err(Error::from))
     }
 }
 
-/// A service in memory. See [`Registry::follow`].
+/// An in-memory cache of a service's instances. See [`Registry::follow`].
 ///
-/// While the client is not connected it is as it was last known: better an address that may be gone
-/// than none.
+/// While the client is disconnected, the cache keeps serving the last known instances.
 #[doc(alias("ServiceCache"))]
 #[derive(Clone)]
 pub struct Service {
@@ -465,35 +469,37 @@ impl fmt::Debug for Service {
 }
 
 impl Service {
-    /// Which.
+    /// Returns the service's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its instances, in the order in which they were registered; those out of service as well.
+    /// Returns the instances in registration order, including disabled ones.
     pub fn instances(&self) -> Arc<[Arc<Instance>]> {
         Arc::clone(&self.instances.borrow())
     }
 
-    /// Waits for other instances than the last call of this clone has seen; `None` when the session is
-    /// over. Cancel safe.
+    /// Waits until the instances change from what this clone last saw, and returns them. Returns
+    /// `None` when the session has ended. Cancel safe.
     pub async fn changed(&mut self) -> Option<Arc<[Arc<Instance>]>> {
         self.instances.changed().await.ok()?;
         Some(Arc::clone(&self.instances.borrow_and_update()))
     }
 
-    /// Whether it is still kept up to date: not after the session is over for good.
+    /// Returns true while the cache is being updated, and false after the client's last session has
+    /// ended.
     pub fn is_followed(&self) -> bool {
         self.instances.has_changed().is_ok()
     }
 
-    /// Chooses among its instances, and passes over those that fail ([`DownPolicy::default`]).
+    /// Returns a selector that picks instances by `strategy` and skips failing ones
+    /// ([`DownPolicy::default`]).
     pub fn selector(&self, strategy: Strategy) -> Selector {
         self.selector_with(strategy, DownPolicy::default())
     }
 
-    /// As [`Service::selector`], with another policy for instances that fail. Less than one failure
-    /// counts as one, more than 1,000 as 1,000.
+    /// Like [`Service::selector`], with a custom policy for failing instances. The failure
+    /// threshold is clamped to between 1 and 1,000.
     pub fn selector_with(&self, strategy: Strategy, down: DownPolicy) -> Selector {
         Selector {
             service: self.clone(),
@@ -502,7 +508,7 @@ impl Service {
     }
 }
 
-/// Chooses among the instances of a service. Clones share their memory of failures.
+/// A client-side load balancer over a service's instances. Clones share their failure history.
 #[doc(alias("ServiceProvider"))]
 #[derive(Clone, Debug)]
 pub struct Selector {
@@ -511,7 +517,8 @@ pub struct Selector {
 }
 
 impl Selector {
-    /// An instance to ask; `None` if none is in service.
+    /// Picks an instance, or returns `None` if none is enabled. If every enabled instance is
+    /// considered down, one of them is still returned.
     pub fn select(&self) -> Option<Arc<Instance>> {
         let instances = self.service.instances();
         let chance = self.service.randomness.fraction();
@@ -519,7 +526,7 @@ impl Selector {
         selection.choose(&instances, Instant::now(), chance)
     }
 
-    /// Reports that an instance has failed to answer.
+    /// Records a failed request to the instance `id`.
     pub fn note_failure(&self, id: &str) {
         let instances = self.service.instances();
         let mut selection = self.selection.lock();

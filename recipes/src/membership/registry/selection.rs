@@ -11,39 +11,38 @@ use tokio::time::Instant;
 
 use super::Instance;
 
-/// A way to choose an instance.
+/// A load-balancing strategy for a selector.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Strategy {
-    /// Any, with equal chances.
+    /// Pick uniformly at random.
     Random,
-    /// One after the other.
+    /// Pick each instance in turn.
     #[default]
     RoundRobin,
-    /// The same one for as long as it exists.
+    /// Keep picking the same instance for as long as it is available.
     Sticky,
-    /// Each as likely as the number in its metadata says. One without such a number counts as 1, one
-    /// with 0 is chosen only if there is no other.
+    /// Pick at random, weighted by a number in each instance's metadata. A missing or invalid
+    /// weight counts as 1; an instance with weight 0 is picked only if there is no other.
     Weighted {
-        /// The key of the metadata.
+        /// The metadata key that holds the weight.
         key: String,
     },
-    /// The one whose last failure is the longest ago, or that has none; of several, one after the
-    /// other.
+    /// Pick the instance that never failed or failed longest ago. Ties are picked in turn.
     LeastRecentlyFailed,
 }
 
-/// When an instance is passed over.
+/// When a selector considers an instance down and skips it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DownPolicy {
-    /// So many failures...
+    /// The number of failures that marks an instance as down.
     pub failures: u32,
-    /// ... within this time.
+    /// The time window in which those failures must occur.
     pub within: Duration,
 }
 
 impl Default for DownPolicy {
-    /// Two failures within 30 seconds, as Curator has it.
+    /// Two failures within 30 seconds, as in Curator.
     fn default() -> Self {
         Self {
             failures: 2,

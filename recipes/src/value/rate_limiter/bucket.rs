@@ -78,13 +78,13 @@ impl Rate {
     pub(crate) fn check(&self, wanted: u32) -> Result<(), Error> {
         let most = self.permits.max(self.burst);
         let what = if self.permits == 0 {
-            "a rate limiter of 0 permits: it needs at least 1".to_owned()
+            "a rate limiter needs at least 1 permit per period".to_owned()
         } else if self.per.is_zero() {
-            "a rate limiter whose permits come in a time of 0: it has to be longer".to_owned()
+            "a rate limiter's period must be longer than zero".to_owned()
         } else if self.burst == 0 {
-            "a rate limiter with a burst of 0: it has to be at least 1".to_owned()
+            "a rate limiter's burst must be at least 1".to_owned()
         } else if wanted > most {
-            format!("{wanted} permits at once, where there are never more than {most}")
+            format!("cannot acquire {wanted} permits at once: the maximum is {most}")
         } else {
             return Ok(());
         };

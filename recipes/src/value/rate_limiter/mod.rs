@@ -24,14 +24,16 @@ const RACES: u32 = 2;
 /// The behaviour of a [`RateLimiter`] while no server can be reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum OnOutage {
-    /// It waits for one, also in the client's next session.
+    /// Wait for a server, across sessions if necessary.
     #[default]
     Wait,
-    /// It fails as soon as there is no connection. The caller decides whether to go on without a permit.
+    /// Fail as soon as there is no connection. The caller decides whether to proceed without a
+    /// permit.
     Fail,
 }
 
-/// So many permits a second, or a minute, for all processes together. Cheap to clone; clones share their permits.
+/// A token-bucket rate limiter shared by all processes that use the same path. Cheap to clone;
+/// clones share their permits.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -46,25 +48,30 @@ pub enum OnOutage {
 /// # async fn send_mail() {}
 /// ```
 ///
-/// # What it promises
+/// # Guarantees
 ///
-/// - In any span of time all processes together get at most what the rate allows for that span and one second more, and
-///   the [burst](RateLimiter::burst). By default the burst is as many as were given, so that one minute can see twice the permits of
-///   a minute. For permits that are rarer than one a second, or taken many at once, read the time in which those come for the
-///   second.
-/// - They get less if permits are not used: a process has a block in hand, at most what all may do in a tenth of a
-///   second, or in a second as long as nobody has to wait. It is lost with the process, when it was not used for as long, or with a
-///   request whose future is dropped or whose answer is lost.
-/// - All who wait take turns: a process has one block at a time, and others get theirs before its next, also from far away.
-///   Within a process the order is that of the calls.
-/// - The clocks of the processes do not matter: time is that of the ensemble's leader. An election of one whose clock differs, and
-///   answers that are long under way, may add a burst, or take one away.
+/// - In any interval, all processes together receive at most the [burst](RateLimiter::burst) plus
+///   the permits that accrue over that interval and one extra second. If permits accrue more slowly
+///   than one per second, or many are acquired at once, replace the extra second with the time
+///   those permits take to accrue. The burst defaults to `permits`, so one period can see twice the
+///   nominal count.
+/// - Unused permits can be wasted. Each process prefetches a block of at most 0.1 seconds' worth of
+///   the shared rate, or one second's worth while no caller has to wait. A block is discarded if
+///   the process exits, if it stays unused for that long, or if its request is dropped or its
+///   response lost.
+/// - Waiting processes take turns: each holds one block at a time, and the others receive theirs
+///   before its next, even over a slower network. Within a process, callers are served in FIFO
+///   order.
+/// - Client clocks do not matter, because time is taken from the ensemble's leader. Electing a
+///   leader with a skewed clock, or a long-delayed response, may add or remove one burst.
 ///
 /// # Cost
 ///
-/// One write for a block. Blocks grow with the use: where permits are waited for, all together make about ten writes a second.
+/// Each block costs one write. Blocks grow with demand; at saturation, all processes together make
+/// about ten writes per second.
 ///
-/// Processes may name different limits, as while a new one is rolled out: what they get together is then in between.
+/// Processes may use different limits, for example during a rollout. The combined rate then lies
+/// between those limits.
 #[doc(alias("Throttle", "TokenBucket", "LeakyBucket", "RRateLimiter", "Quota"))]
 #[derive(Clone, Debug)]
 pub struct RateLimiter {
@@ -102,7 +109,8 @@ struct Seen {
 }
 
 impl RateLimiter {
-    /// So many permits in this time. Nothing is created before the first is asked for.
+    /// Creates a limiter that allows `permits` permits per `per`. The znode is created on first
+    /// use.
     pub fn new(client: &Client, path: &str, permits: u32, per: Duration) -> Self {
         let now = Instant::now();
         Self {
@@ -126,22 +134,24 @@ impl RateLimiter {
         }
     }
 
-    /// How many permits can be had at once after a time without use; by default as many as come in the time given to
-    /// [`RateLimiter::new`]. With 1 they come one by one, at equal distances, and each is a write.
+    /// Sets how many permits can be acquired at once after an idle period. Default: the `permits`
+    /// passed to [`RateLimiter::new`].
+    ///
+    /// With a burst of 1, permits are evenly spaced and each costs one write.
     #[must_use]
     pub fn burst(mut self, permits: u32) -> Self {
         self.rate.burst = permits;
         self
     }
 
-    /// The behaviour of [`RateLimiter::acquire`] while no server can be reached. It waits by default.
+    /// Sets what [`RateLimiter::acquire`] does while no server is reachable. Default: wait.
     #[must_use]
     pub fn on_outage(mut self, policy: OnOutage) -> Self {
         self.on_outage = policy;
         self
     }
 
-    /// The ACL of the znode, if this creates it; open to everybody by default.
+    /// Sets the ACL used if this handle creates the znode. Default: open.
     #[must_use]
     pub fn acl(mut self, acl: impl Into<Vec<AclEntry>>) -> Self {
         self.acl = acl.into();
@@ -150,22 +160,25 @@ impl RateLimiter {
 
     /// Waits for a permit.
     ///
-    /// Cancel safe: a permit that was not handed out is there for the next caller, unless its request was under way.
+    /// Cancel safe: an undelivered permit stays available to the next caller, unless its request
+    /// was still in flight.
     ///
     /// # Errors
     ///
-    /// As [`RateLimiter::acquire_many`].
+    /// Same as [`RateLimiter::acquire_many`].
     pub async fn acquire(&self) -> Result<(), Error> {
         self.acquire_many(1).await
     }
 
-    /// Waits for so many permits at once. Cancel safe, as [`RateLimiter::acquire`].
+    /// Waits for `permits` permits at once. Cancel safe in the same way as
+    /// [`RateLimiter::acquire`].
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidArgument`]: more than there ever are at once. [`Error::OtherRecipe`], [`Error::Foreign`]: the znode is no
-    /// rate limiter's. Those of a read and a write; of the connection only with [`OnOutage::Fail`], or if there will be no
-    /// other session.
+    /// [`Error::InvalidArgument`] if `permits` is more than can ever be available at once;
+    /// [`Error::OtherRecipe`] or [`Error::Foreign`] if the znode is not a rate limiter; client
+    /// errors. Connection errors are returned only with [`OnOutage::Fail`] or when no new session
+    /// will follow.
     pub async fn acquire_many(&self, permits: u32) -> Result<(), Error> {
         self.rate.check(permits)?;
         if permits == 0 {
@@ -182,22 +195,25 @@ impl RateLimiter {
         }
     }
 
-    /// Takes a permit if there is one now: `false` if not, also if others of this handle wait for one.
+    /// Takes a permit if one is available now. Returns `false` if not, or if other callers on this
+    /// handle are waiting.
     ///
-    /// It may ask a server, but waits neither for the permit nor for a connection. Cancel safe, as [`RateLimiter::acquire`].
+    /// It may contact a server, but never waits for a permit or a connection. Cancel safe in the
+    /// same way as [`RateLimiter::acquire`].
     ///
     /// # Errors
     ///
-    /// As [`RateLimiter::acquire_many`] with [`OnOutage::Fail`], whatever the policy.
+    /// Same as [`RateLimiter::acquire_many`] with [`OnOutage::Fail`], regardless of the configured
+    /// policy.
     pub async fn try_acquire(&self) -> Result<bool, Error> {
         self.try_acquire_many(1).await
     }
 
-    /// As [`RateLimiter::try_acquire`], for so many at once.
+    /// Like [`RateLimiter::try_acquire`], for `permits` permits at once.
     ///
     /// # Errors
     ///
-    /// As [`RateLimiter::try_acquire`].
+    /// Same as [`RateLimiter::try_acquire`].
     pub async fn try_acquire_many(&self, permits: u32) -> Result<bool, Error> {
         self.rate.check(permits)?;
         if permits == 0 {
@@ -348,8 +364,8 @@ impl RateLimiter {
         refuse_others(&self.path, data, Kind::RateLimiter)?;
         serde_json::from_slice(data).map_err(|error| Error::Foreign {
             path: self.path.clone(),
-            found: format!("{} bytes that are none ({error})", data.len()),
-            wanted: "the record of a rate limiter",
+            found: format!("{} bytes of unrecognized data ({error})", data.len()),
+            wanted: "a rate limiter record",
         })
     }
 }
