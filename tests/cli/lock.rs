@@ -190,7 +190,7 @@ fn a_revoked_lock_is_given_back_with_the_reason_in_the_last_words() {
         assert!(said_so.ends_with(" has released it\n"), "{said_so}");
         let (code, why) = holder.end();
         assert_eq!(code, Some(123));
-        let reason = "it was revoked: disk\\x1b[31m full: the command was stopped";
+        let reason = "revoked: disk\\x1b[31m full: the command was stopped";
         assert_has(&why, reason);
         let complaint = refused(&server, "revoke /lock/revoke", 6);
         assert_eq!(complaint, "quorate: /lock/revoke is not held\n");

@@ -25,7 +25,7 @@ fn a_configuration_is_judged_before_the_first_start_and_beside_a_server() {
     };
 
     let verdict = check("text", 0);
-    assert!(verdict.contains("is tickTime meant?"), "{verdict}");
+    assert!(verdict.contains("did you mean tickTime?"), "{verdict}");
     assert!(verdict.contains("the configuration is valid"), "{verdict}");
     assert!(verdict.contains("does not exist yet"), "{verdict}");
 

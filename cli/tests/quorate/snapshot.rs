@@ -118,12 +118,22 @@ fn what_is_wrong_is_said_in_one_line_and_changes_nothing() {
     said(&snapshot("verify", &[&copy], &[]), 0);
     said(&snapshot("save", &[&data, &backup], &[]), 0);
     for (command, places, code, part) in [
-        ("save", [&data, &backup], 2, "say --force"),
-        ("save", [&data, &empty.join("no/file")], 1, "has to exist"),
+        ("save", [&data, &backup], 2, "--force"),
+        (
+            "save",
+            [&data, &empty.join("no/file")],
+            1,
+            "directory exists",
+        ),
         ("save", [&folder.path().join("none"), &backup], 3, "none"),
         ("restore", [&backup, &data], 3, "is in use by process"),
-        ("restore", [&server.config(), &empty], 3, "is no backup"),
-        ("restore", [&data, &empty], 3, "is no backup"),
+        (
+            "restore",
+            [&server.config(), &empty],
+            3,
+            "is not a Quorate backup",
+        ),
+        ("restore", [&data, &empty], 3, "is not a Quorate backup"),
     ] {
         let refused = said(&snapshot(command, &places.map(PathBuf::as_path), &[]), code);
         assert!(refused.contains(part), "{refused}");

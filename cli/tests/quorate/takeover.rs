@@ -92,7 +92,7 @@ fn data_go_from_zookeeper_to_quorate_and_back_and_old_ones_never_return() {
     copy_folder(&data, &copy);
     lose_own_files(&copy);
     let line = Server::refused(&copy);
-    assert!(line.contains("is gone: put its files back"), "{line}");
+    assert!(line.contains("put its files back"), "{line}");
     said(&quorate(&["check", text(&copy)]), 3);
 
     // ZooKeeper gets it back, in place, and what it had before is kept.
@@ -171,7 +171,7 @@ fn where_zookeeper_has_gone_on_no_data_are_chosen_but_by_an_operator() {
     write("1");
     zookeeper_goes_on(&data, "2", || write("3"));
     let line = Server::refused(&data);
-    assert!(line.contains("have both gone on"), "{line}");
+    assert!(line.contains("both ZooKeeper and this server"), "{line}");
     for (flags, before, next) in [
         (&["--ignore-zookeeper-data"][..], "3", "4"),
         (&[], "4", "5"),
@@ -240,8 +240,8 @@ fn a_server_does_not_begin_where_zookeepers_log_must_be_in_another_folder_unless
     let data = without_log(folder.path());
     let line = Server::refused(&data);
     for part in [
-        "its log must be in another folder",
-        "which has 5 znodes",
+        "the transaction log is not in",
+        "(5 znodes)",
         "ignoreMissingZookeeperLog=true",
     ] {
         assert!(line.contains(part), "{part} in {line}");
@@ -251,8 +251,8 @@ fn a_server_does_not_begin_where_zookeepers_log_must_be_in_another_folder_unless
 
     let flag = "-Dzookeeper.quorate.ignoreMissingZookeeperLog=true";
     let mut told = Server::start_with(&data, &[], &[("JVMFLAGS", flag)]);
-    let warning = told.says("ZooKeeper's log is not here");
-    for part in ["its snapshot has 5 znodes", "to go on from all of"] {
+    let warning = told.says("transaction log is missing");
+    for part in ["(5 znodes)", "to migrate all of"] {
         assert!(warning.contains(part), "{part} in {warning}");
     }
     assert_eq!(replace(&mut told, "2").as_deref(), Some("1"));
@@ -275,7 +275,7 @@ fn a_zookeeper_that_was_started_on_its_old_data_is_noticed() {
     let mut server = Server::start(&data, &[]);
     replace(&mut server, "2");
     end(server);
-    let noticed = "ZooKeeper has written here up to";
+    let noticed = "files contain writes up to";
     let verdict = said(&quorate(&["check", text(&data)]), 0);
     assert!(!verdict.contains(noticed), "{verdict}");
 

@@ -253,7 +253,7 @@ pub(super) fn note_release(
 
 fn why(reason: &StopReason) -> String {
     match reason {
-        StopReason::Revoked { reason } if reason.is_empty() => "it was revoked".to_owned(),
+        StopReason::Revoked { reason } if reason.is_empty() => "revoked".to_owned(),
         reason => escaped(&reason.to_string()).into_owned(),
     }
 }

@@ -118,7 +118,7 @@ mod tests {
             ("inherit:digest:bob:secret:r", "quorate acl digest"),
             ("world:anyone:", "no permissions"),
             ("world:anyone", "world:anyone:cdrwa"),
-            ("world:everyone:r", "an id is not one its scheme accepts"),
+            ("world:everyone:r", "an id is not valid for its scheme"),
             ("world:anyone:rx", "world:anyone:cdrwa"),
             ("world:anyone:r,", "world:anyone:cdrwa"),
         ] {
