@@ -28,19 +28,19 @@
 //! }
 //!
 //! async fn follow() -> Result<(), Box<dyn std::error::Error>> {
-//!     // A session. It reconnects by itself, to any of the hosts there are.
+//!     // The client reconnects automatically to any host in the connect string.
 //!     let client = Client::builder("localhost:2181/my-service")
 //!         .create_chroot(true)
-//!         // After a long sleep of this machine, too.
+//!         // Start a new session if this one expires.
 //!         .on_expiry(OnExpiry::NewSession)
 //!         .connect()
 //!         .await?;
 //!
-//!     // Paths are below /my-service from here on.
+//!     // All paths are now relative to /my-service.
 //!     client.ensure_path("/config/color").await?;
 //!     client.set("/config/color", b"green").await?;
 //!
-//!     // All of the configuration, and then every change of it.
+//!     // Read the whole configuration, then follow its changes.
 //!     let mut config = client.tree("/config").await?;
 //!     for (path, node) in config.nodes() {
 //!         println!("{path} = {}", String::from_utf8_lossy(&node.data));

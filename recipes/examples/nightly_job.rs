@@ -1,7 +1,7 @@
-//! A nightly job that runs on several machines, so that one always does it, and once.
+//! A nightly job deployed on several machines and completed once.
 //!
-//! Three machines wait for the same hour. The first to begin is lost in the middle, and another goes on from there. A
-//! fourth comes late, with a clock that is a day behind, and finds the job done.
+//! Three machines wait for the same hour. The first to start dies mid-run, and another resumes from
+//! its checkpoint. A fourth starts late, with a clock that is a day behind, and finds the job done.
 //!
 //! ```sh
 //! cargo run -p quorate-recipes --example nightly_job                    # with a server of its own

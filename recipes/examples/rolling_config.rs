@@ -1,5 +1,5 @@
-//! A new configuration is rolled out to the instances of a service one at a time, and each says when it
-//! runs with it. A configuration that the first of them cannot run with gets no further.
+//! Rolls out a new configuration to the instances of a service one at a time, each confirming
+//! before the next starts. A configuration that fails on the first instance goes no further.
 //!
 //! ```sh
 //! cargo run -p quorate-recipes --example rolling_config                    # with a server of its own

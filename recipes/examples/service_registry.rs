@@ -1,5 +1,5 @@
-//! Instances of a service register themselves, and a caller asks one after the other. One instance is
-//! taken out in order, one dies without a word; the caller gets an answer to every question.
+//! Service instances register themselves, and a caller load-balances across them. One instance
+//! deregisters and one crashes, yet every request gets a response.
 //!
 //! ```sh
 //! cargo run -p quorate-recipes --example service_registry                    # with a server of its own

@@ -1,5 +1,5 @@
-//! A queue of jobs, and workers that take them. One dies over its job, without a word; another gets
-//! that job when the session of the dead one has ended. No job is lost.
+//! Workers consume a queue of jobs. One crashes mid-job, and another receives that job once the
+//! crashed worker's session has expired. No job is lost.
 //!
 //! ```sh
 //! cargo run -p quorate-recipes --example worker_pool                    # with a server of its own

@@ -23,7 +23,7 @@
 //! let lock = Mutex::new(client, "/locks/nightly-report").identity("machine-7");
 //! lock.run(async |lease| {
 //!     while let Some(page) = lease.until_stopping(pages.next()).await {
-//!         pages.store(page, lease.token().get()).await; // a store that refuses older tokens
+//!         pages.store(page, lease.token().get()).await; // the store rejects older tokens
 //!     }
 //! }).await?;
 //! # Ok(())
@@ -48,7 +48,7 @@
 //! # async fn billing(client: &Client) -> Result<(), Box<dyn std::error::Error>> {
 //! let election = Election::new(client, "/election/billing").identity("pod-7");
 //! election.run(|term| async move {
-//!     let mut db = Db::open_fenced(term.token().get()).await?; // shows the token, then reads
+//!     let mut db = Db::open_fenced(term.token().get()).await?; // presents the token, then reads
 //!     while let Some(job) = term.until_stopping(db.next_job()).await {
 //!         db.apply(job).await?;
 //!     }
@@ -219,6 +219,14 @@ mod pages {
     mod start {}
     #[doc = include_str!("../../docs/recipes/fencing.md")]
     mod fencing {}
+    #[doc = include_str!("../../docs/recipes/timing.md")]
+    mod timing {}
+    #[doc = include_str!("../../client/README.md")]
+    mod client_readme {}
+    #[doc = include_str!("../README.md")]
+    mod recipes_readme {}
+    #[doc = include_str!("../../testing/README.md")]
+    mod testing_readme {}
     #[cfg(feature = "metrics")]
     #[doc = include_str!("../../docs/recipes/observability.md")]
     mod observability {}

@@ -33,7 +33,7 @@
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let server = TestServer::start().await?;
 //! let service = my_service::connect(&server.connect_string()).await?;
-//! // ... try it.
+//! // ... test the service.
 //! # Ok(())
 //! # }
 //! # mod my_service {
@@ -58,13 +58,13 @@
 //! let ensemble = Ensemble::start(3).await?;
 //! println!("connect to {}", ensemble.connect_string());
 //!
-//! // The machine of the leader loses its power, and comes back.
+//! // The leader crashes and restarts.
 //! let leader = ensemble.wait_for_leader().await?;
 //! ensemble.server(leader).kill().await?;
 //! assert_ne!(ensemble.wait_for_leader().await?, leader);
 //! ensemble.server(leader).start().await?;
 //!
-//! // One server is cut off from the others. Its clients reach it, and it may not serve them.
+//! // Partition one server from its peers. Clients can reach it, but it has no quorum.
 //! ensemble.partition(&[1], &[2, 3]);
 //! assert_ne!(ensemble.wait_for_leader().await?, 1);
 //! ensemble.heal();
@@ -168,14 +168,14 @@
 //! # use quorate_recipes::{Error, Lease, Mutex};
 //! # use quorate_testing::TestServer;
 //! # use tokio::sync::watch;
-//! /// As `tokio::test` has it: a runtime of one thread, and tokio's feature `test-util`.
+//! /// Needs a single-threaded runtime, as in `tokio::test`, and Tokio's `test-util` feature.
 //! async fn skip(span: Duration) {
 //!     tokio::time::pause();
 //!     tokio::time::advance(span).await;
 //!     tokio::time::resume();
 //! }
 //!
-//! // What is to be tried: work that is done every hour as long as it holds a lock.
+//! // The code under test: hourly work that runs while a lock is held.
 //! async fn work(lease: Lease, done: watch::Sender<u32>) {
 //!     let mut hours = tokio::time::interval(Duration::from_secs(3600));
 //!     while lease.until_stopping(hours.tick()).await.is_some() {

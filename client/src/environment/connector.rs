@@ -47,7 +47,7 @@ impl fmt::Debug for dyn Connection {
 ///
 /// impl Connector for InProcess {
 ///     fn resolve<'a>(&'a self, host: &'a Host) -> Pending<'a, Vec<SocketAddr>> {
-///         // Names are not looked up. The address is what errors are reported with.
+///         // No DNS lookup. The address appears only in error messages.
 ///         Box::pin(async move { Ok(vec![SocketAddr::from(([127, 0, 0, 1], host.port()))]) })
 ///     }
 ///

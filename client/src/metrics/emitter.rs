@@ -40,7 +40,7 @@ impl MetricsEmitter {
     /// Creates an emitter and registers the metrics with the installed recorder.
     #[expect(clippy::new_without_default, reason = "it does something")]
     pub fn new() -> Self {
-        describe_histogram!(REQUESTS, Unit::Seconds, "Time until a request was answered");
+        describe_histogram!(REQUESTS, Unit::Seconds, "Request latency");
         describe_gauge!(CONNECTED, "Clients that have a connection");
         describe_counter!(DISCONNECTS, "Connections that were lost");
         describe_counter!(EXPIRED, "Sessions that have expired");

@@ -9,7 +9,7 @@
 //! # async fn example(client: &Client) -> Result<(), Error> {
 //! let set = client.set("/config", b"new").send();
 //! let get = client.get("/config").send();
-//! // In either order: the answers come in the order of sending.
+//! // Await them in any order: they execute in the order they were sent.
 //! let (data, _) = get.await?;
 //! set.await?;
 //! assert_eq!(&data[..], b"new");

@@ -1,4 +1,4 @@
-//! A configuration that takes effect while the service runs. One that cannot be read, or makes no sense, changes nothing.
+//! Reloads configuration while the service runs. An unreadable or invalid configuration is ignored.
 //!
 //! `config SERVERS`, and beside it `quorate set /config/shop '{"requests_per_second": 50}'`
 

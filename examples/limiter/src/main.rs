@@ -1,4 +1,5 @@
-//! A limit for all instances of a web service together. Beyond it they answer "429 Too Many Requests".
+//! A rate limit shared by all instances of a web service. Excess requests get "429 Too Many
+//! Requests".
 //!
 //! `limiter SERVERS ADDRESS`, as in `limiter localhost:2181 0.0.0.0:8080`
 

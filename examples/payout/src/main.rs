@@ -1,5 +1,5 @@
-//! A payout that is made once a night, by whichever machine is up. PostgreSQL refuses one that has lost the job and does not
-//! know it yet.
+//! A nightly payout, run by whichever machine is up. PostgreSQL rejects writes from a machine that
+//! has lost the job without noticing.
 //!
 //! `payout SERVERS DATABASE`, as in `payout localhost:2181 'host=/run/postgresql user=payout'`
 

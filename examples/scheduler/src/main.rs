@@ -1,4 +1,5 @@
-//! A scheduler that runs in one instance of a service at a time. Every instance answers probes and serves metrics.
+//! A scheduler that runs in one instance of a service at a time. Every instance serves probes and
+//! metrics.
 //!
 //! `scheduler SERVERS ADDRESS`, as in `scheduler localhost:2181 0.0.0.0:8080`
 

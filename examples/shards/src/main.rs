@@ -1,4 +1,4 @@
-//! Shards that are divided over all workers there are: each shard has one worker at a time.
+//! Divides shards among the live workers. Each shard has one worker at a time.
 //!
 //! `shards SERVERS NAME`, once for each worker
 

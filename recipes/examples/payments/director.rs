@@ -1,4 +1,4 @@
-//! Starts the workers, continues the one that was stopped, and looks whether the promise was kept.
+//! Starts the workers, resumes the paused one, and checks that each customer was charged once.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;

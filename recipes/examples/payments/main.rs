@@ -1,8 +1,9 @@
-//! Five payment workers, each a process, elect one that charges the customers. It is stopped in the
-//! middle of a charge, long enough for another to take over, and then goes on where it was.
+//! Five payment worker processes elect a leader that charges customers. The leader is paused mid-
+//! charge, long enough for another to take over, and then resumes.
 //!
-//! Every customer is charged exactly once, because the store refuses old tokens in the same
-//! transaction as the charge ([`store`]). `--without-fencing` leaves that out, and a customer pays twice.
+//! Every customer is charged exactly once, because the store rejects old fencing tokens in the same
+//! transaction as the charge ([`store`]). `--without-fencing` skips that check, and a customer pays
+//! twice.
 //!
 //! ```sh
 //! cargo run -p quorate-recipes --example payments

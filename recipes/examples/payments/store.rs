@@ -1,7 +1,7 @@
-//! The store, SQLite: here it is decided whose charge counts.
+//! The SQLite store, which enforces fencing.
 //!
-//! It remembers the highest token it was shown, and refuses whoever comes with a lower one. Any store
-//! with transactions, or with a write that takes a condition, can do the same.
+//! It remembers the highest token it has seen and rejects writes with a lower one. Any store with
+//! transactions or conditional writes can do the same.
 
 use std::path::Path;
 use std::time::Duration;

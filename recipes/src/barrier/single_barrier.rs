@@ -18,7 +18,7 @@ use crate::shared::waiting::{self, Deadline};
 /// # async fn example(client: &Client) -> Result<(), Error> {
 /// let maintenance = Barrier::new(client, "/barriers/maintenance");
 /// maintenance.set().await?;
-/// // Elsewhere: goes on when `remove` is called.
+/// // In another process: blocks until `remove` is called.
 /// maintenance.wait().await?;
 /// # Ok(())
 /// # }

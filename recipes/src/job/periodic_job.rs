@@ -43,7 +43,7 @@ const LOOK: Duration = Duration::from_secs(60);
 /// let job = PeriodicJob::new(&client, "/jobs/nightly-report").identity("machine-7");
 /// // Every day at 02:00 UTC, until the process ends.
 /// job.run(Every::new(24 * HOUR).offset(2 * HOUR), |run| async move {
-///     let done = run.progress()?.unwrap_or(0); // by a runner that was lost
+///     let done = run.progress()?.unwrap_or(0); // saved by an earlier attempt
 ///     for part in done..40 {
 ///         run.step(write_part(run.period(), part, run.token().get())).await?;
 ///         run.save(&(part + 1)).await?;

@@ -54,7 +54,7 @@ pub struct PeriodDone {
     pub period: String,
     /// The identity of the runner that completed it.
     pub identity: String,
-    /// When it was done, by the runner's clock.
+    /// When the period was completed, by the runner's clock.
     #[serde(with = "rfc3339")]
     pub at: SystemTime,
 }

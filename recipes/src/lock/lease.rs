@@ -28,7 +28,7 @@ use crate::lock::timing::{Phase, Schedule};
 /// # use quorate_recipes::{FencingToken, Lease};
 /// # fn example(lease: &Lease, column: i64) -> Result<(), Box<dyn std::error::Error>> {
 /// let parameter = i64::from(lease.token());
-/// let newest = FencingToken::try_from(column)?; // 0 where nobody was yet
+/// let newest = FencingToken::try_from(column)?; // 0 if no holder has written yet
 /// let is_refused = lease.token() < newest;
 /// # drop((parameter, is_refused));
 /// # Ok(())
@@ -97,7 +97,7 @@ pub enum StopReason {
     /// A client asked the holder to release the lock.
     #[error("revoked: {reason}")]
     Revoked {
-        /// The reason that was given; may be empty.
+        /// The reason that the revoking client gave; may be empty.
         reason: String,
     },
     /// Leadership is being transferred to another candidate.

@@ -21,7 +21,7 @@ use crate::{Error, Lease};
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let lock = Mutex::new(&client, "/locks/nightly-report").identity("pod-7");
 /// lock.run(|lease| async move {
-///     // Dropped before the session can end. A store that refuses old tokens is safe from the rest.
+///     // Dropped before the session can expire. The token protects against late writes.
 ///     write_report(lease.token().get()).await;
 /// })
 /// .await?;

@@ -15,7 +15,7 @@ use crate::shared::sequence::Number;
 /// Contenders whose znodes are read at a time.
 const READS_MAX: usize = 64;
 
-/// A client that holds a lock, permit or leadership, or waits for it.
+/// A client that holds or is queued for a lock, permit or leadership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Contender {

@@ -22,7 +22,7 @@ use crate::shared::directory::{Kind, claim_with_acl};
 /// # use quorate_client::{Client, OnExpiry};
 /// # use quorate_recipes::{Group, GroupChange};
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// // With another policy a member whose session expires is gone for good.
+/// // Without `NewSession`, a member whose session expires cannot rejoin.
 /// let builder = Client::builder("localhost:2181").on_expiry(OnExpiry::NewSession);
 /// let client = builder.connect().await?;
 /// let group = Group::new(&client, "/workers");

@@ -137,12 +137,12 @@ struct Record {
 /// loop {
 ///     let ballot = bank.next().await?;
 ///     let vote = match ballot.cast() {
-///         Some(vote) => vote, // before a crash
+///         Some(vote) => vote, // already voted before a crash
 ///         None => prepare(ballot.payload()).await,
 ///     };
 ///     match ballot.vote(vote).await? {
-///         Decision::Commit => { /* make it so */ }
-///         Decision::Abort => { /* forget it */ }
+///         Decision::Commit => { /* apply the change */ }
+///         Decision::Abort => { /* roll back */ }
 ///     }
 ///     ballot.done().await?;
 /// }

@@ -37,7 +37,7 @@ const HOLD_OFF: Duration = Duration::from_secs(2);
 /// # use quorate_recipes::Partitioner;
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let builder = Client::builder("localhost:2181").on_expiry(OnExpiry::NewSession);
-/// // Against Apache ZooKeeper it lets a broken connection cost nothing; see `Partitions`.
+/// // With Apache ZooKeeper, `keep_lease` keeps partitions across a brief disconnect.
 /// let client = builder.keep_lease(true).connect().await?;
 ///
 /// let shards = (0..16).map(|number| format!("shard-{number}"));
@@ -45,13 +45,13 @@ const HOLD_OFF: Duration = Duration::from_secs(2);
 /// let mut partitions = partitioner.join().await?;
 /// while let Some(assignment) = partitions.next().await {
 ///     for partition in assignment.acquired {
-///         // One task for each, which ends when its partition is to be given back.
+///         // One task per partition, which ends when the partition is revoked.
 ///         tokio::spawn(async move {
 ///             tokio::select! {
 ///                 () = partition.revoked() => {}
 ///                 () = work_on(partition.name(), partition.token()) => {}
 ///             }
-///             // No other member has it before the guard is dropped, here.
+///             // Dropping the guard here lets another member acquire the partition.
 ///         });
 ///     }
 /// }

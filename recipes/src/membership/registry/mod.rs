@@ -40,17 +40,17 @@ use crate::shared::retry::Retry;
 /// let client = builder.connect().await?;
 /// let registry = Registry::new(&client, "/services");
 ///
-/// // On one side: nobody sees it before it is ready.
+/// // In the service: the instance is invisible until it is ready.
 /// let instance = Instance::new("billing", "billing-7").address("10.0.0.7").port(8080);
 /// let registration = registry.register(instance);
 /// registration.ready().await?;
 ///
-/// // On the other side: read once, then kept up to date.
+/// // In a caller: read once, then kept up to date.
 /// let billing = registry.follow("billing").await?;
 /// let selector = billing.selector(Strategy::RoundRobin);
 /// if let Some(instance) = selector.select() {
 ///     println!("ask {}:{:?}", instance.address, instance.port);
-///     selector.note_failure(&instance.id); // Twice within 30 seconds, and it is passed over.
+///     selector.note_failure(&instance.id); // Skipped after two failures in 30 seconds.
 /// }
 ///
 /// registration.deregister().await?;
