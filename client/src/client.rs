@@ -248,7 +248,8 @@ impl Client {
     ///
     /// With Quorate, the deadline advances on each acknowledged ping, every third of the session
     /// timeout. With Apache ZooKeeper, it advances only while [`Client::keep_lease`] is in effect
-    /// or when `sync` is called.
+    /// or when `sync` is called. The deadline moves back if a server grants a shorter session
+    /// timeout on reconnect.
     pub fn lease_deadline(&self) -> Option<LeaseInstant> {
         self.shared().lease.get().map(|(_, deadline)| deadline)
     }

@@ -387,7 +387,7 @@ async fn a_server_with_a_certificate_for_clients_is_refused_in_words() {
     match fault(serve_simply(&identity).await, &trusting(&authority)).await {
         TlsFault::NotBelieved { reason } => {
             assert!(
-                reason.contains("CN=zk1") && reason.contains("is not for servers"),
+                reason.contains("CN=zk1") && reason.contains("not valid for servers"),
                 "{reason}"
             );
         }

@@ -260,7 +260,8 @@ impl Lease {
     }
 
     /// Returns the time at which the work is dropped: a safety margin before the session can
-    /// expire. The deadline advances as servers confirm the session.
+    /// expire. It is derived from [`Client::lease_deadline`], which advances as servers confirm the
+    /// session.
     pub fn deadline(&self) -> LeaseInstant {
         self.end().before(self.inner.schedule.margin)
     }
