@@ -20,4 +20,5 @@ mod serve;
 mod snapshot;
 mod supervisor;
 mod takeover;
+mod tutorial;
 mod zkserver;

@@ -67,7 +67,7 @@ fn a_backup_made_under_load_is_restored_with_all_that_was_acknowledged_before_it
 
     let backup = PathBuf::from(saved["path"].as_str().expect("a path"));
     let verified = said(&snapshot("verify", &[&backup], &[]), 0);
-    assert!(verified.ends_with("all is sound\n"), "{verified}");
+    assert!(verified.ends_with("the backup is valid\n"), "{verified}");
     assert!(
         verified.contains("(1 ephemeral), open sessions: "),
         "{verified}"
@@ -118,12 +118,22 @@ fn what_is_wrong_is_said_in_one_line_and_changes_nothing() {
     said(&snapshot("verify", &[&copy], &[]), 0);
     said(&snapshot("save", &[&data, &backup], &[]), 0);
     for (command, places, code, part) in [
-        ("save", [&data, &backup], 2, "say --force"),
-        ("save", [&data, &empty.join("no/file")], 1, "has to exist"),
+        ("save", [&data, &backup], 2, "--force"),
+        (
+            "save",
+            [&data, &empty.join("no/file")],
+            1,
+            "directory exists",
+        ),
         ("save", [&folder.path().join("none"), &backup], 3, "none"),
         ("restore", [&backup, &data], 3, "is in use by process"),
-        ("restore", [&server.config(), &empty], 3, "is no backup"),
-        ("restore", [&data, &empty], 3, "is no backup"),
+        (
+            "restore",
+            [&server.config(), &empty],
+            3,
+            "is not a Quorate backup",
+        ),
+        ("restore", [&data, &empty], 3, "is not a Quorate backup"),
     ] {
         let refused = said(&snapshot(command, &places.map(PathBuf::as_path), &[]), code);
         assert!(refused.contains(part), "{refused}");
@@ -161,7 +171,7 @@ fn a_configuration_that_is_not_there_is_no_new_data_directory() {
     for (name, part) in [
         ("zoo.cgf", "did you mean"),
         ("zoocfg", "did you mean"),
-        ("elsewhere/quorate.conf", "there is no"),
+        ("elsewhere/quorate.conf", "does not exist"),
     ] {
         let path = folder.path().join(name);
         let refused = said(&snapshot("restore", &[&backup, &path], &[]), 2);

@@ -146,7 +146,7 @@ fn a_server_whose_folder_is_deleted_moved_or_replaced_by_a_copy_ends() {
 fn what_the_system_refuses_comes_with_what_helps_against_it() {
     for (kind, advice) in [
         (io::ErrorKind::PermissionDenied, "chown"),
-        (io::ErrorKind::ReadOnlyFilesystem, "for reading only"),
+        (io::ErrorKind::ReadOnlyFilesystem, "read-only"),
         (io::ErrorKind::StorageFull, "free some space"),
         (io::ErrorKind::QuotaExceeded, "free some space"),
         (io::ErrorKind::StaleNetworkFileHandle, "file server"),
