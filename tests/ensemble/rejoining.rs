@@ -16,7 +16,7 @@ use crate::scene::{faults, ours, wait_for_role};
 /// What it says when it asks the leader.
 const ASKS: &str = "asking the ensemble to take this server in again";
 /// What the leader says that has taken it in.
-const DONE: &str = "a server that has lost its data is taken in again";
+const DONE: &str = "rejoins as a learner";
 /// Taking it in takes about so long.
 const TAKEN_IN: Duration = Duration::from_millis(60);
 

@@ -69,7 +69,7 @@ fn join(programs: [Option<PathBuf>; 3]) {
     // It serves as soon as it has the data, and votes a moment later.
     let leader = ensemble.wait_for_leader(&[1, 2]).unwrap();
     if !votes_at_once {
-        wait_for_line(&ensemble, leader, &["votes from now on"]);
+        wait_for_line(&ensemble, leader, &["from now on"]);
     }
     ensemble.kill(1);
     ensemble.wait_for_leader(&[2, 3]).unwrap();

@@ -330,7 +330,7 @@ fn servers_with_keys_alone_keep_them_beside_one_that_went_on_and_no_recovery_rep
         let log = ensemble.log(2);
         let (_, since) = log.split_once("no longer serving").ok_or(&log)?;
         since
-            .contains("went on without it")
+            .contains("quorate recover")
             .then_some(())
             .ok_or(log.clone())
     });

@@ -21,7 +21,7 @@ use super::rules::reconcile::{Age, Desired, Obstacle};
 use super::{Cluster, seats};
 use crate::consensus::leadership::Leadership;
 use crate::consensus::timings::{ANSWER_PATIENCE, ANSWER_SLACK, RETRY};
-use crate::consensus::types::{Membership, PeerNode};
+use crate::consensus::types::{Membership, PeerNode, Stage};
 use crate::peers::{PeerRequest, PeerResponse};
 
 /// The znode whose ACL says who may change the members.
@@ -297,8 +297,14 @@ impl Cluster {
             .inspect(|state| state.configuration().map(|(_, stat)| stat.mtime));
         let last = noted.max(told).unwrap_or(0);
         let changed_ms = self.clock.wall_ms().max(last.saturating_add(1));
-        if let Some(mut first) = plan.members.first_entry() {
-            first.get_mut().changed_ms = changed_ms;
+        // Not a new one, which is added before the change takes effect.
+        let stays = |id: &u64| {
+            now.get_node(id)
+                .is_some_and(|node| node.stage == Stage::Member)
+        };
+        let bearer = plan.members.iter_mut().min_by_key(|(id, _)| !stays(id));
+        if let Some((_, node)) = bearer {
+            node.changed_ms = changed_ms;
         }
     }
 }

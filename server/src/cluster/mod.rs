@@ -193,9 +193,9 @@ impl Cluster {
             .collect()
     }
 
-    /// Resolves when this server's log names its data directory. Cancel safe.
+    /// Resolves when this server's log names its data directory, on disk. Cancel safe.
     pub(crate) async fn until_named(&self) {
-        while !self.roster.is_named().await {
+        while !self.roster.is_durably_named().await {
             tokio::time::sleep(RETRY).await;
         }
     }

@@ -50,6 +50,8 @@ pub(super) struct Pending {
     reason: String,
     since: Instant,
     reported: Option<Instant>,
+    /// The last entry of the learner that is awaited.
+    matched: Option<u64>,
 }
 
 impl Cluster {
@@ -69,7 +71,8 @@ impl Cluster {
                 true => self.reconcile_once(&mut survey, seen.1.elapsed()).await,
                 false => {
                     survey = Survey::default();
-                    self.note_pending(None);
+                    self.roster.forget_newcomers();
+                    self.note_pending(None, None);
                     None
                 }
             };
@@ -98,16 +101,25 @@ impl Cluster {
         let goal = self.goal_of_lines(survey);
         let disagreement = goal.as_ref().err().cloned();
         match self.step(goal.ok().flatten().as_ref(), age).await {
-            Ok(Progress::Done) => self.note_pending(disagreement),
+            Ok(Progress::Done) => self.note_pending(disagreement, None),
             Ok(Progress::Blocked(obstacle)) => {
-                self.note_pending(disagreement.or_else(|| Some(self.describe(obstacle))));
+                let matched = match obstacle {
+                    Obstacle::Learner(server) if disagreement.is_none() => {
+                        self.raft.logs().matched(server)
+                    }
+                    _ => None,
+                };
+                self.note_pending(
+                    disagreement.or_else(|| Some(self.describe(obstacle))),
+                    matched,
+                );
             }
             Ok(progress) => {
                 if progress == Progress::Applied {
                     let voters = self.raft.view().voters();
                     tracing::info!(?voters, "the members are those of the server.N lines");
                 }
-                self.note_pending(None);
+                self.note_pending(None, None);
                 return Some(Duration::ZERO);
             }
             Err(error) => {
@@ -251,7 +263,12 @@ impl Cluster {
         };
         let changed = self.raft.change_membership_if(change, true, [precondition]);
         Err(match changed.await {
-            Ok(_) => return Ok(()),
+            Ok(written) => {
+                // The library responds before it publishes the membership, which the next step reads.
+                let mut changes = self.raft.changes();
+                while self.raft.view().committed < Some(written.log_id) && changes.next().await {}
+                return Ok(());
+            }
             // The joint configuration is in the log, and the next leader may complete it.
             Err(_) if self.raft.view().set_at() != at => ReconfigError::Unknown,
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
@@ -292,15 +309,16 @@ impl Cluster {
         }
     }
 
-    fn note_pending(&self, reason: Option<String>) {
+    fn note_pending(&self, reason: Option<String>, matched: Option<u64>) {
         let mut pending = self.pending.lock();
         let Some(reason) = reason else {
             *pending = None;
             return;
         };
-        let (since, mut reported) = pending
-            .as_ref()
-            .map_or((Instant::now(), None), |it| (it.since, it.reported));
+        let mut reported = pending.as_ref().and_then(|it| it.reported);
+        // A learner that stores entries makes progress.
+        let unchanged = pending.as_ref().filter(|it| it.matched >= matched);
+        let since = unchanged.map_or_else(Instant::now, |it| it.since);
         let is_news = pending.as_ref().is_none_or(|it| it.reason != reason);
         let interval = if is_news {
             REPORT_INTERVAL / 6
@@ -319,6 +337,7 @@ impl Cluster {
             reason,
             since,
             reported,
+            matched,
         });
     }
 

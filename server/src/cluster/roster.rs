@@ -203,15 +203,32 @@ impl Roster {
 
     /// Returns true if this directory may grant votes and stand for election. Once true, it stays true.
     pub(crate) async fn may_vote(&self) -> bool {
-        !self.is_joining() || self.is_named().await
+        !self.is_joining() || self.own_name().await.is_some()
     }
 
-    /// Returns true if the log names this directory, which ends its joining.
-    pub(super) async fn is_named(&self) -> bool {
-        let named = self.expectation(self.server).await.ok();
-        let may_vote = voting::may_vote(true, named.and_then(|own| own.named), self.own);
+    /// The entry that names this directory, if the log has one. That ends its joining.
+    async fn own_name(&self) -> Option<Name> {
+        let name = self.at_tail().await.ok()?.named.get(&self.server).copied();
+        let may_vote = voting::may_vote(true, name.map(|own| own.incarnation), self.own);
         self.is_joining.fetch_and(!may_vote, Ordering::Relaxed);
-        may_vote
+        name.filter(|_| may_vote)
+    }
+
+    /// Returns true if the name would survive a crash. A vote needs no such check, as it is stored after the entries.
+    pub(super) async fn is_durably_named(&self) -> bool {
+        let Some(Name { index, .. }) = self.own_name().await else {
+            return false;
+        };
+        let is_in_snapshot = self
+            .log
+            .state()
+            .purged
+            .is_some_and(|last| last.index >= index);
+        is_in_snapshot
+            || self
+                .log
+                .id_at(index)
+                .is_some_and(|id| self.log.is_durable(id))
     }
 
     pub(super) fn is_joining(&self) -> bool {
@@ -238,6 +255,11 @@ impl Roster {
         if earlier != Some(incarnation) {
             self.new_sighting.notify_one();
         }
+    }
+
+    /// Only the leader that has found a newcomer acts on it: later the old directory may be back.
+    pub(super) fn forget_newcomers(&self) {
+        self.sightings.lock().newcomers.clear();
     }
 
     /// Resolves when a newcomer is noted. Cancel safe.
@@ -269,9 +291,15 @@ impl Roster {
         let (server, found) = (host.server, host.incarnation);
         self.note(server, found);
         let expectation = self.expectation(server).await.map_err(not_yet)?;
-        let reason = match expectation.credit(found) {
-            Credit::Counts => return Ok(()),
-            Credit::CountsIfEligible if self.is_eligible(host).await? => return Ok(()),
+        let credit = match expectation.credit(found) {
+            Credit::CountsIfEligible if self.is_eligible(host).await? => Credit::Counts,
+            credit => credit,
+        };
+        let reason = match credit {
+            Credit::Counts => {
+                self.sightings.lock().newcomers.remove(&server);
+                return Ok(());
+            }
             Credit::CountsIfEligible | Credit::Newcomer => {
                 self.note_newcomer(server, found);
                 format!("server {server} has a new data directory, and must rejoin as a learner")

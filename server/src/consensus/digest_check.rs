@@ -77,26 +77,36 @@ fn compare(voters: &BTreeSet<u64>, servers: &BTreeMap<u64, Digests>) -> Verdict 
     verdict
 }
 
-/// The servers that have to stop because voters differ at the open zxid, each with a digest that contradicts its own.
-/// None while a voter that could decide is in contact and has yet to reach that zxid.
+/// The servers that have to stop because no digest has a majority, each with a digest that contradicts its own. Decided at
+/// the last zxid that all `witnesses`, the voters in contact, have a digest for.
 fn disputed(
-    zxid: Zxid,
-    voters_in_contact: &BTreeSet<u64>,
+    voters: &BTreeSet<u64>,
+    witnesses: &BTreeSet<u64>,
     servers: &BTreeMap<u64, Digests>,
 ) -> BTreeMap<u64, (Zxid, u64)> {
-    let has_reached = |id: &u64| {
-        servers
-            .get(id)
-            .is_some_and(|at| at.range(zxid..).next().is_some())
+    let digest = |id: &u64, zxid: &Zxid| servers.get(id)?.get(zxid).copied();
+    let is_common = |zxid: &&Zxid| {
+        **zxid != Zxid::ZERO && witnesses.iter().all(|id| digest(id, zxid).is_some())
     };
-    if !voters_in_contact.iter().all(has_reached) {
+    let Some(zxid) = servers
+        .values()
+        .flat_map(BTreeMap::keys)
+        .filter(is_common)
+        .max()
+    else {
+        return BTreeMap::new();
+    };
+    let found: Vec<u64> = witnesses.iter().filter_map(|id| digest(id, zxid)).collect();
+    let holders = |one: &u64| found.iter().filter(|other| *other == one).count();
+    if found
+        .iter()
+        .any(|one| holders(one) == found.len() || holders(one) > voters.len() / 2)
+    {
         return BTreeMap::new();
     }
-    let digest = |id: &u64| servers.get(id)?.get(&zxid).copied();
-    let of_voters: BTreeSet<u64> = voters_in_contact.iter().filter_map(digest).collect();
     let contradict = |id: &u64| {
-        let own = digest(id).filter(|_| of_voters.len() > 1)?;
-        Some((*id, (zxid, *of_voters.iter().find(|other| **other != own)?)))
+        let own = digest(id, zxid)?;
+        Some((*id, (*zxid, *found.iter().find(|other| **other != own)?)))
     };
     servers.keys().filter_map(contradict).collect()
 }
@@ -120,6 +130,8 @@ struct Findings {
     /// The open question that was logged last.
     open: Option<Zxid>,
     wrong: BTreeMap<u64, (Zxid, u64)>,
+    /// Servers that a majority has contradicted: they cast no doubt on others.
+    outvoted: BTreeSet<u64>,
 }
 
 impl Members {
@@ -222,14 +234,14 @@ impl Members {
         let mut servers = self.ask_for_digests(&heard).await;
         servers.insert(self.server, own);
         let mut verdict = compare(&now.voters(), &servers);
-        // A majority at a later zxid has decided what was open before.
-        let decided = verdict.right.values().max().copied();
-        if let Some(zxid) = verdict.open.filter(|open| Some(*open) > decided) {
-            let mut in_contact = now.voters();
-            in_contact.retain(|server| self.hears(*server, &now));
-            for (server, contradiction) in disputed(zxid, &in_contact, &servers) {
-                verdict.wrong.entry(server).or_insert(contradiction);
-            }
+        found
+            .outvoted
+            .retain(|server| !verdict.right.contains_key(server));
+        found.outvoted.extend(verdict.wrong.keys());
+        let mut witnesses = now.voters();
+        witnesses.retain(|server| self.hears(*server, &now) && !found.outvoted.contains(server));
+        for (server, contradiction) in disputed(&now.voters(), &witnesses, &servers) {
+            verdict.wrong.entry(server).or_insert(contradiction);
         }
         self.tell_of_digests(&verdict, found).await;
         found.right.extend(verdict.right);
@@ -344,19 +356,20 @@ mod tests {
 
     #[test]
     fn voters_without_a_majority_all_stop_unless_one_in_contact_may_still_decide() {
-        let stopped = |in_contact: &[u64], found: &[(u64, &[(i64, u64)])]| {
-            let in_contact = in_contact.iter().copied().collect();
-            Vec::from_iter(disputed(Zxid(10), &in_contact, &servers(found)))
+        let stopped = |witnesses: &[u64], third: &[(i64, u64)]| {
+            let found = servers(&[(1, &[(5, 1), (10, 7)]), (2, &[(5, 1), (10, 6)]), (3, third)]);
+            let witnesses = witnesses.iter().copied().collect();
+            Vec::from_iter(disputed(&[1, 2, 3].into(), &witnesses, &found))
         };
-        let differing: &[(u64, &[(i64, u64)])] =
-            &[(1, &[(10, 7)]), (2, &[(10, 6)]), (3, &[(5, 1)])];
         assert_eq!(
-            stopped(&[1, 2], differing),
+            stopped(&[1, 2], &[]),
             [(1, (Zxid(10), 6)), (2, (Zxid(10), 7))]
         );
-        assert_eq!(stopped(&[1, 2, 3], differing), []);
-        // Server 2 is an observer here, and cannot stop a voter.
-        assert_eq!(stopped(&[1], differing), []);
+        for third in [&[][..], &[(5, 1)], &[(5, 1), (11, 9)], &[(10, 7)]] {
+            assert_eq!(stopped(&[1, 2, 3], third), [], "{third:?}");
+        }
+        // Server 2 is an observer or outvoted here, and cannot stop a voter.
+        assert_eq!(stopped(&[1], &[]), []);
     }
 
     #[test]

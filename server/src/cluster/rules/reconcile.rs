@@ -244,7 +244,8 @@ impl<A: Clone + Eq> Observation<'_, A> {
             .filter(|(id, _)| **id != self.leader);
         others.find_map(|(&server, seat)| {
             let peer = self.peer(server);
-            let incarnation = peer.newcomer.filter(|new| peer.named < Some(*new))?;
+            let is_replaced = |new: &u64| peer.heard.is_none() && peer.named < Some(*new);
+            let incarnation = peer.newcomer.filter(is_replaced)?;
             Some(self.change(Purpose::Evict(server), |next| {
                 next.returning.insert(server, (incarnation, seat.clone()));
                 evict(next, server);
