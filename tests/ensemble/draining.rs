@@ -97,11 +97,11 @@ fn any_server_can_be_asked_to_have_any_other_lead() {
     assert_has(&refused.stderr, "server 7 does not vote");
     ensemble.kill(3);
     until(|| match move_leader(&ensemble, 1, 3).stderr {
-        said if said.contains("server 3 does not answer") => Ok(()),
+        said if said.contains("server 3 is not responding") => Ok(()),
         said => Err(said),
     });
     assert_eq!(ensemble.leader().unwrap(), 2, "it stays");
-    drain_is_refused(&ensemble, 1, "without this server there are 1");
+    drain_is_refused(&ensemble, 1, "without this server, only 1");
     let down = ensemble.quorate(3, "drain", &[]).unwrap();
     assert_eq!(down.code, Some(3), "it does not run");
 }
@@ -153,11 +153,11 @@ fn the_last_server_that_takes_clients_is_not_drained_unless_it_is_forced() {
     ensemble.start().unwrap();
     drain(&ensemble, 1);
     drain(&ensemble, 2);
-    drain_is_refused(&ensemble, 3, "nobody would serve clients");
+    drain_is_refused(&ensemble, 3, "no server would serve clients");
     Connection::open(ensemble.address(3), 20_000).unwrap();
 }
 
-/// Or nobody would serve clients, although a majority is there.
+/// Or no server would serve clients, although a majority is there.
 #[test]
 fn drained_servers_serve_again_when_the_one_that_was_not_drained_is_lost() {
     let Some(mut ensemble) = with_admin_ports(3) else {

@@ -97,7 +97,7 @@ fn fill_up(choose: impl Fn(&mut Scene) -> u64) {
             wait_for_line(
                 &scene.ensemble,
                 full,
-                &["disk is full: handing leadership over"],
+                &["disk is full: transferring leadership"],
             );
         }
         scene.load();

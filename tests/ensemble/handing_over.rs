@@ -15,7 +15,7 @@ use crate::scene::{faults, ours, times};
 /// its connections.
 const END_MAX: Duration = Duration::from_secs(10);
 /// What a leader says when nobody has taken over.
-const SILENT: &str = "nobody took leadership over: falling silent";
+const SILENT: &str = "no server took over leadership";
 /// Longer than it is silent without anybody having been elected.
 const SILENCE: Duration = Duration::from_millis(2_500);
 /// A leader hands over when a sync takes a second, to those it has heard of within a second. They

@@ -211,7 +211,7 @@ fn a_server_joins_and_leaves_while_clients_work() {
         // And with nothing, once nobody expects it to have anything.
         let forgotten = || {
             let logs = (1..=3).map(|id| ensemble.log(id)).collect::<String>();
-            let words = "servers that were removed are forgotten";
+            let words = "removed servers were dropped";
             logs.matches(words).count()
         };
         let before = forgotten();
@@ -591,7 +591,7 @@ fn a_leader_that_is_told_to_stop_hands_over_first() {
             ensemble.take_exit(leader).ok_or("it does not end")
         });
         assert_eq!(status.code(), Some(0));
-        assert_has(&ensemble.log(leader), "handing leadership over");
+        assert_has(&ensemble.log(leader), "transferring leadership");
         ensemble.wait_for_leader(&rest).unwrap();
         write();
         say(&format!(
@@ -624,7 +624,7 @@ fn a_leader_whose_disk_hangs_hands_over_and_does_not_lead_again_soon() {
             .then_some(())
             .ok_or("the slow one leads on")
     });
-    wait_for_line(&ensemble, slow, &["disk takes too long"]);
+    wait_for_line(&ensemble, slow, &["disk is too slow"]);
     // The others write at their own pace: no write waits for a sync of that disk.
     for _ in 0..50 {
         let began = Instant::now();

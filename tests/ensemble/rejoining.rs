@@ -14,7 +14,7 @@ use crate::members::{CONFIG, text};
 use crate::scene::{faults, ours, wait_for_role};
 
 /// What it says when it asks the leader.
-const ASKS: &str = "asking the ensemble to take this server in again";
+const ASKS: &str = "requesting to rejoin the ensemble";
 /// What the leader says that has taken it in.
 const DONE: &str = "a server that has lost its data is taken in again";
 /// Taking it in takes about so long.

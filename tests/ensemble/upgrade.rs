@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use quorate_tests::scene::play;
 use quorate_tests::server::is_first_release;
-use quorate_tests::this_test::{assert_has, skip_unless, until};
+use quorate_tests::this_test::{skip_unless, until};
 
 use quorate_protocol::Request;
 use quorate_protocol::extension::{ExtendedWrite, Subtree};
@@ -109,10 +109,13 @@ fn come_back_empty(returning: Option<PathBuf>, others: Option<&PathBuf>) {
     ensemble.launch(lost).program = returning;
     ensemble.spawn(lost).unwrap();
     all_serve(&mut ensemble, &["/before"]);
-    assert_has(
-        &ensemble.log(lost),
+    // Earlier releases log the first wording.
+    let requests = [
         "asking the ensemble to take this server in again",
-    );
+        "requesting to rejoin the ensemble",
+    ];
+    let log = ensemble.log(lost);
+    assert!(requests.iter().any(|line| log.contains(line)), "{log}");
 }
 
 #[test]
@@ -183,7 +186,7 @@ fn extended_writes_begin_with_the_last_released_server_gone_and_there_is_a_way_b
     let mut ensemble = ensemble(3);
     ensemble.launch(3).program = Some(released.clone());
     ensemble.start().unwrap();
-    wait_for_line(&ensemble, 1, &["extended writes are not offered"]);
+    wait_for_line(&ensemble, 1, &["extended writes are disabled"]);
     assert_eq!(recursive_delete(&ensemble, 1), (false, -6));
     restart_as(&mut ensemble, 3, None);
     write(&ensemble, 1, "/gone");

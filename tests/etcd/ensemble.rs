@@ -21,7 +21,9 @@ fn the_api_opens_when_all_members_have_answered_and_says_so_until_then() {
     ensemble.spawn(1).unwrap();
     let one = Gateway::of(&ensemble, 1);
     until(|| match http::get(one.address, "/health") {
-        Ok(answer) if answer.status == 503 && answer.body.contains("server 3 does not answer") => {
+        Ok(answer)
+            if answer.status == 503 && answer.body.contains("server 3 is not responding") =>
+        {
             Ok(())
         }
         other => Err(format!("{other:?}")),
@@ -358,7 +360,7 @@ fn a_released_server_keeps_the_api_closed_and_is_refused_once_that_has_opened() 
     ensemble.start().unwrap();
     let one = Gateway::of(&ensemble, 1);
     until(|| match http::get(one.address, "/health") {
-        Ok(answer) if answer.body.contains("server 3 runs a release without it") => Ok(()),
+        Ok(answer) if answer.body.contains("server 3 runs a release without") => Ok(()),
         other => Err(format!("{other:?}")),
     });
     ensemble.stop(3).unwrap();
@@ -375,7 +377,7 @@ fn a_released_server_keeps_the_api_closed_and_is_refused_once_that_has_opened() 
     ensemble.spawn(3).unwrap();
     until(|| {
         let logs = [1, 2, 3].map(|id| ensemble.log(id)).concat();
-        logs.contains("update the older one")
+        logs.contains("of the peer protocol")
             .then_some(())
             .ok_or(logs)
     });

@@ -41,7 +41,7 @@ impl PendingReconfig {
                     .await
             }
             Err(_) => Err(ReconfigError::NoQuorum(
-                "nothing is being written".to_owned(),
+                "this server is not accepting writes".to_owned(),
             )),
         };
         replica.audit().add(match &result {

@@ -56,40 +56,42 @@ pub(crate) fn zxid_after(epoch: i64) -> Zxid {
 }
 
 /// Advice for servers with data and without a majority.
-const ADVICE: &str = "; start the servers that it misses; only if their data are lost for good, stop the one that \
-                      has data, and run `quorate recover` on its dataDir, which says how to go on";
+const ADVICE: &str = "; start the missing servers; only if their data is permanently lost, stop the server that has \
+     data and run `quorate recover` on its dataDir, which prints the next steps";
 /// Advice wherever data of two ensembles meet. Whoever follows it knows no more than the line in the log, and one of
 /// the two may be what all clients use: so it stops none but a copy, and deletes nothing.
-pub(crate) const TWO_ENSEMBLES: &str = "data of two ensembles are never made one; if one of the servers is a copy, or \
-                                        for itself, stop that, and leave only its own server.N line in its \
-                                        configuration; if one is to have the other's data instead of its own, stop \
-                                        it, move all but myid out of its dataDir, and start it again";
+pub(crate) const TWO_ENSEMBLES: &str = "data of two ensembles is never merged; if one server is a copy or should run standalone, stop \
+     it and leave only its own server.N line in its configuration; to replace one server's data \
+     with the other's, stop it, move all but myid out of its dataDir, and restart it";
 
 /// Why a server cannot start in its ensemble. One line each, with advice.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormationError {
     #[error(
-        "server {server} is known to its ensemble, but its data is gone (dataDir {data_dir}): put \
-         the data back, or move all but myid out of dataDir, and it is taken in as a new server"
+        "server {server} is a member of its ensemble, but its data is missing (dataDir \
+         {data_dir}): restore the data, or move all but myid out of dataDir so that it rejoins as \
+         a new server"
     )]
-    #[deprecated(note = "its ensemble takes such a server in again")]
+    #[deprecated(note = "a server that has lost its data now rejoins automatically")]
     DataLost { server: u64, data_dir: String },
     #[error(
-        "another server {server} runs at {address}, where this one should be: leave that as it is, and do not \
-         start this one if it is a copy, or there by mistake; otherwise give it an id of its own (myid or --server-id)"
+        "another server {server} is already running at {address}, this server's address: leave it \
+         running; if this server is a copy or was started by mistake, do not start it; otherwise \
+         give it a unique id (myid or --server-id)"
     )]
     SameId { server: u64, address: String },
     #[error(
-        "the data in {data_dir} is older than what the ensemble knows of server {server}, which was \
-         taken in again since then"
+        "the data in {data_dir} is outdated: server {server} has since rejoined the ensemble with \
+         a newer data directory"
     )]
     OldData { server: u64, data_dir: String },
     #[error(
         "the data in {data_dir} belongs to an ensemble of {members} servers: list them as server.N \
-         lines; only if the others are gone for good, run `quorate recover` to continue with this server alone"
+         lines; only if the other servers are permanently lost, run `quorate recover` to continue \
+         with this server standalone"
     )]
     NotListed { members: usize, data_dir: String },
-    #[error("the ensemble does not take server {server} in again: {reason}")]
+    #[error("the ensemble refuses to let server {server} rejoin: {reason}")]
     NotTakenIn { server: u64, reason: String },
 }
 
@@ -190,8 +192,8 @@ impl Said {
     fn asks_to_return(&mut self, new_server: &NewServer<'_>) {
         if self.not_taken_in.is_none() {
             tracing::info!(
-                "asking the ensemble to take this server in again: its members list it, and it does not have \
-                 their data"
+                "requesting to rejoin the ensemble: this server is a member, but does not have the \
+                 ensemble's data"
             );
             // There may be an election just now.
             self.not_taken_in = Some((new_server.without_leader(), Instant::now()));
@@ -203,7 +205,7 @@ impl Said {
         if said.is_some_and(|(last, at)| *last == reason && at.elapsed() < START_REPORT) {
             return;
         }
-        tracing::warn!("the ensemble does not take this server in again yet: {reason}");
+        tracing::warn!("this server cannot rejoin the ensemble yet: {reason}");
         self.not_taken_in = Some((reason, Instant::now()));
     }
 }
@@ -255,7 +257,7 @@ impl NewServer<'_> {
                 if let Some(members) = members_of(&founding) {
                     tracing::info!(
                         ensemble = %format_args!("{:016x}", founding.cluster),
-                        "a majority is there: founding the ensemble"
+                        "a quorum is available: bootstrapping the ensemble"
                     );
                     let first_zxid = Zxid(founding.first_zxid);
                     let plan = Plan::Found {
@@ -266,7 +268,10 @@ impl NewServer<'_> {
                 }
             }
             Verdict::TakeOver { epoch } => {
-                tracing::info!("a majority is there: this server goes on from ZooKeeper's data");
+                tracing::info!(
+                    "a quorum is available: bootstrapping the ensemble from this server's \
+                     ZooKeeper data"
+                );
                 let (cluster, first_zxid) = self.proposal;
                 let plan = Plan::Found {
                     first_zxid: zxid_after(epoch).max(Zxid(first_zxid)),
@@ -277,7 +282,7 @@ impl NewServer<'_> {
             Verdict::Join { cluster } => {
                 tracing::info!(
                     ensemble = %format_args!("{cluster:016x}"),
-                    "joining the ensemble, when its members list this server"
+                    "joining the ensemble as soon as its membership includes this server"
                 );
                 let plan = Plan::Join { is_listed: false };
                 return Ok(Some((self.identity_in(cluster), plan)));
@@ -345,7 +350,7 @@ impl NewServer<'_> {
     /// Why this server may wait to be taken in again.
     fn without_leader(&self) -> String {
         format!(
-            "it has no leader, or another process runs as server {}",
+            "the ensemble has no leader, or another process is running as server {}",
             self.server
         )
     }

@@ -118,7 +118,7 @@ impl Cluster {
             // Each file may have its own name for a server.
             Err(_) if difference == Difference::Names => Ok(None),
             Err(reason) => Err(format!(
-                "the members are not those of the server.N lines: {reason}"
+                "the membership does not match the server.N lines: {reason}"
             )),
             Ok(goal) => Ok(Some(goal)),
         }
@@ -167,7 +167,8 @@ impl Cluster {
             let agreeing = voters.iter().filter(|id| files.contains_key(id)).count();
             if !is_majority(agreeing, voters.len()) {
                 return Err(format!(
-                    "of the {} {whose} only {agreeing} have the same lines as this server: {}",
+                    "of the {} {whose}, only {agreeing} have the same server.N lines as this \
+                     server: {}",
                     voters.len(),
                     who_differs(voters, &files, answers)
                 ));
@@ -226,7 +227,8 @@ impl Cluster {
             statuses.filter(|status| is_ahead(status, self.id, last, |id| self.has(id)));
         if let Some(status) = ahead.next() {
             return Err(format!(
-                "{}, which are newer than this server's: start this one again, and it asks for them",
+                "{}, which is newer than this server's data: restart this server so that it \
+                 fetches the newer data",
                 describe_server(status)
             ));
         }
@@ -317,15 +319,19 @@ fn who_differs(
         .filter_map(|id| {
             Some(match answers.get(id)? {
                 Ok(status) if status.server != *id => format!(
-                    "server {} answers where server {id} should: check the addresses",
+                    "server {} responded at the address of server {id}: check the addresses",
                     status.server
                 ),
                 Ok(status) if status.lines.is_none() => {
-                    format!("server {id} is of an older release, which does not tell its lines: update it")
+                    format!(
+                        "server {id} runs an older release, which does not report its server.N \
+                         lines: upgrade it"
+                    )
                 }
                 Ok(_) => format!(
-                    "server {id} runs with other server.N lines than this one: find out which are right, and \
-                     correct and restart only servers that have wrong ones"
+                    "server {id} is running with different server.N lines from this server: \
+                     determine which are correct, then fix and restart only the servers with \
+                     incorrect lines"
                 ),
                 Err(error) => error.clone(),
             })

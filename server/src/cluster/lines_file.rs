@@ -38,7 +38,7 @@ impl Cluster {
             };
             let problem = taken.err();
             if let Some(problem) = problem.as_ref().filter(|_| said != problem) {
-                tracing::warn!("changed server.N lines are not in use yet: {problem}");
+                tracing::warn!("cannot apply the changed server.N lines yet: {problem}");
             }
             said = problem;
         }
@@ -52,7 +52,10 @@ impl Cluster {
             return Ok(());
         }
         if new.get(self.server).is_none() {
-            return Err(format!("there is none for this server, {}", self.server));
+            return Err(format!(
+                "this server has no line: add server.{}",
+                self.server
+            ));
         }
         self.peers.book().set_listed(new.addresses());
         // This server will serve nobody until they have joined it, so they have to be there.

@@ -227,8 +227,8 @@ impl PeerPolicy for PeerAdmission {
         }
         if server == me.server {
             let reason = format!(
-                "there are two servers with the id {server}: stop the one that is a copy, or there by mistake, or \
-                 give that one an id of its own"
+                "there are two servers with the id {server}: stop the one that is a copy or was \
+                 started by mistake, or give it a unique id"
             );
             return refuse(RefusalCode::ReusedId, reason);
         }
@@ -236,17 +236,17 @@ impl PeerPolicy for PeerAdmission {
         match view.incarnation_of(server) {
             Some(known) if other.incarnation < known => {
                 let reason = format!(
-                    "another process has taken the place of server {server}, or it was itself taken in again without \
-                     these data: stop any other process that runs as server {server}, and keep these data until the \
-                     others serve clients; then move all but myid out of its dataDir to another folder, and start it: \
-                     it gets theirs"
+                    "another process has replaced server {server}, or the server rejoined without \
+                     this data: stop any other process running as server {server}, and keep this \
+                     data until its peers serve clients; then move all but myid out of its dataDir \
+                     to another directory, and start it so that it fetches their data"
                 );
                 return refuse(RefusalCode::ReusedId, reason);
             }
             Some(known) if other.incarnation != known && current => {
                 let reason = format!(
-                    "server {server} does not have the data it is known by: put them back, or move all but \
-                     myid out of its dataDir"
+                    "server {server} does not have the data directory that the ensemble has \
+                     recorded for it: restore that data, or move all but myid out of its dataDir"
                 );
                 return refuse(RefusalCode::ReusedId, reason);
             }
@@ -254,15 +254,15 @@ impl PeerPolicy for PeerAdmission {
             Some(_) => {}
             None if !view.note_incarnation(server, other.incarnation) => {
                 let reason = format!(
-                    "there are two servers with the id {server}, or it has lost its data since it \
-                     was seen first: give each its own id"
+                    "there are two servers with the id {server}, or that server has lost its data \
+                     since it first connected: give each server a unique id"
                 );
                 return refuse(RefusalCode::ReusedId, reason);
             }
             None => {}
         }
         if current && !view.is_member(server) {
-            let reason = format!("server {server} is no member of the ensemble: add it first");
+            let reason = format!("server {server} is not a member of the ensemble: add it first");
             return refuse(RefusalCode::Stranger, reason);
         }
         Ok(())

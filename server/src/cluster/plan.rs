@@ -92,7 +92,7 @@ impl Plan {
         match self.voters.is_empty() {
             false => Ok(self),
             true => Err(ReconfigError::BadArguments(
-                "no participant would be left: an ensemble needs one that votes".to_owned(),
+                "no participant would be left: an ensemble needs at least one voter".to_owned(),
             )),
         }
     }
@@ -104,17 +104,17 @@ pub enum ReconfigError {
     #[error("reconfigEnabled is not set")]
     Disabled,
     #[error(
-        "this server has no server.N line: give it one, with the ports for other servers, and start it again"
+        "this server has no server.N line: add one with its peer ports, and restart the server"
     )]
     Standalone,
-    #[error("another change of the members is under way: ask again when it has ended")]
+    #[error("another membership change is in progress: retry when it has finished")]
     InProgress,
     #[error("the configuration has version {actual:x}, not {expected:x}: read it again")]
     BadVersion { expected: i64, actual: i64 },
     #[error("{0}")]
     BadArguments(String),
     /// A number that ZooKeeper would accept.
-    #[error("server id {0} is not from 0 to {SERVER_ID_MAX}")]
+    #[error("server id {0} is outside the range 0 to {SERVER_ID_MAX}")]
     ServerId(i64),
     /// ZooKeeper cannot decode these.
     #[error("{0}")]
@@ -127,10 +127,10 @@ pub enum ReconfigError {
     #[error("{reason}")]
     ByLeader { code: i32, reason: String },
     /// Nothing was done. Another server may be able to do it.
-    #[error("this server does not lead")]
+    #[error("this server is not the leader")]
     NotLeader,
     /// The change may still take effect.
-    #[error("the leader was lost, or a majority, while the members were being changed")]
+    #[error("the leader or the quorum was lost during the membership change")]
     Unknown,
 }
 
@@ -199,7 +199,7 @@ fn replace(text: &str) -> Result<BTreeMap<u64, PeerNode>, ReconfigError> {
             None if key.trim() == "version" => {}
             None => {
                 return Err(ReconfigError::BadArguments(format!(
-                    "\"{key}\" is no server.N: groups and weights are not served"
+                    "\"{key}\" is not a server.N key: groups and weights are not supported"
                 )));
             }
         }
@@ -243,10 +243,9 @@ fn items(text: Option<&str>) -> impl Iterator<Item = &str> {
 /// Java fails to read the number before it looks at the request, and answers as for bytes that do
 /// not decode.
 fn parse_id(text: &str) -> Result<u64, ReconfigError> {
-    let id: i64 = text
-        .trim()
-        .parse()
-        .map_err(|_| ReconfigError::Malformed(format!("\"{}\" is no server id", text.trim())))?;
+    let id: i64 = text.trim().parse().map_err(|_| {
+        ReconfigError::Malformed(format!("\"{}\" is not a valid server id", text.trim()))
+    })?;
     match u64::try_from(id) {
         Ok(number) if id <= SERVER_ID_MAX => Ok(number),
         _ => Err(ReconfigError::ServerId(id)),

@@ -345,13 +345,16 @@ fn report(purpose: &Purpose, voters: &BTreeSet<u64>) {
             "changing the members: the new configuration is committed"
         ),
         Purpose::Promote(servers) => {
-            tracing::info!(?servers, "learners have caught up, and vote from now on")
+            tracing::info!(
+                ?servers,
+                "learners have caught up and were promoted to voters"
+            )
         }
         Purpose::Dismiss(servers) => {
             tracing::info!(?servers, "removing the learners of an abandoned change")
         }
         Purpose::Forget(leaving) => {
-            tracing::info!(?leaving, "servers that were removed are forgotten")
+            tracing::info!(?leaving, "removed servers were dropped from the membership")
         }
         Purpose::Repair => tracing::info!(
             ?voters,

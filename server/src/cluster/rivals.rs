@@ -73,10 +73,12 @@ impl Cluster {
                          {other}"
                     ),
                     _ if self.is_outdated_by_zookeeper(&status) => tracing::warn!(
-                        "ZooKeeper has gone on from this server's data, and {other}: restarting to join it"
+                        "ZooKeeper has continued from this server's data, and {other}: restarting \
+                         to join it"
                     ),
                     Outcome::GiveWay => tracing::warn!(
-                        "no client has written to this server's ensemble, and {other}: giving way to it"
+                        "no client has written to this server's ensemble, and {other}: yielding to \
+                         that ensemble"
                     ),
                     Outcome::Refuse => continue,
                 }

@@ -326,6 +326,8 @@ impl RaftSnapshotBuilder<TypeConfig> for NewestSnapshot {
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         snapshot_io::newest_up_to(&self.0, self.1)
             .await?
-            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no snapshot was taken yet"))
+            .ok_or_else(|| {
+                io::Error::new(io::ErrorKind::NotFound, "no snapshot has been taken yet")
+            })
     }
 }

@@ -63,13 +63,14 @@ impl Members {
             if is_wrong && wrong.insert(server) {
                 let where_it_is = if ahead_ms > 0 { "ahead of" } else { "behind" };
                 tracing::warn!(
-                    "the clock of server {server} is {:.1} s {where_it_is} that of server {}, which leads: times of \
-                     znodes, TTLs, certificates and logs go by them, so have all servers follow NTP (timedatectl, chrony)",
+                    "the clock of server {server} is {:.1} s {where_it_is} that of the leader, \
+                     server {}: znode timestamps, TTLs, certificates and logs depend on the \
+                     clocks, so synchronise all servers with NTP (timedatectl, chrony)",
                     ahead_ms.unsigned_abs() as f64 / 1000.0,
                     self.server
                 );
             } else if !is_wrong && wrong.remove(&server) {
-                tracing::info!(server, "its clock agrees with the leader's again");
+                tracing::info!(server, "the server's clock agrees with the leader's again");
             }
         }
     }

@@ -181,7 +181,8 @@ impl Compaction {
                     && !is_wrong
                     && let Err(error) = self.compact().await
                 {
-                    tracing::error!(%error, "no last snapshot was taken: an earlier release may not start from these data");
+                    tracing::error!(%error, "cannot take a final snapshot: an earlier release may be unable to start \
+                         from this data");
                 }
                 return;
             }
@@ -192,7 +193,7 @@ impl Compaction {
             match self.compact().await {
                 Ok(()) => {}
                 Err(CompactError::Write(error @ WriteError::NoSpace(_))) => {
-                    tracing::error!(%error, "the log grows until there is");
+                    tracing::error!(%error, "cannot compact the log, which keeps growing: free disk space in dataDir");
                     if !self.members.give_back_room().await {
                         tokio::select! {
                             () = tokio::time::sleep(NO_SPACE_PAUSE) => {}

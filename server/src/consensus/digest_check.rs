@@ -271,7 +271,7 @@ impl Members {
                     digest,
                 };
                 if let Err(error) = self.peers.ask(server, request, ANSWER_PATIENCE).await {
-                    tracing::warn!(server, %error, "it could not be told, and is asked again");
+                    tracing::warn!(server, %error, "cannot notify the server that its state differs; will retry");
                 }
             }
         }

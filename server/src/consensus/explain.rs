@@ -14,8 +14,8 @@ use crate::peers::PeerError;
 use crate::peers::wire::{ServerStatus, Standing};
 
 /// Said by a server whose data ZooKeeper got.
-const GIVEN_BACK_ADVICE: &str = "`quorate export` has given this server's data back to ZooKeeper: if ZooKeeper \
-                                            serves clients, stop this server, and disable its service";
+const GIVEN_BACK_ADVICE: &str = "`quorate export` has exported this server's data to ZooKeeper: if ZooKeeper is serving \
+     clients, stop this server and disable its service";
 
 impl Consensus {
     /// Logs the reason from time to time, as long as clients are not served. ZooKeeper may have this server's data back.
@@ -28,22 +28,24 @@ impl Consensus {
             // The server may have been without a leader for only a moment.
             sleep(EXPLAIN_AFTER).await;
             while !self.serves() {
-                let why = match self.cluster.has_members() && self.members.others_could_be_an_ensemble() {
+                let why = match self.cluster.has_members()
+                    && self.members.others_could_be_an_ensemble()
+                {
                     false => Some(self.why_not_serving().await),
                     // A leader logs by itself what it waits for.
                     true if self.raft.leads() => None,
                     true => Some(
-                        "the members do not list most of the servers that the server.N lines of this one \
-                         name: if its lines are wrong, correct them, and start this server again; only if they are \
-                         right, give them to the members, and start those again one after the other"
+                        "most servers in this server's server.N lines are not members of the \
+                         ensemble: if the lines are wrong, correct them and restart this server; \
+                         only if they are right, copy them to the members and do a rolling restart"
                             .to_owned(),
                     ),
                 };
                 match why {
-                    Some(why) if is_given_back && !self.is_settled() => tracing::warn!(
-                        "no client is served: {GIVEN_BACK_ADVICE}; if it does not: {why}"
-                    ),
-                    Some(why) => tracing::warn!("no client is served: {why}"),
+                    Some(why) if is_given_back && !self.is_settled() => {
+                        tracing::warn!("not serving clients: {GIVEN_BACK_ADVICE}; otherwise: {why}")
+                    }
+                    Some(why) => tracing::warn!("not serving clients: {why}"),
                     None => {}
                 }
                 sleep(REPORT_INTERVAL).await;
@@ -61,8 +63,8 @@ impl Consensus {
         let now = self.raft.view();
         let voters = now.voters();
         if !self.cluster.has_members() {
-            return "this server has no data yet, and no leader of its ensemble has called: its members \
-                    have to list it, by their server.N lines or by a reconfig"
+            return "this server has no data yet, and no leader has contacted it: add it to the \
+                 members' server.N lines, or with a reconfig"
                 .to_owned();
         }
         let answers = self.ask_others(&voters).await;
@@ -80,17 +82,19 @@ impl Consensus {
         if there >= needed {
             return match voters.contains(&own) {
                 _ if !self.has_space() => {
-                    "its disk has no room for the next segment of the log, so it cannot follow the others: free \
-                     some, and it goes on"
+                    "the disk has no space for the next log segment, so this server cannot \
+                     replicate: free disk space, and it resumes automatically"
                         .to_owned()
                 }
                 true => format!(
-                    "the servers {voters:?} are there, but this one hears no leader: they elect one, or this \
-                     server was removed, or the leader's lines say that it is elsewhere"
+                    "servers {voters:?} are reachable, but no leader has contacted this server: an \
+                     election is in progress, this server was removed, or the leader's server.N \
+                     lines have a different address for it"
                 ),
                 false => format!(
-                    "this server is no voter of its ensemble ({voters:?}), and hears no leader: it was \
-                     removed, or its leader's lines say that it is elsewhere"
+                    "this server is not a voter of its ensemble ({voters:?}), and no leader has \
+                     contacted it: it was removed, or the leader's server.N lines have a different \
+                     address for it"
                 ),
             };
         }
@@ -99,7 +103,10 @@ impl Consensus {
             .filter(|(_, answer)| !self.helps(answer))
             .map(|(id, answer)| match answer {
                 Ok(status) if status.server != *id => {
-                    format!("server {} answers where server {id} should", status.server)
+                    format!(
+                        "server {} responded at the address of server {id}",
+                        status.server
+                    )
                 }
                 Ok(status) if matches!(status.standing, Standing::New | Standing::Founding) => {
                     format!("server {id} has no data")
@@ -109,9 +116,10 @@ impl Consensus {
             })
             .collect();
         format!(
-            "of the servers {voters:?} that vote in ensemble {:016x} {there} are there, and {needed} have to \
-             be: {}; start the missing ones, or mend the way to them; only if their data are lost for good, stop \
-             this server, and run `quorate recover` on its dataDir, which says how to go on",
+            "no quorum in ensemble {:016x}: {there} of the voters {voters:?} are available, and \
+             {needed} are required: {}; start the missing servers, or restore connectivity to \
+             them; only if their data is permanently lost, stop this server and run `quorate \
+             recover` on its dataDir, which prints the next steps",
             self.ensemble_id,
             missing.join("; ")
         )
@@ -153,7 +161,7 @@ impl Consensus {
         let answers = self.ask_others(&voters).await;
         if voters.len() > 1 && !answers.iter().any(|(_, answer)| stays(answer)) {
             return Some(
-                "all others are drained or cannot be reached, so nobody would serve clients"
+                "all other servers are drained or unreachable, so no server would serve clients"
                     .to_owned(),
             );
         }
@@ -167,8 +175,8 @@ impl Consensus {
         let is_needed = voters.len() > 1 && there < needed;
         is_needed.then(|| {
             format!(
-                "without this server there are {there} of the voters {voters:?}, and {needed} have to be: {missing:?} \
-                 cannot be reached"
+                "without this server, only {there} of the voters {voters:?} are available, and \
+                 {needed} are required: {missing:?} cannot be reached"
             )
         })
     }

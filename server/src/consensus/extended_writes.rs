@@ -93,11 +93,12 @@ impl Consensus {
             if let Some(server) = now.filter(|_| is_enabled && now != refusing) {
                 tracing::info!(
                     server,
-                    "extended writes are not offered: that server runs an earlier release, or has quorate.extendedWrites=false"
+                    "extended writes are disabled: a member runs an earlier release, or has \
+                     quorate.extendedWrites=false"
                 );
             }
             if refusing.is_some() && self.replica.extensions().has_writes() {
-                tracing::info!("extended writes are offered: all servers know them");
+                tracing::info!("extended writes are enabled: all servers support them");
             }
             refusing = now;
             tokio::select! {

@@ -167,7 +167,7 @@ impl Route {
             Self::Local { rejections, .. } => rejections.first().await,
             Self::Remote(stream) => {
                 let error = stream.ended().await;
-                tracing::debug!(%error, "the leader has ended the stream");
+                tracing::debug!(%error, "the leader closed the stream");
             }
         }
     }
@@ -239,7 +239,7 @@ impl Forwarder {
                 {
                     Ok(stream) => Some(Route::Remote(stream)),
                     Err(error) => {
-                        tracing::debug!(%error, leader, term, "the leader takes no writes yet");
+                        tracing::debug!(%error, leader, term, "the leader is not accepting writes yet");
                         None
                     }
                 }

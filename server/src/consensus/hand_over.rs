@@ -10,23 +10,23 @@ use crate::peers::{PeerError, PeerRequest, PeerResponse};
 /// Why leadership stays, or is elsewhere than asked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandOverError {
-    #[error("there is no leader just now: ask again when there is one")]
+    #[error("there is currently no leader: retry after the election")]
     NoLeader,
-    #[error("there is nobody to hand over to: this server is the only one that votes")]
+    #[error("cannot transfer leadership: this server is the only voter")]
     Alone,
     #[error("server {server} does not vote in this ensemble: choose one of {voters:?}")]
     NoVoter { server: u64, voters: BTreeSet<u64> },
-    #[error("server {0} does not answer the leader: start it, or choose another")]
+    #[error("server {0} is not responding to the leader: start it, or choose another server")]
     Absent(u64),
-    #[error("server {0} has not caught up yet: ask again when it has")]
+    #[error("server {0} has not caught up yet: retry when it has")]
     Behind(u64),
-    #[error("no other server answers and has caught up: leadership stays")]
+    #[error("no other server is reachable and up to date: the leader is unchanged")]
     NobodyFit,
-    #[error("server {0} did not take over in time; whoever leads now was elected")]
+    #[error("server {0} did not take over in time; the current leader was chosen by election")]
     Missed(u64),
-    #[error("server {leader} leads, and says: {reason}")]
+    #[error("the leader, server {leader}, reports: {reason}")]
     ByLeader { leader: u64, reason: String },
-    #[error("the leader did not answer: {0}")]
+    #[error("the leader did not respond: {0}")]
     Unanswered(PeerError),
 }
 

@@ -35,13 +35,13 @@ impl Consensus {
                 Ok(PeerResponse::Done) => {}
                 Ok(_) | Err(PeerError::Failed { .. }) => {
                     return Err(format!(
-                        "server {server} runs a release without it: upgrade that"
+                        "server {server} runs a release without this feature: upgrade it"
                     ));
                 }
                 Err(_) => {
                     return Err(format!(
-                        "server {server} does not answer, and all members have to, once, to show that they know it: \
-                         start that server, or remove it"
+                        "server {server} is not responding, and every member must confirm support \
+                         for this feature once: start that server, or remove it"
                     ));
                 }
             }
@@ -49,7 +49,7 @@ impl Consensus {
         let now = self.raft.view();
         match now.is_in_force() && now.others() == members {
             true => Ok(()),
-            false => Err("the members are being changed".to_owned()),
+            false => Err("a membership change is in progress".to_owned()),
         }
     }
 

@@ -62,7 +62,7 @@ impl LeaderGone {
                 return;
             }
         }
-        tracing::info!(leader, "the leader's process has ended");
+        tracing::info!(leader, "the leader's process has exited");
         let now = self.members.raft.view();
         let mut candidates = now.voters();
         candidates.remove(&leader);

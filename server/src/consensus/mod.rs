@@ -128,7 +128,7 @@ impl ServerRun {
 pub enum ConsensusError {
     #[error(transparent)]
     Storage(#[from] StorageError),
-    #[error("the Raft engine does not start: {0}")]
+    #[error("cannot start the Raft engine: {0}")]
     Library(String),
     #[error(transparent)]
     Formation(#[from] FormationError),
@@ -364,7 +364,7 @@ impl Consensus {
             tokio::select! {
                 goes_on = changes.next() => if !goes_on {
                     let failure = self.raft.failure();
-                    return failure.unwrap_or_else(|| "the Raft library has ended".to_owned());
+                    return failure.unwrap_or_else(|| "the Raft engine has stopped".to_owned());
                 },
                 violation = self.backstop.tripped() => return violation,
                 Ok(error) = compaction_failed.wait_for(Option::is_some) => {
@@ -378,7 +378,7 @@ impl Consensus {
     pub async fn shutdown(&self) {
         self.tasks.end().await;
         if self.raft.shutdown().await.is_err() {
-            tracing::warn!("the Raft library did not end by itself");
+            tracing::warn!("the Raft engine did not shut down cleanly");
         }
     }
 }

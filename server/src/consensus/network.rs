@@ -204,7 +204,7 @@ impl PeerClient {
             reason: reason.to_owned(),
         };
         let Some((reader, writer)) = self.lane.halves() else {
-            return Err(lost("it was closed").into());
+            return Err(lost("the connection was closed").into());
         };
         let file = snapshot.snapshot;
         let begin = SnapshotBegin {
@@ -244,7 +244,7 @@ impl PeerClient {
             };
             let frame = timeout(SNAPSHOT_PATIENCE, turn)
                 .await
-                .map_err(|_| lost("it does not answer"))?
+                .map_err(|_| lost("no response"))?
                 .map_err(broken)?;
             let Some(frame) = frame else { continue };
             match frame.kind {
@@ -358,7 +358,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 Ok(SnapshotResponse::new(translate::vote(taken.ballot)))
             }
             Err(SendError::Peer(error)) => {
-                tracing::warn!(%error, "a snapshot was not sent");
+                tracing::warn!(%error, "cannot send a snapshot");
                 match error {
                     PeerError::Lost { .. } => Err(NetworkError::new(&error).into()),
                     _ => Err(Unreachable::new(&error).into()),

@@ -30,7 +30,7 @@ impl Silenced {
             false => Ok(()),
             true => Err(PeerError::Failed {
                 server,
-                reason: "this leader hears no majority, and is silent for a moment".to_owned(),
+                reason: "this leader cannot reach a quorum: pausing heartbeats briefly".to_owned(),
             }),
         }
     }

@@ -225,7 +225,7 @@ where
                         self.lane.close();
                         return Err(PeerError::Lost {
                             server: self.lane.server(),
-                            reason: "it was out of reach".to_owned(),
+                            reason: "the server was unreachable".to_owned(),
                         });
                     }
                 }

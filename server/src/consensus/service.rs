@@ -185,7 +185,7 @@ impl Forwarded for ForwardedWrites {
     async fn take(&mut self, commands: Vec<BytesMut>) -> Result<(), String> {
         let term = self.term;
         if self.consensus.raft.leadership() != (Leadership::Mine { term }) {
-            return Err(format!("this server does not lead in term {term}"));
+            return Err(format!("this server is not the leader of term {term}"));
         }
         self.consensus.forwarders.on_write(self.from);
         let time_ms = self.consensus.clock.wall_ms();
@@ -249,7 +249,7 @@ impl Incoming for IncomingSnapshot {
                 ..self
             }),
             Err(error) => {
-                tracing::error!(%error, "a snapshot from the leader cannot be stored");
+                tracing::error!(%error, "cannot store a snapshot from the leader");
                 keep_for_a_while(permit);
                 Err(failed(error))
             }
@@ -267,14 +267,16 @@ impl Incoming for IncomingSnapshot {
         let file = match blocking(move || receiver.finish()).await {
             Ok(file) => file,
             Err(error) => {
-                tracing::error!(%error, "a snapshot from the leader cannot be used");
+                tracing::error!(%error, "cannot use a snapshot from the leader");
                 keep_for_a_while(permit);
                 return Err(failed(error));
             }
         };
         let snapshot = snapshot_io::describe(file).map_err(failed)?;
         if snapshot.meta.last_log_id.map(translate::log_position) != Some(last) {
-            return Err(ServiceError("the file covers something else".to_owned()));
+            return Err(ServiceError(
+                "the snapshot does not end at the announced log position".to_owned(),
+            ));
         }
         tracing::info!(index = last.index, "a snapshot has come from the leader");
         let response = raft

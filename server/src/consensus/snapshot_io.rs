@@ -74,7 +74,7 @@ pub fn drop_contradicted(log: &Log, applied: Option<LogId>) -> Result<(), Storag
     };
     tracing::info!(
         index = applied.index,
-        "dropping entries that the newest snapshot has overruled"
+        "dropping log entries that the newest snapshot supersedes"
     );
     log.truncate_after(keep)
 }
@@ -126,7 +126,7 @@ pub(super) async fn newest_up_to(
     loop {
         match snapshots.newest_verified_up_to(index) {
             Err(error) if error.is_out_of_descriptors() => {
-                tracing::warn!(%error, "a snapshot is waited for");
+                tracing::warn!(%error, "cannot open a snapshot: out of file descriptors; retrying");
                 tokio::time::sleep(super::timings::NO_SPACE_PAUSE).await;
             }
             newest => return newest?.map(describe).transpose(),
@@ -138,10 +138,10 @@ pub(super) async fn newest_up_to(
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
     /// The disk is full. Old snapshots stay, and a later attempt may succeed.
-    #[error("no room for a snapshot: {0}")]
+    #[error("no disk space for a snapshot: {0}")]
     NoSpace(String),
     /// The disk can no longer be trusted.
-    #[error("a snapshot could not be written: {0}")]
+    #[error("cannot write a snapshot: {0}")]
     Failed(String),
 }
 
@@ -215,6 +215,6 @@ fn damaged(file: &SnapshotFile, error: &dyn std::fmt::Display) -> StorageError {
     StorageError::Damaged {
         path: file.path().to_owned(),
         offset: 0,
-        what: format!("its contents do not decode ({error})"),
+        what: format!("its contents cannot be decoded ({error})"),
     }
 }

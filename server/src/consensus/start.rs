@@ -283,7 +283,7 @@ async fn lead_alone(raft: &Raft, server: u64, node: PeerNode) -> Result<(), Cons
         }
         match tokio::time::timeout(START_REPORT, steps.next()).await {
             Ok(true) => {}
-            Ok(false) => return Err(library("it has ended")),
+            Ok(false) => return Err(library("the engine has stopped")),
             Err(_) => tracing::info!("still applying the log"),
         }
     }

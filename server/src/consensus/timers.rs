@@ -57,7 +57,7 @@ pub(crate) async fn expire_sessions(
         if blind_ms > tick_ms {
             tracing::warn!(
                 blind_ms,
-                "this server stood still; no session expires for that"
+                "this server was paused; the pause does not count towards session timeouts"
             );
             sessions.grant_grace(now_ms);
             metrics.pauses.record(blind_ms * 1000);
@@ -92,7 +92,7 @@ pub(crate) async fn expire_sessions(
             overdue.map(|overdue| (overdue, next(&overdue))).collect()
         });
         for (overdue, next_sequence) in overdue {
-            tracing::debug!(session = %overdue.session, "a session has timed out: proposing its end");
+            tracing::debug!(session = %overdue.session, "a session has timed out: proposing its expiry");
             let action = Action::ExpireSession {
                 session: overdue.session,
                 attached_at: overdue.attached_at,
@@ -170,13 +170,13 @@ pub(crate) async fn disconnect_when_isolated(
         if is_isolated && !was_isolated {
             let why = match consensus.members().others_could_be_an_ensemble() {
                 // It cannot follow the others, however well it hears them.
-                _ if is_full => "the disk of the log is full",
-                true => "the server.N lines name servers that are yet to join this one",
-                false => "no majority was heard for too long",
+                _ if is_full => "the log disk is full",
+                true => "the server.N lines list servers that have not joined yet",
+                false => "no contact with a quorum for too long",
             };
-            tracing::warn!("{why}; clients are turned away");
+            tracing::warn!("{why}; rejecting clients");
         } else if was_isolated && !is_isolated {
-            tracing::info!("this server follows the majority again; clients are served");
+            tracing::info!("this server is in contact with a quorum again; serving clients");
         }
         was_isolated = is_isolated;
         if is_isolated {
@@ -205,7 +205,7 @@ pub(crate) async fn disconnect_when_out_of_service(
     loop {
         let why = *service.borrow_and_update();
         if let Some(why) = why {
-            tracing::error!(reason = %why, "clients are turned away");
+            tracing::error!(reason = %why, "rejecting clients");
             replica.cut_all(Disconnect::OutOfService(why));
         }
         tokio::select! {

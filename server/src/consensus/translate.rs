@@ -99,7 +99,7 @@ pub(super) fn append_request(
             payload,
         } = sent;
         if term < last_term || term > append.leader.term {
-            return Err(impossible("entries whose terms do not rise"));
+            return Err(impossible("entries with terms out of order"));
         }
         last_term = term;
         let id = EntryId { term, index };
@@ -120,7 +120,7 @@ pub(super) fn append_request(
 fn check_commit(committed: Option<LogPosition>, leader: Ballot) -> Result<(), ServiceError> {
     match committed {
         Some(committed) if committed.term > leader.term => {
-            Err(impossible("a commit of a later term than its leader's"))
+            Err(impossible("a commit from a later term than its leader's"))
         }
         _ => Ok(()),
     }
@@ -135,12 +135,14 @@ pub(super) fn leader_vote(leader: Ballot) -> Result<Vote, ServiceError> {
     if leader.won {
         Ok(vote(leader))
     } else {
-        Err(impossible("entries of one that does not lead"))
+        Err(impossible("entries from a server that is not the leader"))
     }
 }
 
 fn impossible(what: &str) -> ServiceError {
-    ServiceError(format!("{what}: no server of this version sends that"))
+    ServiceError(format!(
+        "invalid peer message ({what}): no server of this version sends it"
+    ))
 }
 
 pub(super) fn appended(response: &AppendEntriesResponse<TypeConfig>) -> Appended {

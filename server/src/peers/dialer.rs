@@ -295,11 +295,11 @@ impl Peers {
         };
         let frame = timeout(HANDSHAKE_PATIENCE, asked)
             .await
-            .map_err(|_| unreachable("it does not answer".to_owned()))?
+            .map_err(|_| unreachable("no response".to_owned()))?
             .map_err(|error| unreachable(error.to_string()))?
             .ok_or_else(|| PeerError::Lost {
                 server,
-                reason: "it closed the connection".to_owned(),
+                reason: "the peer closed the connection".to_owned(),
             })?;
         let read = |error: wire::WireError| unreachable(error.to_string());
         match frame.kind {
@@ -326,9 +326,9 @@ impl Peers {
         loop {
             let frame = timeout(SILENCE_MAX, connection.reader.next())
                 .await
-                .map_err(|_| lost(server, "it does not answer"))?
+                .map_err(|_| lost(server, "no response"))?
                 .map_err(broken)?
-                .ok_or_else(|| lost(server, "it closed the connection"))?;
+                .ok_or_else(|| lost(server, "the peer closed the connection"))?;
             if frame.kind != Kind::Busy {
                 return read_answer(server, &frame, Kind::Response);
             }

@@ -110,19 +110,19 @@ impl Kind {
 /// An invalid message from a peer.
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
-    #[error("a frame of {length} bytes, where at most {limit} can be")]
+    #[error("a frame of {length} bytes exceeds the limit of {limit}")]
     TooLong { length: usize, limit: usize },
-    #[error("a frame too short to be one")]
+    #[error("a frame is too short")]
     TooShort,
     #[error("a frame of unknown kind {0}")]
     UnknownKind(u8),
-    #[error("a frame of kind {found:?}, where none can be")]
+    #[error("unexpected frame of kind {found:?}")]
     Unexpected { found: Kind },
-    #[error("not a Quorate server, or one that speaks another language")]
+    #[error("the peer is not a Quorate server, or uses an incompatible protocol")]
     Magic,
-    #[error("a message that does not decode ({0})")]
+    #[error("cannot decode a message ({0})")]
     Decode(#[from] rmp_serde::decode::Error),
-    #[error("a message that does not encode ({0})")]
+    #[error("cannot encode a message ({0})")]
     Encode(#[from] rmp_serde::encode::Error),
 }
 

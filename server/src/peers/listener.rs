@@ -67,9 +67,9 @@ enum Ended {
     Connection(#[from] io::Error),
     #[error(transparent)]
     Wire(#[from] WireError),
-    #[error("it was refused: {0}")]
+    #[error("the peer was refused: {0}")]
     Refused(Refusal),
-    #[error("the way to server {0} is cut")]
+    #[error("the link to server {0} is partitioned")]
     Cut(u64),
 }
 
@@ -123,7 +123,7 @@ impl<S: Service> PeerPort<S> {
             let (stream, address) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::debug!(%error, "a peer's connection was not accepted");
+                    tracing::debug!(%error, "cannot accept a peer connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
@@ -162,9 +162,9 @@ impl<S: Service> PeerPort<S> {
             && matches!(error, Ended::Connection(error) if tls::is_refusal(error));
         match is_refusal.then(|| self.refusals.next()).flatten() {
             Some(left_out) => {
-                tracing::warn!(%address, %error, left_out, "a server was refused at the port between servers");
+                tracing::warn!(%address, %error, left_out, "a server was refused at the peer port");
             }
-            None => tracing::debug!(%address, %error, "a peer's connection has ended"),
+            None => tracing::debug!(%address, %error, "a peer connection was closed"),
         }
     }
 
@@ -247,8 +247,8 @@ impl<S: Service> PeerPort<S> {
             return Ok(());
         }
         let reason = format!(
-            "the certificate of server {server} is for none of the hosts where the server.N lines have it ({}): \
-             give it one that is, or correct the lines",
+            "the certificate of server {server} matches none of its hosts in the server.N lines \
+             ({}): issue a certificate for one of them, or correct the lines",
             addresses.join(", ")
         );
         let refusal = Refusal::new(RefusalCode::WrongServer, reason);
@@ -324,8 +324,8 @@ impl<S: Service> PeerPort<S> {
         let own = self.policy.versions();
         if newest < own.0 || oldest > own.1 {
             let reason = format!(
-                "server {} speaks versions {oldest} to {newest} of the peer protocol, this one \
-                 {} to {}: update the older one",
+                "server {} supports versions {oldest} to {newest} of the peer protocol, and this \
+                 server {} to {}: upgrade the older server",
                 hello.from.server, own.0, own.1
             );
             return Err(Refusal::new(RefusalCode::Version, reason));
@@ -338,7 +338,8 @@ impl<S: Service> PeerPort<S> {
         };
         if hello.to != me.server {
             let reason = format!(
-                "server {} looks for server {} here, but this is server {}: check the addresses",
+                "server {} expected server {} at this address, but this is server {}: check the \
+                 addresses",
                 hello.from.server, hello.to, me.server
             );
             return Err(Refusal::new(RefusalCode::WrongServer, reason));
@@ -383,7 +384,7 @@ impl<S: Service> PeerPort<S> {
         refused.insert(server, refusal.reason.clone());
         drop(refused);
         if refusal.code == RefusalCode::Starting {
-            tracing::debug!(server, %address, "a server came too early");
+            tracing::debug!(server, %address, "a peer connected before startup had finished");
         } else if let Some(left_out) = self.refusals.next() {
             tracing::warn!(server, %address, left_out, "a server was refused: {refusal}");
         }

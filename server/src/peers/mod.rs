@@ -147,7 +147,8 @@ pub enum PeerError {
     Unknown(u64),
     /// Nothing was sent.
     #[error(
-        "no server.N line says where server {0} is: add its line here, unless the server is on its way out"
+        "no server.N line has the address of server {0}: add its line to this server's \
+         configuration, unless that server is being removed"
     )]
     Nowhere(u64),
     /// Nothing was sent.
@@ -158,16 +159,16 @@ pub enum PeerError {
         reason: String,
     },
     /// Nothing was sent.
-    #[error("server {server} and this one do not talk: {refusal}")]
+    #[error("the handshake with server {server} was refused: {refusal}")]
     Refused { server: u64, refusal: Refusal },
     /// The request may have been served.
-    #[error("server {server} did not answer within {} ms", patience.as_millis())]
+    #[error("server {server} did not respond within {} ms", patience.as_millis())]
     Late { server: u64, patience: Duration },
     /// The request may have been served.
     #[error("the connection to server {server} was lost ({reason})")]
     Lost { server: u64, reason: String },
     /// The request was not served.
-    #[error("server {server} could not serve it ({reason})")]
+    #[error("server {server} could not handle the request ({reason})")]
     Failed { server: u64, reason: String },
 }
 

@@ -121,9 +121,9 @@ fn duplicate(server: u64, place: &str, address: SocketAddr) -> Refusal {
     Refusal::new(
         RefusalCode::ReusedId,
         format!(
-            "two processes run as server {server}, with copies of the same data: the one at {place} stays, \
-             the one at {address} is turned away: stop that one, and if it is to be another server, give it a new \
-             dataDir and an id of its own"
+            "two processes run as server {server}, with copies of the same data: the one at \
+             {place} is kept, and the one at {address} is rejected: stop the rejected process; to \
+             run it as another server, give it a new dataDir and a unique id"
         ),
     )
 }
@@ -165,15 +165,16 @@ pub(crate) async fn check_returning(
             return Err(PeerResponse::Refused { reason });
         }
         _ if asks.run.is_none() => return Ok(()),
-        Ok(Ok(_)) => format!("another process answers at {place}"),
+        Ok(Ok(_)) => format!("another process responds at {place}"),
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("nobody answers at {place}"),
+        Err(_) => format!("no process responds at {place}"),
     };
     Err(PeerResponse::Elsewhere {
         reason: format!(
-            "its leader looks for server {server} where the server.N lines have it, and this process is elsewhere \
-             ({found}): if this is a trial, stop it, and leave only its own line in its configuration; otherwise \
-             correct the line of server {server} on all servers"
+            "the leader expects server {server} at its address in the server.N lines, but this \
+             process is at a different address ({found}): if this is a test instance, stop it and \
+             leave only its own line in its configuration; otherwise correct the line of server \
+             {server} on all servers"
         ),
     })
 }
@@ -202,9 +203,9 @@ mod tests {
         let copy = runs.connect(identity(7), from(1), found(8));
         let refusal = copy.expect_err("it is elsewhere");
         assert_eq!(refusal.code, RefusalCode::ReusedId);
-        assert!(refusal.reason.contains("zk2:2888 stays"), "{refusal}");
+        assert!(refusal.reason.contains("zk2:2888 is kept"), "{refusal}");
         assert!(
-            refusal.reason.contains("127.0.0.1 is turned away"),
+            refusal.reason.contains("127.0.0.1 is rejected"),
             "{refusal}"
         );
         let old = runs

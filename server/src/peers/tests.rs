@@ -381,7 +381,7 @@ async fn a_server_that_is_looked_for_elsewhere_refuses() {
     assert_eq!(refusal.code, RefusalCode::WrongServer);
     assert_eq!(
         refusal.reason,
-        "server 1 looks for server 3 here, but this is server 2: check the addresses"
+        "server 1 expected server 3 at this address, but this is server 2: check the addresses"
     );
 }
 
@@ -448,7 +448,7 @@ async fn versions_without_a_common_one_are_refused_and_others_agree_on_the_newes
     let refusal: Refusal = answer.decode().unwrap();
     assert_eq!(refusal.code, RefusalCode::Version);
     let reason = &refusal.reason;
-    assert!(reason.ends_with("update the older one"), "{reason}");
+    assert!(reason.ends_with("upgrade the older server"), "{reason}");
 
     let answer = say_hello(&host.address, hello((VERSIONS.0, VERSIONS.1 + 5))).await;
     assert_eq!(answer.kind, Kind::Welcome);

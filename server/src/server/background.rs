@@ -104,7 +104,7 @@ pub(super) fn spawn(
     }
     #[cfg(not(feature = "http"))]
     if let Some(address) = config.monitoring.address {
-        tracing::error!(%address, "no metrics there: this server was built without the feature `http`");
+        tracing::error!(%address, "cannot serve metrics: this server was built without the feature `http`");
     }
     tracker.spawn(on_this_host(drain::run(Arc::clone(services), stop.clone())));
     tracker.spawn(on_this_host(room::watch(
@@ -120,7 +120,7 @@ async fn end_joining(consensus: &Consensus, joining: Joining) {
     match tasks::blocking(move || joining.set(false)).await {
         Ok(Ok(())) => consensus.members().set_joining(false),
         Ok(Err(error)) => {
-            tracing::error!(%error, "this server does not stand for election until its next start");
+            tracing::error!(%error, "this server will not stand for election until it is restarted");
         }
         Err(_) => {}
     }

@@ -467,7 +467,7 @@ impl Server {
         self.background.close();
         self.background.wait().await;
         if self.client_port.await.is_err() {
-            tracing::warn!("the client port did not end by itself");
+            tracing::warn!("the client port did not shut down cleanly");
         }
         self.peer_side.close().await;
         self.services.consensus.shutdown().await;

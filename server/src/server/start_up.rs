@@ -111,7 +111,7 @@ impl Start {
         let Some(opened) = &self.opened else {
             return Ok(Found::Cleared);
         };
-        let advice = format!("whose data are to be an ensemble of their own: {TWO_ENSEMBLES}");
+        let advice = format!("whose data is about to become a separate ensemble: {TWO_ENSEMBLES}");
         opened.peer_side.until_quiet(&advice).await;
         opened.look(&self.config, true)
     }
@@ -168,7 +168,9 @@ impl Start {
     pub(crate) async fn set_aside(&mut self, why: Outdated) -> Result<Found, StartError> {
         let older = match why {
             Outdated::LacksEntries => {
-                "the data are older than what this server has acknowledged, as if restored from a copy".to_owned()
+                "the data is older than what this server has acknowledged, as if restored from a \
+                 copy"
+                    .to_owned()
             }
             Outdated::OldCopy => FormationError::OldData {
                 server: self.config.server_id.into(),
@@ -176,7 +178,7 @@ impl Start {
             }
             .to_string(),
         };
-        tracing::warn!("{older}: setting them aside, and asking for the ensemble's");
+        tracing::warn!("{older}: setting the data aside and fetching the ensemble's data");
         self.close().await?;
         let mut dir = open_folders(&self.environment, &self.config)?;
         dir.set_aside(self.environment.clock.wall_ms())?;
@@ -199,8 +201,8 @@ impl Start {
             }
         }
         tracing::warn!(
-            "ZooKeeper has gone on from this server's data, up to {last_zxid}: setting those aside, and going on from \
-             ZooKeeper's"
+            "ZooKeeper has continued from this server's data, up to {last_zxid}: setting this \
+             server's data aside and importing ZooKeeper's"
         );
         dir.set_aside(self.environment.clock.wall_ms())?;
         Ok(Found::Cleared)
@@ -232,9 +234,10 @@ impl Start {
         let is_unreachable = self.config.this_member().is_none_or(is_loopback);
         if dir.continued().fenced().next().is_some() && is_unreachable {
             tracing::warn!(
-                "a new ensemble was made of these data; if it is a copy beside the old one, leave that as it \
-                 is; if it is to take its place, give this server a server.N line with the host that the others \
-                 know, or they may serve their old data once they are started"
+                "a new ensemble was created from this data; if it is a copy that runs beside the \
+                 old ensemble, no action is needed; if it replaces the old ensemble, give this \
+                 server a server.N line with the host that its former peers know, or they may \
+                 serve their old data when they start"
             );
         }
         Some(Ready {

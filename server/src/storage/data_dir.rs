@@ -210,7 +210,7 @@ impl DataDir {
             create_folder(&*disk, folder)?;
         }
         if set_aside::is_unfinished(&*disk, data)? {
-            let what = "that was interrupted, and this program only reads";
+            let what = "the move was interrupted, and this command opens the directory read-only";
             let error = io::Error::new(io::ErrorKind::Interrupted, what);
             return Err(StorageError::io("finish moving the files of", data, error));
         }
@@ -317,7 +317,7 @@ impl DataDir {
             return identity.check(&path, found.cluster, found.server);
         }
         if let Some(path) = snapshots::first_with_contents(&*self.disk, &self.data)? {
-            let what = "this snapshot holds data, but the folder's identity file is missing";
+            let what = "this snapshot holds data, but the directory's identity file is missing";
             return Err(StorageError::damaged(&path, 0, what));
         }
         Log::create_after(&*self.disk, &self.log, identity, options, covered)?;
@@ -408,7 +408,7 @@ impl DataDir {
     pub fn known_identity(&self) -> Result<Identity, StorageError> {
         self.identity.ok_or_else(|| StorageError::Missing {
             path: self.data.join(IDENTITY_FILE),
-            what: "the folder was never initialized".to_owned(),
+            what: "the directory was never initialized".to_owned(),
         })
     }
 }
@@ -418,7 +418,7 @@ fn create_folder(disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
     match created {
         Ok(_) => Ok(()),
         Err(error) if fs::metadata(folder).is_ok_and(|found| !found.is_dir()) => {
-            tracing::debug!(%error, "not a folder");
+            tracing::debug!(%error, "not a directory");
             Err(StorageError::NotAFolder {
                 path: folder.to_owned(),
             })
@@ -531,7 +531,7 @@ fn read_continued(file: &dyn DiskFile, path: &Path) -> Result<Continued, Storage
         Err(error) => return Err(StorageError::io("read", path, error)),
     }
     if crc32c::crc32c(&bytes[..LENGTH - 4]) != u32_at(&bytes, LENGTH - 4) {
-        let what = "what this data continues is not readable";
+        let what = "the record of predecessor ensembles has an invalid checksum";
         return Err(StorageError::damaged(path, LENGTH as u64, what));
     }
     Ok(Continued {
@@ -556,12 +556,12 @@ fn read_identity(
     match read_exact_at(&*file, &mut bytes, 0) {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            return Err(StorageError::damaged(&path, 0, "the file is cut short"));
+            return Err(StorageError::damaged(&path, 0, "the file is truncated"));
         }
         Err(error) => return Err(StorageError::io("read", &path, error)),
     }
     if &bytes[0..8] != MAGIC || crc32c::crc32c(&bytes[..LENGTH - 4]) != u32_at(&bytes, LENGTH - 4) {
-        return Err(StorageError::damaged(&path, 0, "this is no identity"));
+        return Err(StorageError::damaged(&path, 0, "not a valid identity file"));
     }
     let found = u32_at(&bytes, 8);
     if found > FORMAT_VERSION {

@@ -67,8 +67,8 @@ fn a_second_process_with_the_data_of_one_server_is_turned_away_and_both_are_name
     second.set_lines(copied, Some(lines.concat()));
     spawn(&mut second, &[copied]);
     let first_address = peer_address(&ensemble, copied);
-    let stays = format!("the one at {first_address} stays");
-    let is_said = ["two processes run as server", &stays, "is turned away"];
+    let stays = format!("the one at {first_address} is kept");
+    let is_said = ["two processes run as server", &stays, "is rejected"];
     let status = second.wait_exit(copied).unwrap();
     assert_eq!(status.code(), Some(3), "{}", second.log(copied));
     wait_for_line(&second, copied, &is_said);
@@ -94,15 +94,18 @@ fn an_empty_copy_elsewhere_does_not_take_the_place_of_a_server_that_is_down() {
     let lines = [ensemble.member_lines(&ensemble.others(down)), own.into()];
     trial.set_lines(down, Some(lines.concat()));
     spawn(&mut trial, &[down]);
-    let is_said = ["does not take this server in", "this process is elsewhere"];
+    let is_said = [
+        "this server cannot rejoin",
+        "this process is at a different address",
+    ];
     wait_for_line(&trial, down, &is_said);
 
     spawn(&mut ensemble, &[down]);
     all_serve(&mut ensemble, &["/before"]);
-    assert!(!ensemble.log(down).contains("setting them aside"));
+    assert!(!ensemble.log(down).contains("setting the data aside"));
     // Now the original is named where it is.
     let status = trial.wait_exit(down).unwrap();
     assert_eq!(status.code(), Some(3), "{}", trial.log(down));
-    let stays = format!("the one at {} stays", peer_address(&ensemble, down));
+    let stays = format!("the one at {} is kept", peer_address(&ensemble, down));
     wait_for_line(&trial, down, &["two processes run as server", &stays]);
 }

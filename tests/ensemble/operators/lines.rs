@@ -74,7 +74,7 @@ fn three_servers_become_one_and_three_again_with_the_data_that_they_had() {
     stop(&mut ensemble, &[1, 3]);
     spawn_alone(&mut ensemble, 1);
     // One that still runs counts on it: there would be two ensembles.
-    let runs = "a server that still runs looks for this one";
+    let runs = "a running peer is trying to reach this server";
     wait_for_line(&ensemble, 1, &[runs]);
     serve_nobody(&ensemble, &[1]);
     stop(&mut ensemble, &[2]);
@@ -168,7 +168,7 @@ fn a_standalone_server_keeps_its_data_if_a_client_has_only_deleted_or_changed_an
             ],
         );
         serve_nobody(&ensemble, &[1]);
-        assert!(!ensemble.log(1).contains("giving way"), "{request:?}");
+        assert!(!ensemble.log(1).contains("yielding to"), "{request:?}");
     }
 }
 
@@ -211,7 +211,7 @@ fn new_servers_wait_for_one_that_runs_alone_without_a_line() {
     ensemble.wait_for_leader(&[1]).unwrap();
     write(&ensemble, 1, "/of-one");
     spawn(&mut ensemble, &[2, 3]);
-    wait_for_line(&ensemble, 2, &["server 1 serves clients by itself"]);
+    wait_for_line(&ensemble, 2, &["server 1 is running standalone"]);
     assert_eq!(ensemble.role(2), None);
     stop(&mut ensemble, &[1]);
     ensemble.set_lines(1, None);
@@ -245,7 +245,7 @@ fn companions_that_founded_an_ensemble_of_their_own_give_way_to_the_server_with_
     ensemble.set_lines(1, None);
     spawn(&mut ensemble, &[1]);
     for id in [2, 3] {
-        wait_for_line(&ensemble, id, &["giving way", "server 1 has data"]);
+        wait_for_line(&ensemble, id, &["yielding to", "server 1 has data"]);
     }
     all_serve(&mut ensemble, &["/of-one"]);
 }

@@ -217,7 +217,7 @@ async fn what_does_more_than_look_takes_authorisation() {
     assert_eq!(node.get("/readyz").await.status, 200);
     let alone = ask(node.address, "POST /commands/move-leader", &node.key()).await;
     assert_eq!(alone.status, 409);
-    assert!(alone.error().contains("only one that votes"));
+    assert!(alone.error().contains("only voter"));
     for (query, status) in [("", 400), ("?session=31", 400), ("?session=0x1f", 404)] {
         let request = format!("POST /commands/end_session{query}");
         let refused = ask(node.address, &request, &node.key()).await;

@@ -37,8 +37,8 @@ impl Missed {
     pub(super) fn reason(&self) -> Option<String> {
         let first = self.gone.first()?;
         Some(format!(
-            "server {first} cannot be reached any more, and had said: {}; if its data are lost for good, \
-             start the new servers again",
+            "server {first} is no longer reachable, and last reported: {}; if its data is \
+             permanently lost, restart the new servers",
             self.had_data[first]
         ))
     }

@@ -84,13 +84,14 @@ impl StandaloneServers {
         let (id, (place, service)) = self.found.first_key_value()?;
         Some(match service {
             Service::Alone => format!(
-                "server {id} serves clients by itself at {place}, with data of its own: start it again with its \
-                 server.{id} line, so that this one can join it; to begin without its data, stop it, and start \
-                 the new servers again"
+                "server {id} is running standalone at {place}, with its own data: restart it with \
+                 its server.{id} line so that this server can join it; to bootstrap without its \
+                 data, stop it and restart the new servers"
             ),
             Service::ZooKeeper => format!(
-                "server {id} is an Apache ZooKeeper that still runs, at {place}: this server begins once ZooKeeper is \
-                 stopped on all of them; if it is not to take their place, stop this one"
+                "server {id} is an Apache ZooKeeper server that is still running at {place}: stop \
+                 ZooKeeper on all servers so that this server can start; if you are not migrating, \
+                 stop this server"
             ),
         })
     }

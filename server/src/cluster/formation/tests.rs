@@ -222,7 +222,7 @@ fn an_observer_neither_founds_an_ensemble_nor_counts_for_a_majority() {
     waits(&Judge::late(1).judge(&[new(4)]), "");
     waits(
         &Judge::late(4).judge(&[new(1), new(2), new(3)]),
-        "an observer founds no ensemble",
+        "an observer cannot bootstrap",
     );
 }
 
@@ -244,7 +244,7 @@ fn servers_whose_lines_differ_do_not_count_and_are_told_so() {
     };
     waits(
         &Judge::late(1).judge(&[other]),
-        "server 2 has other server.N lines",
+        "server 2 has different server.N lines",
     );
     let older = ServerStatus {
         lines: None,
@@ -252,7 +252,7 @@ fn servers_whose_lines_differ_do_not_count_and_are_told_so() {
     };
     waits(
         &Judge::late(1).judge(&[older]),
-        "server 2 is of an older release",
+        "server 2 runs an older release",
     );
 }
 
@@ -261,7 +261,7 @@ fn a_server_at_the_wrong_address_does_not_count() {
     let answers = BTreeMap::from([(2, Ok(new(3)))]);
     waits(
         &Judge::late(1).judge_all(&answers),
-        "server 3 answers where server 2 should",
+        "server 3 responded at the address of server 2",
     );
 }
 
@@ -430,7 +430,7 @@ fn new_servers_found_nothing_while_one_is_missing_that_had_data_when_it_was_reac
     assert_eq!(look(&[new(2), full.clone()], None), None, "it is there");
     let reason = look(&[new(2)], None).expect("it has gone");
     assert!(reason.contains("server 3 has data of ensemble"), "{reason}");
-    assert!(reason.contains("start the new servers again"), "{reason}");
+    assert!(reason.contains("restart the new servers"), "{reason}");
     assert_eq!(look(&[new(2), new(3)], None), None, "it was emptied");
     assert_eq!(look(&[new(2)], None), None, "and goes as a new one");
     look(&[new(2), full], Some(founding(1, CLUSTER)));
@@ -466,7 +466,7 @@ fn an_apache_zookeeper_that_still_runs_is_named_until_it_is_stopped() {
     found.note(&missing, [(3, ("host3:2181".to_owned(), service))]);
     let reason = found.reason().expect("it runs");
     assert!(
-        reason.contains("an Apache ZooKeeper that still runs, at host3:2181"),
+        reason.contains("ZooKeeper server that is still running at host3:2181"),
         "{reason}"
     );
     found.note(&missing, []);
@@ -522,7 +522,7 @@ fn the_server_with_the_last_data_of_zookeeper_goes_on_from_them_and_the_others_w
             match server == expected {
                 true => assert_eq!(verdict, TAKE_OVER),
                 false => {
-                    let last = format!("server {expected} has the last data of ZooKeeper's");
+                    let last = format!("server {expected} has the latest ZooKeeper data");
                     waits(&verdict, &last);
                 }
             }
@@ -546,7 +546,7 @@ fn what_zookeeper_has_acknowledged_takes_a_majority_with_data_or_all_servers() {
     // A server without data founds nothing beside one that has them.
     waits(
         &Judge::late(2).judge(&[was_zookeeper(1, 5, 9), new(3)]),
-        "server 1 has the last data",
+        "server 1 has the latest ZooKeeper data",
     );
 }
 
@@ -567,7 +567,7 @@ fn zookeepers_data_are_not_given_up_for_an_ensemble_that_has_none_of_them() {
     for unknown in [None, Some(false)] {
         waits(
             &judge.judge(&[settled(unknown)]),
-            "has left 1000 znodes here",
+            "has ZooKeeper data (1000 znodes",
         );
     }
     assert_eq!(judge.judge(&[settled(Some(true))]), JOIN);
@@ -598,7 +598,7 @@ fn data_that_zookeeper_has_gone_on_from_are_no_reason_to_wait() {
     // Both were started again.
     waits(
         &judge.judge(&others(ends_with(Standing::Settled, 7))),
-        "has not gone on from them",
+        "was not migrated from that data",
     );
     assert_eq!(judge.judge(&others(ends_with(Standing::Settled, 10))), JOIN);
 }

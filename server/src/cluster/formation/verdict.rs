@@ -151,7 +151,7 @@ impl NewServer<'_> {
         }
         let voters = self.lines.voters();
         if !voters.contains(&self.server) {
-            reasons.push("an observer founds no ensemble".to_owned());
+            reasons.push("an observer cannot bootstrap an ensemble".to_owned());
             return Verdict::Wait(reasons.join("; "));
         }
         if let Some(verdict) = self.judge_zookeeper(answers, waited) {
@@ -166,7 +166,10 @@ impl NewServer<'_> {
         let new: BTreeSet<u64> = self.new_ones(answers).map(|status| status.server).collect();
         let missing = |server: &&u64| **server != self.server && !new.contains(server);
         if voters.iter().any(|server| missing(&server)) && waited < MISSING_PATIENCE {
-            reasons.push("they may have data, so they are given a few seconds to come".to_owned());
+            reasons.push(
+                "the missing servers may have data, so bootstrap is delayed by a few seconds"
+                    .to_owned(),
+            );
             return Verdict::Wait(reasons.join("; "));
         }
         let before = new
@@ -181,7 +184,9 @@ impl NewServer<'_> {
         };
         match since >= patience {
             true => Verdict::Propose,
-            false => Verdict::Wait("a server with a lower number is to found the ensemble".into()),
+            false => Verdict::Wait(
+                "a server with a lower id is expected to bootstrap the ensemble".into(),
+            ),
         }
     }
 
@@ -202,7 +207,8 @@ impl NewServer<'_> {
                 .collect::<Vec<_>>()
                 .join("; ");
             return Some(Verdict::Wait(format!(
-                "there are data of several ensembles, and this server can join one of them: {whose}; {TWO_ENSEMBLES}"
+                "peers have data of several ensembles, and this server can join only one: {whose}; \
+                 {TWO_ENSEMBLES}"
             )));
         }
         if let Some(reason) = self.is_foreign_to_zookeeper(status) {
@@ -248,7 +254,7 @@ impl NewServer<'_> {
             .count();
         Some(match supporters + 1 > voters.len() / 2 {
             true => Verdict::Found(best.clone()),
-            false => Verdict::Wait("the others are yet to agree on the new ensemble".to_owned()),
+            false => Verdict::Wait("the peers have not yet agreed on the new ensemble".to_owned()),
         })
     }
 
@@ -263,22 +269,23 @@ impl NewServer<'_> {
                 };
                 if status.server != *server {
                     return Some(format!(
-                        "server {} answers where server {server} should: check the addresses",
+                        "server {} responded at the address of server {server}: check the addresses",
                         status.server
                     ));
                 }
                 match status.standing {
                     Standing::Unsettled => Some(format!(
-                        "{}, and has yet to hear from a majority of its ensemble",
+                        "{}, and has not yet reached a quorum of its ensemble",
                         describe_server(status)
                     )),
                     Standing::New | Standing::Founding if status.lines.is_none() => Some(format!(
-                        "server {server} is of an older release, which cannot found an ensemble with \
-                         this one: update it"
+                        "server {server} runs an older release, which cannot bootstrap an ensemble \
+                         with this server: upgrade it"
                     )),
                     Standing::New | Standing::Founding if !self.has_our_lines(status) => {
                         Some(format!(
-                            "server {server} has other server.N lines than this one: make them the same"
+                            "server {server} has different server.N lines from this server: make \
+                             them identical"
                         ))
                     }
                     _ => None,

@@ -32,19 +32,20 @@ impl NewServer<'_> {
         let is_complete = others.len() + 1 == voters.len();
         if left.len() <= voters.len() / 2 && !is_complete {
             return wait(format!(
-                "ZooKeeper has left data on {} of the {} servers, and a majority of them has to be there, or all \
-                 servers: {}",
+                "ZooKeeper data was found on {} of the {} servers; migration needs a majority with \
+                 that data, or all servers running: {}",
                 left.len(),
                 voters.len(),
                 self.reasons_to_wait(answers).join("; ")
             ));
         }
         if !is_complete && waited < TAKEOVER_PATIENCE {
-            return wait("the others are given a moment to come".to_owned());
+            return wait("allowing the remaining servers a moment to start".to_owned());
         }
         if *server != self.server {
             return wait(format!(
-                "server {server} has the last data of ZooKeeper's ({} znodes, last zxid {:#x}), and begins",
+                "server {server} has the latest ZooKeeper data ({} znodes, last zxid {:#x}) and \
+                 will bootstrap the ensemble",
                 best.znodes, best.last_zxid
             ));
         }
@@ -69,10 +70,11 @@ impl NewServer<'_> {
             status.has_older_znodes == Some(true) && !self.is_outdated_by_zookeeper(status);
         (has_znodes && !has_them).then(|| {
             format!(
-                "ZooKeeper has left {} znodes here, up to zxid {:#x}, and the ensemble of server {} has not gone \
-                 on from them: to join that ensemble, start this server with --ignore-zookeeper-data, which leaves \
-                 ZooKeeper's files as they are; only if its data are to be given up for ZooKeeper's, stop its \
-                 servers, move all but myid out of their dataDir, and start them after this one",
+                "this server has ZooKeeper data ({} znodes, up to zxid {:#x}), but the ensemble of \
+                 server {} was not migrated from that data: to join that ensemble, start this \
+                 server with --ignore-zookeeper-data, which leaves ZooKeeper's files unchanged; \
+                 only to discard that ensemble's data in favour of ZooKeeper's, stop its servers, \
+                 move all but myid out of their dataDir, and start them after this server",
                 left.znodes, left.last_zxid, status.server
             )
         })

@@ -79,7 +79,7 @@ impl Members {
             self.service.send_if_modified(|service| {
                 let was_removed = *service == Some(OutOfService::Removed);
                 if was_removed {
-                    tracing::info!("this server is on the list of members again");
+                    tracing::info!("this server is a member of the ensemble again");
                     *service = None;
                 }
                 was_removed
@@ -118,9 +118,9 @@ impl Members {
         }
         *last = Some(Instant::now());
         if is_full {
-            tracing::warn!("this server's disk is full: handing leadership over");
+            tracing::warn!("this server's disk is full: transferring leadership");
         } else {
-            tracing::warn!("this server's disk takes too long: handing leadership over");
+            tracing::warn!("this server's disk is too slow: transferring leadership");
             self.abstain(Abstention::SlowDisk, true);
         }
         self.transfer_leadership(TRANSFER_PATIENCE).await;

@@ -54,7 +54,7 @@ impl Members {
         if ask_status(&self.peers, to, asked).await.is_err() {
             return Err(HandOverError::Absent(to));
         }
-        tracing::info!(to, "handing leadership over, as asked");
+        tracing::info!(to, "transferring leadership on request");
         if self.raft.trigger().transfer_leader(to).await.is_err() {
             return Err(HandOverError::NoLeader);
         }
@@ -101,7 +101,7 @@ impl Members {
             let successor = self.successor(&tried).filter(|_| !left.is_zero());
             let Some(to) = successor else { break };
             tried.insert(to);
-            tracing::info!(to, "handing leadership over");
+            tracing::info!(to, "transferring leadership");
             if self.raft.trigger().transfer_leader(to).await.is_err() {
                 break;
             }
@@ -123,7 +123,7 @@ impl Members {
 
     /// Stops the heartbeats for a while, so that the others elect a leader.
     async fn suspend_heartbeats(&self) {
-        tracing::warn!("nobody took leadership over: falling silent, so that the others elect");
+        tracing::warn!("no server took over leadership: pausing heartbeats to trigger an election");
         let now = self.raft.leadership();
         self.raft.runtime_config().heartbeat(false);
         let changed = self.raft.leadership_after(now);

@@ -161,9 +161,9 @@ async fn dial_once(
     };
     let frame = timeout(HANDSHAKE_PATIENCE, greeted)
         .await
-        .map_err(|_| unreachable("it does not answer".to_owned()))?
+        .map_err(|_| unreachable("no response".to_owned()))?
         .map_err(|error| unreachable(error.to_string()))?
-        .ok_or_else(|| unreachable("it closed the connection".to_owned()))?;
+        .ok_or_else(|| unreachable("the peer closed the connection".to_owned()))?;
     match frame.kind {
         Kind::Welcome => {
             let welcome: Welcome = frame
@@ -195,7 +195,7 @@ async fn check_host(
 ) -> Result<(), Refusal> {
     if host.server != server {
         let reason = format!(
-            "server {} answers where server {server} should: check the addresses",
+            "server {} responded at the address of server {server}: check the addresses",
             host.server
         );
         return Err(Refusal::new(RefusalCode::WrongServer, reason));
@@ -241,7 +241,9 @@ impl Target {
         };
         timeout(HANDSHAKE_PATIENCE, tls.connect(stream, address))
             .await
-            .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no answer to a TLS handshake"))?
+            .map_err(|_| {
+                io::Error::new(io::ErrorKind::TimedOut, "no response to the TLS handshake")
+            })?
     }
 }
 
@@ -249,8 +251,13 @@ impl Target {
 async fn connect_any(network: &dyn Network, address: &str) -> io::Result<Stream> {
     let resolved = timeout(RESOLVE_PATIENCE, network.resolve(address))
         .await
-        .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "its name does not resolve"))??;
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "its name has no address");
+        .map_err(|_| {
+            io::Error::new(io::ErrorKind::TimedOut, "resolving its host name timed out")
+        })??;
+    let mut last = io::Error::new(
+        io::ErrorKind::NotFound,
+        "its host name resolves to no address",
+    );
     for address in resolved {
         match connect_one(network, address).await {
             Ok(stream) => return Ok(stream),

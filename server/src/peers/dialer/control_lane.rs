@@ -43,7 +43,7 @@ pub(super) async fn control_lane(
                 let reason =
                     control_connection(target.server, connection, first, &mut requests, &mut open)
                         .await;
-                tracing::debug!(server = target.server, reason, "a control lane has ended");
+                tracing::debug!(server = target.server, reason, "a control lane was closed");
                 for (_, answer) in open {
                     answer.send(Err(lost(target.server, &reason))).ok();
                 }
@@ -82,8 +82,10 @@ async fn control_connection(
         let is_for_another =
             |ask: &mut PendingRequest| ask.incarnation.is_some_and(|it| Some(it) != incarnation);
         if let Some(ask) = next.take_if(is_for_another) {
-            let reason =
-                format!("server {server} has another data directory than this server's log names");
+            let reason = format!(
+                "server {server} has a different data directory from the one recorded in this \
+                     server's log"
+            );
             let refusal = Refusal::new(RefusalCode::ReusedId, reason);
             ask.answer
                 .send(Err(PeerError::Refused { server, refusal }))
@@ -102,7 +104,7 @@ async fn control_connection(
         tokio::select! {
             ask = requests.recv(), if open.len() < REQUESTS_MAX => match ask {
                 Some(ask) => next = Some(ask),
-                None => return "nobody asks any more".to_owned(),
+                None => return "the lane is no longer in use".to_owned(),
             },
             frame = reader.next() => match frame {
                 Ok(Some(frame)) => {
@@ -113,7 +115,7 @@ async fn control_connection(
                         answer.send(Ok(frame)).ok();
                     }
                 }
-                Ok(None) => return "it was closed".to_owned(),
+                Ok(None) => return "the connection was closed".to_owned(),
                 Err(error) => return error.to_string(),
             },
             written = writer.write_some(), if !writer.is_empty() => if let Err(error) = written {
@@ -122,7 +124,7 @@ async fn control_connection(
             // Requests whose callers have given up count as well.
             _ = check.tick(), if !open.is_empty() => {
                 if last_sign.elapsed() > SILENCE_MAX {
-                    return "nothing was heard on it".to_owned();
+                    return "the connection timed out".to_owned();
                 }
             }
         }

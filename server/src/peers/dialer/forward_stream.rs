@@ -54,7 +54,7 @@ impl ForwardStream {
                 Err(error) => lost(error.to_string()),
             },
             Ok(Some(frame)) => lost(frame.unexpected().to_string()),
-            Ok(None) => lost("it was closed".to_owned()),
+            Ok(None) => lost("the connection was closed".to_owned()),
             Err(error) => lost(error.to_string()),
         }
     }

@@ -98,7 +98,7 @@ impl RpcLane {
         self.next_call += 1;
         let call = self.next_call;
         let LaneState::Open(open) = &mut self.state else {
-            return Err(lost(server, "it was closed"));
+            return Err(lost(server, "the connection was closed"));
         };
         let answered = open.call(kind, call, message, patience).await;
         match answered {
@@ -143,7 +143,7 @@ impl RpcLane {
         let server = self.target.server;
         loop {
             let LaneState::Open(open) = &mut self.state else {
-                return Err(lost(server, "it was closed"));
+                return Err(lost(server, "the connection was closed"));
             };
             let since = *open.waiting_since.get_or_insert_with(Instant::now);
             match timeout_at(since + patience, open.next_frame()).await {
@@ -284,7 +284,7 @@ impl OpenLane {
             }
         };
         if frame.call > self.last_sent || Some(frame.call) <= self.last_answered {
-            let text = "an answer to a request that was never sent";
+            let text = "received a response to a request that was never sent";
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         self.last_answered = Some(frame.call);

@@ -90,7 +90,7 @@ async fn serve_forwards<S: Service>(
     let reason = loop {
         let frame = tokio::select! {
             biased;
-            () = stop.cancelled() => break "a newer stream of the same server".to_owned(),
+            () = stop.cancelled() => break "replaced by a newer stream from the same server".to_owned(),
             () = forwarded.refused() => break "a write was refused".to_owned(),
             frame = reader.next() => frame?,
         };

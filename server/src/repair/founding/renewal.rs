@@ -40,8 +40,8 @@ const ZXIDS_LEFT_OUT: i64 = 1 << 28;
 #[derive(Debug, thiserror::Error)]
 pub enum RenewError {
     #[error(
-        "{data_dir} belongs to no server, so there is nothing to begin with: name the data directory \
-         of one, or a backup of it"
+        "{data_dir} is not a server's data directory, so there is no data to recover: specify a \
+         server's dataDir, or a backup of one"
     )]
     Nobodys { data_dir: PathBuf },
     #[error(transparent)]

@@ -33,14 +33,14 @@ pub(crate) async fn continue_alone(
         environment.clone(),
     );
     tracing::warn!(
-        "the configuration names this server alone, and its data know others: going on without them, if \
-         they are quiet for {} s",
+        "the configuration lists only this server, but its data lists other members: continuing \
+         standalone unless a peer connects within {} s",
         QUIET_PERIOD.as_secs()
     );
     peer_side
         .until_quiet(
-            "which its own configuration names alone: list the others here again; only if this one is to go on \
-             without them, stop them",
+            "whose configuration lists no peers: restore their server.N lines; only if this server \
+             should run standalone, stop the peers",
         )
         .await;
     peer_side.close().await;

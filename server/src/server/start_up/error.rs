@@ -16,14 +16,17 @@ use crate::storage::StorageError;
 /// start creates.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error("cannot listen on {address} ({source}): stop what uses it, or set another client port")]
+    #[error(
+        "cannot listen on {address} ({source}): stop the process that uses it, or set another \
+         client port"
+    )]
     Bind {
         address: SocketAddr,
         source: io::Error,
     },
     #[error(
-        "cannot listen on {address} for the other servers ({source}): stop what uses it, or set \
-         another port in the server.N line"
+        "cannot listen on {address} for the other servers ({source}): stop the process that uses \
+         it, or set another port in the server.N line"
     )]
     BindPeers { address: String, source: io::Error },
     #[error(transparent)]

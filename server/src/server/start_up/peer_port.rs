@@ -64,7 +64,7 @@ pub(crate) async fn bind(
                 }
                 // Nobody connects yet, and many people use one file for several servers on one
                 // machine.
-                tracing::warn!("{error}; until then no other server can join this one");
+                tracing::warn!("{error}; until then no peer can join this server");
             }
         }
     }
@@ -96,8 +96,8 @@ async fn bind_own(network: &dyn Network, address: &PeerAddress) -> io::Result<Op
             tracing::warn!(
                 host = address.host,
                 port = address.quorum_port,
-                "the host of this server's own line is none of this machine ({error}): listening \
-                 for the other servers on all addresses"
+                "the host in this server's server.N line is not a local address ({error}): \
+                 listening for the other servers on all addresses"
             );
             Ok(None)
         }

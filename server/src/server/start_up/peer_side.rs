@@ -135,7 +135,8 @@ impl PeerSide {
             // The record of the members may be missing, where the configuration is read-only. Peers get a chance to object.
             if config.reconfig_enabled && self.lines.get(self.server).is_some() {
                 tracing::info!(
-                    "there are no data: founding an ensemble, if no other server calls for {} s",
+                    "the data directory is empty: bootstrapping an ensemble unless a peer connects \
+                     within {} s",
                     QUIET_PERIOD.as_secs()
                 );
                 self.until_quiet("which has no data: give it the server.N lines of all members")
@@ -203,7 +204,7 @@ impl PeerSide {
                 Some(server) if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) => {
                     tracing::warn!(
                         server,
-                        "a server that still runs looks for this one, {advice}"
+                        "a running peer is trying to reach this server, {advice}"
                     );
                     reported = Some(Instant::now());
                 }
@@ -236,8 +237,8 @@ impl PeerSide {
             if let Some(status) = successors.find(|it| it.continued.contains(&identity.cluster)) {
                 if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
                     tracing::warn!(
-                        "no client is served: this server's ensemble was replaced by `quorate recover` or a restore, and {}; \
-                         {TWO_ENSEMBLES}",
+                        "not serving clients: this server's ensemble was replaced by `quorate \
+                         recover` or a restore, and {}; {TWO_ENSEMBLES}",
                         describe_server(status)
                     );
                     reported = Some(Instant::now());
@@ -319,7 +320,7 @@ impl PeerSide {
         self.stop.cancel();
         for serving in self.serving.drain(..) {
             if serving.await.is_err() {
-                tracing::warn!("the peer port did not end by itself");
+                tracing::warn!("the peer port did not shut down cleanly");
             }
         }
     }
