@@ -39,6 +39,17 @@ fn ours(servers: u64) -> Option<Ensemble> {
     (product() == Product::Quorate).then(|| ensemble(servers))
 }
 
+/// The exit code and the output of `quorate health` for all servers.
+pub(crate) fn health(ensemble: &Ensemble) -> (Option<i32>, String) {
+    let mut command = Command::new(quorate_tests::server::quorate_binary().unwrap());
+    command.args(["health", "--server", &ensemble.connect_string()]);
+    let output = command.output().unwrap();
+    (
+        output.status.code(),
+        String::from_utf8(output.stdout).unwrap(),
+    )
+}
+
 /// A session of the superuser.
 fn admin(ensemble: &Ensemble, id: u64) -> Connection {
     let mut client = open(ensemble, id);
@@ -412,17 +423,6 @@ fn a_participant_that_is_not_running_is_accepted_reported_and_promoted_by_the_ne
 
     ensemble.stop(leader).unwrap();
     ensemble.spawn(leader).unwrap();
-    let health = |ensemble: &Ensemble| {
-        let mut command = Command::new(quorate_tests::server::quorate_binary().unwrap());
-        let output = command
-            .args(["health", "--server", &ensemble.connect_string()])
-            .output();
-        let output = output.unwrap();
-        (
-            output.status.code(),
-            String::from_utf8(output.stdout).unwrap(),
-        )
-    };
     let is_stuck = |line: &str| {
         line.starts_with("problem:") && line.contains("membership") && line.contains("server 4")
     };

@@ -10,7 +10,7 @@ use super::{
     three_with, write,
 };
 use crate::load::Load;
-use crate::members::{open, wait_for_members};
+use crate::members::{health, open, wait_for_members};
 use crate::scene::{ensemble, wait_for_line, wait_for_role};
 
 /// Restarts each of these, with the files as they are to be now, and waits until it serves before the next
@@ -140,6 +140,9 @@ fn a_quorum_does_not_yield_to_a_server_that_is_standalone_by_its_configuration()
     wait_for_line(&ensemble, leader, &["server 3 has data of ensemble"]);
     are_one_ensemble(&ensemble, &[1, 2], &["/before"]);
     assert!(!has(&ensemble, 1, "/of-one"));
+    let (code, said) = health(&ensemble);
+    assert_eq!(code, Some(1), "{said}");
+    assert!(said.contains("separate ensembles"), "{said}");
 }
 
 /// Neither write leaves a znode with a new modification zxid.
@@ -179,8 +182,10 @@ fn with_explicit_bootstrap_only_recover_makes_a_server_standalone() {
     ensemble.set("db.autocreate", "false");
     spawn_alone(&mut ensemble, 1);
     assert_eq!(ensemble.wait_exit(1).unwrap().code(), Some(3));
+    assert!(!ensemble.quorate(1, "check", &[]).unwrap().success);
     wait_for_line(&ensemble, 1, &["quorate recover"]);
     recover(&ensemble, 1);
+    assert!(ensemble.quorate(1, "check", &[]).unwrap().success);
     serve_alone(&mut ensemble, 1, "/of-one");
     assert!(has(&ensemble, 1, "/of-three"));
 }

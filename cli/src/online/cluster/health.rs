@@ -130,6 +130,7 @@ pub(crate) async fn run(cli: &Cli, given: &Health) -> Result<Exit, Failure> {
     for server in &survey.servers {
         look_closer(server, &mut health);
     }
+    health.problems.extend(several_leaders(&survey));
     if let Some((seconds, reason)) = &survey.stuck_change {
         let text = format!("a membership change has made no progress for {seconds} s: {reason}");
         health.problems.push(text);
@@ -196,6 +197,26 @@ pub(super) fn name(server: &Server) -> String {
         Some(id) if id != 0 => format!("server {id} ({})", server.address),
         _ => server.address.clone(),
     }
+}
+
+/// Reports servers that each claim to order the writes, such as one that runs standalone beside its old ensemble.
+fn several_leaders(survey: &Survey) -> Option<String> {
+    let leads = |said: &Said| matches!(said.role(), Some("leader" | "standalone"));
+    let leaders = survey
+        .servers
+        .iter()
+        .filter(|server| server.said.as_ref().is_ok_and(leads));
+    let leaders: Vec<&Server> = leaders.collect();
+    // One server may be listed under several addresses.
+    let ids: BTreeSet<u64> = leaders.iter().filter_map(|server| server.id).collect();
+    let names: Vec<String> = leaders.into_iter().map(name).collect();
+    (ids.len() > 1).then(|| {
+        format!(
+            "several servers accept writes as a leader, so they are separate ensembles: {}; compare their server.N \
+             lines",
+            names.join(", ")
+        )
+    })
 }
 
 fn serves(server: &Server) -> bool {

@@ -43,19 +43,19 @@ enum Verb {
     #[command(after_help = "Example:\n  quorate members remove 4")]
     Remove {
         /// Server IDs, as in the server.N lines
-        #[arg(id = "ID", required = true)]
+        #[arg(id = "ID", required = true, value_delimiter = ',')]
         ids: Vec<u64>,
     },
     /// Promote observers to voting members
     Promote {
         /// Server IDs, as in the server.N lines
-        #[arg(id = "ID", required = true)]
+        #[arg(id = "ID", required = true, value_delimiter = ',')]
         ids: Vec<u64>,
     },
     /// Demote voting members to observers
     Demote {
         /// Server IDs, as in the server.N lines
-        #[arg(id = "ID", required = true)]
+        #[arg(id = "ID", required = true, value_delimiter = ',')]
         ids: Vec<u64>,
     },
 }

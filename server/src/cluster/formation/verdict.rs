@@ -254,7 +254,8 @@ impl NewServer<'_> {
             .count();
         Some(match supporters + 1 > voters.len() / 2 {
             true => Verdict::Found(best.clone()),
-            false => Verdict::Wait("the peers have not yet agreed on the new ensemble".to_owned()),
+            false => Verdict::Wait("a quorum has not agreed on the new ensemble yet; with db.autocreate=false, each server needs \
+                 `quorate bootstrap`".to_owned()),
         })
     }
 

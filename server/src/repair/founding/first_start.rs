@@ -39,8 +39,8 @@ pub enum FirstStartError {
     /// `db.autocreate=false`, and there are neither data nor a bootstrap marker for the configured members.
     #[error(
         "{} holds no data, and db.autocreate=false forbids creating an empty tree without a bootstrap marker ({}) for \
-         the configured servers: mount the volume, correct the path, or start the servers that have the data; only \
-         for a new ensemble, run `quorate bootstrap`",
+         the configured servers: mount the volume, correct the path, or list all members in the server.N lines \
+         and start those that have the data; only for a new ensemble, run `quorate bootstrap`",
         data_dir.display(), data_dir.join(MARKER).display()
     )]
     NewTree {

@@ -314,6 +314,10 @@ impl Legacy {
             .max(self.last_client_write.unwrap_or_default())
     }
 
+    pub(crate) fn members(&self) -> &Membership {
+        &self.members
+    }
+
     /// A summary of the files.
     pub fn holdings(&self) -> &Holdings {
         &self.holdings

@@ -11,10 +11,16 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
+use super::Folders;
+use crate::cluster::MemberRules;
+use crate::cluster::formation::FormationError;
+use crate::cluster::rules::ownership::{LoneStart, lone_start};
 use crate::cluster::server_lines::known_addresses;
 use crate::config::Config;
-use crate::repair::founding::first_start::check_folders;
+use crate::repair::founding::Legacy;
+use crate::repair::founding::first_start::{check_data, check_folders, has_data};
 use crate::security::tls::ServerTls;
+use crate::storage::DataDir;
 
 /// How long all names together may take to be resolved.
 const NAMES_LIMIT: Duration = Duration::from_secs(5);
@@ -56,6 +62,12 @@ pub fn check(file: &Path) -> Verdict {
     if let Err(error) = check_folders(&config) {
         errors.push(error.to_string());
     }
+    if !has_data(&config) {
+        verdict
+            .warnings
+            .extend(check_data(&config).err().map(|error| error.to_string()));
+    }
+    errors.extend(refused_lone_start(&config).map(|error| error.to_string()));
     for (is_needed, what) in clashes(&ports).chain(ports.iter().filter_map(not_ours)) {
         match is_needed {
             true => errors.push(what),
@@ -70,6 +82,32 @@ pub fn check(file: &Path) -> Verdict {
     }
     verdict.error = errors.into_iter().next();
     verdict
+}
+
+/// The error of a server that lists only itself, has data of a larger ensemble, and may not run standalone with them.
+fn refused_lone_start(config: &Config) -> Option<FormationError> {
+    let rules = MemberRules::of(config);
+    let lone_start = lone_start(config.this_member().is_some(), !config.db_autocreate);
+    if lone_start == LoneStart::Fork
+        || config.members.len() > 1
+        || !DataDir::is_used(&config.data_dir)
+    {
+        return None;
+    }
+    // Files that are in use or unreadable are reported by the check of the data.
+    let folders = Folders::lock(&config.data_dir, &config.log_dir).ok()?;
+    if folders.is_joining().ok()? {
+        return None;
+    }
+    let legacy = Legacy::read(&folders).ok()?;
+    let members = legacy.members();
+    let has_other_voters = members
+        .voter_ids()
+        .any(|id| id != u64::from(config.server_id));
+    (has_other_voters && !rules.is_by_reconfig(members)).then(|| FormationError::NotListed {
+        members: members.nodes().count(),
+        data_dir: config.data_dir.display().to_string(),
+    })
 }
 
 /// Where a server would listen.
