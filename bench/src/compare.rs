@@ -198,7 +198,7 @@ async fn wait_until_quiet(all: &[Servers]) -> Result<()> {
         }
         before = after;
     }
-    report_progress("the servers did not become quiet; measuring all the same");
+    report_progress("the servers did not become idle; measuring anyway");
     Ok(())
 }
 

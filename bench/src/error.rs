@@ -10,7 +10,7 @@ pub(crate) struct WrongAnswer(pub(crate) String);
 
 impl WrongAnswer {
     pub(crate) fn not_due(xid: Xid) -> Self {
-        Self(format!("a reply with {xid:?}, which is not due"))
+        Self(format!("unexpected reply with {xid:?}"))
     }
 }
 

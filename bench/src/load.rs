@@ -175,7 +175,7 @@ where
                 let before = std::mem::replace(&mut replies, tally.lock().outcome.replies);
                 ensure!(
                     replies > before,
-                    "no reply for {SILENCE_MAX:?} to what was asked"
+                    "pending requests got no reply for {SILENCE_MAX:?}"
                 );
             }
         }

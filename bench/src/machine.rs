@@ -84,7 +84,7 @@ pub(crate) fn memory(pid: u32) -> Result<Memory> {
 }
 
 fn unknown(pid: u32, field: &str) -> String {
-    format!("process {pid} does not show {field}; is it running, and ours to look at?")
+    format!("process {pid} does not show {field}; is it running, and owned by this user?")
 }
 
 /// The number in a line such as `VmRSS:     1234 kB`.

@@ -38,7 +38,7 @@ use tokio::net::TcpListener;
 use crate::tree::fill;
 use crate::workload::{DATA_BYTES, parse_data_bytes};
 
-/// Measures servers that speak ZooKeeper's protocol
+/// Benchmark servers that implement the ZooKeeper protocol
 #[derive(Parser)]
 #[command(name = "quorate-bench", version)]
 enum Command {
@@ -52,7 +52,7 @@ enum Command {
         znodes: u32,
         #[arg(long, default_value_t = 100, value_parser = parse_data_bytes)]
         data_bytes: usize,
-        /// The server's process, to report its memory
+        /// Process id of the server, to report its memory
         #[arg(long)]
         pid: Option<u32>,
     },
@@ -64,7 +64,7 @@ enum Command {
         #[arg(long, default_value_t = 120)]
         patience: u64,
     },
-    /// Serve as the floor: one fsynced log and nothing else. Keeps no data
+    /// Run the baseline server (the "floor"), which only appends to an fsynced log
     FloorServer {
         #[arg(long)]
         dir: PathBuf,
@@ -77,11 +77,11 @@ enum Command {
     CompareEnsemble(compare::CompareArgs),
     /// Kill the leader again and again, and report how long writes pause
     Failover(failover::FailoverArgs),
-    /// Say where the time of a write and a read goes, on one server and on three
+    /// Break down read and write latency by stage, on one server and on three
     Stages(stages::StagesArgs),
-    /// Ask far too much of servers, and report what it costs them and what other clients notice
+    /// Overload servers, and report their resource use and the effect on other clients
     Strain(strain::StrainArgs),
-    /// Delete, list and follow large subtrees with quorate-client, at Quorate and at ZooKeeper
+    /// Delete, list and watch large subtrees with quorate-client, on Quorate and on ZooKeeper
     Subtrees(subtrees::SubtreesArgs),
 }
 

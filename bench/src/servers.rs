@@ -328,7 +328,7 @@ impl Servers {
                 return Ok(index);
             }
         }
-        bail!("no server of the ensemble says that it leads")
+        bail!("no server reports itself as the leader")
     }
 
     /// Ends one of them at once (SIGKILL).

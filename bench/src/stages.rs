@@ -72,7 +72,7 @@ pub(crate) async fn stages(args: &StagesArgs) -> Result<String> {
         costs.push(cost(&three, asked, measured, Op::Set, what, seconds).await?);
     }
     three.stop().await?;
-    let heading = "one request at a time, 1 KiB; mean us since it came in | on its way to the log \
+    let heading = "one request at a time, 1 KiB; mean us since arrival | on its way to the log \
                    | on disk on a majority | applied | answered | of that the sync | client waits (p50)";
     let of_costs = "30 x 10, 1 KiB; us of processor time for each | in all | applying | writing the log \
                     | preparing segments | the rest";
@@ -94,7 +94,7 @@ async fn cost(
         let applying = value(&page, "quorate_apply_seconds_total ");
         Ok([
             machine::cpu(pid)?.as_secs_f64(),
-            applying.context("the server does not say how long it applies")?,
+            applying.context("the server does not report its apply time")?,
             machine::cpu_of_threads(pid, "log-write")?.as_secs_f64(),
             machine::cpu_of_threads(pid, "log-prepare")?.as_secs_f64(),
         ])

@@ -27,7 +27,7 @@ pub struct Create {
     pub data: Option<Bytes>,
     /// The ACL as sent, not yet validated; see [`crate::Acl::resolve`].
     pub acl: Vec<AclEntry>,
-    /// See [`crate::CreateMode::from_flags`].
+    /// The create mode as a number; see [`crate::CreateMode::from_flags`].
     pub flags: i32,
 }
 
@@ -40,7 +40,7 @@ pub struct CreateTtl {
     pub data: Option<Bytes>,
     /// The ACL as sent, not yet validated; see [`crate::Acl::resolve`].
     pub acl: Vec<AclEntry>,
-    /// See [`crate::CreateMode::from_flags`].
+    /// The create mode as a number; see [`crate::CreateMode::from_flags`].
     pub flags: i32,
     /// The TTL in milliseconds.
     pub ttl_ms: i64,

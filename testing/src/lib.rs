@@ -16,7 +16,7 @@
 //! `Cargo.toml` saves some of that time and most of the disk space:
 //!
 //! ```toml
-//! # Nobody steps through dependencies.
+//! # Omit debug information for dependencies.
 //! [profile.dev.package."*"]
 //! debug = false
 //! ```

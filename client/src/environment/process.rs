@@ -73,7 +73,8 @@ impl Process {
         standstill.is_some_and(|standstill| standstill.lock().is_frozen)
     }
 
-    /// Spawns a task that belongs to this process on the current Tokio runtime.
+    /// Spawns a task on the current Tokio runtime, like `tokio::spawn`. In a simulated process, the
+    /// task is paused by [`Process::freeze`].
     pub fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
     where
         F: Future<Output: Send> + Send + 'static,

@@ -256,13 +256,13 @@ fn send_watched<P: Prepare>(
 macro_rules! watched {
     ($name:ident, $kind:ident, $output:ty, $convert:expr) => {
         impl Watched<$name> {
-            /// Same as [`Get::fail_fast`].
+            /// Fails immediately if the client is disconnected. See [`Get::fail_fast`].
             pub fn fail_fast(mut self) -> Self {
                 self.0.policy.wait = super::Wait::FailFast;
                 self
             }
 
-            /// Same as [`Get::wait_for_reconnect`].
+            /// Sets how long the request waits for a connection. See [`Get::wait_for_reconnect`].
             pub fn wait_for_reconnect(mut self, limit: std::time::Duration) -> Self {
                 self.0.policy.wait = super::Wait::For(limit);
                 self
@@ -342,14 +342,16 @@ impl Watch {
         self
     }
 
-    /// Starts with the events after `zxid`, or with a gap if the server no longer has all of them.
+    /// Replays the events after `zxid` first. If the server no longer has all of them, the stream
+    /// starts with a [`Gap`](crate::watch::Gap), and the caller must re-read the watched znodes.
     pub fn since(mut self, zxid: Zxid) -> Self {
         self.since = Some(zxid);
         self
     }
 
     /// Sets how many events are buffered for a slow reader. Default: 1,024. Events that overflow
-    /// the buffer are fetched from the server's history later, or reported as one gap.
+    /// the buffer are fetched from the server's history later, or reported as one
+    /// [`Gap`](crate::watch::Gap).
     pub fn buffer(mut self, events: usize) -> Self {
         self.buffer = events;
         self

@@ -62,7 +62,7 @@ pub enum OnExpiry {
     #[default]
     Stay,
     /// Start a new session after reporting [`SessionState::Expired`] and backing off. In-flight
-    /// requests fail; persistent watches continue after a gap.
+    /// requests fail; persistent watches report a [`Gap`](crate::watch::Gap) and continue.
     NewSession,
 }
 

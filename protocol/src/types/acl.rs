@@ -28,7 +28,7 @@ impl Perms {
     pub const DELETE: Self = Self(8);
     /// Set the ACL.
     pub const ADMIN: Self = Self(16);
-    /// All of the above.
+    /// All five permissions.
     pub const ALL: Self = Self(31);
 
     /// Returns true if the two sets have a permission in common.
@@ -278,7 +278,7 @@ impl Acl {
         Self { perms, id }
     }
 
-    /// `perms` for everyone.
+    /// Creates an entry that grants `perms` to `world:anyone`.
     pub fn world(perms: Perms) -> Self {
         Self {
             perms,

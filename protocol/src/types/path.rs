@@ -13,10 +13,10 @@ pub enum PathError {
     /// The path is empty.
     #[error("a path may not be empty")]
     Empty,
-    /// It does not start with a slash.
+    /// The path does not start with a slash.
     #[error("a path must start with /")]
     NotAbsolute,
-    /// It ends with a slash, and is not the root.
+    /// The path ends with a slash, and is not the root.
     #[error("a path may not end with /")]
     TrailingSlash,
     /// Two slashes follow one another.
@@ -96,7 +96,7 @@ impl ZnodePath {
         }
     }
 
-    /// Whether it is `/`.
+    /// Returns true if the path is `/`.
     pub fn is_root(&self) -> bool {
         &*self.0 == "/"
     }

@@ -183,7 +183,7 @@ impl Guard {
         self.lease.token()
     }
 
-    /// See [`Lease::is_held`].
+    /// Returns true if the lock is held, as far as this process can tell. See [`Lease::is_held`].
     pub fn is_held(&self) -> bool {
         self.lease.is_held()
     }

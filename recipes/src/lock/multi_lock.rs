@@ -58,7 +58,7 @@ impl MultiLock {
         }
     }
 
-    /// Runs `work` while all are held: see [`MultiGuard::run`].
+    /// Acquires all the locks, runs `work` and releases them. See [`MultiGuard::run`].
     ///
     /// # Errors
     ///
@@ -101,7 +101,7 @@ impl AcquireAll {
         self
     }
 
-    /// Runs `work` while all are held: see [`MultiGuard::run`].
+    /// Acquires all the locks, runs `work` and releases them. See [`MultiGuard::run`].
     ///
     /// # Errors
     ///
@@ -267,27 +267,28 @@ impl MultiGuard {
         &self.lease
     }
 
-    /// See [`MultiLease::is_held`].
+    /// Returns true if all the locks are still held. See [`MultiLease::is_held`].
     pub fn is_held(&self) -> bool {
         self.lease.is_held()
     }
 
-    /// See [`MultiLease::tokens`].
+    /// Returns the path and fencing token of each lock.
     pub fn tokens(&self) -> impl Iterator<Item = (&str, FencingToken)> {
         self.lease.tokens()
     }
 
-    /// See [`MultiLease::stopping`].
+    /// Waits for a stop signal from any of the locks. See [`MultiLease::stopping`].
     pub async fn stopping(&self) -> StopReason {
         self.lease.stopping().await
     }
 
-    /// See [`MultiLease::lost`].
+    /// Waits until any of the locks is no longer held. See [`MultiLease::lost`].
     pub async fn lost(&self) -> StopReason {
         self.lease.lost().await
     }
 
-    /// See [`MultiLease::transaction`].
+    /// Starts a transaction that is applied only while all the locks are held. See
+    /// [`MultiLease::transaction`].
     pub fn transaction(&self) -> Transaction {
         self.lease.transaction()
     }
@@ -357,7 +358,7 @@ impl MultiLease {
         tokens.find_map(|(of, token)| (of == path).then_some(token))
     }
 
-    /// Whether all are held now: see [`Lease::is_held`].
+    /// Returns true if all the locks are still held. See [`Lease::is_held`].
     pub fn is_held(&self) -> bool {
         self.leases.iter().all(Lease::is_held)
     }
@@ -424,7 +425,8 @@ impl MultiLease {
         process.spawn(work.in_current_span())
     }
 
-    /// Begins a transaction that is applied only while all are held: see [`Lease::transaction`].
+    /// Starts a transaction that is applied only while all the locks are held. See
+    /// [`Lease::transaction`].
     pub fn transaction(&self) -> Transaction {
         let transaction = self.leases[0].client().transaction();
         let mut leases = self.leases.iter();

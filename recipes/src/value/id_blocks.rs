@@ -95,7 +95,7 @@ impl IdBlocks {
 
     /// Returns the next id. Contacts a server only when the current block is exhausted.
     ///
-    /// Cancel safe: a block that was being reserved becomes a gap.
+    /// Cancel safe: the ids of a block that was being reserved are skipped.
     ///
     /// # Errors
     ///
@@ -112,7 +112,7 @@ impl IdBlocks {
 
     /// Reserves a range of `ids` consecutive ids for the caller.
     ///
-    /// Cancel safe: a block that was being reserved becomes a gap.
+    /// Cancel safe: the ids of a block that was being reserved are skipped.
     ///
     /// # Errors
     ///

@@ -139,17 +139,17 @@ pub(super) const TABLES: &[&[Key]] = &[
             "Milliseconds between adjustments of the probability that a client is rejected at random. -1 \
              disables random rejection."),
         key("connection_throttle_drop_increase", Of(throttling::millionths), "0.02",
-            "Amount added to that probability per adjustment while the bucket is empty."),
+            "Amount added to the rejection probability per adjustment while the bucket is empty."),
         key("connection_throttle_drop_decrease", Of(throttling::millionths), "0.002",
-            "Amount subtracted from that probability per adjustment while few tokens are in use."),
+            "Amount subtracted from the rejection probability per adjustment while few tokens are in use."),
         key("connection_throttle_decrease_ratio", Of(throttling::millionths), "0",
-            "Threshold for lowering that probability, as a fraction of the bucket's capacity."),
+            "Threshold for lowering the rejection probability, as a fraction of the bucket's capacity."),
         key("connection_throttle_weight_enabled", Switch, "false",
             "With `true`, each session takes as many tokens as its weight."),
         key("connection_throttle_global_session_weight", Number(1, I32_MAX), "3", "Weight of a new session."),
         key("connection_throttle_renew_session_weight", Number(1, I32_MAX), "2", "Weight of a resumed session."),
         key("connection_throttle_local_session_weight", Number(1, I32_MAX), "1",
-            "Lower bound for the other two weights. Quorate has no local sessions."),
+            "Lower bound for the weights of new and resumed sessions. Quorate has no local sessions."),
     ],
     // TLS.
     &[

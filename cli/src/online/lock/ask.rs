@@ -174,7 +174,7 @@ pub(crate) async fn transfer(cli: &Cli, given: &Transfer) -> Result<(), Failure>
     };
     match timeout(asked.wait, leads).await {
         Ok(led) => led?,
-        Err(_) if asked.wait.is_zero() => return asked.done(cli, leader, "was asked"),
+        Err(_) if asked.wait.is_zero() => return asked.done(cli, leader, "was asked to hand over"),
         Err(_) => return Err(asked.late(leader)),
     }
     cli.output.done(to, &format!("{to} leads"))
@@ -206,7 +206,7 @@ impl Asked {
         done: &str,
     ) -> Result<(), Failure> {
         if self.wait.is_zero() {
-            return self.done(cli, holder, "was asked");
+            return self.done(cli, holder, "was asked to release");
         }
         let gone = async {
             loop {

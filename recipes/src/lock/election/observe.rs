@@ -58,7 +58,7 @@ pub enum LeaderEvent {
 /// A stream of leadership events: the current state first, then every change.
 ///
 /// Changes may be coalesced while the reader is busy, but the latest is never missed. The stream
-/// ends when the client's last session ends.
+/// ends when the client is closed, or when its session expires and it does not start a new one.
 #[derive(Debug)]
 pub struct LeaderEvents {
     events: mpsc::Receiver<Result<LeaderEvent, Error>>,

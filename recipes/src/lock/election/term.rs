@@ -59,12 +59,12 @@ impl Leadership {
         &self.term
     }
 
-    /// See [`Lease::token`].
+    /// Returns the term's fencing token. See [`Lease::token`].
     pub fn token(&self) -> FencingToken {
         self.term.token()
     }
 
-    /// See [`Lease::is_held`].
+    /// Returns true if this candidate still leads, as far as it can tell. See [`Lease::is_held`].
     pub fn is_held(&self) -> bool {
         self.term.is_held()
     }
@@ -82,7 +82,7 @@ impl Leadership {
         self.term.lease.lost().await
     }
 
-    /// See [`Term::proclaim`].
+    /// Publishes a value for observers, such as an address. See [`Term::proclaim`].
     ///
     /// # Errors
     ///
@@ -91,7 +91,7 @@ impl Leadership {
         self.term.proclaim(value).await
     }
 
-    /// See [`Term::transfer_to`].
+    /// Transfers leadership to another candidate. See [`Term::transfer_to`].
     ///
     /// # Errors
     ///
@@ -130,17 +130,17 @@ impl Term {
         self.lease.token()
     }
 
-    /// See [`Lease::identity`].
+    /// Returns the leader's identity, as other clients see it.
     pub fn identity(&self) -> &str {
         self.lease.identity()
     }
 
-    /// See [`Lease::deadline`].
+    /// Returns the time at which the leader's work is dropped. See [`Lease::deadline`].
     pub fn deadline(&self) -> LeaseInstant {
         self.lease.deadline()
     }
 
-    /// See [`Lease::is_held`].
+    /// Returns true if this candidate still leads, as far as it can tell. See [`Lease::is_held`].
     pub fn is_held(&self) -> bool {
         self.lease.is_held()
     }
@@ -150,12 +150,12 @@ impl Term {
         self.lease.stopping().await
     }
 
-    /// See [`Lease::until_stopping`].
+    /// Runs `work` until it completes or the stop signal arrives. See [`Lease::until_stopping`].
     pub async fn until_stopping<F: Future>(&self, work: F) -> Option<F::Output> {
         self.lease.until_stopping(work).await
     }
 
-    /// See [`Lease::spawn`].
+    /// Spawns a task that is dropped if leadership is lost. See [`Lease::spawn`].
     pub fn spawn<F>(&self, work: F) -> tokio::task::JoinHandle<Option<F::Output>>
     where
         F: Future + Send + 'static,
@@ -164,7 +164,7 @@ impl Term {
         self.lease.spawn(work)
     }
 
-    /// See [`Lease::transaction`].
+    /// Starts a transaction that is applied only during this term. See [`Lease::transaction`].
     pub fn transaction(&self) -> Transaction {
         self.lease.transaction()
     }

@@ -36,7 +36,7 @@ const STOPS: [StopReason; 7] = [
 /// | Metric | Description |
 /// | --- | --- |
 /// | `quorate_recipes_wait_duration_seconds` | histogram: time queued before a grant |
-/// | `quorate_recipes_held` | locks, permits and terms currently held |
+/// | `quorate_recipes_held` | locks, permits and leaderships currently held |
 /// | `quorate_recipes_told_to_stop_total` | stop signals sent to holders, by `reason` |
 /// | `quorate_recipes_hold_duration_seconds` | histogram: hold time, by the `reason` it ended; `session_over` and `node_deleted` are losses |
 /// | `quorate_recipes_job_last_done_timestamp_seconds` | Unix time at which a periodic job last completed a period, by `path` |
@@ -51,10 +51,10 @@ impl MetricsEmitter {
     /// Creates an emitter and registers the metrics with the installed recorder.
     #[expect(clippy::new_without_default, reason = "it does something")]
     pub fn new() -> Self {
-        describe_histogram!(WAITED, Unit::Seconds, "Time queued before a grant");
-        describe_gauge!(HOLDERS, "Locks, permits and terms that are held");
+        describe_histogram!(WAITED, Unit::Seconds, "Time spent waiting to acquire");
+        describe_gauge!(HOLDERS, "Locks, permits and leaderships currently held");
         describe_counter!(STOPPING, "Stop signals sent to holders");
-        describe_histogram!(HELD, Unit::Seconds, "Time a lock, permit or term was held");
+        describe_histogram!(HELD, Unit::Seconds, "Time held per acquisition or election");
         let done = "Unix time at which a periodic job last completed a period";
         describe_gauge!(DONE, Unit::Seconds, done);
         let emitter = Self { by_path: false };

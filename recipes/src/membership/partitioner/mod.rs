@@ -238,7 +238,7 @@ impl fmt::Debug for Partitions {
 
 impl Partitions {
     /// Waits for the next change; several changes may be coalesced. Returns `None` when the
-    /// client's last session has ended and every partition is lost.
+    /// session has ended, the client will not start a new one, and every partition is lost.
     ///
     /// Cancel safe.
     pub async fn next(&mut self) -> Option<Assignment> {

@@ -486,8 +486,8 @@ impl Service {
         Some(Arc::clone(&self.instances.borrow_and_update()))
     }
 
-    /// Returns true while the cache is being updated, and false after the client's last session has
-    /// ended.
+    /// Returns true while the cache still receives updates. Updates stop when the client is closed,
+    /// or when its session expires and it does not start a new one.
     pub fn is_followed(&self) -> bool {
         self.instances.has_changed().is_ok()
     }
