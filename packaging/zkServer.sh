@@ -1,10 +1,10 @@
 #!/bin/sh
 # ZooKeeper's zkServer.sh for a Quorate server: start, start-foreground, stop, restart, status, version.
 #
-#   zkServer.sh [--config FOLDER] start [zoo.cfg]
+#   zkServer.sh [--config DIR] start [zoo.cfg]
 #
-# Variables count as there: ZOOCFGDIR, ZOOCFG, ZOO_LOG_DIR, ZOOPIDFILE, and -Dzookeeper.KEY=VALUE in
-# SERVER_JVMFLAGS and JVMFLAGS; zookeeper-env.sh and java.env are read from the folder of the configuration.
+# Supports ZooKeeper's variables ZOOCFGDIR, ZOOCFG, ZOO_LOG_DIR, ZOOPIDFILE, and -Dzookeeper.KEY=VALUE in
+# SERVER_JVMFLAGS and JVMFLAGS; zookeeper-env.sh and java.env are read from the configuration directory.
 set -eu
 
 # For the server, and as those files may set variables without exporting them.

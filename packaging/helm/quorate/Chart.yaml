@@ -1,6 +1,6 @@
 apiVersion: v2
 name: quorate
-description: A coordination service that ZooKeeper's clients use as they are
+description: A replicated coordination service for ZooKeeper and etcd clients
 type: application
 # Both are those of the release that the chart comes with.
 version: 0.2.0

@@ -1,14 +1,14 @@
-# How many servers there are. Change it by `helm upgrade`, never by `kubectl scale`: every server has to be
-# told of the others.
+# Number of servers. Change it with `helm upgrade`, never with `kubectl scale`, which does not update the list of
+# peers that every server needs.
 replicas: 3
 
-# How many of them vote; the rest are observers, which serve clients and follow. Empty: all. Before you take
-# servers away, take their votes away: voters=3, and once that is rolled out replicas=3.
+# Number of voting servers; if empty, all servers vote. The rest are observers, which replicate and serve clients.
+# Scale down in two upgrades: for example, first set voters=3, and after that has rolled out, set replicas=3.
 voters:
 
 image:
   repository: quorate
-  # Empty: the chart's appVersion.
+  # Defaults to the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
@@ -23,15 +23,15 @@ bootstrap:
       cpu: 10m
       memory: 32Mi
 
-# Keys of zoo.cfg, without spaces in their values: maxClientCnxns: 0, tickTime: 2000 ...
+# Additional zoo.cfg keys, such as {maxClientCnxns: 0, tickTime: 2000}. Values must not contain spaces.
 config: {}
 
-# A secret with the superuser's digest, user:base64(sha1(user:password)), in a key of this name.
+# The Secret, and the key in it, that holds the superuser's digest: user:base64(sha1(user:password)).
 superDigest:
   secretName: ""
   key: superDigest
 
-# More variables for the servers, in the form of a container's env.
+# Additional environment variables for the servers, in the format of a container's `env` list.
 extraEnv: []
 
 persistence:
@@ -39,10 +39,10 @@ persistence:
   # they wait until you run `quorate bootstrap --container` in each.
   enabled: true
   size: 8Gi
-  # Empty: the cluster's default.
+  # Defaults to the cluster's default StorageClass.
   storageClass: ""
   accessModes: [ReadWriteOnce]
-  # What becomes of the volumes of servers that are taken away: Retain or Delete.
+  # Retention policy for the volumes of servers removed by scaling down: Retain or Delete.
   whenScaled: Retain
 
 service:
@@ -50,34 +50,36 @@ service:
   annotations: {}
 
 tls:
-  # TLS for clients, on port 2281.
+  # Serve clients over TLS on port 2281.
   clients: false
-  # Whether port 2181, without TLS, stays open beside it.
+  # Keep the plaintext port 2181 open when tls.clients is true.
   keepPlainPort: true
   # Whether clients need a certificate: none, want or need.
   clientAuth: none
-  # TLS between the servers.
+  # Use TLS between servers.
   servers: false
-  # Servers also take each other without TLS: set it for one upgrade before and after `servers` changes.
+  # Accept both plaintext and TLS from peers. To change tls.servers without downtime, use three upgrades: enable this
+  # value, change tls.servers, then disable this value.
   serversMayBePlain: false
-  # Who signs, if cert-manager is to make the certificate: name, and kind if it is no Issuer.
+  # The cert-manager issuer that signs the servers' certificate. Set `name`, and also `kind` unless it is an Issuer.
   issuerRef: {}
-  # Or a secret that is there, with tls.crt, tls.key and ca.crt.
+  # An existing Secret with tls.crt, tls.key and ca.crt, to use instead of cert-manager.
   secretName: ""
 
 etcd:
-  # etcd's API, on port 2379; with TLS if tls.clients is on. It rules out going back to a release without it.
+  # Serve the etcd v3 API on port 2379, over TLS if tls.clients is true. Enabling the API prevents a rollback to a
+  # release that lacks it.
   enabled: false
 
 metrics:
-  # Prometheus' format, on port 7000.
+  # Serve Prometheus metrics on port 7000.
   enabled: true
   serviceMonitor:
     enabled: false
     interval: 30s
     labels: {}
 
-# Only the ensemble's own pods reach the port for servers.
+# Allow only the ensemble's own pods to reach the peer port (2888).
 networkPolicy:
   enabled: true
 
@@ -87,10 +89,10 @@ disruptionBudget:
 resources:
   requests:
     cpu: 250m
-    # All data is in memory.
+    # Each server keeps all data in memory, so raise this request as the data grows.
     memory: 512Mi
 
-# Two servers on one machine: preferred not to be, required not to be, or none, which does not care.
+# Pod anti-affinity that keeps servers on separate nodes: preferred, required or none.
 antiAffinity: preferred
 topologySpreadConstraints: []
 nodeSelector: {}

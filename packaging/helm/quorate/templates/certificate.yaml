@@ -16,10 +16,10 @@ spec:
     - {{ $service }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
     - "*.{{ $headless }}.{{ .Release.Namespace }}.svc"
     - "*.{{ $headless }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}"
-  # Each server is a client of the others.
+  # Each server also connects to its peers as a TLS client.
   usages: [digital signature, key encipherment, server auth, client auth]
   privateKey:
     rotationPolicy: Always
     encoding: PKCS8
-  issuerRef: {{- toYaml (required "tls.issuerRef.name says who signs; or name a secret in tls.secretName" (and .Values.tls.issuerRef.name .Values.tls.issuerRef)) | nindent 4 }}
+  issuerRef: {{- toYaml (required "TLS needs a certificate: set tls.issuerRef.name to a cert-manager issuer, or tls.secretName to an existing Secret" (and .Values.tls.issuerRef.name .Values.tls.issuerRef)) | nindent 4 }}
 {{- end }}

@@ -5,7 +5,7 @@ metadata:
   name: {{ include "quorate.fullname" . }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
 spec:
-  # One at a time, also of five: the next one may fail by itself.
+  # Evict one pod at a time, even with five servers, so that an unplanned failure can still be tolerated.
   maxUnavailable: 1
   selector:
     matchLabels: {{- include "quorate.selector" . | nindent 6 }}

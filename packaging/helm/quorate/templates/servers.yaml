@@ -1,4 +1,4 @@
-# A file of it reaches running pods within about a minute.
+# Changes to this ConfigMap reach running pods within about a minute.
 apiVersion: v1
 kind: ConfigMap
 metadata:

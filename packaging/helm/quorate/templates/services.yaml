@@ -1,4 +1,4 @@
-# For the servers: each has a name of its own, also while it does not serve.
+# Headless Service for peer traffic: each pod has its own DNS name, even while it is not ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -20,7 +20,7 @@ spec:
     - name: server
       port: 2888
 ---
-# For clients: whoever is ready.
+# Client Service: routes to ready pods only.
 apiVersion: v1
 kind: Service
 metadata:

@@ -6,7 +6,7 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ include "quorate.headless" . }}
-  # None can serve before a majority is there.
+  # No pod becomes ready until a quorum is running.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
@@ -29,7 +29,7 @@ spec:
       {{- end }}
     spec:
       automountServiceAccountToken: false
-      # They would set variables that begin like ours.
+      # Service links could inject QUORATE_* variables, which the server reads as configuration.
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ int64 .Values.terminationGracePeriodSeconds }}
       securityContext: {{- include "quorate.podSecurity" . | nindent 8 }}
@@ -44,7 +44,7 @@ spec:
           env:
             - name: ZOO_DATA_DIR
               value: /data
-            # Running servers take its changes into use, so a change of their number restarts none.
+            # Running servers reload this file, so scaling restarts no pod.
             - name: ZOO_SERVERS
               value: "@/servers/lines"
             - name: ZOO_CFG_EXTRA
@@ -82,7 +82,7 @@ spec:
             - name: metrics
               containerPort: 7000
             {{- end }}
-          # A long log may have to be read first.
+          # Replaying a long log can delay startup.
           startupProbe:
             httpGet:
               path: /livez
@@ -98,7 +98,7 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet:
-              # A server that has yet to catch up serves, but the next restart has to wait until it votes.
+              # A server serves clients while it catches up, but a rolling update must wait until it votes.
               path: /readyz?voting
               port: admin
             periodSeconds: 2
