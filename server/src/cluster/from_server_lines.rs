@@ -202,7 +202,22 @@ impl Cluster {
                 (server, answer.map_err(|error| error.to_string()))
             }));
         }
-        questions.join_all().await.into_iter().collect()
+        let answers = questions.join_all().await.into_iter();
+        answers
+            .map(|(server, answer)| (server, answer.and_then(|status| self.unless_fenced(status))))
+            .collect()
+    }
+
+    /// A server of an ensemble that this one has replaced counts as absent: the operator has already chosen the data.
+    fn unless_fenced(&self, status: ServerStatus) -> Result<ServerStatus, String> {
+        match self.usage.continued.fenced().any(|id| id == status.cluster) {
+            false => Ok(status),
+            true => Err(format!(
+                "server {} still has the data of the ensemble that `quorate recover` or a restore replaced: stop it, \
+                 move all but myid out of its dataDir, and start it again",
+                status.server
+            )),
+        }
     }
 
     /// Refuses to merge the data of several ensembles: an operator has to choose.

@@ -51,7 +51,16 @@ impl MemberRecord {
         if !self.path.try_exists()? {
             return Ok(());
         }
-        let mut recorded = Config::members_in(&self.path).map_err(io::Error::other)?;
+        let invalid = |why: &dyn std::fmt::Display| {
+            io::Error::other(format!(
+                "{why}; copy this file from a peer, or list all members in the server.N lines and delete it"
+            ))
+        };
+        let mut recorded = Config::members_in(&self.path).map_err(|error| invalid(&error))?;
+        if recorded.iter().all(|member| member.id == config.server_id) {
+            // Such a record is never written.
+            return Err(invalid(&"it names no peer"));
+        }
         recorded.retain(|member| config.members.iter().all(|listed| listed.id != member.id));
         tracing::info!(
             file = %self.path.display(),
@@ -135,4 +144,39 @@ fn store(path: &Path, text: Option<&str>) -> io::Result<()> {
     fs::rename(&temporary, path)?;
     let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: &str = "server.1=127.0.0.1:2888:3888;2181\n";
+
+    /// The servers that an empty server 1 contacts if its record has this text.
+    fn contacted(record: Option<&str>) -> io::Result<Vec<u8>> {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("zoo.cfg");
+        let data = directory.path().display();
+        fs::write(directory.path().join("myid"), "1").unwrap();
+        fs::write(
+            &file,
+            format!("dataDir={data}\nreconfigEnabled=true\n{OWN}"),
+        )
+        .unwrap();
+        let (mut config, _) = Config::load(Some(&file), &[]).unwrap();
+        let member_record = MemberRecord::of(&config, &file).unwrap();
+        store(member_record.path(), record).unwrap();
+        member_record.extend(&mut config)?;
+        Ok(config.members.iter().map(|member| member.id).collect())
+    }
+
+    #[test]
+    fn an_empty_server_contacts_the_recorded_members_and_refuses_a_damaged_record() {
+        assert_eq!(contacted(None).unwrap(), [1]);
+        let recorded = format!("{HEADER}{OWN}server.2=127.0.0.2:2888:3888;2181\r\n");
+        assert_eq!(contacted(Some(&recorded)).unwrap(), [1, 2]);
+        for damaged in ["", HEADER, OWN, "server.2=127.0.0.2"] {
+            contacted(Some(damaged)).unwrap_err();
+        }
+    }
 }

@@ -117,8 +117,14 @@ fn recover_fences_the_servers_of_the_old_ensemble() {
 
     stop(&mut ensemble, &[1, 2, 3]);
     ensemble.set_lines(1, None);
-    lose_data(&mut ensemble, &[2, 3]);
+    // An old server that still has its data does not keep the new ensemble from growing.
+    lose_data(&mut ensemble, &[2]);
     spawn(&mut ensemble, &[1, 2, 3]);
+    ensemble.wait_for_leader(&[1, 2]).unwrap();
+    are_one_ensemble(&ensemble, &[1, 2], &["/of-three", "/of-one"]);
+    stop(&mut ensemble, &[3]);
+    lose_data(&mut ensemble, &[3]);
+    spawn(&mut ensemble, &[3]);
     all_serve(&mut ensemble, &["/of-three", "/of-one"]);
 }
 

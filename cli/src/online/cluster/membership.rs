@@ -140,8 +140,7 @@ pub(crate) async fn run(cli: &Cli, given: &Members) -> Result<(), Failure> {
     let change = match &given.verb {
         None | Some(Verb::Ls) => {
             if known.members.is_empty() {
-                let why =
-                    "a standalone server has no members: add server.N lines to form an ensemble";
+                let why = "a standalone server has no members: add server.N lines to form an ensemble, or use `quorate members add` with reconfigEnabled=true";
                 print::error(why.to_owned());
             }
             known.print(cli)?;
