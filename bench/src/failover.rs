@@ -57,7 +57,7 @@ pub(crate) async fn failover(args: &FailoverArgs) -> Result<String> {
     let mut rows = Vec::new();
     for system in systems {
         if !args.programs.has(system) {
-            report_progress(&format!("{system} is not installed: left out"));
+            report_progress(&format!("{system} is not installed: skipped"));
             continue;
         }
         let mut servers = Servers::start(&args.programs, system, SERVERS).await?;

@@ -98,7 +98,7 @@ impl Probe {
         let ended = self.thread.join();
         ended.map_err(|_| anyhow!("a probe has ended early"))??;
         match self.seen.lock().last_error.take() {
-            Some(error) => Err(error).context("a client that behaved"),
+            Some(error) => Err(error).context("the probe client failed"),
             None => Ok(()),
         }
     }

@@ -189,7 +189,7 @@ async fn play(system: System, server: SocketAddr, thousand: usize) -> Result<()>
         }
     }
     report(format!(
-        "come back after {thousand} of {} have changed",
+        "resynchronize after {thousand} of {} changed",
         100 * thousand
     ))
     .await?;

@@ -43,13 +43,13 @@ pub struct Bench {
 /// The request that a caller makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestKind {
-    /// A read, made again on another connection.
+    /// A read, which is retried after a reconnect.
     Read,
-    /// A write, which is not.
+    /// A write, which is not retried.
     Write,
     /// A read that leaves a watch.
     Watch,
-    /// A watch on what may not be there.
+    /// A watch on a znode that may not exist.
     WatchExists,
     /// A request that proves whether the leader can be reached.
     Sync,
@@ -99,11 +99,11 @@ impl Bench {
         self.core.connect_request()
     }
 
-    /// A server answers it, unless that has happened.
+    /// Delivers the connect response, unless one was already delivered.
     ///
     /// # Panics
     ///
-    /// If a promise does not hold.
+    /// If a session invariant is violated.
     pub fn connected(&mut self, response: &ConnectResponse) {
         if self.is_up || self.is_over {
             return;
@@ -188,7 +188,7 @@ impl Bench {
         self.send();
     }
 
-    /// A caller does not wait any more.
+    /// A caller abandons its request.
     pub fn abandon(&mut self, nth: usize) {
         if !self.replies.is_empty() {
             self.replies.swap_remove(nth % self.replies.len());
@@ -215,7 +215,7 @@ impl Bench {
     ///
     /// # Panics
     ///
-    /// If a promise does not hold.
+    /// If a session invariant is violated.
     pub fn receive(&mut self, bytes: &[u8]) {
         if !self.is_up {
             return;
@@ -237,7 +237,7 @@ impl Bench {
         self.send();
     }
 
-    /// The number that the answer to the first request under way has to carry.
+    /// The xid expected in the response to the oldest in-flight request.
     #[must_use]
     pub fn due_xid(&self) -> Option<i32> {
         self.core.due_xid()
@@ -255,7 +255,7 @@ impl Bench {
     ///
     /// # Panics
     ///
-    /// If a promise does not hold.
+    /// If a session invariant is violated.
     pub fn wait(&mut self, span: Duration) {
         self.elapsed += span;
         let (now, sent) = (self.now(), self.lease_now());
@@ -301,11 +301,11 @@ impl Bench {
         self.out.clear();
     }
 
-    /// The client ends. All callers that wait get an answer.
+    /// Shuts the client down, which completes every pending request.
     ///
     /// # Panics
     ///
-    /// If one gets none, or the queue still holds room for callers that are gone.
+    /// If a request is left pending, or queue capacity is still reserved for departed callers.
     pub fn finish(mut self) {
         self.core.over(Over::Closed, false);
         self.send();

@@ -35,13 +35,16 @@ pub(super) async fn idle(stage: &mut Stage) -> Result<(usize, &'static str)> {
     let (before, after) = (stage.before.p99_ms, stage.calm().await.p99_ms);
     let grown = stage.resident_mib()? - resident;
     stage.note(format!("connected in {connected:.2} s"));
-    stage.at_most("all open in", opened, 2.0, "s");
+    stage.at_most("all sessions opened in", opened, 2.0, "s");
     stage.at_most("memory added", grown, 150.0, "MiB");
     let text = format!(
-        "established client's p99 {after:.1} ms, {before:.1} ms before (aim: at most twice)"
+        "established client's p99 {after:.1} ms, {before:.1} ms before (target: at most 2x)"
     );
     stage.holds(after <= 2.0 * before.max(0.5), text);
-    stage.note(format!("its longest during {:.0} ms", during.max_ms));
+    stage.note(format!(
+        "its max latency under load {:.0} ms",
+        during.max_ms
+    ));
     Ok((count, "idle sessions from 200 addresses"))
 }
 
@@ -84,12 +87,12 @@ pub(super) async fn unread(stage: &mut Stage) -> Result<(usize, &'static str)> {
     // Memory is given back in the allocator's own time.
     sleep(Duration::from_secs(5)).await;
     let returned = stage.resident_mib()?;
-    stage.at_most("memory added at most", peak - resident, 64.0, "MiB");
+    stage.at_most("peak memory added", peak - resident, 64.0, "MiB");
     stage.at_most("afterwards", returned - resident, 32.0, "MiB");
-    stage.note(format!("the kernel's socket buffers {kernel:.0} MiB"));
-    stage.note(format!("{stay} were not disconnected"));
+    stage.note(format!("kernel socket buffers {kernel:.0} MiB"));
+    stage.note(format!("{stay} clients were not disconnected"));
     stage.others(noticed);
-    Ok((count, "unread connections with 20 reads of 1 MB each"))
+    Ok((count, "non-reading connections with 20 reads of 1 MB each"))
 }
 
 /// Whether the server ends the connection in this time, whatever it sends before.
@@ -129,10 +132,23 @@ pub(super) async fn half_open(stage: &mut Stage) -> Result<(usize, &'static str)
         longest = longest.max(begun.elapsed());
     }
     let noticed = stage.noticed(since);
-    stage.holds(open == 0, format!("{open} never closed (aim: none)"));
+    stage.holds(
+        open == 0,
+        format!("{open} connections never closed (target: 0)"),
+    );
     // The bound itself is 10 s; the rest is for looking at 5,000 of them one after the other.
-    stage.at_most("the last closed after", longest.as_secs_f64(), 11.0, "s");
-    stage.at_most("memory each", grown * 1024.0 / count as f64, 4.0, "KiB");
+    stage.at_most(
+        "last connection closed after",
+        longest.as_secs_f64(),
+        11.0,
+        "s",
+    );
+    stage.at_most(
+        "memory per connection",
+        grown * 1024.0 / count as f64,
+        4.0,
+        "KiB",
+    );
     stage.others(noticed);
     Ok((count, "half-open handshakes"))
 }
@@ -175,11 +191,11 @@ pub(super) async fn flood(stage: &mut Stage) -> Result<(usize, &'static str)> {
     let done = floods.join_all().await.into_iter().sum::<Result<u32>>()?;
     let noticed = stage.noticed(since);
     let rate = f64::from(done) / span.as_secs_f64();
-    stage.note(format!("{rate:.0} in a second"));
-    let kept = format!("{HEARTBEATERS} sessions of 4 s kept alive beside them, none lost");
+    stage.note(format!("{rate:.0} sessions/s"));
+    let kept = format!("{HEARTBEATERS} other sessions (4 s timeout) kept alive, none lost");
     stage.note(kept);
     let longest_ms = longest.as_secs_f64() * 1e3;
-    stage.at_most("their longest ping", longest_ms, 200.0, "ms");
+    stage.at_most("their max ping latency", longest_ms, 200.0, "ms");
     stage.others(noticed);
     Ok((done as usize, "sessions opened and closed"))
 }

@@ -34,17 +34,17 @@ pub(super) async fn descriptors(stage: &mut Stage) -> Result<(usize, &'static st
     for server in &servers {
         refused += usize::from(Session::open(*server).await.is_err());
     }
-    let text = format!("{refused} of 3 servers refuse new clients (aim: 3)");
+    let text = format!("{refused} of 3 servers refuse new clients (target: 3)");
     stage.holds(refused == 3, text);
     let mut served = 0;
     for client in &mut clients {
         served += usize::from(client.ask(&Request::Ping).await.is_ok());
     }
     let all = clients.len();
-    let text = format!("{served} of {all} earlier clients served (aim: all)");
+    let text = format!("{served} of {all} existing clients served (target: all)");
     stage.holds(served == all, text);
     let noticed = stage.noticed(since);
-    stage.at_most("a client's longest", noticed.max_ms, 1_000.0, "ms");
+    stage.at_most("max client latency", noticed.max_ms, 1_000.0, "ms");
     // From here on every write needs both of the others: they have not lost each other.
     let killed = Instant::now();
     stage.servers.kill(2);
@@ -52,8 +52,8 @@ pub(super) async fn descriptors(stage: &mut Stage) -> Result<(usize, &'static st
     let noticed = stage.noticed(killed);
     let (answers, max_ms) = (noticed.answers, noticed.max_ms);
     let text = format!(
-        "{answers} answers after one of the three was killed, the longest {max_ms:.0} ms (aim: a \
-         majority of them goes on)"
+        "{answers} responses after one server was killed, max latency {max_ms:.0} ms (target: \
+         more than 1,000 responses)"
     );
     stage.holds(answers > 1_000, text);
     drop(strangers);
@@ -63,9 +63,9 @@ pub(super) async fn descriptors(stage: &mut Stage) -> Result<(usize, &'static st
         recovered = Session::open_many(&servers[..2], 2).await.is_ok();
     }
     let ms = left.elapsed().as_secs_f64() * 1e3;
-    let text = format!("new clients again {ms:.0} ms after the strangers left");
+    let text = format!("new clients accepted {ms:.0} ms after the idle connections closed");
     stage.holds(recovered, text);
-    let unit = "strangers on three servers with 256 descriptors";
+    let unit = "idle connections to three servers with 256 file descriptors each";
     Ok((3 * STRANGERS, unit))
 }
 
@@ -94,20 +94,20 @@ pub(super) async fn memory(stage: &mut Stage) -> Result<(usize, &'static str)> {
     let noticed = stage.noticed(since);
     let peak = fs::read_to_string(format!("{GROUP}/memory.max_usage_in_bytes"))?;
     let peak = peak.trim().parse::<u64>()? >> 20;
-    stage.note(format!("{peak} MiB at most, the page cache included"));
+    stage.note(format!("peak memory {peak} MiB including page cache"));
     let resident = stage.servers.memory()?.rss_peak_kib >> 10;
-    stage.note(format!("resident {resident} MiB at most"));
-    let text = "never killed, every write answered".to_owned();
+    stage.note(format!("peak RSS {resident} MiB"));
+    let text = "no OOM kill, every write answered".to_owned();
     stage.holds(writes.replies > 0 && noticed.answers > 0, text);
     stage.note(format!(
-        "another client's p99 {:.0} ms, its longest {:.0} ms ({:.1} ms before)",
+        "another client's p99 {:.0} ms, max {:.0} ms ({:.1} ms before)",
         noticed.p99_ms, noticed.max_ms, stage.before.p99_ms
     ));
     let written = usize::try_from(writes.replies)?;
-    Ok((written, "writes of 500 KB into 256 MiB"))
+    Ok((written, "writes of 500 KB under a 256 MiB memory limit"))
 }
 
-/// Clients that keep as many writes outstanding as a server does in ten seconds. No session may end, and none
+/// Clients that keep as many writes in flight as a server does in ten seconds. No session may end, and none
 /// may have to wait for the others.
 pub(super) async fn overload(stage: &mut Stage) -> Result<(usize, &'static str)> {
     const CLIENTS: usize = 200;
@@ -126,15 +126,17 @@ pub(super) async fn overload(stage: &mut Stage) -> Result<(usize, &'static str)>
     let writes = run::measure_afresh(&job).await?;
     let noticed = stage.noticed(since);
     let rate = writes.ops_per_second();
-    stage.note(format!("{rate:.0} writes a second, no session lost"));
+    stage.note(format!("{rate:.0} writes/s, no session lost"));
     let percent = writes.fairness * 100.0;
-    let text = format!("the client served least got {percent:.0} % of the most (aim: 50)");
+    let text = format!(
+        "slowest client at {percent:.0} % of the fastest's throughput (target: at least 50 %)"
+    );
     stage.holds(percent >= 50.0, text);
     stage.at_most("another client's p99", noticed.p99_ms, 1_000.0, "ms");
-    stage.note(format!("its longest {:.0} ms", noticed.max_ms));
+    stage.note(format!("its max latency {:.0} ms", noticed.max_ms));
     let resident = stage.servers.memory()?.rss_peak_kib >> 10;
-    stage.note(format!("resident {resident} MiB at most"));
-    Ok((CLIENTS * OUTSTANDING, "writes outstanding"))
+    stage.note(format!("peak RSS {resident} MiB"));
+    Ok((CLIENTS * OUTSTANDING, "writes in flight"))
 }
 
 /// A reader at each server, while these apply as many writes as they can.
@@ -154,9 +156,7 @@ pub(super) async fn reads_beside_writes(stage: &mut Stage) -> Result<(usize, &'s
     let writes = run::measure_afresh(&job).await?;
     let noticed = stage.noticed(since);
     let (rate, p50) = (writes.ops_per_second(), noticed.p50_ms);
-    stage.note(format!(
-        "{rate:.0} writes a second; a read's p50 {p50:.2} ms"
-    ));
+    stage.note(format!("{rate:.0} writes/s; read p50 {p50:.2} ms"));
     stage.others(noticed);
-    Ok((noticed.answers, "reads beside 200 x 100 writes"))
+    Ok((noticed.answers, "reads during 200 x 100 in-flight writes"))
 }

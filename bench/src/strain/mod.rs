@@ -43,13 +43,13 @@ const LONG_SESSION_MS: i32 = 40_000;
 
 #[derive(Args, Debug)]
 pub(crate) struct StrainArgs {
-    /// Which scenes; all of them by default
+    /// Scenarios to run [default: all]
     #[arg(long, value_enum, value_delimiter = ',')]
     scene: Vec<Scene>,
-    /// Everything in numbers a hundredth as large, to see that it works
+    /// Run at 1/100 scale, as a smoke test
     #[arg(long)]
     short: bool,
-    /// Append each line to this file as well, as JSON
+    /// Also append each result to this file, as a JSON line
     #[arg(long)]
     record: Option<PathBuf>,
     #[command(flatten)]
@@ -60,39 +60,39 @@ pub(crate) struct StrainArgs {
 enum Scene {
     /// 10,000 idle sessions from 200 addresses
     Idle,
-    /// 1,000 clients that ask for megabytes and do not read
+    /// 1,000 clients that request megabytes and never read the responses
     Unread,
-    /// 5,000 handshakes that never end
+    /// 5,000 handshakes that never complete
     HalfOpen,
-    /// 256 file descriptors
+    /// Connection flood against servers limited to 256 file descriptors
     Descriptors,
-    /// 256 MiB of memory and a storm of writes
+    /// Heavy writes against a server limited to 256 MiB of memory
     Memory,
-    /// 200 clients that have ten seconds' work under way
+    /// 200 clients with ten seconds of work in flight
     Overload,
     /// A million one-shot watches, fired by one request
     Watches,
-    /// As many events of recursive watches
+    /// A million events from recursive watches
     RecursiveWatches,
-    /// The same as `watches` on three servers
+    /// The `watches` scenario on three servers
     WatchesEnsemble,
     /// A session with 100,000 ephemerals is closed
     EphemeralsClosed,
     /// A session with 100,000 ephemerals expires
     EphemeralsExpired,
-    /// Both on three servers
+    /// The `ephemerals-closed` and `ephemerals-expired` scenarios on three servers
     EphemeralsEnsemble,
-    /// 5,000 sessions opened and closed in a second
+    /// 5,000 sessions opened and closed per second
     Flood,
-    /// A client that reads, while others keep 20,000 writes under way
+    /// One client reads while others keep 20,000 writes in flight
     ReadsBesideWrites,
-    /// The same on three servers
+    /// The `reads-beside-writes` scenario on three servers
     ReadsBesideWritesEnsemble,
     /// A million znodes, then ten million
     TenfoldZnodes,
-    /// 5,000 sessions, then 50,000, or as many as a process may have sockets
+    /// 5,000 sessions, then 50,000, or as many as the file descriptor limit allows
     TenfoldConnections,
-    /// 100,000 watches, each on a path of its own, then a million
+    /// 100,000 watches, each on a different path, then a million
     TenfoldWatches,
     /// Lists of 10,000 children, then of 100,000
     TenfoldChildren,
@@ -187,7 +187,7 @@ impl Stage {
 
     /// Something that is to be at most `aim`.
     fn at_most(&mut self, what: &str, value: f64, aim: f64, unit: &str) {
-        let text = format!("{what} {value:.1} {unit} (aim: at most {aim:.0})");
+        let text = format!("{what} {value:.1} {unit} (target: at most {aim:.0})");
         self.holds(value <= aim, text);
     }
 
@@ -198,7 +198,7 @@ impl Stage {
 
     /// What the strain since then was to clients that have no part in it.
     fn others(&mut self, noticed: Noticed) {
-        self.at_most("other clients' longest", noticed.max_ms, 200.0, "ms");
+        self.at_most("other clients' max latency", noticed.max_ms, 200.0, "ms");
         let (p99, before) = (noticed.p99_ms, self.before.p99_ms);
         self.note(format!("p99 {p99:.1} ms ({before:.1} before)"));
     }
@@ -229,7 +229,10 @@ pub(crate) async fn strain(args: &StrainArgs) -> Result<()> {
     for scene in scenes {
         missed += play(args, *scene).await?;
     }
-    ensure!(missed == 0, "an aim was missed");
+    ensure!(
+        missed == 0,
+        "at least one target was missed: see the results above"
+    );
     Ok(())
 }
 
@@ -287,7 +290,7 @@ async fn play(args: &StrainArgs, scene: Scene) -> Result<usize> {
     let name = scene.context("every scene has a name")?;
     let name = format!("strain-{}", name.get_name());
     print(&format!(
-        "{name}: {count} {unit}; {note}; {missed} aims missed; {seconds:.0} s"
+        "{name}: {count} {unit}; {note}; {missed} targets missed; {seconds:.0} s"
     ))?;
     if let Some(path) = &args.record {
         let line = json!({

@@ -68,24 +68,24 @@ impl Stage {
             costs.push(self.cost_since(&before, units.len())?);
         }
         let (first, rest) = (&costs[0], &costs[1]);
-        self.stays_flat("processor time", first.cpu_us, rest.cpu_us, "us");
+        self.stays_flat("CPU time", first.cpu_us, rest.cpu_us, "us");
         self.stays_flat("memory", first.bytes, rest.bytes, "B");
         let longest = rest.noticed.max_ms;
         self.at_most(
-            "other clients' longest while they came",
+            "other clients' max latency during growth",
             longest,
             200.0,
             "ms",
         );
         let noticed = self.calm().await;
-        self.stays_usual("with all of them", noticed);
+        self.stays_usual("at full size", noticed);
         Ok(())
     }
 
     /// A short run measures less than the kernel counts, and is not judged.
     fn stays_flat(&mut self, what: &str, first: f64, rest: f64, unit: &str) {
         let text = format!(
-            "{what} for each {first:.2} {unit} at a tenth, then {rest:.2} (aim: at most half more)"
+            "{what} per item {first:.2} {unit} at 1/10 size, then {rest:.2} (target: at most 1.5x)"
         );
         self.holds(self.is_short || rest <= 1.5 * first, text);
     }
@@ -93,7 +93,7 @@ impl Stage {
     fn stays_usual(&mut self, when: &str, noticed: Noticed) {
         let (p99, usual) = (noticed.p99_ms, self.before.p99_ms);
         let text = format!(
-            "other clients' p99 {when} {p99:.1} ms, {usual:.1} before (aim: at most twice)"
+            "other clients' p99 {when} {p99:.1} ms, {usual:.1} before (target: at most 2x)"
         );
         self.holds(p99 <= 2.0 * usual.max(USUAL_MIN_MS), text);
     }
@@ -107,7 +107,7 @@ pub(super) async fn znodes(stage: &mut Stage) -> Result<(usize, &'static str)> {
     };
     stage.grow(count, add).await?;
     let peak = stage.servers.memory()?.rss_peak_kib >> 10;
-    stage.note(format!("resident {peak} MiB at most"));
+    stage.note(format!("peak RSS {peak} MiB"));
     Ok((count, "znodes of 100 B"))
 }
 
@@ -135,7 +135,7 @@ pub(super) async fn connections(stage: &mut Stage) -> Result<(usize, &'static st
         session.send(&Request::Ping).await?;
     }
     let noticed = stage.noticed(since);
-    stage.stays_usual("while they ping", noticed);
+    stage.stays_usual("during pings", noticed);
     Ok((count, "sessions"))
 }
 
@@ -181,7 +181,7 @@ pub(super) async fn children(stage: &mut Stage) -> Result<(usize, &'static str)>
         }
         costs.push(stage.cost_since(&before, lists * children)?.cpu_us * 1e3);
     }
-    stage.stays_flat("processor time", costs[0], costs[1], "ns");
+    stage.stays_flat("CPU time", costs[0], costs[1], "ns");
     stage.probe(1).await?;
     let since = Instant::now();
     let mut due = since;

@@ -67,15 +67,15 @@ pub(super) async fn watches(
     }
     let noticed = stage.noticed(since);
     let peak = stage.servers.memory()?.rss_peak_kib >> 10;
-    let text = format!("{events} delivered (aim: {})", side * side);
+    let text = format!("{events} delivered (target: {})", side * side);
     stage.holds(events == side * side, text);
     let delivered = last.duration_since(since).as_secs_f64() * 1e3;
     stage.note(format!(
-        "the request answered after {answered:.0} ms, the last event {delivered:.0} ms"
+        "response after {answered:.0} ms, last event after {delivered:.0} ms"
     ));
     stage.others(noticed);
-    stage.note(format!("resident {resident:.0} MiB, {peak} at most"));
-    Ok((events, "events of one request"))
+    stage.note(format!("RSS {resident:.0} MiB, peak {peak} MiB"));
+    Ok((events, "watch events from one request"))
 }
 
 /// Sessions with 100,000 ephemerals end, one after the other, in these ways.
@@ -96,16 +96,19 @@ pub(super) async fn ephemerals(stage: &mut Stage, ends: &[&str]) -> Result<(usiz
         }
         // A look now and then, which itself must not be in the way.
         while observer.children("/e").await?.len() >= count {
-            ensure!(since.elapsed() < PATIENCE, "the ephemerals stay");
+            ensure!(since.elapsed() < PATIENCE, "ephemerals not deleted in time");
             sleep(Duration::from_millis(500)).await;
         }
         sleep(Duration::from_millis(500)).await;
         let left = observer.children("/e").await?.len();
         let noticed = stage.noticed(since);
-        stage.holds(left == 0, format!("{end}: {left} left (aim: none)"));
+        stage.holds(
+            left == 0,
+            format!("{end}: {left} ephemerals left (target: 0)"),
+        );
         stage.others(noticed);
     }
-    Ok((count * ends.len(), "ephemerals gone with their session"))
+    Ok((count * ends.len(), "ephemerals deleted with their session"))
 }
 
 /// A session of four seconds with so many ephemerals.

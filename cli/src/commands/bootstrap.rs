@@ -33,7 +33,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
     server of a new ensemble, before the server starts or while it waits for its peers. The marker is valid only for \
     the server.N lines that it was written for, and the first start consumes it. Do not run this command for a server \
     that is to join an existing ensemble, or that has lost its disk.\n\n\
-    With URLs, the servers must be running with --bootstrap-token-file, and every member must be listed. No marker is \
+    With admin port URLs, the servers must be running with --bootstrap-token-file, and every member must be listed. No marker is \
     written unless every server reports that it is empty. The token is sent unencrypted.\n\n\
     Exit codes:\n  \
     0  the markers were written, or --if-needed found data\n  \
@@ -54,10 +54,10 @@ pub(crate) struct Bootstrap {
     /// Exit with 0 instead of 7 if a server already has data
     #[arg(long)]
     if_needed: bool,
-    /// With URLs: the file that holds the servers' bootstrap token
+    /// File that holds the servers' bootstrap token (only with admin port URLs)
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// With URLs: how long to retry until every server responds
+    /// How long to retry until every server responds (only with admin port URLs)
     #[arg(long, value_name = "SECONDS", default_value = "0")]
     wait: u32,
 }

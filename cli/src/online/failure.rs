@@ -32,8 +32,8 @@ impl From<Error> for Failure {
         let mut message = escaped(&words(&error)).into_owned();
         if error.is(Reason::Unimplemented) && message.contains("ACL") {
             message.push_str(
-                ": inherit: entries require Quorate servers that are all upgraded and do not set \
-                quorate.extendedWrites=false",
+                ": ACL entries with the `inherit` scheme require Quorate servers that are all \
+                upgraded and do not set quorate.extendedWrites=false",
             );
         }
         if error.outcome() == Outcome::Unknown {

@@ -73,7 +73,7 @@ impl Cluster {
                          {other}"
                     ),
                     _ if self.is_outdated_by_zookeeper(&status) => tracing::warn!(
-                        "ZooKeeper has continued from this server's data, and {other}: restarting \
+                        "ZooKeeper has written on top of this server's data, and {other}: restarting \
                          to join it"
                     ),
                     Outcome::GiveWay => tracing::warn!(

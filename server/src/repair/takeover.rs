@@ -74,7 +74,7 @@ pub enum TakeoverError {
         mark: PathBuf,
     },
     /// For [`crate::Server`], which begins anew then.
-    #[error("ZooKeeper has continued from this server's exported data, up to zxid {last_zxid}")]
+    #[error("ZooKeeper has run on this server's exported data and written up to zxid {last_zxid}")]
     WentOn {
         /// ZooKeeper's last write, as far as known.
         last_zxid: Zxid,

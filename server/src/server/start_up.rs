@@ -201,8 +201,8 @@ impl Start {
             }
         }
         tracing::warn!(
-            "ZooKeeper has continued from this server's data, up to {last_zxid}: setting this \
-             server's data aside and importing ZooKeeper's"
+            "ZooKeeper has run on this server's data and written up to zxid {last_zxid}: moving \
+             this server's data aside and importing ZooKeeper's"
         );
         dir.set_aside(self.environment.clock.wall_ms())?;
         Ok(Found::Cleared)

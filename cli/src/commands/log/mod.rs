@@ -60,8 +60,8 @@ pub(crate) struct Dump {
 #[derive(clap::Args)]
 #[command(
     after_help = "An entry is certainly committed if one of the servers recorded it as committed, or if a majority \
-        holds it and no future leader can overwrite it. --format json prints the entries in the log format of the \
-        history checker.\n\n\
+        holds it and no future leader can overwrite it. --format json prints the entries in the log format that \
+        the history checker in Quorate's test suite reads.\n\n\
         Exit codes:\n  \
         0  the logs agree\n  \
         1  the logs contradict each other, which indicates a bug\n  \

@@ -97,7 +97,7 @@ pub(super) async fn log_in(mut visit: Visit, form: Bytes) -> Response {
         user => (user, format!("digest {user}:{password}")),
     };
     let admitted = match visit.is_from_another_site {
-        true => Err("The form came from another site".to_owned()),
+        true => Err("Cross-site login rejected: reload the page".to_owned()),
         false => {
             visit
                 .console

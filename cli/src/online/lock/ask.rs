@@ -9,7 +9,8 @@ use super::{escaped, failure};
 use crate::online::verb::*;
 
 pub(crate) const WHO_OBEYS: &str = "The request is cooperative. The quorate command and programs that use Quorate's \
-    recipes stop their work and release. Curator's InterProcessMutex does so if the application made it revocable. \
+    recipes stop their work and release the lock or leadership. \
+    Curator's InterProcessMutex does so if the application made it revocable. \
     Curator's LeaderLatch and LeaderSelector, kazoo, go-zookeeper and ZooKeeper's own recipes ignore the request.";
 
 /// Whose holder is asked.
@@ -28,7 +29,7 @@ struct Asked {
 #[command(after_help = format!(
         "Examples:\n  \
          quorate step-down /leader/billing --reason 'this host is rebooted'\n\n\
-         The leader rejoins the election behind all other candidates. {WHO_OBEYS}\n\n\
+         The leader of the election at PATH resigns and rejoins behind all other candidates. {WHO_OBEYS}\n\n\
          Exit codes:\n  \
          0   the leader stepped down\n  \
          6   the election has no leader\n  \
