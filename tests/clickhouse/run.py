@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""ClickHouse's own client does the same work at a server with Keeper's flags and at one without.
+"""Runs one ClickHouse workload against a server with Keeper's feature flags and against one without.
 
-Takes `pip install chdb-core`, and the binary in QUORATE_BIN (target/release/quorate).
+Requires `pip install chdb-core`. QUORATE_BIN names the binary (default: target/release/quorate).
 """
 
 import os

@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""The console in Chromium, at three servers with contenders of kazoo, Curator, etcd's API and our own.
+"""Tests the web console in Chromium, on three servers with kazoo, Curator, etcd and Quorate lock contenders.
 
-    run.py [FOLDER]           leaves its pictures there; those of the manual are in docs/console
-    run.py [FOLDER] --large   also a million znodes and 10,000 contenders: prints what each view costs
+    run.py [DIR]           saves screenshots in DIR; the manual's screenshots are in docs/console
+    run.py [DIR] --large   also creates a million znodes and 10,000 contenders, and prints the cost of each view
 
-Takes Debian's chromium and libcurator-recipes-java, `pip install playwright kazoo`, and the binary in QUORATE_BIN
-(target/release/quorate). The servers are at 127.0.37.1 to 127.0.37.3.
+Requires Debian's chromium and libcurator-recipes-java, and `pip install playwright kazoo`. QUORATE_BIN names the
+binary (default: target/release/quorate). The servers listen on 127.0.37.1 to 127.0.37.3.
 """
 
 import base64
