@@ -102,7 +102,8 @@ fn an_ensemble_that_was_recovered_has_all_there_was_and_goes_on_with_its_session
 fn a_folder_of_nobody_is_no_place_to_recover_from_and_one_that_is_not_there_is_not_made() {
     let folder = TempDir::new().expect("a folder");
     let refused = said(&recover(folder.path(), &["--yes"]), 3);
-    assert!(refused.contains("has not been initialised"), "{refused}");
+    let path = folder.path().display().to_string();
+    assert!(refused.contains(&path), "{refused}");
     let nowhere = folder.path().join("nowhere");
     said(&recover(&nowhere, &["--yes"]), 3);
     assert!(!nowhere.exists());

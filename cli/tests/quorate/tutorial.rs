@@ -129,9 +129,10 @@ struct Shell {
 
 impl Shell {
     fn command(&self, line: &str) -> Command {
-        // With `exec`, signals reach the binary rather than the shell.
+        // With `exec`, signals reach the binary rather than the shell. Tests that run in the background inherit an
+        // ignored SIGINT, which a terminal does not have.
         let script = match line.strip_prefix("quorate ") {
-            Some(arguments) => format!("exec \"$0\" {arguments}"),
+            Some(arguments) => format!("exec env --default-signal \"$0\" {arguments}"),
             None => line.to_owned(),
         };
         let mut command = Command::new("sh");
