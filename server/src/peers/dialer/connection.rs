@@ -72,6 +72,14 @@ impl Target {
         addresses
     }
 
+    /// Tries the next address first from now on: a retired machine may still answer at this one.
+    fn skip_address(&self) {
+        let addresses = self.book.addresses(self.server);
+        let mut last = self.reached_at.lock();
+        let after = addresses.iter().skip_while(|it| Some(*it) != last.as_ref());
+        *last = after.skip(1).chain(&addresses).next().cloned();
+    }
+
     /// Its addresses, for messages.
     pub(super) fn place(&self) -> String {
         self.book.addresses(self.server).join(" or ")
@@ -123,6 +131,9 @@ pub(super) async fn dial(
         Err(error) => {
             if let PeerError::Refused { server, refusal } = error {
                 policy.on_refused(*server, refusal);
+                if refusal.code == RefusalCode::ReusedId {
+                    target.skip_address();
+                }
             }
             target.on_trouble(error);
         }
