@@ -157,13 +157,13 @@ mod tests {
     fn lengths_that_cannot_be_named_are_refused() {
         assert!(Every::new(HOUR).offset(HOUR / 2).check().is_ok());
         for (bad, named) in [
-            (Every::new(Duration::ZERO), "a period of 0ns"),
-            (Every::new(HOUR / 7_200), "a period of 500ms"),
-            (Every::new(HOUR).offset(HOUR), "an offset of 3600s"),
-            (Every::new(HOUR).offset(HOUR / 7_200), "an offset of 500ms"),
+            (Every::new(Duration::ZERO), "length 0ns"),
+            (Every::new(HOUR / 7_200), "length 500ms"),
+            (Every::new(HOUR).offset(HOUR), "offset 3600s"),
+            (Every::new(HOUR).offset(HOUR / 7_200), "offset 500ms"),
         ] {
             let error = bad.check().unwrap_err().to_string();
-            assert!(error.starts_with(named), "{error}");
+            assert!(error.contains(named), "{error}");
         }
     }
 

@@ -130,7 +130,13 @@ impl Cluster {
         // A standalone server has nothing to observe, and should not wake up for it.
         let is_standalone =
             self.raft.view().others().is_empty() && self.lines.borrow().servers().count() <= 1;
-        (!is_standalone).then_some(MAINTENANCE_INTERVAL)
+        // After an election or a change, peers are about to connect and to catch up.
+        let pause = if age < Age::Old {
+            RETRY
+        } else {
+            MAINTENANCE_INTERVAL
+        };
+        (!is_standalone).then_some(pause)
     }
 
     /// Decides and executes one step. The caller holds [`Cluster::reconciling`].

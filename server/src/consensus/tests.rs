@@ -111,9 +111,14 @@ async fn stop_all(servers: Vec<Server>) {
     }
 }
 
-/// Stops one that does not lead. Returns its id.
+/// Stops one that does not lead, once the log names it. Returns its id.
 async fn stop_a_follower(servers: &mut Vec<Server>) -> usize {
-    let follower = (leader_of(servers) + 1) % servers.len();
+    let leader = leader_of(servers);
+    let follower = (leader + 1) % servers.len();
+    until(servers[leader].consensus(), |leader| {
+        leader.known_incarnation(follower as u64 + 1)
+    })
+    .await;
     servers.remove(follower).shutdown().await.unwrap();
     follower + 1
 }

@@ -195,7 +195,9 @@ mod tests {
     fn the_documentation_has_the_same_list() {
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/monitoring/README.md");
         let page = std::fs::read_to_string(page).unwrap();
-        let begin = page.find("### Always 0").expect("there is such a section");
+        let begin = page
+            .find("### Metrics that are always 0")
+            .expect("there is such a section");
         let section = &page[begin + 1..];
         let section = section.split("\n#").next().unwrap_or_default();
         let mut listed: Vec<&str> = section.split('`').skip(1).step_by(2).collect();
