@@ -120,3 +120,7 @@ trust:
 # Test storage under power loss, failed syncs and bit flips: crash-points, bit-flips or canaries
 proof *arguments:
     {{ if arguments =~ 'canaries' { "tests/canaries/plant" } else { "cargo" } }} run --profile proof -p quorate-proof -- {{arguments}}
+
+# Model-check the membership rules: all scenarios, or those with these prefixes, as in `just model revert/`
+model *prefixes:
+    cargo run --locked --manifest-path tests/model/Cargo.toml -- {{prefixes}}
