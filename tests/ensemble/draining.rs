@@ -89,7 +89,7 @@ fn any_server_can_be_asked_to_have_any_other_lead() {
             moved if moved.success => Ok(moved.stdout),
             refused => Err(refused.stderr),
         });
-        assert_eq!(moved, format!("server {to} leads\n"));
+        assert_eq!(moved, format!("server {to} is the leader\n"));
         assert_eq!(ensemble.leader().unwrap(), to);
     }
     let refused = move_leader(&ensemble, 1, 7);

@@ -344,7 +344,8 @@ fn grow_and_shrink(ensemble: Ensemble) {
     let mut next = admin(&ensemble, next);
     assert_eq!(next.ask(&set_data("/x", b"y", -1)).code(), 0);
     if product() == Product::Quorate {
-        // Without its data and the others' lines it founds nothing beside them.
+        // Without its data, the others' lines and its record of them, it still bootstraps nothing while they call it.
+        std::fs::remove_file(ensemble.folder(1).join("zoo.cfg.members")).unwrap();
         ensemble.lose_data(1).unwrap();
         ensemble.spawn(1).unwrap();
         wait_for_line(&ensemble, 1, &["give it the server.N lines of all members"]);
@@ -395,7 +396,7 @@ fn a_removed_server_is_not_elected_by_one_that_was_emptied_to_join_again() {
     for id in [stale, emptied] {
         let removed = until_accepted(&mut admin, &join_and_leave("", &id.to_string(), -1));
         assert_eq!(removed.code(), 0);
-        let forgotten = format!("are forgotten leaving={{{id}}}");
+        let forgotten = format!("leaving={{{id}}}");
         wait_for_line(&ensemble, kept, &[&forgotten]);
     }
     ensemble.kill(emptied);

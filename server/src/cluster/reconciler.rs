@@ -19,6 +19,7 @@ use super::rules::reconcile::{
     Age, Desired, Observation, Obstacle, Peer, Purpose, Step, next_step,
 };
 use super::{Cluster, seats};
+use crate::consensus::leadership::Leadership;
 use crate::consensus::raft::View;
 use crate::consensus::read_index;
 use crate::consensus::timings::{
@@ -54,21 +55,34 @@ pub(super) struct Pending {
     matched: Option<u64>,
 }
 
+/// Since when this leader has seen the current membership.
+#[derive(Debug, Default)]
+struct Seen(Option<((Leadership, Option<LogId>), Instant)>);
+
+impl Seen {
+    fn age(&mut self, now: &View) -> Age {
+        let current = (now.leadership, now.set_at());
+        self.0.take_if(|(seen, _)| *seen != current);
+        let (_, since) = self.0.get_or_insert_with(|| (current, Instant::now()));
+        match since.elapsed() {
+            age if age >= ABANDONED_AFTER => Age::Abandoned,
+            age if age >= LEAVING_PATIENCE => Age::Old,
+            age if age >= LEAVING_DELAY => Age::Announced,
+            _ => Age::New,
+        }
+    }
+}
+
 impl Cluster {
     /// Reconciles the membership whenever this server leads.
     pub(super) async fn reconcile(self: Arc<Self>) {
         let mut changes = self.raft.changes();
         let mut lines = self.lines.subscribe();
         let mut survey = Survey::default();
-        let mut seen = (None, Instant::now());
+        let mut seen = Seen::default();
         loop {
-            let now = self.raft.view();
-            let current = Some((now.leadership, now.set_at()));
-            if seen.0 != current {
-                seen = (current, Instant::now());
-            }
-            let pause = match now.leads() {
-                true => self.reconcile_once(&mut survey, seen.1.elapsed()).await,
+            let pause = match self.raft.leads() {
+                true => self.reconcile_once(&mut survey, &mut seen).await,
                 false => {
                     survey = Survey::default();
                     self.roster.forget_newcomers();
@@ -89,15 +103,11 @@ impl Cluster {
     }
 
     /// Takes at most one step. Returns how long to wait for an event before the next.
-    async fn reconcile_once(&self, survey: &mut Survey, age: Duration) -> Option<Duration> {
+    async fn reconcile_once(&self, survey: &mut Survey, seen: &mut Seen) -> Option<Duration> {
         self.survey_lines(survey).await;
         let _step = self.reconciling.lock().await;
-        let age = match age {
-            age if age >= ABANDONED_AFTER => Age::Abandoned,
-            age if age >= LEAVING_PATIENCE => Age::Old,
-            age if age >= LEAVING_DELAY => Age::Announced,
-            _ => Age::New,
-        };
+        // Only now: a client may have changed the membership in the meantime.
+        let age = seen.age(&self.raft.view());
         let goal = self.goal_of_lines(survey);
         let disagreement = goal.as_ref().err().cloned();
         match self.step(goal.ok().flatten().as_ref(), age).await {

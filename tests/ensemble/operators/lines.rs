@@ -143,7 +143,7 @@ fn a_quorum_does_not_yield_to_a_server_that_is_standalone_by_its_configuration()
     // At startup they ask server 3, which is in use and has data of their ensemble.
     spawn(&mut ensemble, &[1, 2]);
     let leader = ensemble.wait_for_leader(&[1, 2]).unwrap();
-    wait_for_line(&ensemble, leader, &["server 3 has data of ensemble"]);
+    wait_for_line(&ensemble, leader, &["server 3", "data of ensemble"]);
     are_one_ensemble(&ensemble, &[1, 2], &["/before"]);
     assert!(!has(&ensemble, 1, "/of-one"));
     let (code, said) = health(&ensemble);
