@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use quorate_sim::etcd::Counts;
-use quorate_sim::operators::{self, Act, Beginning, Plan, Seen};
+use quorate_sim::operators::{self, Act, Beginning, Moment, Plan, Seen};
 use quorate_sim::verdict::Verdict;
 
 use crate::sweep::{Sweep, exit_code};
@@ -52,6 +52,7 @@ impl Arguments {
 #[derive(Default)]
 struct Sum {
     acts: BTreeMap<Act, u64>,
+    fired: BTreeMap<Moment, u64>,
     acknowledged: u64,
     applied: u64,
     etcd: Counts,
@@ -66,6 +67,9 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let swept = arguments.sweep.sweep(live, |sum: &mut Sum, verdict| {
         for (act, count) in &verdict.seen.acts {
             *sum.acts.entry(*act).or_default() += count;
+        }
+        for (moment, count) in &verdict.seen.fired {
+            *sum.fired.entry(*moment).or_default() += count;
         }
         sum.acknowledged += verdict.seen.acknowledged;
         sum.applied += verdict.seen.applied;
@@ -90,6 +94,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         swept.violations,
         swept.seconds,
     );
+    println!("faults on protocol events: {:?}", sum.fired);
     println!("{}", sum.etcd);
     let is_long = swept.seeds >= SEEDS_FOR_ALL;
     let is_drawn = arguments.acts.is_empty() && arguments.beginning.is_none();
@@ -98,10 +103,16 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     if !missing.is_empty() {
         println!("too little to prove anything: nobody did {missing:?}");
     }
+    let mut unreached = Moment::ALL.to_vec();
+    unreached.retain(|moment| is_long && is_drawn && !sum.fired.contains_key(moment));
+    if !unreached.is_empty() {
+        println!("too little to prove anything: no fault fired at {unreached:?}");
+    }
     #[expect(clippy::cast_precision_loss, reason = "counts of what was done")]
     let figures = [("operators", swept.seeds as f64, "lives")];
     let sweep = &arguments.sweep;
-    sweep.finish(&swept, "operators", &figures, missing.is_empty())
+    let is_enough = missing.is_empty() && unreached.is_empty();
+    sweep.finish(&swept, "operators", &figures, is_enough)
 }
 
 /// One life, act by act.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_protocol::{SessionId, Zxid, request};
 use quorate_server::replica::Witness;
-use quorate_sim::operators::books::{Acknowledged, Books};
+use quorate_sim::operators::books::{Acknowledged, Books, Change};
 use quorate_sim::trace::Trace;
 use quorate_state::{Action, Command, Origin, Rules, State, Write};
 
@@ -63,6 +63,7 @@ fn three_entries() -> Books {
         books.acknowledge(Acknowledged {
             client: 1,
             site: 0,
+            change: Change::Create,
             path: path(zxid),
             server: 1,
             at_ms: 0,

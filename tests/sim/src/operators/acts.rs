@@ -6,26 +6,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_protocol::{Request as Wire, request};
-use quorate_server::consensus::Role;
-use quorate_workload::{Dice, Manners, Raw, Recorder, Servers};
 use rand::Rng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::time::Instant;
 
 use super::machine::OwnLine;
 use super::operator::Operator;
+use super::triggers::{Moment, members_of};
 
 /// How long an operator waits for an ensemble to be well before the next step.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a server may take to get back what it has lost, and a copy to become an ensemble.
-const RECOVERY: Duration = Duration::from_secs(60);
+pub(super) const RECOVERY: Duration = Duration::from_secs(60);
 /// After that, everything is on all disks.
-const SETTLED: Duration = Duration::from_secs(2);
+pub(super) const SETTLED: Duration = Duration::from_secs(2);
 /// For so long an operator waits for a new leader before the next server is stopped.
 const ELECTION: Duration = Duration::from_secs(10);
-/// More servers than that show nothing new.
-const MEMBERS_MAX: usize = 4;
+/// With five voters there is a quorum that shares only one server with the first three.
+pub(super) const MEMBERS_MAX: usize = 5;
 
 quorate_checker::listed! {
     /// One thing that an operator does.
@@ -73,27 +71,59 @@ quorate_checker::listed! {
         ReconfigAdd,
         /// A client removes a server.
         ReconfigRemove,
+        /// One or two servers are added, with a fault during the change.
+        AddUnderFaults,
+        /// A voter misses a membership change and returns, while another one may lose its disk.
+        ChangeWhileDown,
+        /// A voter is removed during a joint configuration.
+        RemoveDuringJoint,
+        /// A removal is reverted while it is in flight.
+        RevertRemoval,
+        /// Removed servers start again with their data.
+        ReturnRemoved,
+        /// A partitioned voter restarts with only its own line.
+        StandaloneBehindPartition,
     }
 }
 
 impl Act {
-    /// Whether it makes sense with so many servers that vote.
-    fn is_for(self, members: usize, is_reconfigurable: bool) -> bool {
+    /// The acts that change the membership of a running ensemble, or challenge it.
+    pub const MEMBERSHIP: [Self; 11] = [
+        Self::Grow,
+        Self::Remove,
+        Self::Wipe,
+        Self::ReconfigAdd,
+        Self::ReconfigRemove,
+        Self::AddUnderFaults,
+        Self::ChangeWhileDown,
+        Self::RemoveDuringJoint,
+        Self::RevertRemoval,
+        Self::ReturnRemoved,
+        Self::StandaloneBehindPartition,
+    ];
+
+    /// Whether it makes sense with so many servers that vote. `has_room`: another member may be added.
+    fn is_for(self, members: usize, has_room: bool, is_reconfigurable: bool) -> bool {
         let by_lines = !is_reconfigurable;
         match self {
             Self::RollingRestart | Self::StopAll | Self::OwnLine => true,
             Self::MoveAll | Self::Move => by_lines,
-            Self::Add => by_lines && (2..MEMBERS_MAX).contains(&members),
+            Self::Add => by_lines && members > 1 && has_room,
             Self::Remove => by_lines && members > 2,
             Self::Grow | Self::GrowWhileDown => by_lines && members == 1,
             Self::Shrink => by_lines && members > 1,
             Self::Wipe | Self::PutBack | Self::Twin => members > 2,
             Self::TestCopy => members > 1,
             Self::WipeWhileBehind => members == 3,
-            Self::Observer => by_lines && members > 1,
+            Self::Observer => by_lines && members > 1 && (has_room || members < MEMBERS_MAX),
             Self::LoseMajority | Self::BeginAgain | Self::WrongFile => by_lines && members > 2,
-            Self::ReconfigAdd => is_reconfigurable && members < MEMBERS_MAX,
+            Self::ReconfigAdd => is_reconfigurable && has_room,
             Self::ReconfigRemove => is_reconfigurable && members > 2,
+            Self::AddUnderFaults => members > 1 && has_room,
+            Self::RemoveDuringJoint => members > 2 && has_room,
+            Self::ChangeWhileDown => members > 2,
+            Self::RevertRemoval | Self::StandaloneBehindPartition => by_lines && members > 2,
+            Self::ReturnRemoved => true,
         }
     }
 
@@ -120,12 +150,23 @@ impl Operator {
             self.until_well(PATIENCE).await;
         }
         let (members, reconfigurable) = (self.voters().len(), self.habits.reconfig_enabled);
-        let is_possible = |act: &&Act| act.is_for(members, reconfigurable);
+        let has_room = self.members.len() < MEMBERS_MAX;
+        let is_possible = |act: &&Act| {
+            act.is_for(members, has_room, reconfigurable)
+                && (**act != Act::ReturnRemoved || !self.retired.is_empty())
+        };
         let possible: Vec<Act> = wanted.iter().filter(is_possible).copied().collect();
         let act = *possible.choose(&mut self.random)?;
         self.note(&format!("-- {act:?}"));
         let trouble_ms = self.trouble_ms;
         let is_done = (!act.is_for_the_well() || self.is_safe().await) && self.perform(act).await;
+        if self.trigger.is_some() || !self.slow_ways.is_empty() {
+            self.until(PATIENCE, Self::has_converged).await;
+            self.disarm();
+        }
+        for machine in self.retired.clone() {
+            self.stop(machine).await;
+        }
         self.trouble_ms = trouble_ms;
         is_done.then_some(act)
     }
@@ -143,7 +184,7 @@ impl Operator {
                 self.roll().await;
             }
             Act::Add => self.add().await,
-            Act::Remove => self.remove().await,
+            Act::Remove => return self.remove().await,
             Act::Grow => self.grow().await,
             Act::GrowWhileDown => self.grow_while_down().await,
             Act::Shrink => self.shrink().await,
@@ -158,8 +199,22 @@ impl Operator {
             Act::WrongFile => return self.wrong_file().await,
             Act::ReconfigAdd => self.reconfig_add().await,
             Act::ReconfigRemove => return self.reconfig_remove().await,
+            Act::AddUnderFaults => return self.add_under_faults().await,
+            Act::ChangeWhileDown => return self.change_while_down().await,
+            Act::RemoveDuringJoint => return self.remove_during_joint().await,
+            Act::RevertRemoval => return self.revert_removal().await,
+            Act::ReturnRemoved => return self.return_removed().await,
+            Act::StandaloneBehindPartition => return self.standalone_behind_partition().await,
         }
         true
+    }
+
+    /// Sometimes stretches the catch-up of a machine, and arms a fault for it.
+    pub(super) fn maybe_interrupt(&mut self, machine: usize) {
+        if self.random.random_bool(0.6) {
+            self.stretch(machine);
+            self.arm_any();
+        }
     }
 
     /// Restarts the members one after the other, with the files as they are meant to be; sometimes not
@@ -177,11 +232,17 @@ impl Operator {
         }
     }
 
-    async fn roll_these(&mut self, order: &[usize], is_patient: bool) {
+    pub(super) async fn roll_these(&mut self, order: &[usize], is_patient: bool) {
         for machine in order {
+            if self.retired.contains(machine) {
+                continue;
+            }
             self.stop(*machine).await;
             self.write_file(*machine);
             self.pause(2).await;
+            if self.retired.contains(machine) {
+                continue;
+            }
             self.start(*machine);
             if is_patient {
                 self.until(PATIENCE, |it| it.serve([machine])).await;
@@ -197,7 +258,7 @@ impl Operator {
         self.stop_these(&all).await;
     }
 
-    async fn stop_all(&mut self, moves: bool) {
+    pub(super) async fn stop_all(&mut self, moves: bool) {
         self.stop_members().await;
         let all = self.shuffled();
         if moves {
@@ -210,7 +271,7 @@ impl Operator {
     }
 
     /// Starts members that are down, with the files as they are meant to be.
-    async fn start_all(&mut self, order: &[usize]) {
+    pub(super) async fn start_all(&mut self, order: &[usize]) {
         for machine in order {
             self.write_file(*machine);
             self.start(*machine);
@@ -233,6 +294,7 @@ impl Operator {
     async fn add(&mut self) {
         let old = self.shuffled();
         let new = [self.new_member()];
+        self.maybe_interrupt(new[0]);
         let is_first = self.random.random_bool(0.5);
         if is_first {
             self.start_all(&new).await;
@@ -245,17 +307,17 @@ impl Operator {
         self.tell_clients();
     }
 
-    async fn remove(&mut self) {
+    async fn remove(&mut self) -> bool {
         let gone = self.shuffled()[0];
-        if !self.until_well(PATIENCE).await {
-            return;
+        if !self.until(PATIENCE, Self::has_converged).await {
+            return false;
         }
         self.wait(SETTLED).await;
         let disks = self.disks();
-        let id = self.id_of(gone).unwrap_or_default();
-        self.members.remove(&id);
-        self.observers.remove(&id);
-        self.tell_clients();
+        self.retire(gone);
+        if self.random.random_bool(0.5) {
+            self.arm_at(Moment::JointConfiguration);
+        }
         if self.random.random_bool(0.5) {
             self.stop(gone).await;
         }
@@ -263,6 +325,7 @@ impl Operator {
         self.roll_these(&rest, true).await;
         self.stop(gone).await;
         self.books.destroy(&disks, &[self.machines[gone].disk_id]);
+        true
     }
 
     /// Of those that vote.
@@ -273,7 +336,7 @@ impl Operator {
     }
 
     /// One that votes, and all other members.
-    fn one_voter(&mut self) -> (usize, Vec<usize>) {
+    pub(super) fn one_voter(&mut self) -> (usize, Vec<usize>) {
         let voters = self.voters();
         let mut order = self.shuffled();
         let mut votes = order.iter();
@@ -286,6 +349,7 @@ impl Operator {
     async fn grow(&mut self) {
         let (first, observers) = self.one_voter();
         let new = [self.new_member(), self.new_member()];
+        self.maybe_interrupt(new[0]);
         self.tell_clients();
         let is_first = self.random.random_bool(0.5);
         if is_first {
@@ -360,24 +424,31 @@ impl Operator {
             self.stop_members().await;
             self.books.go_on_from(self.machines[left].disk_id);
         }
+        let is_recovered = has_data(self, left) && self.random.random_bool(0.5);
+        if is_recovered {
+            self.recover(left);
+        }
         self.go_on_alone(left).await;
         // Nobody finds one that calls itself localhost: it warns of that.
         let is_found = self.machines[left].own_line != OwnLine::Localhost;
-        if is_found && self.random.random_bool(0.4) && self.is_safe().await {
-            self.forget_to_empty(left, &others).await;
+        if is_found && self.random.random_bool(0.5) && self.is_safe().await {
+            self.forget_to_empty(left, &others, is_recovered).await;
         }
     }
 
     /// Servers that are no members any more run again for a while, with the files and disks that they had.
-    async fn forget_to_empty(&mut self, left: usize, others: &[usize]) {
+    /// After `recover` they are fenced. Otherwise they may serve their own history, which no client is told of.
+    async fn forget_to_empty(&mut self, left: usize, others: &[usize], are_fenced: bool) {
         self.note("the others are started again as they were");
         for machine in others {
+            self.books.try_out(self.machines[*machine].disk_id);
             self.start(*machine);
             self.pause(4).await;
         }
-        self.wait(PATIENCE).await;
+        self.expect_undisturbed(&[left], others[0]).await;
+        self.pause(15).await;
         for machine in others {
-            if self.serve([machine, &left]) {
+            if are_fenced && self.serve([machine, &left]) {
                 let name = &self.machines[*machine].name;
                 self.violation(format!("{name} serves, with the data that were given up"));
             }
@@ -390,6 +461,7 @@ impl Operator {
         let id = self.id_of(machine).unwrap_or(1);
         self.members = BTreeMap::from([(id, machine)]);
         self.observers.clear();
+        self.retired.clear();
         self.tell_clients();
         self.start_all(&[machine]).await;
         // Each step is looked at before the next, as the manual says: with other companions in its lines before
@@ -398,17 +470,31 @@ impl Operator {
     }
 
     /// Whether data may be destroyed: all is well, and everybody has everything.
-    async fn is_safe(&mut self) -> bool {
+    pub(super) async fn is_safe(&mut self) -> bool {
         self.trouble_ms = 0;
-        let is_well = self.until_well(PATIENCE).await;
+        let is_safe = |it: &Self| it.is_well() && it.has_no_learner();
+        let was_safe = self.until(PATIENCE, is_safe).await;
         self.wait(SETTLED).await;
-        is_well && self.is_well()
+        was_safe && is_safe(self)
+    }
+
+    /// Whether no server is waiting for its vote, and no former member still has one.
+    fn has_no_learner(&self) -> bool {
+        let leader = self.leader().and_then(|it| self.machines[it].server());
+        leader.is_some_and(|leader| {
+            let (listed, voters) = (members_of(&leader), self.voters());
+            let is_as_desired = |(id, votes): &(u64, bool)| {
+                u8::try_from(*id).is_ok_and(|id| voters.contains_key(&id) == *votes)
+            };
+            leader.voters().is_some() && listed.iter().all(is_as_desired)
+        })
     }
 
     async fn wipe_one(&mut self) {
         let machine = self.shuffled()[0];
         self.lose_disk(machine).await;
         self.wipe(machine);
+        self.maybe_interrupt(machine);
         self.restore(machine).await;
     }
 
@@ -437,18 +523,25 @@ impl Operator {
         if !self.is_safe().await {
             return false;
         }
-        let has_led = self.leads(machine);
+        let (has_led, incarnation) = (self.leads(machine), self.incarnation_of(machine));
         self.lose_disk(machine).await;
         let held = self.books.held(self.machines[machine].disk_id);
         self.put_back(machine, &copy);
         let is_well = self.restore(machine).await;
         // A new leader does not know what the one before had on its disk.
         let is_older = copy.held != held && !has_led;
-        if is_older && is_well && !self.has_said(machine, "the data are older than") {
+        if is_older && is_well && self.incarnation_of(machine) == incarnation {
             let name = &self.machines[machine].name;
             self.violation(format!("{name} goes on with older data than it had"));
         }
         true
+    }
+
+    /// The incarnation that a member's own state names for it.
+    fn incarnation_of(&self, machine: usize) -> Option<u64> {
+        let it = &self.machines[machine];
+        it.server()?
+            .inspect(|state| state.incarnation_of(it.read.id.into()))
     }
 
     /// A copy of a server, with all its files, runs beside it for a while.
@@ -525,6 +618,7 @@ impl Operator {
     /// helps, which it must not; then the one that is left begins a new ensemble.
     async fn lose_majority(&mut self) {
         let (left, lost) = self.one_voter();
+        self.retired.clear();
         self.stop_members().await;
         let lost_disks: Vec<usize> = lost.iter().map(|it| self.machines[*it].disk_id).collect();
         self.books.destroy(&self.disks(), &lost_disks);
@@ -610,6 +704,7 @@ impl Operator {
 
     /// The data are not wanted any more. One server is forgotten, and comes back later.
     async fn begin_again(&mut self) {
+        self.retired.clear();
         self.stop_members().await;
         let disks = self.disks();
         self.books.destroy(&disks, &disks);
@@ -654,11 +749,15 @@ impl Operator {
         if self.observers.pop_first().is_none() {
             self.observers.insert(self.new_id());
             let new = self.new_member();
+            self.stretch(new);
             if self.random.random_bool(0.5) {
                 self.start_all(&[new]).await;
             } else {
                 old.push(new);
             }
+        }
+        if self.random.random_bool(0.5) {
+            self.arm_any();
         }
         let is_patient = self.random.random_bool(0.7);
         self.roll_these(&old, is_patient).await;
@@ -708,11 +807,6 @@ impl Operator {
         true
     }
 
-    fn leads(&self, machine: usize) -> bool {
-        let server = self.machines[machine].server();
-        server.is_some_and(|server| server.role() == Role::Leader)
-    }
-
     /// Whether all members that serve with others, and know who votes, say that these do.
     fn all_say(&self, voters: &BTreeSet<u64>) -> bool {
         let members = self.members.values().map(|it| &self.machines[*it]);
@@ -724,7 +818,7 @@ impl Operator {
     }
 
     /// Whether all members were started with the lines as they are meant to be.
-    fn all_have_the_lines(&self) -> bool {
+    pub(super) fn all_have_the_lines(&self) -> bool {
         let lines = self.lines();
         let meant = || lines.iter().map(|(id, line)| (*id, line.observes));
         let mut members = self.members.values();
@@ -732,67 +826,6 @@ impl Operator {
             let read = self.machines[*it].read.lines.iter();
             read.map(|(id, line)| (*id, line.observes)).eq(meant())
         })
-    }
-
-    async fn reconfig_add(&mut self) {
-        let before = self.members.clone();
-        let id = self.new_id();
-        let machine = self.new_member();
-        self.start_all(&[machine]).await;
-        let line = self.machines[machine].line(&self.habits);
-        let joining = Some(format!("{id}={line}"));
-        if self.reconfig(joining, None).await {
-            self.tell_clients();
-        } else {
-            self.members = before;
-            self.stop(machine).await;
-        }
-    }
-
-    async fn reconfig_remove(&mut self) -> bool {
-        if !self.until_well(PATIENCE).await {
-            return false;
-        }
-        let gone = self.shuffled()[0];
-        let id = self.id_of(gone).unwrap_or_default();
-        if !self.reconfig(None, Some(id.to_string())).await {
-            return false;
-        }
-        self.members.remove(&id);
-        self.tell_clients();
-        self.pause(5).await;
-        self.stop(gone).await;
-        true
-    }
-
-    /// Has a client change the members; whether it was told that this is done.
-    async fn reconfig(&mut self, joining: Option<String>, leaving: Option<String>) -> bool {
-        self.note(&format!("reconfig: {joining:?} joins, {leaving:?} leaves"));
-        let (network, mut dice) = (self.network_of_client(), Dice::new(self.random.random()));
-        let servers = Servers::clone(&self.strings[0].borrow());
-        let asked = async move {
-            let mut raw = Raw::new(0, network, servers, Recorder::new(), Manners::default());
-            raw.find_server(&mut dice).await;
-            let wire = Wire::Reconfig(request::Reconfig {
-                joining,
-                leaving,
-                new_members: None,
-                config_version: -1,
-            });
-            let asked = raw.send_other("reconfig", &wire).unwrap_or_default();
-            let outcome = raw.answer_to(asked, RECOVERY).await;
-            outcome.is_some_and(|outcome| outcome.is_done())
-        };
-        let done = tokio::select! {
-            biased;
-            done = asked => done,
-            () = self.wait(RECOVERY) => false,
-        };
-        self.note(match done {
-            true => "reconfig: done",
-            false => "reconfig: not done, or not known to be",
-        });
-        done
     }
 }
 

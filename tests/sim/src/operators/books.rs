@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use quorate_protocol::Zxid;
 use quorate_server::replica::Witness;
 use quorate_state::{Action, Command, Configuration, State, Write};
+use tokio::sync::Notify;
 
 use crate::etcd::Ledger;
 use crate::trace::Trace;
@@ -46,16 +47,39 @@ impl Entry {
     }
 }
 
+quorate_checker::listed! {
+    /// A kind of write. Each is sent at most once for a path, in this order.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Change {
+        Create,
+        SetAcl,
+        Delete,
+    }
+}
+
 /// A write of which a client was told that it is done.
 #[derive(Clone, Debug)]
 pub struct Acknowledged {
     pub client: u32,
     /// Whose connect string the client had.
     pub site: usize,
+    pub change: Change,
     pub path: String,
     /// On which server.
     pub server: u64,
     pub at_ms: u64,
+}
+
+impl Acknowledged {
+    /// Whether `state` shows the effect of the write.
+    pub fn is_in(&self, state: &State) -> bool {
+        let stat = state.stat(&self.path);
+        match self.change {
+            Change::Create => stat.is_some(),
+            Change::SetAcl => stat.is_some_and(|stat| stat.aversion > 0),
+            Change::Delete => stat.is_none(),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -68,8 +92,12 @@ struct Inner {
     by_digest: BTreeMap<(i64, u64), usize>,
     /// The digest of the state after each entry.
     digests: Vec<u64>,
-    /// Where a znode was created.
-    created: BTreeMap<String, usize>,
+    /// The entry of each write, by path.
+    written: BTreeMap<String, BTreeMap<Change, usize>>,
+    /// Disks whose servers have applied a joint configuration.
+    joint: BTreeSet<DiskId>,
+    /// When the newest membership entry was first applied.
+    reconfigured_ms: u64,
     /// The contents of each disk: the last entry that its server has applied.
     held: BTreeMap<DiskId, usize>,
     acknowledged: Vec<Acknowledged>,
@@ -83,6 +111,8 @@ struct Inner {
 pub struct Books {
     pub ledger: Ledger,
     inner: Arc<Mutex<Inner>>,
+    /// Notified when a joint configuration is applied.
+    on_joint: Arc<Notify>,
     trace: Trace,
 }
 
@@ -102,6 +132,7 @@ impl Books {
         Self {
             ledger: Ledger::new(trace.clone()),
             inner: Arc::new(Mutex::new(inner)),
+            on_joint: Arc::default(),
             trace,
         }
     }
@@ -130,6 +161,34 @@ impl Books {
     /// A disk is of an ensemble that has no clients.
     pub fn try_out(&self, disk: DiskId) {
         self.inner.lock().trials.push(disk);
+    }
+
+    /// A disk that was tried out belongs to the ensemble again.
+    pub fn end_trial(&self, disk: DiskId) {
+        self.inner.lock().trials.retain(|it| *it != disk);
+    }
+
+    pub fn is_trial(&self, disk: DiskId) -> bool {
+        self.inner.lock().trials.contains(&disk)
+    }
+
+    /// The disks whose servers have applied a joint configuration since the last call.
+    pub fn take_joint(&self) -> BTreeSet<DiskId> {
+        std::mem::take(&mut self.inner.lock().joint)
+    }
+
+    /// Resolves when a server next applies a joint configuration.
+    pub async fn joint_applied(&self) {
+        self.on_joint.notified().await;
+    }
+
+    pub fn now_ms(&self) -> u64 {
+        self.trace.now_us() / 1000
+    }
+
+    /// When the membership was last written to the log.
+    pub fn reconfigured_ms(&self) -> u64 {
+        self.inner.lock().reconfigured_ms
     }
 
     /// The contents of a disk.
@@ -161,12 +220,20 @@ impl Books {
         inner.give_up(|entry| left[entry] && !kept[entry]);
     }
 
-    /// Acknowledged writes of clients of these sites that have to be there.
+    /// Acknowledged writes of clients of these sites whose effect has to be visible. That excludes earlier
+    /// writes to a znode that may have been deleted.
     pub fn owed(&self, sites: &[usize]) -> Vec<Acknowledged> {
         let inner = self.inner.lock();
         let is_owed = |write: &&Acknowledged| {
-            let entry = inner.created.get(&write.path);
-            sites.contains(&write.site) && entry.is_none_or(|it| !inner.given_up.contains(it))
+            let delete = inner
+                .written
+                .get(&write.path)
+                .and_then(|it| it.get(&Change::Delete));
+            sites.contains(&write.site)
+                && (write.change == Change::Delete || delete.is_none())
+                && inner
+                    .entry_of(write)
+                    .is_none_or(|it| !inner.given_up.contains(&it))
         };
         inner.acknowledged.iter().filter(is_owed).cloned().collect()
     }
@@ -215,11 +282,15 @@ impl Inner {
         self.held.get(&disk).copied().unwrap_or(NOTHING)
     }
 
-    /// Knowingly loses what clients have created, of these entries.
+    fn entry_of(&self, write: &Acknowledged) -> Option<usize> {
+        self.written.get(&write.path)?.get(&write.change).copied()
+    }
+
+    /// Knowingly loses what clients have written, of these entries.
     fn give_up(&mut self, is_gone: impl Fn(usize) -> bool) {
-        let created = self.created.values().copied();
+        let written = self.written.values().flat_map(BTreeMap::values).copied();
         self.given_up
-            .extend(created.filter(|entry| is_gone(*entry)));
+            .extend(written.filter(|entry| is_gone(*entry)));
     }
 
     /// For each entry, whether the disk holds it.
@@ -263,8 +334,7 @@ impl Inner {
     fn leaves_anything(&self, left: usize, now: usize) -> bool {
         let mut told = self.acknowledged.iter();
         told.any(|write| {
-            let entry = self.created.get(&write.path).copied();
-            entry.is_some_and(|it| {
+            self.entry_of(write).is_some_and(|it| {
                 !self.given_up.contains(&it) && self.is_before(it, left) && !self.is_before(it, now)
             })
         })
@@ -307,9 +377,9 @@ impl Inner {
         // In the order of their acknowledgement.
         for (number, write) in self.acknowledged.iter().enumerate() {
             if write.site == site
-                && let Some(entry) = self.created.get(&write.path)
+                && let Some(entry) = self.entry_of(write)
             {
-                spans[*entry] = join(spans[*entry], Some((number, number)));
+                spans[entry] = join(spans[entry], Some((number, number)));
             }
         }
         // What follows each entry, by branches: an entry's branches are complete when it is reached.
@@ -424,6 +494,7 @@ impl Witness for OnDisk {
             }
             None => inner.find(held, wanted),
         };
+        let count = inner.entries.len();
         let now = known.unwrap_or_else(|before| inner.follow(Entry { before, ..wanted }, digest));
         if inner.digests[now] != digest {
             self.books.trace.violation(format!(
@@ -438,8 +509,21 @@ impl Witness for OnDisk {
         if !inner.trials.contains(&self.disk) {
             ledger.on_apply(before.map(number), number(now), after);
         }
-        if let Some(path) = created(command.as_ref()) {
-            inner.created.entry(path).or_insert(now);
+        if let Some((change, path)) = written(command.as_ref()) {
+            let changes = inner.written.entry(path).or_default();
+            changes.entry(change).or_insert(now);
+        }
+        let is_new = now == count;
+        // A joint configuration carries neither. Nor does a leader's blank entry, which begins a term.
+        let is_joint = command.is_none()
+            && configuration.is_none()
+            && before.is_some_and(|before| inner.entries[before].term == term);
+        if is_new && (is_joint || configuration.is_some()) {
+            inner.reconfigured_ms = self.books.now_ms();
+        }
+        if is_joint {
+            inner.joint.insert(self.disk);
+            self.books.on_joint.notify_waiters();
         }
         self.reach(&mut inner, now);
     }
@@ -456,13 +540,15 @@ impl Witness for OnDisk {
     }
 }
 
-/// The znode that a command creates.
-fn created(command: Option<&Command>) -> Option<String> {
-    match &command?.action {
-        Action::Write {
-            write: Write::Create(create) | Write::Create2(create),
-            ..
-        } => Some(create.path.clone()),
+/// The write in a command, and its path.
+fn written(command: Option<&Command>) -> Option<(Change, String)> {
+    let Action::Write { write, .. } = &command?.action else {
+        return None;
+    };
+    match write {
+        Write::Create(it) | Write::Create2(it) => Some((Change::Create, it.path.clone())),
+        Write::SetAcl(it) => Some((Change::SetAcl, it.path.clone())),
+        Write::Delete(it) => Some((Change::Delete, it.path.clone())),
         _ => None,
     }
 }

@@ -1,16 +1,16 @@
-//! Clients that create one znode after the other, each with a name of its own, and note what they are
-//! told. They know a connect string and nothing else.
+//! Clients that create znodes with unique names, change the ACL of some and delete some, and record every
+//! acknowledgement. They know only a connect string.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_checker::history::CreateKind;
+use quorate_checker::history::{CreateKind, Request};
+use quorate_protocol::{AclEntry, Perms};
 use quorate_server::network::Network;
 use quorate_workload::{Connected, Dice, Manners, Raw, Recorder, Servers};
 use tokio::sync::watch;
 
-use super::books::{Acknowledged, Books};
-use crate::trace::Trace;
+use super::books::{Acknowledged, Books, Change};
 
 /// How long a client waits for an answer.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -23,7 +23,6 @@ pub struct Client {
     /// Its connect string, as the operator tells it.
     pub told: watch::Receiver<Servers>,
     pub books: Books,
-    pub trace: Trace,
     pub recorder: Recorder,
     pub dice: Dice,
 }
@@ -50,27 +49,67 @@ impl Client {
             }
             written += 1;
             let path = format!("/c{}-{written}", self.number);
-            self.write(&mut raw, path).await;
+            let who = (self.number, self.site);
+            for (change, permille) in [
+                (Change::Create, 1000),
+                (Change::SetAcl, 150),
+                (Change::Delete, 150),
+            ] {
+                if self.dice.permille(permille)
+                    && !write(&mut raw, &self.books, who, change, &path, Vec::new()).await
+                {
+                    break;
+                }
+            }
             // Now and then to another server, as clients that begin anew do.
             if self.dice.permille(30) {
                 raw.leave();
             }
         }
     }
+}
 
-    async fn write(&self, raw: &mut Raw, path: String) {
-        let server = raw.server().unwrap_or_default();
-        let outcome = raw.create(&path, CreateKind::Persistent, PATIENCE).await;
-        match outcome {
-            Some(outcome) if outcome.is_done() => self.books.acknowledge(Acknowledged {
-                client: self.number,
-                site: self.site,
-                path,
-                server,
-                at_ms: self.trace.now_us() / 1000,
-            }),
-            Some(_) => {}
-            None => raw.leave(),
-        }
+/// Sends one write for a client of a site, and records its acknowledgement. Returns true if there was one.
+pub(super) async fn write(
+    raw: &mut Raw,
+    books: &Books,
+    (client, site): (u32, usize),
+    change: Change,
+    path: &str,
+    data: Vec<u8>,
+) -> bool {
+    let request = match change {
+        Change::Create => Request::Create {
+            path: path.into(),
+            data: data.into(),
+            kind: CreateKind::Persistent,
+            acl: None,
+            with_stat: false,
+        },
+        Change::SetAcl => Request::SetAcl {
+            path: path.into(),
+            acl: vec![AclEntry::new(Perms::READ, "world", "anyone")],
+            version: -1,
+        },
+        Change::Delete => Request::Delete {
+            path: path.into(),
+            version: -1,
+        },
+    };
+    let server = raw.server().unwrap_or_default();
+    let Some(outcome) = raw.call(request, PATIENCE).await else {
+        raw.leave();
+        return false;
+    };
+    if outcome.is_done() {
+        books.acknowledge(Acknowledged {
+            client,
+            site,
+            change,
+            path: path.to_owned(),
+            server,
+            at_ms: books.now_ms(),
+        });
     }
+    outcome.is_done()
 }

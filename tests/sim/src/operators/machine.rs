@@ -12,6 +12,7 @@ use quorate_server::admin::four_letter::{Word, answer};
 use quorate_server::config::Config;
 use quorate_server::founding::{self, Terms};
 use quorate_server::storage::DataDir;
+use quorate_server::storage::file::Disk;
 use quorate_server::storage::log::LogOptions;
 use rand::Rng;
 use rand::rngs::SmallRng;
@@ -40,6 +41,13 @@ pub struct Habits {
     pub has_names: bool,
     /// The servers have etcd's API.
     pub has_etcd: bool,
+}
+
+impl Habits {
+    /// Whether snapshots replace the beginning of the log within a life.
+    pub fn compacts_log(&self) -> bool {
+        self.snapshot_entries < 10_000
+    }
 }
 
 /// Where a server is, as a `server.N` line says it.
@@ -120,6 +128,8 @@ pub struct Machine {
     pub starts_at: Instant,
     /// Its silence was reported.
     pub is_reported: bool,
+    /// A violation in its log was reported.
+    pub is_unsafe: bool,
     pub health: Health,
     clock: SimClock,
 }
@@ -144,6 +154,7 @@ impl Machine {
             is_wanted: false,
             starts_at: begun,
             is_reported: false,
+            is_unsafe: false,
             health: Health::new(false),
             clock: SimClock::new(begun),
         }
@@ -184,6 +195,24 @@ impl Machine {
     /// Its server, once that is up.
     pub fn server(&self) -> Option<Arc<Server>> {
         self.program.as_ref()?.server()
+    }
+
+    /// The id of the ensemble that its server belongs to.
+    pub fn ensemble(&self) -> Option<u64> {
+        Some(self.server()?.services().consensus.ensemble_id())
+    }
+
+    /// Whether its disk holds a snapshot file that is still being written.
+    pub fn has_partial_snapshot(&self) -> bool {
+        // The file that reserves space has the same suffix, and no number.
+        let is_partial = |name: &String| {
+            let number = name
+                .strip_prefix("snapshot-")
+                .and_then(|it| it.strip_suffix(".snap.tmp"));
+            number.is_some_and(|it| it.parse::<u64>().is_ok())
+        };
+        let names = self.disk.list(Path::new(DATA_DIR));
+        names.is_ok_and(|names| names.iter().any(is_partial))
     }
 
     /// Writes the file, with the server's own line as it is called here.

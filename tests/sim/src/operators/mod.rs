@@ -4,28 +4,36 @@
 //! Whatever is done, this must hold: clients with one connect string are never served from two histories
 //! at a time; what was acknowledged is there, unless a majority of the disks that held it was destroyed or
 //! left behind; a server that does not serve says why; nobody connects to where no line points. And at the
-//! end, with the same lines everywhere, all serve.
+//! end, with the same lines everywhere, all serve, and the voters and `/zookeeper/config` are the desired
+//! members and stay so. [`commits`] checks the logs throughout, and [`triggers`] times faults against protocol
+//! events.
 //!
 //! [`run_plan`] is one life. As with all simulations, its seed decides everything.
 
 pub mod acts;
 pub mod books;
+mod changes;
 pub mod clients;
+pub mod commits;
 pub mod machine;
 pub mod operator;
 pub mod said;
+pub mod triggers;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_state::State;
+use quorate_server::Server;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 pub use self::acts::Act;
+use self::books::Change;
 use self::machine::Habits;
 use self::operator::Operator;
 use self::said::Said;
+pub use self::triggers::Moment;
+use self::triggers::members_of;
 use crate::etcd;
 use crate::network::{SimNetwork, Weather};
 use crate::plan::{has_etcd, one_of};
@@ -40,6 +48,10 @@ const LAST_WRITES: Duration = Duration::from_secs(5);
 const LAST_WRITES_MAX: Duration = Duration::from_secs(40);
 /// How long the servers may take to have the same.
 const AGREEMENT: Duration = Duration::from_secs(20);
+/// For so long the membership must not be rewritten at the end. It exceeds the leader's longest polling interval.
+const STABLE: Duration = Duration::from_secs(12);
+/// The size of a ballast znode. Three fill one append request, or a connection's window.
+const BALLAST_BYTES: usize = 100 << 10;
 
 quorate_checker::listed! {
     /// How an ensemble begins.
@@ -66,6 +78,8 @@ pub struct Plan {
     pub habits: Habits,
     /// Mean time between other faults, in milliseconds; 0 for none.
     pub trouble_ms: u64,
+    /// Large znodes that are created first, so that a catch-up takes several round trips.
+    pub ballast: usize,
 }
 
 impl Plan {
@@ -76,14 +90,25 @@ impl Plan {
             3 => Beginning::ThreeAlone,
             _ => Beginning::Three,
         };
-        let reconfig_enabled = beginning == Beginning::Three && random.random_bool(0.15);
-        let snapshot_entries = one_of(&mut random, &[20, 100, 1_000_000]);
+        let reconfig_enabled = beginning == Beginning::Three && random.random_bool(0.25);
+        let snapshot_entries = one_of(&mut random, &[20, 100, 1_000_000, 1_000_000]);
         let trouble_ms = one_of(&mut random, &[0, 20_000, 40_000]);
+        let kinds = match random.random_bool(0.4) {
+            true => Act::MEMBERSHIP.to_vec(),
+            false => Act::ALL.to_vec(),
+        };
+        // Every snapshot contains the ballast, so frequent snapshots get none.
+        let ballast = match snapshot_entries {
+            20 => 0,
+            100 => one_of(&mut random, &[0, 4]),
+            _ => one_of(&mut random, &[0, 8, 8, 8]),
+        };
         Self {
             seed,
             beginning,
             acts: random.random_range(2..=5),
-            kinds: Act::ALL.to_vec(),
+            kinds,
+            ballast,
             habits: Habits {
                 snapshot_entries,
                 heartbeat_ms: 200,
@@ -110,6 +135,8 @@ pub struct Seen {
     /// All acts, line by line.
     pub story: Vec<String>,
     pub acts: BTreeMap<Act, u64>,
+    /// How many faults fired at each moment.
+    pub fired: BTreeMap<Moment, u64>,
     pub acknowledged: u64,
     pub applied: u64,
     pub etcd: etcd::Counts,
@@ -140,6 +167,12 @@ async fn live(plan: Plan, trace: Trace, said: Said) -> Seen {
         plan.beginning, plan.habits, plan.trouble_ms
     ));
     operator.begin(plan.beginning).await;
+    for number in 0..plan.ballast {
+        let path = format!("/ballast-{number}");
+        operator
+            .write_once(0, Change::Create, &path, BALLAST_BYTES)
+            .await;
+    }
     let (ledger, told) = (
         operator.books.ledger.clone(),
         operator.strings[0].subscribe(),
@@ -161,6 +194,7 @@ async fn live(plan: Plan, trace: Trace, said: Said) -> Seen {
     Seen {
         story: operator.acts,
         acts,
+        fired: operator.fired,
         acknowledged,
         applied,
         etcd: ledger.judge(),
@@ -295,47 +329,79 @@ impl Operator {
         self.until(AGREEMENT, |it| it.problem(&owed).is_none())
             .await;
         if let Some(what) = self.problem(&owed) {
-            self.violation(what);
+            return self.violation(what);
         }
+        let is_stable =
+            |it: &Self| Duration::from_millis(it.now_ms() - it.books.reconfigured_ms()) >= STABLE;
+        if !self.until(STABLE * 3, is_stable).await {
+            self.violation("the leader keeps rewriting the membership".to_owned());
+        } else if let Some(what) = self.problem(&owed) {
+            self.violation(format!("the members had converged, and now {what}"));
+        }
+    }
+
+    /// Whether the members that are not absent serve, and all of them have the desired membership.
+    fn has_converged(&self) -> bool {
+        let agrees = |it: &usize| {
+            let server = self.machines[*it].server();
+            server.is_some_and(|server| self.difference(&server).is_none())
+        };
+        self.is_well() && self.present().all(agrees)
+    }
+
+    /// How a server's membership or its `/zookeeper/config` differs from the desired members.
+    fn difference(&self, server: &Server) -> Option<String> {
+        let members = self.members.keys();
+        let desired: Vec<(u64, bool)> = members
+            .map(|id| (u64::from(*id), !self.observers.contains(id)))
+            .collect();
+        let (voters, actual) = (server.voters(), members_of(server));
+        if voters.is_none() || actual != desired {
+            return Some(format!(
+                "has the members {actual:?} and the committed voters {voters:?} instead of {desired:?}"
+            ));
+        }
+        let text = server.inspect(|state| Some(state.configuration()?.0.to_vec()));
+        let text = String::from_utf8(text.unwrap_or_default()).unwrap_or_default();
+        let lines = text.lines().filter_map(|line| {
+            let (id, address) = line.strip_prefix("server.")?.split_once('=')?;
+            Some((id.parse().ok()?, !address.contains(":observer")))
+        });
+        let listed: Vec<(u64, bool)> = lines.collect();
+        // As in ZooKeeper, a standalone server lists no members.
+        let is_standalone = listed.is_empty() && desired.len() == 1;
+        (listed != desired && !is_standalone)
+            .then(|| format!("lists {listed:?} in /zookeeper/config instead of {desired:?}"))
     }
 
     /// The first disagreement that is left.
     fn problem(&self, owed: &[books::Acknowledged]) -> Option<String> {
-        let to_vote = self.voters();
-        let ids = to_vote.keys().map(|id| u64::from(*id));
         for machine in self.members.values() {
             let it = &self.machines[*machine];
             let Some(server) = it.server().filter(|_| it.serves()) else {
                 continue;
             };
-            let has = |state: &State, path: &str| state.node_acl(path).is_some();
             let missing: Vec<&books::Acknowledged> = server.inspect(|state| {
                 let owed = owed.iter();
-                owed.filter(|write| !has(state, &write.path)).collect()
+                owed.filter(|write| !write.is_in(state)).collect()
             });
             if let (Some(first), Some(last)) = (missing.first(), missing.last()) {
                 return Some(format!(
-                    "{} lacks {} acknowledged writes, from {} (server {}, {} ms) to {} (server {}, {} ms)",
+                    "{} lacks {} acknowledged writes, from {:?} {} (server {}, {} ms) to {:?} {} (server {}, {} ms)",
                     it.name,
                     missing.len(),
+                    first.change,
                     first.path,
                     first.server,
                     first.at_ms,
+                    last.change,
                     last.path,
                     last.server,
                     last.at_ms,
                 ));
             }
-            let voters = server.voters();
-            if voters
-                .as_ref()
-                .is_none_or(|voters| !voters.iter().copied().eq(ids.clone()))
-            {
-                return Some(format!(
-                    "{} says that {voters:?} vote, and its lines name {:?}",
-                    it.name,
-                    to_vote.keys()
-                ));
+            if let Some(difference) = self.difference(&server) {
+                return Some(format!("{} {difference}", it.name));
             }
         }
         None

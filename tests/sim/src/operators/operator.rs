@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_server::consensus::Role;
 use quorate_server::network::Network;
 use quorate_workload::{Dice, Recorder, Servers};
 use rand::rngs::SmallRng;
@@ -18,8 +19,10 @@ use tokio::time::Instant;
 use super::Plan;
 use super::books::{Books, DiskId, Held};
 use super::clients::Client;
+use super::commits::Commits;
 use super::machine::{Habits, Health, Line, Machine, OwnLine};
 use super::said::Said;
+use super::triggers::{Moment, POLL, Trigger};
 use crate::disk::SimDisk;
 use crate::network::{FIRST_CLIENT, Node, SimNetwork, Way, address_of, ways_between};
 use crate::trace::Trace;
@@ -45,6 +48,16 @@ pub struct Operator {
     pub members: BTreeMap<u8, usize>,
     /// Those of them that follow without a vote.
     pub observers: BTreeSet<u8>,
+    /// Members that the operator leaves down, or with an outdated file, during a change.
+    pub(super) absent: BTreeSet<usize>,
+    /// Former members whose data and files are intact.
+    pub(super) retired: Vec<usize>,
+    pub(super) trigger: Option<Trigger>,
+    /// How many faults have fired at each moment.
+    pub(super) fired: BTreeMap<Moment, u64>,
+    /// Links that are slow in order to stretch a catch-up.
+    pub(super) slow_ways: Vec<Way>,
+    commits: Commits,
     /// Connect strings, of which the first is this ensemble's.
     pub strings: Vec<watch::Sender<Servers>>,
     /// Those whose clients have written what this ensemble must have.
@@ -60,7 +73,7 @@ pub struct Operator {
     places: BTreeSet<SocketAddr>,
     /// Who has connected, or tried to, to where it should not.
     strays: BTreeSet<(Node, SocketAddr)>,
-    network: SimNetwork,
+    pub(super) network: SimNetwork,
     trace: Trace,
     said: Said,
     recorder: Recorder,
@@ -85,6 +98,12 @@ impl Operator {
             machines: Vec::new(),
             members: BTreeMap::new(),
             observers: BTreeSet::new(),
+            absent: BTreeSet::new(),
+            retired: Vec::new(),
+            trigger: None,
+            fired: BTreeMap::new(),
+            slow_ways: Vec::new(),
+            commits: Commits::default(),
             strings: vec![watch::Sender::default()],
             sites: vec![0],
             books: Books::new(trace.clone()),
@@ -137,7 +156,10 @@ impl Operator {
     /// A machine that is to be a member, with an id of its own.
     pub fn new_member(&mut self) -> usize {
         let machine = self.new_machine();
-        self.members.insert(self.new_id(), machine);
+        let id = self.new_id();
+        // An id is used again only after its former server has been decommissioned.
+        self.retired.retain(|it| self.machines[*it].file.id != id);
+        self.members.insert(id, machine);
         machine
     }
 
@@ -177,7 +199,6 @@ impl Operator {
                 network,
                 told: self.strings[site].subscribe(),
                 books: self.books.clone(),
-                trace: self.trace.clone(),
                 recorder: self.recorder.clone(),
                 dice: Dice::new(self.random.random()),
             };
@@ -204,13 +225,51 @@ impl Operator {
         self.tell(0, &self.members);
     }
 
-    /// A connect string for clients of other servers.
+    /// A connect string for other servers, and a client that uses it.
     pub fn new_site(&mut self, members: &BTreeMap<u8, usize>) -> usize {
+        let site = self.new_connect_string(members);
+        self.employ(site, 1);
+        site
+    }
+
+    /// A site without clients.
+    pub(super) fn new_connect_string(&mut self, members: &BTreeMap<u8, usize>) -> usize {
         let site = self.strings.len();
         self.strings.push(watch::Sender::default());
         self.tell(site, members);
-        self.employ(site, 1);
         site
+    }
+
+    /// Drops a machine from the desired members. Its data stay, and it may be started again later.
+    pub(super) fn retire(&mut self, machine: usize) {
+        let id = self.id_of(machine).unwrap_or_default();
+        self.note(&format!("server {id} is to be removed"));
+        self.members.remove(&id);
+        self.observers.remove(&id);
+        self.retired.push(machine);
+        self.tell_clients();
+    }
+
+    /// Machines that have missed a membership change.
+    pub(super) fn stale(&self) -> impl Iterator<Item = usize> {
+        self.absent.iter().chain(&self.retired).copied()
+    }
+
+    /// Starts the stale machines with the data and the files that they have.
+    pub(super) fn start_stale(&mut self) {
+        for machine in self.stale().collect::<Vec<_>>() {
+            self.start(machine);
+        }
+    }
+
+    pub(super) fn leads(&self, machine: usize) -> bool {
+        let server = self.machines[machine].server();
+        server.is_some_and(|server| server.role() == Role::Leader)
+    }
+
+    /// A member that leads.
+    pub(super) fn leader(&self) -> Option<usize> {
+        self.members.values().copied().find(|it| self.leads(*it))
     }
 
     pub fn tell(&self, site: usize, members: &BTreeMap<u8, usize>) {
@@ -297,7 +356,7 @@ impl Operator {
     }
 
     /// Ends a server with its machine: what was not synced may be gone.
-    fn cut_power(&mut self, machine: usize) {
+    pub(super) fn cut_power(&mut self, machine: usize) {
         self.note(&format!(
             "the power of {} fails",
             self.machines[machine].name
@@ -396,9 +455,14 @@ impl Operator {
         voters
     }
 
-    /// Members in some order.
+    /// The members that are not absent.
+    pub(super) fn present(&self) -> impl Iterator<Item = &usize> {
+        self.members.values().filter(|it| !self.absent.contains(it))
+    }
+
+    /// The members that are not absent, in some order.
     pub fn shuffled(&mut self) -> Vec<usize> {
-        let mut order: Vec<usize> = self.members.values().copied().collect();
+        let mut order: Vec<usize> = self.present().copied().collect();
         order.shuffle(&mut self.random);
         order
     }
@@ -410,7 +474,7 @@ impl Operator {
     }
 
     pub fn is_well(&self) -> bool {
-        self.trouble.is_none() && self.serve(self.members.values())
+        self.trouble.is_none() && self.serve(self.present())
     }
 
     /// Waits until all members serve, but not for ever.
@@ -445,7 +509,32 @@ impl Operator {
             if now >= until {
                 return;
             }
-            tokio::time::sleep(LOOK.min(until - now)).await;
+            self.sleep_until(until.min(now + LOOK)).await;
+        }
+    }
+
+    /// Sleeps, and fires the armed fault if its moment comes meanwhile.
+    async fn sleep_until(&mut self, until: Instant) {
+        while self.trigger.is_some() && Instant::now() < until {
+            let next = until.min(Instant::now() + POLL);
+            tokio::time::timeout_at(next, self.books.joint_applied())
+                .await
+                .ok();
+            self.pull_trigger();
+        }
+        tokio::time::sleep_until(until).await;
+    }
+
+    /// Checks the log of a machine against what its ensemble has committed. Copies are exempt: they diverge.
+    fn check_commits(&mut self, machine: usize) {
+        let it = &mut self.machines[machine];
+        if let Some(server) = it.server()
+            && !it.is_unsafe
+            && !self.books.is_trial(it.disk_id)
+            && let Err(what) = self.commits.observe(it.read.id, &server)
+        {
+            it.is_unsafe = true;
+            self.violation(what);
         }
     }
 
@@ -453,6 +542,7 @@ impl Operator {
         let now = Instant::now();
         self.judge_dialled();
         for machine in 0..self.machines.len() {
+            self.check_commits(machine);
             self.bury(machine);
         }
         let due = self.restarts.extract_if(.., |(at, _)| *at <= now);
@@ -573,7 +663,7 @@ impl Operator {
     }
 
     /// As a supervisor does, if the server is to run.
-    fn start_later(&mut self, machine: usize) {
+    pub(super) fn start_later(&mut self, machine: usize) {
         if self.machines[machine].is_wanted {
             let at = Instant::now() + SUPERVISOR;
             self.restarts.push((at, machine));
@@ -582,12 +672,19 @@ impl Operator {
 
     /// Cuts a machine off from all others, until [`Operator::end_trouble`].
     pub fn cut_off(&mut self, machine: usize) {
+        self.partition(&[machine], Duration::from_secs(3600));
+    }
+
+    /// Partitions the machines of `side` from all others. Clients still reach both sides.
+    pub(super) fn partition(&mut self, side: &[usize], span: Duration) {
         self.end_trouble();
-        let ways = self.ways(machine);
+        let nodes: Vec<Node> = side.iter().map(|it| self.machines[*it].node).collect();
+        let mut ways: Vec<Way> = side.iter().flat_map(|it| self.ways(*it)).collect();
+        ways.retain(|(from, to)| !nodes.contains(from) || !nodes.contains(to));
         self.network.block(&ways);
-        let name = &self.machines[machine].name;
-        self.note(&format!("{name} is cut off from the others"));
-        self.trouble = Some((Instant::now() + Duration::from_secs(3600), ways));
+        let names: Vec<&String> = side.iter().map(|it| &self.machines[*it].name).collect();
+        self.note(&format!("{names:?} are partitioned from the others"));
+        self.trouble = Some((Instant::now() + span, ways));
     }
 
     /// Between a machine and all others.
