@@ -153,6 +153,15 @@ pub enum Canary {
     UsedDataGiveWay,
     /// Servers whose ensemble was given up for another go on with their old data.
     GivenUpGoOn,
+    // Membership changes. All were so in a release.
+    /// Votes and acknowledgements count by server id, whichever data directory sends them.
+    VotesCountById,
+    /// A server that went standalone by its configuration fences its old ensemble.
+    StandaloneFencesMajority,
+    /// Deletes and ACL changes do not count as use, so a standalone server discards them when it rejoins.
+    DeletesAreNoUse,
+    /// A resumed membership change keeps a server's `Joining` or `Leaving` stage.
+    StageKeptOnResume,
 }
 
 impl Canary {

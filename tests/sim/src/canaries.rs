@@ -238,6 +238,10 @@ const PLANTED: &[(Canary, Weather)] = {
         ),
         (C::UsedDataGiveWay, life(ThreeAlone, &[Act::RollingRestart])),
         (C::GivenUpGoOn, life(Three, &[Act::Shrink])),
+        (C::VotesCountById, life(Three, &Act::MEMBERSHIP)),
+        (C::StandaloneFencesMajority, life(Three, &Act::MEMBERSHIP)),
+        (C::DeletesAreNoUse, life(Three, &Act::MEMBERSHIP)),
+        (C::StageKeptOnResume, life(Three, &Act::MEMBERSHIP)),
     ]
 };
 
