@@ -1,12 +1,13 @@
 //! The short form of what `quorate-sim operators` does at length.
 
-use quorate_sim::operators::{Act, Beginning, Plan, Seen, run_plan};
+use quorate_sim::operators::{Act, Beginning, Moment, Plan, Seen, run_plan};
 use quorate_sim::verdict::Verdict;
 
 /// Two acts of these kinds, on three servers.
 fn live(seed: u64, kinds: &[Act]) -> Verdict<Seen> {
     let mut plan = Plan {
         acts: 2,
+        ballast: 0,
         kinds: kinds.to_vec(),
         ..Plan::draw(seed)
     };
@@ -34,4 +35,49 @@ fn the_same_seed_gives_the_same_life() {
     assert_eq!(once.violations, Vec::<String>::new());
     assert!(once.seen.etcd.answers > 50, "{}", once.seen.etcd);
     assert_ne!(once.hash, live(8, &Act::ALL).hash, "another seed");
+}
+
+/// One act on three servers with a long log, and no faults but those of the act. Fails on any violation.
+fn survive(seed: u64, act: Act) -> Seen {
+    let mut plan = Plan {
+        acts: 1,
+        kinds: vec![act],
+        ballast: 4,
+        trouble_ms: 0,
+        ..Plan::draw(seed)
+    };
+    plan.habits.snapshot_entries = 1_000_000;
+    plan.habits.has_etcd = false;
+    plan.begin_with(Beginning::Three);
+    let verdict = run_plan(plan);
+    assert_eq!(verdict.violations, Vec::<String>::new(), "seed {seed}");
+    assert_eq!(verdict.seen.acts.get(&act), Some(&1), "seed {seed}");
+    verdict.seen
+}
+
+/// Runs seeds from `first` on until a fault has fired at `moment`.
+fn survive_fault_at(moment: Moment, act: Act, first: u64) {
+    let mut seeds = first..first + 20;
+    let has_fired = seeds.any(|seed| survive(seed, act).fired.contains_key(&moment));
+    assert!(has_fired, "no fault fired at {moment:?}");
+}
+
+#[test]
+fn a_fault_while_a_wiped_server_replays_the_log_elects_no_stale_server() {
+    survive_fault_at(Moment::LogReplay, Act::ChangeWhileDown, 1);
+}
+
+#[test]
+fn a_change_that_is_interrupted_while_learners_catch_up_converges() {
+    survive_fault_at(Moment::LearnerCatchUp, Act::AddUnderFaults, 1);
+}
+
+#[test]
+fn a_removal_during_a_joint_configuration_converges() {
+    survive_fault_at(Moment::JointConfiguration, Act::RemoveDuringJoint, 1);
+}
+
+#[test]
+fn the_majority_keeps_serving_beside_a_server_that_went_standalone() {
+    survive(1, Act::StandaloneBehindPartition);
 }
