@@ -373,7 +373,7 @@ fn report(purpose: &Purpose, voters: &BTreeSet<u64>) {
             "a server with a new data directory rejoins as a learner"
         ),
         Purpose::Prepare(joining) => {
-            tracing::info!(?joining, "changing the members: new servers catch up")
+            tracing::info!(?joining, "changing the members: new servers catch up");
         }
         Purpose::Apply => tracing::info!(
             ?voters,
@@ -383,13 +383,13 @@ fn report(purpose: &Purpose, voters: &BTreeSet<u64>) {
             tracing::info!(
                 ?servers,
                 "learners have caught up and were promoted to voters"
-            )
+            );
         }
         Purpose::Dismiss(servers) => {
-            tracing::info!(?servers, "removing the learners of an abandoned change")
+            tracing::info!(?servers, "removing the learners of an abandoned change");
         }
         Purpose::Forget(leaving) => {
-            tracing::info!(?leaving, "removed servers were dropped from the membership")
+            tracing::info!(?leaving, "removed servers were dropped from the membership");
         }
         Purpose::Repair => tracing::info!(
             ?voters,

@@ -43,7 +43,9 @@ impl Consensus {
                 };
                 match why {
                     Some(why) if is_given_back && !self.is_settled() => {
-                        tracing::warn!("not serving clients: {GIVEN_BACK_ADVICE}; otherwise: {why}")
+                        tracing::warn!(
+                            "not serving clients: {GIVEN_BACK_ADVICE}; otherwise: {why}"
+                        );
                     }
                     Some(why) => tracing::warn!("not serving clients: {why}"),
                     None => {}

@@ -62,7 +62,7 @@ impl Drain {
             .send_if_modified(|before| std::mem::replace(before, is_draining) != is_draining);
         match (changed, is_draining) {
             (true, true) => {
-                tracing::info!("draining: moving leadership and clients to other servers")
+                tracing::info!("draining: moving leadership and clients to other servers");
             }
             (true, false) => tracing::info!("no longer draining: serving clients"),
             _ => {}

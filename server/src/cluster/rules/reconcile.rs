@@ -273,7 +273,7 @@ impl<A: Clone + Eq> Observation<'_, A> {
         let stuck: BTreeSet<u64> = passing.filter(|id| self.actual.votes(*id)).collect();
         (!stuck.is_empty()).then(|| {
             self.change(Purpose::Repair, |next| {
-                next.set_stage(&stuck, Stage::Member)
+                next.set_stage(&stuck, Stage::Member);
             })
         })
     }
@@ -331,7 +331,7 @@ impl<A: Clone + Eq> Observation<'_, A> {
             .collect();
         (!ready.is_empty()).then(|| {
             self.change(Purpose::Promote(ready.clone()), |next| {
-                next.voters[0].extend(&ready)
+                next.voters[0].extend(&ready);
             })
         })
     }
@@ -347,7 +347,7 @@ impl<A: Clone + Eq> Observation<'_, A> {
         let unwanted: BTreeSet<u64> = joining.filter(|id| !is_wanted(id) && is_due(id)).collect();
         (!unwanted.is_empty()).then(|| {
             self.change(Purpose::Dismiss(unwanted.clone()), |next| {
-                next.set_stage(&unwanted, Stage::Leaving)
+                next.set_stage(&unwanted, Stage::Leaving);
             })
         })
     }
@@ -359,7 +359,7 @@ impl<A: Clone + Eq> Observation<'_, A> {
             self.age >= Age::Old || (self.age >= Age::Announced && leaving.iter().all(is_told));
         (is_due && !leaving.is_empty()).then(|| {
             self.change(Purpose::Forget(leaving.clone()), |next| {
-                next.seats.retain(|id, _| !leaving.contains(id))
+                next.seats.retain(|id, _| !leaving.contains(id));
             })
         })
     }
