@@ -213,7 +213,7 @@ impl Transaction {
             Some(What::Create { plan, .. } | What::CreateIfMissing { plan, .. }) => change(plan),
             _ => {
                 self.misused =
-                    Some("ephemeral, sequential, container, ttl and acl must follow a create")
+                    Some("ephemeral, sequential, container, ttl and acl must follow a create");
             }
         }
         self

@@ -186,7 +186,7 @@ fn reload(server: &Server) {
             "SIGHUP: certificates and keys are unchanged; configuration changes require a restart"
         ),
         Err(error) => {
-            tracing::warn!("SIGHUP: {error}; the previous certificates and keys remain in use")
+            tracing::warn!("SIGHUP: {error}; the previous certificates and keys remain in use");
         }
     }
 }

@@ -256,7 +256,7 @@ impl Place {
         }
         match (answer.lines().last(), fault) {
             (Some(why), _) => {
-                say!(std: "Error contacting service. It is not serving clients: {why}")
+                say!(std: "Error contacting service. It is not serving clients: {why}");
             }
             (None, Some(fault)) => say!(std: "Error contacting service: {fault}"),
             (None, None) => say!(std: "Error contacting service. It is probably not running."),

@@ -344,11 +344,11 @@ mod tests {
                 state.tree.index.remove(&state.tree.nodes, wrong);
             }),
             ("after the last applied zxid", |state| {
-                state.last_zxid = Zxid(3)
+                state.last_zxid = Zxid(3);
             }),
             ("part of the digest", |state| state.tree.totals.digest ^= 1),
             ("total size of paths and data", |state| {
-                state.tree.totals.bytes += 1
+                state.tree.totals.bytes += 1;
             }),
             ("container and TTL znodes", |state| {
                 state.tree.due = super::super::DueList::default();

@@ -153,7 +153,7 @@ fn advise(line: &Line) {
             say!(err: "read p99 is {p99} ms: the servers are overloaded (see 'quorate top') or network latency is high");
         }
         way => {
-            say!(err: "{way}: p99 is {p99} ms: network latency is high or the server is overloaded")
+            say!(err: "{way}: p99 is {p99} ms: network latency is high or the server is overloaded");
         }
     }
 }
