@@ -94,6 +94,8 @@ struct Inner {
     digests: Vec<u64>,
     /// The entry of each write, by path.
     written: BTreeMap<String, BTreeMap<Change, usize>>,
+    /// Paths for which a delete was sent. `recover` may apply it from the log, unobserved and unacknowledged.
+    doomed: BTreeSet<String>,
     /// Disks whose servers have applied a joint configuration.
     joint: BTreeSet<DiskId>,
     /// When the newest membership entry was first applied.
@@ -151,6 +153,11 @@ impl Books {
     /// A client was told that its write is done.
     pub fn acknowledge(&self, write: Acknowledged) {
         self.inner.lock().acknowledged.push(write);
+    }
+
+    /// A client is about to send a delete.
+    pub fn expect_delete(&self, path: &str) {
+        self.inner.lock().doomed.insert(path.to_owned());
     }
 
     /// A disk now holds what another one does, or held when it was copied.
@@ -225,12 +232,8 @@ impl Books {
     pub fn owed(&self, sites: &[usize]) -> Vec<Acknowledged> {
         let inner = self.inner.lock();
         let is_owed = |write: &&Acknowledged| {
-            let delete = inner
-                .written
-                .get(&write.path)
-                .and_then(|it| it.get(&Change::Delete));
             sites.contains(&write.site)
-                && (write.change == Change::Delete || delete.is_none())
+                && (write.change == Change::Delete || !inner.doomed.contains(&write.path))
                 && inner
                     .entry_of(write)
                     .is_none_or(|it| !inner.given_up.contains(&it))

@@ -96,6 +96,9 @@ pub(super) async fn write(
             version: -1,
         },
     };
+    if change == Change::Delete {
+        books.expect_delete(path);
+    }
     let server = raw.server().unwrap_or_default();
     let Some(outcome) = raw.call(request, PATIENCE).await else {
         raw.leave();
