@@ -54,8 +54,6 @@ fn released_servers_are_upgraded_and_rolled_back_and_upgraded_again_and_no_clien
 
 /// Two servers are an ensemble, and the third comes for the first time.
 fn join(programs: [Option<PathBuf>; 3]) {
-    let mut released = programs.iter().flatten();
-    let votes_at_once = released.any(|it| is_first_release(it).unwrap());
     let mut ensemble = ensemble(3);
     for (id, program) in (1..).zip(programs) {
         ensemble.launch(id).program = program;
@@ -68,8 +66,13 @@ fn join(programs: [Option<PathBuf>; 3]) {
     all_serve(&mut ensemble, &["/before"]);
     // It serves as soon as it has the data, and votes a moment later.
     let leader = ensemble.wait_for_leader(&[1, 2]).unwrap();
-    if !votes_at_once {
-        wait_for_line(&ensemble, leader, &["from now on"]);
+    match ensemble.launch(leader).program.clone() {
+        Some(released) if is_first_release(&released).unwrap() => {}
+        Some(_) => wait_for_line(&ensemble, leader, &["votes from now on"]),
+        None => until(|| match ensemble.word(leader, "peer").unwrap() {
+            states if states.contains("server.3\tparticipant\tfollows") => Ok(()),
+            states => Err(states),
+        }),
     }
     ensemble.kill(1);
     ensemble.wait_for_leader(&[2, 3]).unwrap();
