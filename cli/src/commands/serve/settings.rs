@@ -48,7 +48,7 @@ const SETTINGS: &[(&str, &[Setting])] = &[
         // Kubernetes sets QUORATE_ETCD_PORT in the same way.
         ("etcd-port", "QUORATE_ETCD_PORT_NUMBER", "etcdPort", "PORT", "Serve the etcd API on this port, usually 2379; 0 picks a free port [default: disabled]"),
         ("etcd-address", "QUORATE_ETCD_ADDRESS", "etcdPortAddress", "HOST", "Address to listen on for the etcd API [default: the client port's address]"),
-        ("etcd-url", "QUORATE_ETCD_URL", "etcd.url", "URL", "URL advertised to etcd clients [default: built from --etcd-address, else the server.N host, else localhost]"),
+        ("etcd-url", "QUORATE_ETCD_URL", "etcd.url", "URL", "URL advertised to etcd clients [default: built from the etcd listen address, else the server.N host, else localhost]"),
     ]),
     ("Admin port", &[
         ("admin-address", "QUORATE_ADMIN_ADDRESS", "admin.serverAddress", "HOST", "Address of the HTTP admin port, which serves the web console and health probes [default: 127.0.0.1]"),
