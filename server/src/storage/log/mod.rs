@@ -592,10 +592,12 @@ impl Shared {
         };
         // The preparer keeps some back again once there is room.
         self.chores.wake();
-        let Some(file) = file else {
-            return false;
-        };
-        let emptied = reserve::empty(&*self.disk, &self.folder, &*file);
+        file.is_some_and(|file| self.release(&*file))
+    }
+
+    /// Empties the reserve file. Returns true if that succeeded.
+    fn release(&self, file: &dyn File) -> bool {
+        let emptied = reserve::empty(&*self.disk, &self.folder, file);
         if let Err(error) = &emptied {
             tracing::warn!(%error, "cannot release the reserved disk space");
         }

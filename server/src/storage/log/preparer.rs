@@ -223,7 +223,11 @@ impl Preparer {
         };
         match piece.write(&*shared.disk, &shared.folder, shared.seed) {
             Ok(file) => {
-                shared.inner.lock().reserve.add(file, &piece);
+                let unwanted = shared.inner.lock().reserve.add(file, &piece);
+                if let Some(file) = unwanted {
+                    // A write that waits for this space finds it at its next attempt.
+                    shared.release(&*file);
+                }
                 self.keeps_more = true;
                 Ok(())
             }

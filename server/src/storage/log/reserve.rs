@@ -80,13 +80,15 @@ impl Reserve {
         })
     }
 
-    /// Notes that a piece was written.
-    pub(crate) fn add(&mut self, file: Arc<dyn File>, piece: &Piece) {
-        // It may have been given back in the meantime.
-        if !self.is_given_back() {
-            self.file = Some(file);
-            self.length = piece.offset + piece.length;
+    /// Notes that a piece was written. Returns the file, for [`empty`], if the space was released in the meantime.
+    #[must_use]
+    pub(crate) fn add(&mut self, file: Arc<dyn File>, piece: &Piece) -> Option<Arc<dyn File>> {
+        if self.is_given_back() {
+            return Some(file);
         }
+        self.file = Some(file);
+        self.length = piece.offset + piece.length;
+        None
     }
 }
 
