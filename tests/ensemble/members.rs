@@ -50,6 +50,15 @@ pub(crate) fn health(ensemble: &Ensemble) -> (Option<i32>, String) {
     )
 }
 
+/// Waits until the leader, asked through server `asked`, reports that `id` has its vote.
+pub(crate) fn wait_for_vote(ensemble: &Ensemble, asked: u64, id: u64) {
+    let votes = ["follows", "leads"].map(|how| format!("server.{id}\tparticipant\t{how}"));
+    until(|| match ensemble.word(asked, "peer").unwrap() {
+        states if votes.iter().any(|line| states.contains(line)) => Ok(()),
+        states => Err(states),
+    });
+}
+
 /// A session of the superuser.
 fn admin(ensemble: &Ensemble, id: u64) -> Connection {
     let mut client = open(ensemble, id);
@@ -327,6 +336,9 @@ fn grow_and_shrink(ensemble: Ensemble) {
         let reply = until_accepted(&mut first, &joins);
         assert_eq!(config(&reply).0, ensemble.member_lines(&members));
         wait_for_members(&ensemble, id, &members);
+        if product() == Product::Quorate {
+            wait_for_vote(&ensemble, 1, id);
+        }
     }
     // Nothing is written until a session has expired, which is longer than the others wait for a silent
     // leader. It must have led all the time.
@@ -455,7 +467,7 @@ fn the_first_server_of_an_ensemble_that_grew_by_reconfig_rejoins_after_losing_it
         ensemble.spawn(id).unwrap();
         let request = join_and_leave(&ensemble.member_line(id), "", -1);
         assert_eq!(until_accepted(&mut admin(&ensemble, 1), &request).code(), 0);
-        wait_for_role(&ensemble, id, Some("follower"));
+        wait_for_vote(&ensemble, 1, id);
     }
     for id in [2, 3, 1] {
         ensemble.stop(id).unwrap();
@@ -485,6 +497,10 @@ fn a_dead_server_can_be_removed_and_replaced() {
     let reply = until_accepted(&mut admin, &request);
     let now = ensemble.others(dead);
     assert_eq!(config(&reply).0, ensemble.member_lines(&now));
+    // The change is also accepted if the newcomer is slow to start.
+    if product() == Product::Quorate {
+        wait_for_vote(&ensemble, leader, 4);
+    }
     // Without the newcomer there would be no majority now.
     let other = (1..=3).find(|id| *id != leader && *id != dead).unwrap();
     ensemble.kill(other);

@@ -13,6 +13,7 @@ use quorate_tests::client::Connection;
 use quorate_tests::ensemble::Ensemble;
 
 use crate::load::Load;
+use crate::members::wait_for_vote;
 use crate::operators::{all_serve, write};
 use crate::scene::{ensemble, wait_for_line};
 
@@ -69,10 +70,7 @@ fn join(programs: [Option<PathBuf>; 3]) {
     match ensemble.launch(leader).program.clone() {
         Some(released) if is_first_release(&released).unwrap() => {}
         Some(_) => wait_for_line(&ensemble, leader, &["votes from now on"]),
-        None => until(|| match ensemble.word(leader, "peer").unwrap() {
-            states if states.contains("server.3\tparticipant\tfollows") => Ok(()),
-            states => Err(states),
-        }),
+        None => wait_for_vote(&ensemble, leader, 3),
     }
     ensemble.kill(1);
     ensemble.wait_for_leader(&[2, 3]).unwrap();

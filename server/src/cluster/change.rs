@@ -20,7 +20,7 @@ use super::reconciler::{Goal, Progress};
 use super::rules::reconcile::{Age, Desired, Obstacle};
 use super::{Cluster, seats};
 use crate::consensus::leadership::Leadership;
-use crate::consensus::timings::{ANSWER_PATIENCE, ANSWER_SLACK, RETRY};
+use crate::consensus::timings::{ANSWER_PATIENCE, ANSWER_SLACK, RETRY, STARTUP_GRACE};
 use crate::consensus::types::{Membership, PeerNode, Stage};
 use crate::peers::{PeerRequest, PeerResponse};
 
@@ -229,7 +229,7 @@ impl Cluster {
                 members: seats::desired(&plan.members),
                 waits_for_learners: true,
             },
-            running: self.running_learners(plan, learners_until).await,
+            running: self.await_learners(plan, learners_until).await,
         };
         loop {
             goal.desired.waits_for_learners = Instant::now() < learners_until;
@@ -241,12 +241,25 @@ impl Cluster {
                 }
                 Progress::Blocked(obstacle) => {
                     sleep(RETRY).await;
-                    // A server that was started together with the request may be running by now.
                     if matches!(obstacle, Obstacle::NoQuorum { .. }) {
                         goal.running = self.running_learners(plan, deadline).await;
                     }
                 }
             }
+        }
+    }
+
+    /// As [`Cluster::running_learners`], with a moment for servers that were started together with the request. A script
+    /// that does so expects them to vote when it gets its response.
+    async fn await_learners(&self, plan: &Plan, deadline: Instant) -> BTreeSet<u64> {
+        let deadline = deadline.min(Instant::now() + STARTUP_GRACE);
+        let learners = plan.voters.difference(&self.raft.view().voters()).count();
+        loop {
+            let running = self.running_learners(plan, deadline).await;
+            if running.len() >= learners || Instant::now() + ANSWER_PATIENCE >= deadline {
+                return running;
+            }
+            sleep(RETRY).await;
         }
     }
 

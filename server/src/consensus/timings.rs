@@ -160,6 +160,8 @@ pub(crate) const RETRY: Duration = heartbeats(1);
 pub(crate) const MAINTENANCE_INTERVAL: Duration = heartbeats(5);
 /// A learner that has caught up for a change that no client requests any more is removed after this time.
 pub(crate) const ABANDONED_AFTER: Duration = seconds(30);
+/// How long a reconfig waits for a new participant to start before it continues without it.
+pub(crate) const STARTUP_GRACE: Duration = seconds(4);
 /// A membership change without progress for this long is reported as stuck.
 pub(crate) const STUCK_AFTER: Duration = seconds(30);
 /// How long to wait for a leaving server that does not answer.
