@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use quorate_tests::scene::play;
-use quorate_tests::server::is_first_release;
+use quorate_tests::server::{has_etcd_and_extensions, is_first_release};
 use quorate_tests::this_test::{skip_unless, until};
 
 use quorate_protocol::Request;
@@ -187,9 +187,12 @@ fn extended_writes_begin_with_the_last_released_server_gone_and_there_is_a_way_b
     let mut ensemble = ensemble(3);
     ensemble.launch(3).program = Some(released.clone());
     ensemble.start().unwrap();
-    wait_for_line(&ensemble, 1, &["extended writes are disabled"]);
-    assert_eq!(recursive_delete(&ensemble, 1), (false, -6));
-    restart_as(&mut ensemble, 3, None);
+    // A release that has them does not hold them back.
+    if !has_etcd_and_extensions(&released).unwrap() {
+        wait_for_line(&ensemble, 1, &["extended writes are disabled"]);
+        assert_eq!(recursive_delete(&ensemble, 1), (false, -6));
+        restart_as(&mut ensemble, 3, None);
+    }
     write(&ensemble, 1, "/gone");
     until_offered(&ensemble, 1);
     ensemble.set("quorate.extendedWrites", "false");

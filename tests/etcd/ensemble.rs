@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 use std::thread;
 
 use quorate_tests::http;
+use quorate_tests::server::has_etcd_and_extensions;
 use quorate_tests::this_test::{assert_has, skip_unless, until};
 use serde_json::{Value, json};
 
@@ -359,6 +360,14 @@ fn a_released_server_keeps_the_api_closed_and_is_refused_once_that_has_opened() 
     ensemble.launch(3).program = Some(released.clone().into());
     ensemble.start().unwrap();
     let one = Gateway::of(&ensemble, 1);
+    if has_etcd_and_extensions(released.as_ref()).unwrap() {
+        // A release that has the API serves it together with this one.
+        let three = Gateway::of(&ensemble, 3);
+        one.until_healthy();
+        three.until_healthy();
+        assert_eq!((one.put("a", "1"), three.put("a", "2")), (2, 3));
+        return;
+    }
     until(|| match http::get(one.address, "/health") {
         Ok(answer) if answer.body.contains("server 3 runs a release without") => Ok(()),
         other => Err(format!("{other:?}")),

@@ -142,3 +142,9 @@ pub fn is_first_release(binary: &Path) -> io::Result<bool> {
     let help = crate::process::succeed(Command::new(binary).args(["serve", "--help"]))?;
     Ok(help.stdout.contains("Be taken in again as a new server"))
 }
+
+/// Returns true if this Quorate has the etcd API and extended writes, which were released together in `24363aa`.
+pub fn has_etcd_and_extensions(binary: &Path) -> io::Result<bool> {
+    let help = crate::process::succeed(Command::new(binary).args(["serve", "--help"]))?;
+    Ok(help.stdout.contains("--etcd-port"))
+}
