@@ -161,8 +161,10 @@ impl WatchStream {
 
     /// Returns the next buffered item without waiting.
     ///
-    /// `None` means that every change visible in a response so far has been delivered. To keep that
-    /// guarantee, events that would first have to be fetched from the server are reported as a gap.
+    /// `None` means that the stream has delivered every change reflected in the responses that this
+    /// client has received. If the stream is still fetching missed events from the server, this
+    /// method abandons the fetch and returns [`Item::Gap`]. To let the fetch continue, use
+    /// [`WatchStream::next_at_hand`].
     pub fn try_next(&mut self) -> Option<Item> {
         self.next_at_hand()
             .or_else(|| self.catch_up.give_up().map(Item::Gap))

@@ -53,7 +53,7 @@ pub(crate) struct StepDown {
 #[command(after_help = format!(
         "Examples:\n  \
          quorate transfer /leader/billing --to host-8\n\n\
-         {WHO_OBEYS}\n\n\
+         PATH must be an election, not a lock. {WHO_OBEYS}\n\n\
          Exit codes:\n  \
          0   the candidate is the leader\n  \
          6   no such candidate\n  \
@@ -75,8 +75,8 @@ pub(crate) struct Transfer {
          quorate revoke /jobs/backup --force     if the holder does not respond\n\n\
          {WHO_OBEYS}\n\n\
          --force is dangerous because it does not stop the holder's process. A command run by 'quorate lock' is \
-         stopped once quorate learns of the revocation. A paused or partitioned holder keeps running alongside the \
-         next holder until its session ends.\n\n\
+         stopped once quorate learns of the revocation. A paused or partitioned holder can keep running alongside the \
+         next holder until it detects that it has lost the lock. Use fencing tokens to reject its writes.\n\n\
          Exit codes:\n  \
          0   the lock was released\n  \
          6   the lock was not held\n  \

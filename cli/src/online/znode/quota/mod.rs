@@ -59,10 +59,10 @@ pub(crate) struct Changes {
     /// Soft limit on data bytes; servers log a warning when it is exceeded
     #[arg(long, value_name = "N", value_parser = limits::parse_limit)]
     bytes: Option<i64>,
-    /// Hard limit on znodes; servers reject writes that exceed it
+    /// Hard limit on znodes; servers with enforceQuota=true reject writes that exceed it
     #[arg(long, value_name = "N", value_parser = limits::parse_limit)]
     hard_count: Option<i64>,
-    /// Hard limit on data bytes; servers reject writes that exceed it
+    /// Hard limit on data bytes; servers with enforceQuota=true reject writes that exceed it
     #[arg(long, value_name = "N", value_parser = limits::parse_limit)]
     hard_bytes: Option<i64>,
 }
