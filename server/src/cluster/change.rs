@@ -132,7 +132,7 @@ impl Cluster {
         }
     }
 
-    /// Changes the members as the leader. The change goes on if the caller stops waiting.
+    /// Changes the membership as the leader. The change continues if the caller stops waiting.
     async fn change(
         self: &Arc<Self>,
         request: ReconfigRequest,

@@ -102,7 +102,7 @@ impl Act {
         Self::StandaloneBehindPartition,
     ];
 
-    /// Whether it makes sense with so many servers that vote. `has_room`: another member may be added.
+    /// Whether the act applies with this number of voters. `has_room`: another member may be added.
     fn is_for(self, members: usize, has_room: bool, is_reconfigurable: bool) -> bool {
         let by_lines = !is_reconfigurable;
         match self {

@@ -48,7 +48,7 @@ const LAST_WRITES: Duration = Duration::from_secs(5);
 const LAST_WRITES_MAX: Duration = Duration::from_secs(40);
 /// How long the servers may take to have the same.
 const AGREEMENT: Duration = Duration::from_secs(20);
-/// For so long the membership must not be rewritten at the end. It exceeds the leader's longest polling interval.
+/// How long the final membership must stay unchanged. It exceeds the leader's longest polling interval.
 const STABLE: Duration = Duration::from_secs(12);
 /// The size of a ballast znode. Three fill one append request, or a connection's window.
 const BALLAST_BYTES: usize = 100 << 10;
