@@ -24,11 +24,11 @@ interop-ensemble:
 # Run kazoo's own test suite; arguments go to pytest: `just kazoo -k test_lock`
 kazoo *arguments:
     cargo build -p quorate-cli
-    tests/kazoo_suite/run {{arguments}}
+    tests/compatibility/kazoo/run {{arguments}}
 
 # Test the data files of Apache ZooKeeper 3.4 to 3.9; the first run downloads a gigabyte
 zookeeper-files *arguments:
-    QUORATE_ZOOKEEPER_JARS="$(tests/zookeeper_files/fetch-versions)" QUORATE_INTEROP=required cargo test -p quorate-tests --test zookeeper_files -- {{arguments}}
+    QUORATE_ZOOKEEPER_JARS="$(tests/compatibility/zookeeper_files/fetch-versions)" QUORATE_INTEROP=required cargo test -p quorate-tests --test zookeeper_files -- {{arguments}}
 
 # Test the etcd API against etcd itself, and under faults
 etcd *arguments:
@@ -37,7 +37,7 @@ etcd *arguments:
 # Run the Kubernetes storage tests and the etcd Go client; needs Go and takes minutes to build
 kubernetes *arguments:
     cargo build -p quorate-cli
-    tests/etcd/kubernetes/run {{arguments}}
+    tests/compatibility/etcd/kubernetes/run {{arguments}}
 
 # Test one server under kills, failing disks and clock jumps; fails if a prerequisite is missing
 integration:
@@ -70,7 +70,7 @@ faults *arguments:
 # Third-party clients under faults, checked by Porcupine; requires Go: `just linearizability -seed 2 -rounds 5`
 linearizability *arguments:
     test -n "${QUORATE_BIN:-}" || cargo build --release -p quorate-cli
-    go build -C tests/linearizability -o "$PWD/target/linearizability/check" .
+    go build -C tests/crash/linearizability -o "$PWD/target/linearizability/check" .
     QUORATE_BIN="${QUORATE_BIN:-target/release/quorate}" target/linearizability/check -output target/linearizability {{arguments}}
 
 # Run one fuzz target for N seconds, starting from its seed corpus
@@ -111,7 +111,7 @@ lock-trials trials="200":
 
 # Simulate whole ensembles: `just sim run --seeds 1..1000`, `just sim --seed 52`, `just sim canaries`
 sim *arguments:
-    {{ if arguments =~ 'canaries' { "tests/canaries/plant" } else { "cargo" } }} run --profile proof -p quorate-sim -- {{arguments}}
+    {{ if arguments =~ 'canaries' { "tests/mutation/plant" } else { "cargo" } }} run --profile proof -p quorate-sim -- {{arguments}}
 
 # Regenerate the table in docs/trust.md from the figures in docs/trust
 trust:
@@ -119,8 +119,8 @@ trust:
 
 # Test storage under power loss, failed syncs and bit flips: crash-points, bit-flips or canaries
 proof *arguments:
-    {{ if arguments =~ 'canaries' { "tests/canaries/plant" } else { "cargo" } }} run --profile proof -p quorate-proof -- {{arguments}}
+    {{ if arguments =~ 'canaries' { "tests/mutation/plant" } else { "cargo" } }} run --profile proof -p quorate-proof -- {{arguments}}
 
 # Model-check the membership rules: all scenarios, or those with these prefixes, as in `just model revert/`
 model *prefixes:
-    cargo run --locked --manifest-path tests/model/Cargo.toml -- {{prefixes}}
+    cargo run --locked --manifest-path tests/simulation/model/Cargo.toml -- {{prefixes}}

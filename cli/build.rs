@@ -20,7 +20,7 @@ const SOURCES: [&str; 14] = [
     "../protocol/src",
     "../recipes/src",
     "../server/src",
-    "../server/stand-ins",
+    "../third-party",
     "../etcd/src",
     "../state/src",
     "../zookeeper-files/src",

@@ -1,6 +1,6 @@
 //! What released versions have stored has to open, whole, for ever.
 //!
-//! `tests/samples/<commit>` holds the data directory of a server of that version, each file compressed;
+//! `tests/fixtures/releases/<commit>` holds the data directory of a server of that version, each file compressed;
 //! what its clients could read, in `tree.txt`; and a session that had not ended, in `ticket.txt`.
 
 use std::fs::{self, File};
@@ -18,7 +18,7 @@ const SETTINGS: &str = "snapCount=40\n";
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn samples() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/samples")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/releases")
 }
 
 /// A folder with a copy of what a version has stored.
@@ -145,7 +145,7 @@ async fn fill(client: &Client) {
 
 /// Makes the sample of a new release: see `CONTRIBUTING.md`.
 #[test]
-#[ignore = "writes to tests/samples: for a new release alone"]
+#[ignore = "writes to tests/fixtures/releases: for a new release alone"]
 fn a_sample_is_made() {
     let variable = |name: &str| std::env::var(name).expect("see CONTRIBUTING.md");
     let sample = samples().join(variable("QUORATE_SAMPLE"));

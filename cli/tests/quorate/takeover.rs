@@ -228,7 +228,7 @@ fn without_log(folder: &Path) -> PathBuf {
     replace(&mut server, "1");
     end(server);
     said(&quorate(&["export", text(&source), "--to", text(&data)]), 0);
-    let sample = "../tests/zookeeper_files/samples/3.9/version-2/snapshot.0";
+    let sample = "../tests/fixtures/zookeeper/3.9/version-2/snapshot.0";
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join(sample);
     fs::copy(sample, data.join("version-2/snapshot.0")).expect("it is copied");
     data

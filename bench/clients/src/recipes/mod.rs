@@ -1,6 +1,6 @@
 //! Locks and elections: our recipes, Curator's and kazoo's, side by side on the same servers.
 //!
-//! Each library runs in a process of its own and is commanded line by line; `tests/recipes` has the
+//! Each library runs in a process of its own and is commanded line by line; `tests/compatibility/recipes` has the
 //! programs, and the list of the commands.
 //!
 //! - **Hand-overs.** So many contenders, each with a session of its own, enter and leave at once, again

@@ -3,7 +3,7 @@
 //! The rule behind all of them: a voter is one data directory, named in the replicated log. Only a quorum of those
 //! voters, or an explicit one-time command, changes who they are.
 //!
-//! `tests/model` compiles this directory into its model checker, so nothing here may refer to the rest of the crate.
+//! `tests/simulation/model` compiles this directory into its model checker, so nothing here may refer to the rest of the crate.
 
 pub(crate) mod history;
 pub(crate) mod ownership;

@@ -1,0 +1,14 @@
+//! Tests that compare Quorate with Apache ZooKeeper and etcd, or that use third-party clients and tools.
+//!
+//! This binary belongs to the CI tier: `cargo test --workspace` does not run it, and a missing program is a failure.
+
+#![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
+
+mod cli;
+mod client;
+mod etcd;
+mod interop;
+mod migration;
+mod monitoring;
+mod recipes;
+mod zookeeper_files;

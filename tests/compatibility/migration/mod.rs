@@ -1,0 +1,29 @@
+//! Apache ZooKeeper's servers are replaced by Quorate's under running clients, and come back.
+//!
+//! Both products use the same `zoo.cfg` and the same directories. kazoo, Curator and ZooKeeper's own client
+//! hold locks, a leader latch, ephemeral znodes and watches, and write all the time; each says what it was
+//! told. `just switch 20` replaces the servers that often, and `just switch-gap` measures how long clients are
+//! without an answer.
+
+mod clients;
+mod gap;
+mod running;
+mod servers;
+mod starts;
+
+use quorate_tests::skip::{Need, available};
+
+const JARS: &[&str] = &[
+    "zookeeper",
+    "zookeeper-jute",
+    "curator-client",
+    "curator-framework",
+    "curator-recipes",
+    "guava",
+    "slf4j-simple",
+];
+
+/// Whether ZooKeeper and all clients are installed; if not, the test is recorded as skipped.
+fn all_is_installed() -> bool {
+    available(&[Need::Jars(JARS), Need::JavaCompiler, Need::Kazoo("2.11.")])
+}

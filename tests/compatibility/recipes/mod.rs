@@ -1,0 +1,82 @@
+//! The recipes against Apache ZooKeeper 3.8 and against Quorate: every test runs against both.
+//!
+//! With `QUORATE_INTEROP_SERVERS=3` against three servers each, with `QUORATE_INTEROP_KILLS=5` while
+//! one of Quorate's others is killed every five seconds. `QUORATE_CLIENT_SUBJECT=quorate` or `apache`
+//! leaves one out.
+
+/// Fails unless something was refused for this reason, and as the condition says.
+macro_rules! assert_refused {
+    ($result:expr, $reason:ident) => {
+        assert_refused!($result, $reason { .. } if true)
+    };
+    ($result:expr, $reason:ident $fields:tt if $condition:expr) => {
+        match &$result {
+            Err(quorate_recipes::Error::$reason $fields) if $condition => {}
+            Err(error) => panic!("refused for another reason: {error}"),
+            Ok(_) => panic!("it was not refused"),
+        }
+    };
+}
+
+mod barriers;
+mod beside;
+mod elections;
+mod group;
+mod languages;
+mod locks;
+mod multi_locks;
+mod numbers;
+mod partitioner;
+mod periodic_jobs;
+mod persistent_node;
+mod processes;
+mod queues;
+mod rate_limits;
+mod read_write_locks;
+mod registry;
+mod ring;
+mod semaphores;
+mod shortened_sessions;
+mod spans;
+mod theirs;
+mod two_phase_commit;
+
+use std::time::Duration;
+
+use quorate_client::Client;
+use quorate_recipes::{Acquire, Error};
+
+async fn soon<T>(what: &str, something: impl IntoFuture<Output = T>) -> T {
+    let done = tokio::time::timeout(Duration::from_secs(30), something.into_future()).await;
+    done.unwrap_or_else(|_| panic!("{what} takes too long"))
+}
+
+/// Waits until so many stand in a line.
+async fn in_line<T>(count: usize, line: impl AsyncFn() -> Result<Vec<T>, Error>) {
+    while line().await.unwrap().len() != count {
+        tokio::task::yield_now().await;
+    }
+}
+
+/// It can be had, and is given back.
+async fn is_free(acquire: Acquire) {
+    let guard = soon("what is free", acquire).await.unwrap();
+    guard.release().await.unwrap();
+}
+
+/// Makes a directory in which another recipe keeps its state.
+async fn directory_of(recipe: &str, client: &Client, path: &str) {
+    let record = format!(r#"{{"recipe":"{recipe}"}}"#);
+    client.create(path, record).await.unwrap();
+}
+
+/// Waits until a znode has so many children.
+async fn has_children(count: usize, client: &Client, path: &str) {
+    loop {
+        let ((names, _), changed) = client.children(path).watch().await.unwrap();
+        if names.len() == count {
+            return;
+        }
+        changed.changed().await.unwrap();
+    }
+}

@@ -1,0 +1,33 @@
+//! Ensembles of the real binary: what must hold when servers are killed, frozen, stopped and cut off
+//! from each other while clients work.
+//!
+//! Every test records what its clients were told, and has it judged (`quorate-checker`). It
+//! makes a few faults, chosen by a seed it prints; `QUORATE_FAULTS=50` makes that many in each test.
+//! `QUORATE_ENSEMBLE=zookeeper` has Apache ZooKeeper stand the same tests, as far as it promises the
+//! same. What cannot be tested on a machine is skipped where everybody can see it;
+//! `QUORATE_INTEGRATION=required` makes that a failure.
+
+mod clocks;
+mod console;
+mod disks;
+mod draining;
+mod full_disks;
+mod handing_over;
+mod health;
+mod joining;
+mod kills;
+pub(crate) mod load;
+pub(crate) mod members;
+pub(crate) mod operators;
+mod partitions;
+mod pauses;
+mod read_only;
+mod rejoining;
+mod rolling;
+mod rounds;
+pub(crate) mod scene;
+mod session_timeouts;
+mod seven;
+mod snapshots;
+mod tls;
+mod words;

@@ -1,0 +1,4 @@
+//! The etcd API on real servers, under faults and with misbehaving clients.
+
+mod ensemble;
+mod misuse;

@@ -1,0 +1,13 @@
+//! Tests of the `quorate` binary with real processes, sockets and disks.
+//!
+//! A test that needs root or a program other than Rust and a C compiler is marked `#[ignore = "CI tier: ..."]`.
+//! `.ci/run` runs all of those.
+
+#![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
+
+mod ensemble;
+mod etcd;
+mod examples;
+mod single_server;
+#[path = "../upgrade/mod.rs"]
+mod upgrade;

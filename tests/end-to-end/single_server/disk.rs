@@ -1,0 +1,356 @@
+//! A disk that fails while the server runs: it stops with its own number, or refuses writes while
+//! there is no space, and never loses what it acknowledged.
+
+use std::fs;
+use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate_protocol::Request;
+use quorate_tests::client::{Connection, EPHEMERAL, create, get_data, set_data};
+use quorate_tests::disk::SmallDisk;
+use quorate_tests::ensemble::Launch;
+use quorate_tests::loop_disk::{FileSystem, LoopDisk};
+use quorate_tests::scene::Scene;
+use quorate_tests::shim;
+use quorate_tests::this_test::{assert_has, until};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use crate::single_server::harness::{EXIT_STORAGE, ID, Node, SYSTEM_ERROR, can, say, skip};
+
+/// From the failing call to the end of the process.
+const FAIL_LIMIT: Duration = Duration::from_secs(5);
+/// Small segments, so that making the next one is hit as well; no snapshots.
+const SEGMENT: (&str, &str) = ("quorate.logSegmentBytes", "1048576");
+
+/// Whether servers can be traced.
+const TRACES: &str = "strace -e trace=none true";
+
+/// Kills a server that clients work on, and starts it with something in front of it.
+fn start_again_with(scene: &mut Scene, launch: Launch) {
+    scene.kill(&[ID]);
+    *scene.ensemble.launch(ID) = launch;
+    scene.ensemble.spawn(ID).unwrap();
+}
+
+/// Has clients work until the server ends itself, and checks that a good disk then has everything.
+/// `when` is as strace has it.
+fn fails_and_loses_nothing(call: &str, when: &str, what: &str) {
+    if !can(TRACES) {
+        return;
+    }
+    Node::new().with(SEGMENT.0, SEGMENT.1).play(|scene| {
+        scene.writes(200);
+        // The tracer is the grandchild, so the server keeps its place and dies with the test.
+        let strace = format!(
+            "strace -D -f -qq -o strace.log -e trace={call} -e inject={call}:error=EIO:when={when}"
+        );
+        let wrapper = strace.split(' ').map(str::to_owned).collect();
+        let launch = Launch {
+            wrapper,
+            ..Launch::default()
+        };
+        start_again_with(scene, launch);
+        let status = scene.ensemble.wait_exit(ID).unwrap();
+        let log = scene.ensemble.log(ID);
+        assert_eq!(status.code(), Some(EXIT_STORAGE), "{status}\n{log}");
+        let line = log.lines().rfind(|line| line.starts_with("quorate: "));
+        let line = line.unwrap_or_else(|| panic!("{log}"));
+        assert_has(line, what);
+        assert_has(line, "check the disk");
+        *scene.ensemble.launch(ID) = Launch::default();
+        scene.recover();
+    });
+}
+
+/// Once is enough: after a failed fsync the kernel may call the next one a success and have lost the
+/// data (Rebello et al., ATC 2020).
+#[test]
+fn one_failed_fsync_ends_the_server_and_loses_nothing() {
+    fails_and_loses_nothing("fdatasync", "40", "sync");
+}
+
+#[test]
+fn a_disk_that_fails_every_fsync_ends_the_server_and_loses_nothing() {
+    fails_and_loses_nothing("fdatasync", "25+", "sync");
+}
+
+#[test]
+fn a_failed_write_ends_the_server_and_loses_nothing() {
+    fails_and_loses_nothing("pwrite64", "50", "write");
+}
+
+/// Each sync takes two seconds. Nobody expires, and only writes wait.
+#[test]
+fn a_slow_disk_delays_writes_and_nothing_else() {
+    if !can(TRACES) {
+        return;
+    }
+    let node = Node::new().with(SEGMENT.0, SEGMENT.1).started();
+    node.connect().ask(&create("/slow", b"", 0));
+    let _slow = node.0.spoil_syncs(ID, "delay_enter=2000000").unwrap();
+    let mut writer = node.connect();
+    let mut idle = node.connect_for(1_600);
+    let begun = Instant::now();
+    let slowest = |client: &mut Connection, requests: &[Request], pause| {
+        let mut slowest = Duration::ZERO;
+        while begun.elapsed() < Duration::from_secs(5) {
+            for request in requests {
+                let asked = Instant::now();
+                assert_eq!(client.ask(request).code(), 0);
+                slowest = slowest.max(asked.elapsed());
+            }
+            thread::sleep(pause);
+        }
+        slowest
+    };
+    let write = [set_data("/slow", b"x", -1)];
+    let read = [Request::Ping, get_data("/slow", false)];
+    let (write, read) = thread::scope(|scope| {
+        let writing = scope.spawn(|| slowest(&mut writer, &write, Duration::ZERO));
+        let read = slowest(&mut idle, &read, Duration::from_millis(50));
+        (writing.join().unwrap(), read)
+    });
+    say(&format!(
+        "slowest write {write:.0?}, slowest read {read:.0?}"
+    ));
+    assert!(
+        write > Duration::from_millis(1_900),
+        "the disk was not slow"
+    );
+    assert!(read < Duration::from_secs(1), "{read:?}");
+}
+
+#[test]
+fn short_and_interrupted_writes_are_continued() {
+    let mut node = Node::new().with_busy_storage();
+    let Some(shim) = node.shim() else { return };
+    node.launch().variables = shim::variables(&shim, "SHIM_SHORT", "1");
+    node.play(|scene| {
+        for _ in 0..2 {
+            scene.writes(1_500);
+            scene.kill(&[ID]);
+            scene.recover();
+        }
+    });
+}
+
+/// The server dies in the middle of a write: some of its sectors are new, the rest is not.
+#[test]
+fn a_torn_write_is_cut_off_and_loses_nothing() {
+    let node = Node::new().with_busy_storage();
+    let Some(shim) = node.shim() else { return };
+    let tally = node.play(|scene| {
+        for _ in 0..8 {
+            // Starting and resuming the sessions take some writes, too, and more on a slow machine, where
+            // the log falls idle in between.
+            let writes = scene.rng.random_range(60..250).to_string();
+            let variables = shim::variables(&shim, "SHIM_TORN", &writes);
+            let launch = Launch {
+                variables,
+                ..Launch::default()
+            };
+            start_again_with(scene, launch);
+            let status = scene.ensemble.wait_exit(ID).unwrap();
+            assert_eq!(status.signal(), Some(9), "{status}");
+            *scene.ensemble.launch(ID) = Launch::default();
+            scene.recover();
+        }
+        let torn = scene
+            .ensemble
+            .log(ID)
+            .matches("truncated an incomplete write")
+            .count();
+        say(&format!("{torn} of 8 were torn in the log"));
+        assert!(torn > 0, "nothing was torn");
+    });
+    assert!(tally.unknown > 0, "nothing was under way: {tally:?}");
+}
+
+#[test]
+fn a_full_disk_refuses_writes_serves_the_rest_and_recovers_when_space_returns() {
+    fills_up(Node::new().with(SEGMENT.0, SEGMENT.1));
+}
+
+#[test]
+fn a_full_disk_at_the_time_of_a_snapshot_does_no_more_harm() {
+    fills_up(Node::new().with_busy_storage().with("snapCount", "60"));
+}
+
+fn fills_up(mut node: Node) {
+    let Some(disk) = SmallDisk::mount(16) else {
+        return;
+    };
+    disk.take(6).unwrap();
+    node.set_data_dir(&disk.folder().join("data"));
+    node.start();
+    let mut client = node.connect_for(3_000);
+    let mut idle = node.connect_for(3_000);
+    client.ask(&create("/d", b"", 0));
+    idle.ask(&create("/idle", b"", EPHEMERAL));
+
+    // A znode for each write, so that snapshots grow as well as the log.
+    let mut written = Written::default();
+    while written.create_next(&mut client) == 0 {
+        assert!(written.outcomes.len() < 2_000, "the disk does not fill up");
+        idle.ask(&Request::Ping);
+    }
+    say(&format!("full after {} writes", written.outcomes.len()));
+
+    // For longer than the session timeout: reads and pings are served, nobody expires. A snapshot
+    // may free some of the log, so a write may get through now and then.
+    let begun = Instant::now();
+    let mut refused = 0;
+    while begun.elapsed() < Duration::from_millis(4_500) {
+        let reply = client.ask(&get_data("/d/n0", false));
+        assert_eq!(reply.data(), Some(&value(0)[..]));
+        if written.create_next(&mut client) == SYSTEM_ERROR {
+            refused += 1;
+        }
+        idle.ask(&Request::Ping);
+        assert_eq!(idle.ask(&get_data("/idle", false)).code(), 0);
+        thread::sleep(Duration::from_millis(50));
+    }
+    assert!(refused > 0, "the disk was not full");
+    assert!(!node.has_ended(), "{}", node.log());
+
+    disk.free().unwrap();
+    until(|| {
+        idle.ask(&Request::Ping);
+        match written.create_next(&mut client) {
+            0 => Ok(()),
+            _ => Err(node.log()),
+        }
+    });
+    let alive = idle.ask(&get_data("/idle", false));
+    assert_eq!(alive.code(), 0, "the session is alive");
+    node.kill();
+    node.start();
+    let mut client = node.resume(&client).expect("the session is alive");
+    written.check(&mut client);
+    // The disk goes first.
+    node.kill();
+}
+
+#[test]
+fn a_server_with_a_full_disk_stops_in_order_and_starts_again() {
+    let mut node = Node::new().with(SEGMENT.0, SEGMENT.1);
+    let Some(disk) = SmallDisk::mount(8) else {
+        return;
+    };
+    node.set_data_dir(&disk.folder().join("data"));
+    node.start();
+    let mut client = node.connect();
+    client.ask(&create("/d", b"", 0));
+    let mut written = Written::default();
+    while written.create_next(&mut client) == 0 {}
+    disk.fill().unwrap();
+    for killed in [false, true, false] {
+        let session = client.session();
+        match killed {
+            true => node.kill(),
+            false => node.stop(FAIL_LIMIT),
+        }
+        node.start();
+        // Resuming takes an entry of the log, and there is little room for those.
+        if let Ok(Some(resumed)) = Connection::resume(node.address(), &session, 0) {
+            client = resumed;
+        }
+        assert_has(&node.word("srvr"), "Mode: ");
+    }
+    disk.free().unwrap();
+    node.kill();
+    // Room for one more segment: the server has to come by it on its own.
+    drop(client);
+    disk.resize(16).unwrap();
+    node.start();
+    let mut client = until(|| Connection::open(node.address(), 5_000));
+    until(|| match written.create_next(&mut client) {
+        0 => Ok(()),
+        _ => Err(node.log()),
+    });
+    written.check(&mut client);
+    // The disk goes first.
+    node.kill();
+}
+
+/// A zeroed segment is no room in reserve there, as every write takes new blocks.
+#[test]
+fn a_full_disk_that_copies_on_write_does_not_end_the_server() {
+    if !FileSystem::Btrfs.is_there() {
+        skip("mkfs.btrfs is missing");
+        return;
+    }
+    let mut node = Node::new().with(SEGMENT.0, SEGMENT.1);
+    let folder = node.folder().join("disk");
+    let disk = match LoopDisk::mount(FileSystem::Btrfs, 160, &folder, Path::new("")) {
+        Ok(disk) => disk,
+        Err(error) => {
+            skip(&format!("btrfs cannot be mounted: {error}"));
+            return;
+        }
+    };
+    node.set_data_dir(&disk.folder().join("data"));
+    node.start();
+    let mut client = node.connect();
+    client.ask(&create("/d", b"", 0));
+    let kept_back = disk.folder().join("data/snapshot-reserve.snap.tmp");
+    until(|| match fs::metadata(&kept_back) {
+        Ok(found) if found.len() == 1 << 20 => Ok(()),
+        found => Err(format!("{found:?}")),
+    });
+    disk.fill().unwrap();
+    let mut written = Written::default();
+    while written.create_next(&mut client) == 0 {}
+    assert!(!kept_back.exists());
+    // There is enough of it left to stop in order, and to start again.
+    node.stop(FAIL_LIMIT);
+    node.start();
+
+    disk.free().unwrap();
+    let mut client = until(|| Connection::open(node.address(), 5_000));
+    until(|| match written.create_next(&mut client) {
+        0 => Ok(()),
+        _ => Err(node.log()),
+    });
+    written.check(&mut client);
+    // The disk goes first.
+    node.kill();
+}
+
+/// The error codes of what was written, by number.
+#[derive(Debug, Default)]
+struct Written {
+    outcomes: Vec<i32>,
+}
+
+impl Written {
+    fn create_next(&mut self, client: &mut Connection) -> i32 {
+        let number = self.outcomes.len();
+        let request = create(&format!("/d/n{number}"), &value(number), 0);
+        let code = client.ask(&request).code();
+        assert!(code == 0 || code == SYSTEM_ERROR, "write {number}: {code}");
+        self.outcomes.push(code);
+        code
+    }
+
+    /// All that was acknowledged is there, and nothing that was refused.
+    fn check(&self, client: &mut Connection) {
+        for (number, code) in self.outcomes.iter().enumerate() {
+            let reply = client.ask(&get_data(&format!("/d/n{number}"), false));
+            assert_eq!(reply.code() == 0, *code == 0, "write {number}");
+            if *code == 0 {
+                assert_eq!(reply.data(), Some(&value(number)[..]), "write {number}");
+            }
+        }
+    }
+}
+
+/// 20 KiB that do not compress and differ from write to write.
+fn value(number: usize) -> Vec<u8> {
+    let mut bytes = vec![0; 20 << 10];
+    StdRng::seed_from_u64(number as u64).fill(&mut bytes[..]);
+    bytes
+}

@@ -1,0 +1,16 @@
+//! The real binary as a child process: what must hold when it is killed, when its disk fails, when
+//! its clients are hostile and when the clock jumps.
+//!
+//! Every test has its own server on its own loopback address. What cannot be tested on a machine is
+//! skipped where everybody can see it; `QUORATE_INTEGRATION=required` makes that a failure.
+
+mod clock;
+mod disk;
+mod durability;
+mod extensions;
+mod harness;
+mod hostile;
+mod overload;
+mod sessions;
+mod start;
+mod stop;

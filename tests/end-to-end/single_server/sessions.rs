@@ -1,0 +1,228 @@
+//! Sessions, as clients meet them: expiry, resuming, order of answers and events.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate_protocol::handshake::ConnectRequest;
+use quorate_protocol::multi::MultiOp;
+use quorate_protocol::{EventType, Request, Response, Zxid};
+use quorate_tests::client::{
+    Connection, EPHEMERAL, Event, Message, Reply, add_watch, create, exists, get_children,
+    get_data, hello, set_data, set_record, sync,
+};
+use quorate_tests::process::Signal;
+use quorate_tests::this_test::{assert_has, until};
+
+use crate::single_server::harness::{NO_NODE, Node};
+
+/// The events up to the next reply, and that.
+fn next_reply(client: &mut Connection) -> (Vec<Event>, Reply) {
+    let mut events = Vec::new();
+    loop {
+        match client.receive().unwrap() {
+            Message::Event(event) => events.push(event),
+            Message::Reply(reply) => return (events, reply),
+            Message::Closed => panic!("closed after {events:?}"),
+        }
+    }
+}
+
+/// Compatibility 3.4: one stream of frames, in which no reply shows what an event has yet to tell.
+#[test]
+fn events_come_before_any_reply_that_shows_their_change() {
+    let (node, mut writer) = Node::new().connected();
+    let mut reader = node.connect();
+    writer.ask(&create("/w", b"", 0));
+    reader.ask(&get_data("/w", true));
+    let mut known_version = 0;
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            for _ in 0..500 {
+                writer.ask(&set_data("/w", b"", -1));
+            }
+        });
+        while known_version < 500 {
+            // The watch is set while known_version is current; the event must come first.
+            let reads = [get_data("/w", false), get_data("/w", true)];
+            reader.send_all(&reads).unwrap();
+            let mut armed = true;
+            for _ in 0..2 {
+                let (events, reply) = next_reply(&mut reader);
+                for event in events {
+                    assert!(armed, "one event for one watch");
+                    assert_eq!(event.kind, EventType::NodeDataChanged);
+                    armed = false;
+                }
+                let version = reply.stat().unwrap().version;
+                assert!(version >= known_version, "a read goes back");
+                let is_known = version == known_version || !armed;
+                assert!(is_known, "{version} was shown before its event");
+                known_version = version;
+            }
+        }
+    });
+}
+
+/// So many that the server has to give them out in turns: none comes late, twice or out of order.
+#[test]
+fn each_of_many_events_comes_before_any_reply_that_shows_its_change() {
+    const PATHS: usize = 300;
+    const WATCHERS: usize = 60;
+    let (node, mut writer) = Node::new().connected();
+    writer.ask(&create("/m", b"", 0));
+    let paths: Vec<String> = (0..PATHS).map(|number| format!("/m/{number}")).collect();
+    let creates = paths.iter().map(|path| create(path, b"", 0));
+    writer.ask_all(&creates.collect::<Vec<_>>());
+    let mut watchers: Vec<Connection> = (0..WATCHERS).map(|_| node.connect()).collect();
+    for (number, watcher) in watchers.iter_mut().enumerate() {
+        if number % 2 == 0 {
+            watcher.ask(&add_watch("/m", true));
+            continue;
+        }
+        let reads: Vec<Request> = paths.iter().map(|path| get_data(path, true)).collect();
+        watcher.ask_all(&reads);
+    }
+    let sets = paths
+        .iter()
+        .map(|path| MultiOp::SetData(set_record(path, b"new", -1)));
+    let written = writer.send(&Request::Multi(sets.collect())).unwrap();
+    thread::scope(|scope| {
+        for watcher in &mut watchers {
+            scope.spawn(|| {
+                let mut seen = Vec::new();
+                let mut shown = false;
+                // The last one is behind all events, however it is answered.
+                while !shown {
+                    watcher.send(&get_data("/m/0", false)).unwrap();
+                    let (events, reply) = next_reply(watcher);
+                    seen.extend(events);
+                    shown = reply.data() == Some(b"new");
+                    let due = if shown { PATHS } else { 0 };
+                    assert_eq!(seen.len(), due, "at {}", reply.zxid);
+                }
+                assert!(seen.iter().map(|event| &event.path).eq(&paths));
+                // Nothing comes twice.
+                watcher.ask_all(&[Request::Ping]);
+            });
+        }
+    });
+    let reply = writer.reply();
+    assert_eq!((reply.xid, reply.code()), (written, 0));
+}
+
+/// Compatibility 5.6: the reply comes, then the end; what was pipelined behind it is not looked at.
+#[test]
+fn closing_answers_ends_and_ignores_what_follows() {
+    let (node, mut witness) = Node::new().connected();
+    let mut client = node.connect();
+    client.ask(&create("/mine", b"", EPHEMERAL));
+    client.ask(&exists("/mine", true));
+    witness.ask(&exists("/mine", true));
+    let requests = [
+        set_data("/mine", b"x", -1),
+        Request::CloseSession,
+        create("/after", b"", 0),
+        Request::Ping,
+    ];
+    client.send_all(&requests).unwrap();
+    let seen = client.read_to_close().unwrap();
+    let shown = seen.iter().map(|message| match message {
+        Message::Event(event) => format!("{:?}", event.kind),
+        Message::Reply(reply) => match &reply.result {
+            Ok(Response::Empty) => "closed".to_owned(),
+            Ok(_) => "answer".to_owned(),
+            Err(code) => code.to_string(),
+        },
+        Message::Closed => "end".to_owned(),
+    });
+    let shown: Vec<String> = shown.collect();
+    assert_eq!(shown, ["NodeDataChanged", "answer", "closed"]);
+    let changed = witness.next_event().unwrap();
+    assert_eq!(changed.kind, EventType::NodeDataChanged);
+    assert_eq!(witness.ask(&exists("/mine", false)).code(), NO_NODE);
+    assert_eq!(witness.ask(&exists("/after", false)).code(), NO_NODE);
+    assert!(node.resume(&client).is_none());
+}
+
+#[test]
+fn a_session_that_others_close_while_it_is_idle_keeps_none_of_its_ephemerals() {
+    let (node, mut witness) = Node::new().connected();
+    for round in 0..30 {
+        let mut client = node.connect();
+        let path = format!("/r{round}");
+        let requests = [create(&path, b"", EPHEMERAL), Request::CloseSession];
+        client.send_all(&requests).unwrap();
+        // Resuming while the close is on its way either comes first or finds no session.
+        if let Some(mut resumed) = node.resume(&client) {
+            let reply = resumed.call(&Request::CloseSession);
+            assert!(reply.is_ok_and(|reply| reply.code() == 0) || resumed.waiting() > 0);
+        }
+        witness.ask(&sync("/"));
+        let left = witness.ask(&exists(&path, false));
+        assert_eq!(left.code(), NO_NODE, "{round}");
+    }
+}
+
+/// A server that was stopped itself cannot tell who was silent meanwhile.
+#[test]
+fn a_server_that_was_paused_expires_nobody_who_went_on_talking() {
+    let node = Node::new().started();
+    let mut witness = node.connect_for(60_000);
+    let mut clients: Vec<Connection> = Vec::new();
+    for number in 0..40 {
+        let mut client = node.connect_for(1_600);
+        client.ask(&create(&format!("/paused{number}"), b"", EPHEMERAL));
+        clients.push(client);
+        // The others talk on, however long this takes.
+        for client in &mut clients {
+            client.ask(&Request::Ping);
+        }
+    }
+    for _ in 0..3 {
+        node.signal(Signal::STOP);
+        let begun = Instant::now();
+        while begun.elapsed() < Duration::from_millis(3_000) {
+            for client in &mut clients {
+                client.send(&Request::Ping).unwrap();
+            }
+            thread::sleep(Duration::from_millis(100));
+        }
+        node.signal(Signal::CONT);
+        for client in &mut clients {
+            while client.waiting() > 0 {
+                client.reply();
+            }
+        }
+    }
+    let mut alive = || {
+        let reply = witness.ask(&get_children("/", false));
+        let names = reply.children().unwrap().iter();
+        names.filter(|name| name.starts_with("paused")).count()
+    };
+    assert_eq!(alive(), 40);
+    // Those who really are silent expire all the same.
+    drop(clients);
+    until(|| match alive() {
+        0 => Ok(()),
+        left => Err(format!("{left} sessions are immortal")),
+    });
+}
+
+#[test]
+fn clients_that_have_seen_more_than_the_server_has_are_told_of_once_with_what_to_do() {
+    let mut node = Node::new().started();
+    for _ in 0..5 {
+        let ahead = ConnectRequest {
+            last_zxid_seen: Zxid(1 << 60),
+            ..hello(10_000)
+        };
+        let mut client = Connection::dial(node.address()).unwrap();
+        assert_eq!(client.handshake(&ahead).unwrap(), None);
+    }
+    // Its log is whole then.
+    node.stop(crate::single_server::harness::PATIENCE);
+    let log = node.log();
+    let told = log.matches("rejected a client that has seen a later zxid");
+    assert_eq!(told.count(), 1, "{log}");
+    assert_has(&log, "connect string");
+}

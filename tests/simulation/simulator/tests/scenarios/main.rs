@@ -1,0 +1,8 @@
+//! Short simulations with fixed seeds. `just sim` runs long ones.
+
+mod books;
+mod distance;
+mod leader_gone;
+mod operators;
+mod short;
+mod silent_leader;

@@ -1,0 +1,67 @@
+//! Faults inside a server's process: a library it loads first, built from C for one test.
+//!
+//! What it can do stands in `shim.c`; each fault is off unless its variable is set.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::process::succeed;
+
+/// Builds the library that makes writes short and clocks jump; `None` where there is no compiler.
+pub fn build(folder: &Path) -> io::Result<Option<PathBuf>> {
+    if succeed(Command::new("cc").arg("--version")).is_err() {
+        return Ok(None);
+    }
+    let library = folder.join("shim.so");
+    compile("shim.c", &["-shared", "-fPIC", "-ldl"], &library)?;
+    Ok(Some(library))
+}
+
+/// Compiles a source of this folder.
+pub(crate) fn compile(source: &str, flags: &[&str], to: &Path) -> io::Result<()> {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("support/harness")
+        .join(source);
+    let mut cc = Command::new("cc");
+    succeed(cc.arg(source).arg("-O1").args(flags).arg("-o").arg(to)).map(drop)
+}
+
+/// Environment variables that have a process load the library with one of its faults.
+pub fn variables(library: &Path, fault: &str, value: &str) -> Vec<(String, String)> {
+    let library = library.to_string_lossy().into_owned();
+    vec![
+        ("LD_PRELOAD".to_owned(), library),
+        (fault.to_owned(), value.to_owned()),
+    ]
+}
+
+/// How far the wall clock of a server is ahead of the machine's: `SHIM_CLOCK`.
+#[derive(Debug)]
+pub struct WallClock {
+    path: PathBuf,
+}
+
+impl WallClock {
+    /// A clock that is right as yet.
+    pub fn new(path: &Path) -> io::Result<Self> {
+        fs::write(path, 0_i64.to_ne_bytes())?;
+        Ok(Self {
+            path: path.to_owned(),
+        })
+    }
+
+    /// What a process that is to go by it has in its environment.
+    pub fn variables(&self, library: &Path) -> Vec<(String, String)> {
+        variables(library, "SHIM_CLOCK", &self.path.to_string_lossy())
+    }
+
+    /// From now on it is so far ahead, or behind.
+    pub fn set_ahead_ms(&self, ms: i64) -> io::Result<()> {
+        // In place: the server has the file mapped.
+        let file = File::options().write(true).open(&self.path)?;
+        file.write_all_at(&ms.to_ne_bytes(), 0)
+    }
+}

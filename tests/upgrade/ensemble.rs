@@ -1,0 +1,194 @@
+//! Rolling upgrades, rollbacks and membership changes in ensembles that have servers of a released version.
+
+use std::path::PathBuf;
+
+use quorate_tests::scene::play;
+use quorate_tests::server::{has_etcd_and_extensions, is_first_release};
+use quorate_tests::this_test::until;
+
+use quorate_protocol::Request;
+use quorate_protocol::extension::{ExtendedWrite, Subtree};
+use quorate_tests::client::Connection;
+use quorate_tests::ensemble::Ensemble;
+
+use super::released;
+use crate::ensemble::load::Load;
+use crate::ensemble::members::wait_for_vote;
+use crate::ensemble::operators::{all_serve, write};
+use crate::ensemble::scene::{ensemble, wait_for_line};
+
+#[test]
+#[ignore = "CI tier: needs a released binary"]
+fn released_servers_are_upgraded_and_rolled_back_and_upgraded_again_and_no_client_notices() {
+    let released = released();
+    let mut ensemble = ensemble(3);
+    for id in 1..=3 {
+        ensemble.launch(id).program = Some(released.clone());
+    }
+    // This is what keeps the way back open.
+    play(ensemble.with("quorate.extendedWrites", "false"), |scene| {
+        let load = Load::start(&scene.ensemble.connect_string());
+        for program in [None, Some(released), None] {
+            for id in 1..=3 {
+                scene.load();
+                load.writes(20);
+                scene.disturb(&[id]);
+                let status = scene.ensemble.stop(id).unwrap();
+                assert_eq!(status.code(), Some(0), "server {id}");
+                scene.ensemble.launch(id).program = program.clone();
+                scene.recover();
+            }
+        }
+        load.writes(20);
+        load.end();
+    });
+}
+
+/// Two servers are an ensemble, and the third comes for the first time.
+fn join(programs: [Option<PathBuf>; 3]) {
+    let mut ensemble = ensemble(3);
+    for (id, program) in (1..).zip(programs) {
+        ensemble.launch(id).program = program;
+    }
+    ensemble.spawn(1).unwrap();
+    ensemble.spawn(2).unwrap();
+    ensemble.wait_until_all_serve().unwrap();
+    write(&ensemble, 2, "/before");
+    ensemble.spawn(3).unwrap();
+    all_serve(&mut ensemble, &["/before"]);
+    // It serves as soon as it has the data, and votes a moment later.
+    let leader = ensemble.wait_for_leader(&[1, 2]).unwrap();
+    match ensemble.launch(leader).program.clone() {
+        Some(released) if is_first_release(&released).unwrap() => {}
+        Some(_) => wait_for_line(&ensemble, leader, &["votes from now on"]),
+        None => wait_for_vote(&ensemble, leader, 3),
+    }
+    ensemble.kill(1);
+    ensemble.wait_for_leader(&[2, 3]).unwrap();
+}
+
+#[test]
+#[ignore = "CI tier: needs a released binary"]
+fn a_blank_released_server_joins_servers_of_this_version() {
+    join([None, None, Some(released())]);
+}
+
+#[test]
+#[ignore = "CI tier: needs a released binary"]
+fn a_blank_server_of_this_version_joins_released_ones() {
+    join([Some(released()), Some(released()), None]);
+}
+
+/// One of three comes back without its data, and is taken in by the leader of the two others.
+fn come_back_empty(returning: Option<PathBuf>, others: Option<&PathBuf>) {
+    let mut ensemble = ensemble(3);
+    for id in 1..=3 {
+        ensemble.launch(id).program = others.cloned();
+    }
+    ensemble.start().unwrap();
+    write(&ensemble, 2, "/before");
+    let lost = ensemble.follower().unwrap();
+    ensemble.kill(lost);
+    ensemble.lose_data(lost).unwrap();
+    if returning
+        .as_ref()
+        .is_some_and(|it| is_first_release(it).unwrap())
+    {
+        ensemble.launch(lost).flags = vec!["--rejoin".to_owned()];
+    }
+    ensemble.launch(lost).program = returning;
+    ensemble.spawn(lost).unwrap();
+    all_serve(&mut ensemble, &["/before"]);
+    // Earlier releases log the first wording.
+    let requests = [
+        "asking the ensemble to take this server in again",
+        "requesting to rejoin the ensemble",
+    ];
+    let log = ensemble.log(lost);
+    assert!(requests.iter().any(|line| log.contains(line)), "{log}");
+}
+
+#[test]
+#[ignore = "CI tier: needs a released binary"]
+fn a_released_server_without_its_data_is_taken_in_by_servers_of_this_version() {
+    come_back_empty(Some(released()), None);
+}
+
+#[test]
+#[ignore = "CI tier: needs a released binary"]
+fn a_server_of_this_version_without_its_data_is_taken_in_by_released_ones() {
+    come_back_empty(None, Some(&released()));
+}
+
+/// Whether a server has the flag of the recursive delete, and what it answers one with.
+fn recursive_delete(ensemble: &Ensemble, id: u64) -> (bool, i32) {
+    let is_offered = until(|| ensemble.word(id, "ftfl")).contains("remove_recursive\t1");
+    let top = Subtree {
+        path: "/gone".to_owned(),
+        limit: 10,
+    };
+    let mut client = Connection::open(ensemble.address(id), 10_000).unwrap();
+    (
+        is_offered,
+        client
+            .ask(&Request::ExtendedWrite(ExtendedWrite::RemoveRecursive(top)))
+            .code(),
+    )
+}
+
+fn restart_as(ensemble: &mut Ensemble, id: u64, program: Option<&PathBuf>) {
+    ensemble.stop(id).unwrap();
+    ensemble.launch(id).program = program.cloned();
+    ensemble.spawn(id).unwrap();
+    all_serve(ensemble, &[]);
+}
+
+fn until_offered(ensemble: &Ensemble, id: u64) {
+    until(|| match recursive_delete(ensemble, id) {
+        (true, 0) => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+}
+
+#[test]
+#[ignore = "CI tier: needs a released binary"]
+fn extended_writes_wait_for_a_member_that_has_never_answered_and_not_for_one_that_is_away() {
+    let mut ensemble = ensemble(3);
+    ensemble.spawn(1).unwrap();
+    ensemble.spawn(2).unwrap();
+    ensemble.wait_until_all_serve().unwrap();
+    assert_eq!(recursive_delete(&ensemble, 1), (false, -6));
+    ensemble.spawn(3).unwrap();
+    all_serve(&mut ensemble, &[]);
+    until_offered(&ensemble, 1);
+    until_offered(&ensemble, 2);
+    ensemble.kill(3);
+    ensemble.kill(1);
+    ensemble.spawn(1).unwrap();
+    ensemble.wait_until_all_serve().unwrap();
+    until_offered(&ensemble, 1);
+}
+
+#[test]
+#[ignore = "CI tier: needs a released binary"]
+fn extended_writes_begin_with_the_last_released_server_gone_and_there_is_a_way_back() {
+    let released = released();
+    let mut ensemble = ensemble(3);
+    ensemble.launch(3).program = Some(released.clone());
+    ensemble.start().unwrap();
+    // A release that has them does not hold them back.
+    if !has_etcd_and_extensions(&released).unwrap() {
+        wait_for_line(&ensemble, 1, &["extended writes are disabled"]);
+        assert_eq!(recursive_delete(&ensemble, 1), (false, -6));
+        restart_as(&mut ensemble, 3, None);
+    }
+    write(&ensemble, 1, "/gone");
+    until_offered(&ensemble, 1);
+    ensemble.set("quorate.extendedWrites", "false");
+    for program in [None, Some(&released)] {
+        for id in 1..=3 {
+            restart_as(&mut ensemble, id, program);
+        }
+    }
+    write(&ensemble, 1, "/gone");
+}

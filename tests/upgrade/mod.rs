@@ -1,0 +1,14 @@
+//! Servers of a released version in one ensemble with servers of this version. `just upgrade COMMIT` builds the
+//! released binary and runs these tests. They are part of the `end_to_end` binary, whose helpers they use.
+
+mod ensemble;
+mod etcd;
+
+use std::path::PathBuf;
+
+/// The released binary to test against.
+fn released() -> PathBuf {
+    std::env::var_os("QUORATE_RELEASED")
+        .expect("QUORATE_RELEASED must name a released binary; `just upgrade COMMIT` builds one")
+        .into()
+}
