@@ -8,6 +8,7 @@
 
 mod address_book;
 pub mod dialer;
+mod extra;
 mod frame;
 mod handshake;
 pub mod links;
@@ -26,6 +27,7 @@ use bytes::BytesMut;
 
 pub use self::address_book::AddressBook;
 pub use self::dialer::{ForwardStream, Peers, RpcLane};
+pub use self::extra::{ExtraRequest, ExtraResponse};
 pub use self::links::Links;
 pub(crate) use self::peer_processes::check_returning;
 pub use self::wire::{Lane, PeerIdentity, PeerRequest, PeerResponse, Refusal, RefusalCode};
@@ -99,6 +101,15 @@ pub trait Service: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Result<Self::Incoming, SnapshotTaken>, ServiceError>> + Send;
 
     fn answer(&self, from: u64, request: PeerRequest) -> impl Future<Output = PeerResponse> + Send;
+
+    /// Serves a request from [`Peers::ask_extra`]. By default, every name is unknown.
+    fn answer_extra(
+        &self,
+        _from: u64,
+        request: ExtraRequest,
+    ) -> impl Future<Output = Result<ExtraResponse, ServiceError>> + Send {
+        std::future::ready(Err(request.unknown()))
+    }
 
     /// A server that has lost its data asks to be taken in again, from `address`. It was not admitted.
     fn rejoin(

@@ -80,6 +80,11 @@ struct TestService {
     forwarded: mpsc::UnboundedSender<(u64, u64, Vec<BytesMut>)>,
 }
 
+#[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+struct Number {
+    value: u64,
+}
+
 struct TestSnapshot(Vec<u8>);
 
 impl Incoming for TestSnapshot {
@@ -144,6 +149,19 @@ impl Service for TestService {
             self.release.notified().await;
         }
         confirmed(from * 100 + touched.len() as u64)
+    }
+
+    async fn answer_extra(
+        &self,
+        from: u64,
+        request: ExtraRequest,
+    ) -> Result<ExtraResponse, ServiceError> {
+        match request.name() {
+            "Add" => ExtraResponse::new(&Number {
+                value: from + request.decode::<Number>()?.value,
+            }),
+            _ => Err(request.unknown()),
+        }
     }
 
     async fn rejoin(&self, rejoin: Rejoin, _: SocketAddr) -> PeerResponse {
@@ -315,6 +333,37 @@ fn refusal_of<T: Debug>(result: Result<T, PeerError>) -> Refusal {
         Err(PeerError::Refused { server: 2, refusal }) => refusal,
         other => panic!("{other:?}"),
     }
+}
+
+#[tokio::test]
+async fn an_extra_request_may_gain_fields_and_an_unknown_one_fails_alone() {
+    #[derive(serde::Serialize)]
+    struct Newer {
+        added: bool,
+        value: u64,
+    }
+    let (mut host, peers) = host_and_peers().await;
+    let newer = Newer {
+        added: true,
+        value: 6,
+    };
+    // In flight on the same connection while the others fail.
+    let held = ask(&peers, &[0], PATIENCE);
+    let others = async {
+        host.held.recv().await.unwrap();
+        let unknown = peers
+            .ask_extra::<Number>(2, "Later", &newer, PATIENCE)
+            .await;
+        assert!(
+            matches!(unknown, Err(PeerError::Failed { reason, .. }) if reason.contains("Later"))
+        );
+        let malformed = peers.ask_extra::<Number>(2, "Add", &"six", PATIENCE).await;
+        assert!(matches!(malformed, Err(PeerError::Failed { .. })));
+        let sum = peers.ask_extra(2, "Add", &newer, PATIENCE).await;
+        assert_eq!(sum, Ok(Number { value: 7 }));
+        host.service.release.notify_one();
+    };
+    assert_eq!(tokio::join!(held, others).0, Ok(confirmed(101)));
 }
 
 #[tokio::test]

@@ -165,7 +165,7 @@ pub struct SnapshotTaken {
 }
 
 /// A request to another server on the control lane. The names of the variants are sent, so they
-/// must not change.
+/// must not change. New requests use [`Peers::ask_extra`](super::Peers::ask_extra).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerRequest {
     /// To the leader: note that these sessions were active, confirm that you lead, and return your

@@ -26,7 +26,7 @@ use crate::peers::wire::{
     self, Append, Frame, Hello, Kind, Lane, PeerIdentity, SnapshotBegin, SnapshotChunk,
     SnapshotTaken, Transfer, VoteAsked, WireError,
 };
-use crate::peers::{Forwarded, Incoming, Service, ServiceError};
+use crate::peers::{ExtraRequest, Forwarded, Incoming, Service, ServiceError};
 use crate::system::tasks::on_this_host;
 
 /// Requests served at once on a control lane; the other side sends no more than that.
@@ -320,7 +320,13 @@ async fn answer_control<S: Service>(
             // A request from a later version must not cost the connection.
             let answer = match frame.decode() {
                 Ok(request) => Ok(service.answer(from.server, request).await),
-                Err(error) => Err(ServiceError(error.to_string())),
+                Err(error) => match ExtraRequest::from_frame(frame) {
+                    Some(request) => {
+                        let response = service.answer_extra(from.server, request).await;
+                        return raw_reply(Kind::Response, call, response.map(|it| it.0));
+                    }
+                    None => Err(ServiceError(error.to_string())),
+                },
             };
             raw_reply(Kind::Response, call, answer)
         }
