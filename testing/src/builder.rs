@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use quorate_server::config::{Config, Note, Override};
+use quorate_server::config::{FullConfig, Note, Override};
 
 use crate::ensemble_state::EnsembleState;
 use crate::host::Host;
@@ -176,7 +176,7 @@ impl Builder {
         Ok(ensemble)
     }
 
-    fn config_of(&self, id: u64, data_dir: String, lines: &[String]) -> Result<Config, Error> {
+    fn config_of(&self, id: u64, data_dir: String, lines: &[String]) -> Result<FullConfig, Error> {
         let ms = |duration: Duration| duration.as_millis().to_string();
         let mut settings: Vec<(&'static str, String)> = vec![
             ("dataDir", data_dir),
@@ -207,7 +207,7 @@ impl Builder {
             let name = key.to_owned();
             Override { key, value, name }
         });
-        let (config, warnings) = Config::load(None, &overrides.collect::<Vec<_>>())?;
+        let (config, warnings) = FullConfig::load(None, &overrides.collect::<Vec<_>>())?;
         // A test that sets nothing by mistake tests nothing.
         for warning in warnings {
             if matches!(warning.note, Note::UnknownKey | Note::MisspeltKey { .. }) {

@@ -12,7 +12,8 @@ use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use quorate_protocol::{SessionId, Zxid};
-use quorate_server::config::Config;
+use quorate_server::config::FullConfig;
+use quorate_server::environment::Environment;
 use quorate_server::{Server, StartError};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
@@ -28,7 +29,7 @@ type Order = Box<dyn for<'a> FnOnce(&'a Server) -> BoxFuture<'a, ()> + Send>;
 #[derive(Debug)]
 pub(crate) struct Host {
     id: u64,
-    config: Config,
+    config: FullConfig,
     state: EnsembleState,
     /// Set while it is frozen: dropping it lets the server go on. Dropped before the thread, which could
     /// not end.
@@ -46,12 +47,9 @@ struct Running {
 }
 
 impl Host {
-    pub(crate) fn new(id: u64, config: Config, state: EnsembleState) -> Arc<Self> {
-        let config = Config {
-            // Clients come by way of the proxy.
-            client_address: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
-            ..config
-        };
+    pub(crate) fn new(id: u64, mut config: FullConfig, state: EnsembleState) -> Arc<Self> {
+        // Clients come by way of the proxy.
+        config.config.client_address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         Arc::new(Self {
             id,
             config,
@@ -192,16 +190,17 @@ impl Drop for MarkDown {
 /// or has ended.
 async fn live(
     id: u64,
-    config: Config,
+    config: FullConfig,
     state: EnsembleState,
     started: oneshot::Sender<Result<SocketAddr, StartError>>,
     mut orders: mpsc::UnboundedReceiver<Order>,
 ) {
     let _gone = MarkDown(id, state.clone());
-    let server = match Server::start_linked(config, state.links().clone()).await {
-        Ok(server) => server,
-        Err(error) => return drop(started.send(Err(error))),
-    };
+    let server =
+        match Server::start_with(Environment::system(), config, state.links().clone()).await {
+            Ok(server) => server,
+            Err(error) => return drop(started.send(Err(error))),
+        };
     let address = server.client_address();
     state.note(id, |status| status.client_address = Some(address));
     started.send(Ok(address)).ok();

@@ -66,7 +66,7 @@ pub(crate) fn run(given: &Bootstrap) -> Result<(), Failure> {
     let targets = given.targets.iter().filter_map(|target| target.to_str());
     let urls: Vec<&str> = targets.filter(|target| target.contains("://")).collect();
     let result = match (&given.targets[..], &given.token_file) {
-        ([], None) => bootstrap_locally(&container::load(&serve_arguments()?)?.0),
+        ([], None) => bootstrap_locally(&container::load(&serve_arguments()?)?.0.config),
         ([file], None) if urls.is_empty() => {
             let overrides = serve::overrides(&serve_arguments()?)?;
             let (config, _) = Config::load(Some(file), &overrides).or_fail(Exit::Usage)?;

@@ -10,7 +10,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use quorate_server::config::{Config, ConfigError, ConfigWarning, Override};
+use quorate_server::config::{Config, ConfigError, ConfigWarning, FullConfig, Override};
 use quorate_server::storage::DataDir;
 use quorate_server::storage::file::replace;
 use quorate_zookeeper_files::{Folders, SUBFOLDER, log_is_elsewhere};
@@ -45,23 +45,23 @@ const KEYS: [(&str, &str); 9] = [
 pub(crate) fn run(given: &Serve) -> Result<Exit, Failure> {
     let _flush = logging::start(&given.log)?;
     let loaded = load(given)?;
-    let my_id = loaded.0.data_dir.join("myid");
+    let my_id = loaded.0.config.data_dir.join("myid");
     if own_id()?.is_some() && !my_id.exists() {
-        write_my_id(&my_id, loaded.0.server_id).map_err(|error| {
+        write_my_id(&my_id, loaded.0.config.server_id).map_err(|error| {
             let path = my_id.display();
             let advice = "the directory must be owned by the user that runs this process";
             failure!(DataDirectory: "{path}: {error}: {advice}")
         })?;
     }
-    warn_about_other_id(&my_id, loaded.0.server_id)?;
-    if is_log_left_behind(&loaded.0, &mounts()) {
+    warn_about_other_id(&my_id, loaded.0.config.server_id)?;
+    if is_log_left_behind(&loaded.0.config, &mounts()) {
         tracing::warn!(
             "{} is not on a volume that you mounted: removing this container deletes the log and the most recent \
              writes; mount a volume there",
-            loaded.0.log_dir.display()
+            loaded.0.config.log_dir.display()
         );
     }
-    serve::run_with(given, file(given), loaded)
+    serve::run_with(given, loaded)
 }
 
 /// As in ZooKeeper's image, `myid` counts. But the volume may be another server's.
@@ -87,7 +87,7 @@ fn file(given: &Serve) -> Option<PathBuf> {
 }
 
 /// The configuration of this container's server. It writes nothing.
-pub(super) fn load(given: &Serve) -> Result<(Config, Vec<ConfigWarning>), Failure> {
+pub(super) fn load(given: &Serve) -> Result<(FullConfig, Vec<ConfigWarning>), Failure> {
     let file = file(given);
     warn_about_unknown();
     let mut overrides = Vec::new();
@@ -99,9 +99,9 @@ pub(super) fn load(given: &Serve) -> Result<(Config, Vec<ConfigWarning>), Failur
     if file.is_none() {
         overrides.splice(0..0, addresses(&overrides));
     }
-    let loaded = Config::load(file.as_deref(), &overrides);
+    let loaded = FullConfig::load(file.as_deref(), &overrides);
     let my_id = match &loaded {
-        Ok((config, _)) => config.data_dir.join("myid"),
+        Ok((full, _)) => full.config.data_dir.join("myid"),
         Err(ConfigError::MyId { path, .. }) => path.clone(),
         Err(_) => return loaded.map_err(|error| refuse(&error)),
     };
@@ -112,7 +112,7 @@ pub(super) fn load(given: &Serve) -> Result<(Config, Vec<ConfigWarning>), Failur
                 0,
                 setting("quorate.serverId", &id.to_string(), MY_ID.to_owned()),
             );
-            Config::load(file.as_deref(), &overrides).map_err(|error| refuse(&error))
+            FullConfig::load(file.as_deref(), &overrides).map_err(|error| refuse(&error))
         }
         _ => loaded.map_err(|error| refuse(&error)),
     }

@@ -3,14 +3,15 @@
 mod settings;
 mod signals;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_etcd::EtcdPort;
 use quorate_server::admin::port::AdminPort;
 use quorate_server::build;
-use quorate_server::config::{Config, ConfigWarning};
+use quorate_server::config::{ConfigWarning, FullConfig};
+use quorate_server::environment::Environment;
 use quorate_server::network::SystemNetwork;
+use quorate_server::peers::Links;
 use quorate_server::storage::DataDir;
 use quorate_server::system::threads;
 use quorate_server::{Server, StartError};
@@ -29,15 +30,15 @@ pub(crate) const STOP_WITH_STDIN: &str = "--stop-with-stdin";
 
 pub(crate) fn run(given: &Serve) -> Result<Exit, Failure> {
     let _flush = logging::start(&given.log)?;
-    let loaded = Config::load(given.zoo_cfg.as_deref(), &overrides(given)?).or_fail(Exit::Usage)?;
-    run_with(given, given.zoo_cfg.clone(), loaded)
+    let loaded =
+        FullConfig::load(given.zoo_cfg.as_deref(), &overrides(given)?).or_fail(Exit::Usage)?;
+    run_with(given, loaded)
 }
 
 /// As [`run`], with a configuration that was loaded in another way. Log lines have a place already.
 pub(super) fn run_with(
     given: &Serve,
-    file: Option<PathBuf>,
-    (config, warnings): (Config, Vec<ConfigWarning>),
+    (full, warnings): (FullConfig, Vec<ConfigWarning>),
 ) -> Result<Exit, Failure> {
     // The first line of a log: what the others are to be read by.
     let commit = build::commit().unwrap_or("unknown");
@@ -45,14 +46,14 @@ pub(super) fn run_with(
     for warning in warnings {
         tracing::warn!("{warning}");
     }
-    descriptors::take(&config);
-    let runtime = threads::builder(threads(given, config.is_ensemble()))
+    descriptors::take(&full.config);
+    let runtime = threads::builder(threads(given, full.config.is_ensemble()))
         .on_thread_park(allocator::on_idle)
         .build()
         .map_err(|error| failure!(Other: "cannot start worker threads: {error}"))?;
     let ended = runtime.block_on(async {
         tokio::select! {
-            ended = serve(config, file, given) => ended,
+            ended = serve(full, given) => ended,
             never = allocator::grow() => match never {},
         }
     });
@@ -80,7 +81,8 @@ fn threads_for(processors: usize, is_ensemble: bool) -> usize {
 }
 
 /// Runs the server until a signal or a failure.
-async fn serve(config: Config, file: Option<PathBuf>, given: &Serve) -> Result<Exit, Failure> {
+async fn serve(full: FullConfig, given: &Serve) -> Result<Exit, Failure> {
+    let config = full.config.clone();
     // Before the server is there: a signal during recovery must not kill it half-way.
     let mut stop = Signals::new(given.stop_with_stdin)?.surviving_hangups()?;
     let patience =
@@ -94,12 +96,11 @@ async fn serve(config: Config, file: Option<PathBuf>, given: &Serve) -> Result<E
         let bootstrap = bootstrap::endpoint::routes(&config, given.bootstrap_token_file.clone());
         console::pages(handle, &config).merge(bootstrap)
     });
-    let start = on_its_own_thread(async move {
-        match file {
-            Some(file) => Server::start_from_file(config, &file).await,
-            None => Server::start(config).await,
-        }
-    });
+    let start = on_its_own_thread(Server::start_with(
+        Environment::system(),
+        full,
+        Links::default(),
+    ));
     let started = tokio::select! {
         started = start => started,
         never = supervisor::starting(waits_for_others.then_some(patience)) => match never {},

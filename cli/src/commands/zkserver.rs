@@ -138,7 +138,7 @@ impl Place {
     }
 
     fn config(&self) -> Result<Config, Failure> {
-        Ok(container::load(&self.given()?)?.0)
+        Ok(container::load(&self.given()?)?.0.config)
     }
 
     fn start_here(&self) -> Result<Exit, Failure> {

@@ -1,6 +1,6 @@
 //! The configuration of one server.
 //!
-//! [`Config::load`] combines, in rising precedence: defaults, ZooKeeper's `zoo.cfg`, environment
+//! [`FullConfig::load`] combines, in rising precedence: defaults, ZooKeeper's `zoo.cfg`, environment
 //! variables, flags. The last two arrive as [`Override`]s in that order, with the same keys as in
 //! the file, so each value is checked in one place. Units are part of the names. Unknown keys give
 //! a [`ConfigWarning`], and a bad value is a [`ConfigError`] with its place. Nothing here opens a
@@ -15,6 +15,7 @@ mod check;
 mod encoding;
 mod error;
 mod etcd;
+mod extra;
 mod half_done;
 pub mod jaas;
 mod jaas_file;
@@ -44,6 +45,7 @@ pub use self::admin::{AdminConfig, DEFAULT_ADMIN_PORT};
 pub use self::authentication::{AuditConfig, AuthenticationConfig, DigestAlgorithm};
 pub use self::error::{ConfigError, ConfigWarning, Note, Place};
 pub use self::etcd::EtcdConfig;
+pub use self::extra::{ExtraConfig, FullConfig};
 pub use self::member::{ClientAddress, Member, PeerAddress, Role};
 pub use self::monitoring::MonitoringConfig;
 pub use self::secret::Secret;
@@ -62,8 +64,9 @@ pub const DEFAULT_CLIENT_PORT: u16 = 2181;
 /// ZooKeeper's `jute.maxbuffer`, 0xfffff.
 pub const DEFAULT_FRAME_BYTES_MAX: u32 = 1_048_575;
 
-/// All settings of a server, with their keys in `zoo.cfg`. `docs/configuration.md` says what those mean, and what is so
-/// without them.
+/// The settings of a server, with their keys in `zoo.cfg`. `docs/configuration.md` has their meanings and defaults.
+///
+/// This struct and the structs in it gain no fields; newer settings are in [`ExtraConfig`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// This server's number, 0 to 254: `quorate.serverId`; else the file `myid` in [`Config::data_dir`]; else a lone
@@ -232,21 +235,22 @@ impl std::fmt::Debug for Override {
 }
 
 impl Config {
-    /// Loads and checks the configuration. `file` is a `zoo.cfg`. Of two `overrides` with one key
-    /// the later one counts. The warnings are for the log, one line each, in the order of the file.
+    /// As [`FullConfig::load`], without the settings of [`ExtraConfig`]. Setting one of those causes a warning.
     pub fn load(
         file: Option<&Path>,
         overrides: &[Override],
     ) -> Result<(Self, Vec<ConfigWarning>), ConfigError> {
-        let mut settings = Settings::default();
-        if let Some(path) = file {
-            settings.read_file(path)?;
+        let (full, mut warnings) = FullConfig::load(file, overrides)?;
+        if full.extra != ExtraConfig::default() {
+            let name = "Config::load".to_owned();
+            warnings.push(ConfigWarning {
+                place: Place::Setting { name },
+                note: Note::NoEffect(
+                    "the settings of ExtraConfig are ignored: use FullConfig::load and Server::start_with",
+                ),
+            });
         }
-        for setting in overrides {
-            settings.set_override(setting)?;
-        }
-        settings.read_dynamic_file()?;
-        check::check(settings, file)
+        Ok((full.config, warnings))
     }
 
     /// The `server.N` lines in a `dynamicConfigFile`, as they are now.

@@ -54,7 +54,12 @@ impl Files {
     }
 
     fn load(&self) -> Result<(Config, Vec<ConfigWarning>), ConfigError> {
-        Config::load(Some(&self.path("zoo.cfg")), &[])
+        let (full, warnings) = self.load_full()?;
+        Ok((full.config, warnings))
+    }
+
+    fn load_full(&self) -> Result<(FullConfig, Vec<ConfigWarning>), ConfigError> {
+        FullConfig::load(Some(&self.path("zoo.cfg")), &[])
     }
 
     /// The configuration, which must load without warnings.

@@ -30,7 +30,7 @@ use crate::clients::startup_port::StartupPort;
 use crate::cluster::formation::{Misfit, Plan};
 use crate::cluster::record::MemberRecord;
 use crate::cluster::server_lines::known_addresses;
-use crate::config::Config;
+use crate::config::{Config, ExtraConfig, FullConfig};
 #[cfg(test)]
 use crate::consensus::Consensus;
 use crate::consensus::{Role, Stopped};
@@ -73,6 +73,7 @@ pub struct Server {
 struct Origin {
     environment: Environment,
     config: Config,
+    extra: ExtraConfig,
     links: Links,
     member_record: Option<MemberRecord>,
 }
@@ -108,13 +109,11 @@ impl Server {
     ///
     /// As [`Server::start`].
     pub async fn start_from_file(config: Config, file: &Path) -> Result<Self, StartError> {
-        Self::starting(Origin {
-            environment: Environment::system(),
-            member_record: MemberRecord::of(&config, file),
-            config,
-            links: Links::default(),
-        })
-        .await
+        let full = FullConfig {
+            file: Some(file.to_owned()),
+            ..config.into()
+        };
+        Self::start_with(Environment::system(), full, Links::default()).await
     }
 
     /// As [`Server::start`], with ways to the other servers that whoever embeds it can cut.
@@ -136,11 +135,44 @@ impl Server {
         config: Config,
         links: Links,
     ) -> Result<Self, StartError> {
+        Self::start_with(environment, config.into(), links).await
+    }
+
+    /// Starts a server with all settings. The other `start` functions use the defaults of [`ExtraConfig`].
+    ///
+    /// ```no_run
+    /// use quorate_server::Server;
+    /// use quorate_server::config::FullConfig;
+    /// use quorate_server::environment::Environment;
+    /// use quorate_server::peers::Links;
+    ///
+    /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+    /// let (config, _warnings) = FullConfig::load(Some("zoo.cfg".as_ref()), &[])?;
+    /// let server = Server::start_with(Environment::system(), config, Links::default()).await?;
+    /// server.ready().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`Server::start`].
+    pub async fn start_with(
+        environment: Environment,
+        config: FullConfig,
+        links: Links,
+    ) -> Result<Self, StartError> {
+        let FullConfig {
+            config,
+            extra,
+            file,
+        } = config;
         Self::starting(Origin {
             environment,
+            member_record: file.and_then(|file| MemberRecord::of(&config, &file)),
             config,
+            extra,
             links,
-            member_record: None,
         })
         .await
     }
@@ -286,7 +318,7 @@ impl Server {
             ),
             connections: Arc::new(ConnectionSlots::new(config)),
             kv: KvRequests::new(Arc::clone(randomness)),
-            inside: Inside::default(),
+            inside: Inside::new(origin.extra.clone()),
             drain: Drain::default(),
             others: Others::default(),
             authentication: Arc::new(Authentication::new(config, &random(&**randomness))),

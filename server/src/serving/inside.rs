@@ -1,5 +1,7 @@
 //! Clients inside of this process. They are served as all others are, whichever ports are open and whatever these
 //! ask for, and have proved who they are elsewhere.
+//!
+//! [`Inside`] is opaque, so it also stores the parts that the frozen `Services` struct has no field for.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -9,6 +11,7 @@ use std::os::unix::net::UnixStream;
 use quorate_protocol::Id;
 use tokio::sync::{Mutex, mpsc};
 
+use crate::config::ExtraConfig;
 use crate::system::network::Stream;
 
 /// Connections that wait to be served.
@@ -21,17 +24,26 @@ type Arrival = (Stream, SocketAddr, Vec<Id>);
 pub struct Inside {
     sender: mpsc::Sender<Arrival>,
     receiver: Mutex<mpsc::Receiver<Arrival>>,
+    pub(super) extra_config: ExtraConfig,
 }
 
 impl Default for Inside {
     fn default() -> Self {
-        let (sender, receiver) = mpsc::channel(WAITING_MAX);
-        let receiver = Mutex::new(receiver);
-        Self { sender, receiver }
+        Self::new(ExtraConfig::default())
     }
 }
 
 impl Inside {
+    pub(crate) fn new(extra_config: ExtraConfig) -> Self {
+        let (sender, receiver) = mpsc::channel(WAITING_MAX);
+        let receiver = Mutex::new(receiver);
+        Self {
+            sender,
+            receiver,
+            extra_config,
+        }
+    }
+
     /// A connection that counts as one from `peer`, with these identities.
     ///
     /// # Errors

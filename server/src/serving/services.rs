@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicI64;
 
 use parking_lot::Mutex;
 
-use crate::config::Config;
+use crate::config::{Config, ExtraConfig};
 use crate::consensus::Consensus;
 use crate::metrics::Metrics;
 use crate::replica::Replica;
@@ -65,6 +65,11 @@ impl fmt::Debug for Services {
 }
 
 impl Services {
+    /// The settings that [`Services::config`] has no field for.
+    pub fn extra_config(&self) -> &ExtraConfig {
+        &self.inside.extra_config
+    }
+
     /// By its configuration, or since a `reconfig`.
     pub fn is_ensemble(&self) -> bool {
         self.config.is_ensemble() || self.consensus.members().quorum_size() > 1

@@ -92,8 +92,14 @@ fn a_line_with_the_default_changes_nothing() {
                 "one.cfg",
                 format!("{text}{key}={}\n", row.default).as_bytes(),
             );
-            let (config, _) = Config::load(Some(&without.path("one.cfg")), &[]).unwrap();
-            assert_eq!(config, without.load().unwrap().0, "{key}={}", row.default);
+            let (with, _) = FullConfig::load(Some(&without.path("one.cfg")), &[]).unwrap();
+            let (plain, _) = without.load_full().unwrap();
+            assert_eq!(
+                (with.config, with.extra),
+                (plain.config, plain.extra),
+                "{key}={}",
+                row.default
+            );
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::cluster::MemberRules;
 use crate::cluster::formation::FormationError;
 use crate::cluster::rules::ownership::{LoneStart, lone_start};
 use crate::cluster::server_lines::known_addresses;
-use crate::config::Config;
+use crate::config::{Config, FullConfig};
 use crate::repair::founding::Legacy;
 use crate::repair::founding::first_start::{check_data, check_folders, has_data};
 use crate::security::tls::ServerTls;
@@ -42,8 +42,8 @@ pub fn check(file: &Path) -> Verdict {
         error: None,
         warnings: Vec::new(),
     };
-    let config = match Config::load(Some(file), &[]) {
-        Ok((config, warnings)) => {
+    let config = match FullConfig::load(Some(file), &[]) {
+        Ok((FullConfig { config, .. }, warnings)) => {
             verdict.warnings = warnings.iter().map(ToString::to_string).collect();
             config
         }

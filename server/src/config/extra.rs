@@ -1,0 +1,82 @@
+//! The settings that [`Config`] has no field for.
+//!
+//! `Config` and the structs in it are released with public fields only, so a new field would break programs that
+//! construct or destructure them. Every new setting is a field of [`ExtraConfig`] instead.
+
+use std::path::{Path, PathBuf};
+
+use super::error::{ConfigError, ConfigWarning};
+use super::settings::Settings;
+use super::{Config, Override, check};
+
+/// The settings that were added after [`Config`] was frozen. Later versions add fields.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ExtraConfig {}
+
+impl ExtraConfig {
+    /// Must succeed if nothing is set. A default that depends on another setting is an `Option` field.
+    fn new(_set: &Settings) -> Result<Self, ConfigError> {
+        Ok(Self {})
+    }
+}
+
+impl Default for ExtraConfig {
+    fn default() -> Self {
+        Self::new(&Settings::default()).expect("the defaults are valid")
+    }
+}
+
+/// The complete configuration of a server, for [`Server::start_with`](crate::Server::start_with).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FullConfig {
+    pub config: Config,
+    pub extra: ExtraConfig,
+    /// The `zoo.cfg` that was loaded. With `reconfigEnabled=true`, the server records its members in `<file>.members`.
+    pub file: Option<PathBuf>,
+}
+
+impl FullConfig {
+    /// Loads and checks the configuration. `file` is a `zoo.cfg`. Of two `overrides` with one key, the later one
+    /// applies. The warnings are for the log, one line each, in the order of the file.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`]: a file cannot be read, or a value is invalid.
+    pub fn load(
+        file: Option<&Path>,
+        overrides: &[Override],
+    ) -> Result<(Self, Vec<ConfigWarning>), ConfigError> {
+        let mut settings = Settings::default();
+        if let Some(path) = file {
+            settings.read_file(path)?;
+        }
+        for setting in overrides {
+            settings.set_override(setting)?;
+        }
+        settings.read_dynamic_file()?;
+        let extra = ExtraConfig::new(&settings)?;
+        let (config, warnings) = check::check(settings, file)?;
+        let file = file.map(Path::to_owned);
+        Ok((
+            Self {
+                config,
+                extra,
+                file,
+            },
+            warnings,
+        ))
+    }
+}
+
+/// Uses the default of every extra setting.
+impl From<Config> for FullConfig {
+    fn from(config: Config) -> Self {
+        Self {
+            config,
+            extra: ExtraConfig::default(),
+            file: None,
+        }
+    }
+}
