@@ -1,25 +1,37 @@
-# Common tasks. `just verify` modifies nothing; .ci/run also installs tools, tests third-party clients and fuzzes.
+# Common tasks. CONTRIBUTING.md describes the three tiers: `just check`, `.ci/run` and `just full`.
 
-# Run all checks that need only Rust and cargo-deny
+# Check format and lints, and run the unit tests and a short simulation
+check:
+    .ci/check
+
+# Run the suites that are too slow for CI, or only the named ones; resumes after an interruption
+full *suites:
+    .ci/full {{suites}}
+
+# Check format, lints and dependencies, and run the README's test command; needs cargo-deny
 verify:
-    cargo fmt --all --check
-    cargo clippy --workspace --all-targets --all-features --locked --keep-going -- -D warnings
-    cargo test --workspace
-    cargo deny --locked --all-features check licenses bans sources
+    .ci/suite format
+    .ci/suite clippy
+    .ci/suite readme
+    .ci/suite dependencies
+
+# Build the debug binary that the end-to-end and compatibility tests run
+binary:
+    cargo test --workspace --no-run --test quorate
 
 # Apply rustfmt and clippy's automatic fixes
 fix:
     cargo fmt --all
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-# Test third-party clients against the server; fails if a client is missing
-interop:
-    QUORATE_INTEROP=required cargo test -p quorate-tests --test interop
+# Test third-party clients against the server
+interop: binary
+    cargo test --workspace --test compatibility -- interop::
 
 # Run the interop tests against three servers, then again while killing a Quorate server every five seconds
-interop-ensemble:
-    QUORATE_INTEROP=required QUORATE_INTEROP_SERVERS=3 cargo test -p quorate-tests --test interop
-    QUORATE_INTEROP=required QUORATE_INTEROP_SERVERS=3 QUORATE_INTEROP_KILLS=5 cargo test -p quorate-tests --test interop
+interop-ensemble: binary
+    QUORATE_INTEROP_SERVERS=3 cargo test --workspace --test compatibility -- interop::
+    QUORATE_INTEROP_SERVERS=3 QUORATE_INTEROP_KILLS=5 cargo test --workspace --test compatibility -- interop::
 
 # Run kazoo's own test suite; arguments go to pytest: `just kazoo -k test_lock`
 kazoo *arguments:
@@ -27,45 +39,43 @@ kazoo *arguments:
     tests/compatibility/kazoo/run {{arguments}}
 
 # Test the data files of Apache ZooKeeper 3.4 to 3.9; the first run downloads a gigabyte
-zookeeper-files *arguments:
-    QUORATE_ZOOKEEPER_JARS="$(tests/compatibility/zookeeper_files/fetch-versions)" QUORATE_INTEROP=required cargo test -p quorate-tests --test zookeeper_files -- {{arguments}}
+zookeeper-files *arguments: binary
+    QUORATE_ZOOKEEPER_JARS="$(tests/compatibility/zookeeper_files/fetch-versions)" cargo test --workspace --test compatibility -- {{ if arguments == "" { "zookeeper_files::" } else { arguments } }}
 
 # Test the etcd API against etcd itself, and under faults
-etcd *arguments:
-    QUORATE_INTEROP=required cargo test -p quorate-tests --test etcd -- {{arguments}}
+etcd *arguments: binary
+    cargo test --workspace --test compatibility --test end_to_end -- --include-ignored --skip upgrade:: {{ if arguments == "" { "etcd::" } else { arguments } }}
 
 # Run the Kubernetes storage tests and the etcd Go client; needs Go and takes minutes to build
 kubernetes *arguments:
     cargo build -p quorate-cli
     tests/compatibility/etcd/kubernetes/run {{arguments}}
 
-# Test one server under kills, failing disks and clock jumps; fails if a prerequisite is missing
-integration:
-    QUORATE_INTEGRATION=required cargo test -p quorate-tests --test integration
+# Test one server under kills, failing disks and clock jumps
+integration: binary
+    cargo test --workspace --test end_to_end -- --include-ignored single_server::
 
 # Test ensembles under kills, pauses and partitions; set QUORATE_FAULTS=50 for a long run
-ensemble *arguments:
-    QUORATE_INTEGRATION=required cargo test -p quorate-tests --test ensemble -- {{arguments}}
+ensemble *arguments: binary
+    cargo test --workspace --test end_to_end -- --include-ignored --skip upgrade:: {{ if arguments == "" { "ensemble::" } else { arguments } }}
 
 # Test a rolling upgrade from a commit, a downgrade and a second upgrade under load: `just upgrade 24363aa`
 upgrade commit:
-    test -e target/released/{{commit}}/Cargo.toml || git worktree add --force --detach target/released/{{commit}} {{commit}}
-    cd target/released/{{commit}} && cargo build --locked -p quorate-cli --target-dir target
-    QUORATE_RELEASED="$PWD/target/released/{{commit}}/target/debug/quorate" cargo test -p quorate-tests --test ensemble --test etcd -- upgrade:: a_released_server
+    .ci/suite upgrade {{commit}}
 
 # Migrate from ZooKeeper to Quorate and back N times, with running clients
-switch times="5":
-    QUORATE_SWITCHES={{times}} QUORATE_INTEROP=required cargo test -p quorate-tests --test switch
+switch times="5": binary
+    QUORATE_SWITCHES={{times}} cargo test --workspace --test compatibility -- migration::
 
 # Measure client downtime for a ZooKeeper restart, a migration to Quorate and a rollback
 switch-gap rounds="5":
     cargo build --release -p quorate-cli
-    QUORATE_BIN="$PWD/target/release/quorate" QUORATE_ROUNDS={{rounds}} QUORATE_INTEROP=required cargo test -p quorate-tests --test switch -- --ignored gap
+    QUORATE_BIN="$PWD/target/release/quorate" QUORATE_ROUNDS={{rounds}} cargo test --workspace --test compatibility -- --ignored migration::gap::
 
 # Test real processes under concurrent random faults: `just faults --runs 100 --seed 1 --jobs 2`
 faults *arguments:
     cargo build --release -p quorate-cli
-    QUORATE_BIN="$PWD/target/release/quorate" QUORATE_INTEGRATION=required cargo test --config 'profile.dev.package.quorate-checker.opt-level=2' -p quorate-tests --test faults -- {{arguments}}
+    QUORATE_BIN="$PWD/target/release/quorate" cargo test --config 'profile.dev.package.quorate-checker.opt-level=2' -p quorate-tests --test faults -- {{arguments}}
 
 # Third-party clients under faults, checked by Porcupine; requires Go: `just linearizability -seed 2 -rounds 5`
 linearizability *arguments:
@@ -92,22 +102,21 @@ bench *arguments:
     cargo run --release -p quorate-bench -- {{arguments}}
 
 # Test the client crate against ZooKeeper and Quorate: one server, three servers, and three with kills
-client:
-    QUORATE_INTEROP=required cargo test -p quorate-tests --test client
-    QUORATE_INTEROP=required QUORATE_INTEROP_SERVERS=3 cargo test -p quorate-tests --test client
-    QUORATE_INTEROP=required QUORATE_INTEROP_SERVERS=3 QUORATE_INTEROP_KILLS=2 cargo test -p quorate-tests --test client
+client: binary
+    cargo test --workspace --test compatibility -- client::
+    QUORATE_INTEROP_SERVERS=3 cargo test --workspace --test compatibility -- client::
+    QUORATE_INTEROP_SERVERS=3 QUORATE_INTEROP_KILLS=2 cargo test --workspace --test compatibility -- client::
     QUORATE_FAULTS=50 cargo test -p quorate-client --all-features --test faults kills
 
 # Test the recipes against ZooKeeper and Quorate: one server, three servers, and three with kills
-recipes:
-    QUORATE_INTEROP=required cargo test -p quorate-tests --test recipes
-    QUORATE_INTEROP=required QUORATE_INTEROP_SERVERS=3 cargo test -p quorate-tests --test recipes
-    QUORATE_INTEROP=required QUORATE_INTEROP_SERVERS=3 QUORATE_INTEROP_KILLS=2 cargo test -p quorate-tests --test recipes
+recipes: binary
+    cargo test --workspace --test compatibility -- recipes::
+    QUORATE_INTEROP_SERVERS=3 cargo test --workspace --test compatibility -- recipes::
+    QUORATE_INTEROP_SERVERS=3 QUORATE_INTEROP_KILLS=2 cargo test --workspace --test compatibility -- recipes::
 
 # Test `quorate lock` and `elect` while the process, guard, server or network fails, N trials each
-lock-trials trials="200":
-    cargo build -p quorate-cli
-    QUORATE_BIN="$PWD/target/debug/quorate" QUORATE_TRIALS={{trials}} cargo test -p quorate-tests --test cli -- --test-threads=1 --nocapture lock_trials::
+lock-trials trials="200": binary
+    QUORATE_TRIALS={{trials}} cargo test --workspace --test compatibility -- --test-threads=1 --nocapture lock_trials::
 
 # Simulate whole ensembles: `just sim run --seeds 1..1000`, `just sim --seed 52`, `just sim canaries`
 sim *arguments:

@@ -2,6 +2,7 @@
 """Tests the web console in Chromium, on three servers with kazoo, Curator, etcd and Quorate lock contenders.
 
     run.py [DIR]           saves screenshots in DIR; the manual's screenshots are in docs/console
+    run.py --smoke         only opens the main views, as CI does
     run.py [DIR] --large   also creates a million znodes and 10,000 contenders, and prints the cost of each view
 
 Requires Debian's chromium and libcurator-recipes-java, and `pip install playwright kazoo`. QUORATE_BIN names the
@@ -343,7 +344,7 @@ def measure(page, scene):
 
 
 def main():
-    pictures = next((word for word in sys.argv[1:] if word != "--large"), None)
+    pictures = next((word for word in sys.argv[1:] if not word.startswith("--")), None)
     logging.disable()
     expect.set_options(timeout=30_000)
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as ending, sync_playwright() as playwright:
@@ -359,13 +360,14 @@ def main():
             measure(page, scene)
             return take_pictures(page, pictures)
         look(page, scene)
-        behind_a_prefix(context)
-        take_pictures(page, pictures)
-        change_the_tree(page, scene)
-        change_who_holds(page)
-        change_the_ensemble(page, scene)
+        if "--smoke" not in sys.argv:
+            behind_a_prefix(context)
+            take_pictures(page, pictures)
+            change_the_tree(page, scene)
+            change_who_holds(page)
+            change_the_ensemble(page, scene)
         assert faults == [], faults
-        print("every view and action has done what it should")
+        print("the console passed")
 
 
 if __name__ == "__main__":
