@@ -6,8 +6,11 @@ mod etcd;
 
 use std::path::PathBuf;
 
+use quorate_tests::prerequisites::require_higher_tier;
+
 /// The released binary to test against.
 fn released() -> PathBuf {
+    require_higher_tier("a released binary");
     std::env::var_os("QUORATE_RELEASED")
         .expect("QUORATE_RELEASED must name a released binary; `just upgrade COMMIT` builds one")
         .into()

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::run::{text, until};
@@ -53,7 +54,7 @@ fn a_log_file_that_was_moved_away_is_begun_anew_after_a_hangup() {
     let server = Server::start(&folder.path().join("data"), &["--log-file", text(&file)]);
     until("it serves", || has(&file, "serving clients"));
     fs::rename(&file, folder.path().join("quorate.log-20261224")).expect("a rename");
-    server.signal("HUP");
+    server.signal(Signal::HUP);
     until("there is a new file", || has(&file, "SIGHUP"));
     assert!(!has(&file, "serving clients"));
     assert_eq!(server.end().code(), Some(0));

@@ -64,8 +64,7 @@ impl Lone {
     /// Lets it end in order.
     pub(crate) fn stop(&mut self) {
         let mut child = self.child.take().expect("it runs");
-        let told = Command::new("kill").arg(child.id().to_string()).status();
-        assert!(told.expect("there is kill").success());
+        signal(&child, Signal::TERM);
         assert!(child.wait().expect("it is our child").success());
     }
 

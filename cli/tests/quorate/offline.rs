@@ -9,7 +9,10 @@ use std::process::{Command, Output, Stdio};
 use quorate_checker::History;
 use quorate_checker::history::{LogCommand, Request};
 use quorate_client::Client;
+use rustix::process::Signal;
 use tempfile::TempDir;
+
+use crate::lone::signal;
 
 /// Three servers that have served and were stopped, and the folder of each.
 struct Left {
@@ -43,10 +46,7 @@ fn leave_behind(while_it_runs: impl FnOnce(&[PathBuf])) -> Left {
         .collect();
     write(&connect.expect("it says where to connect"));
     while_it_runs(&servers);
-    let killed = Command::new("kill")
-        .args(["-INT", &child.id().to_string()])
-        .status();
-    assert!(killed.expect("there is kill").success());
+    signal(&child, Signal::INT);
     for _ in lines {}
     assert!(child.wait().expect("it is our child").success());
     Left {

@@ -5,9 +5,10 @@ use std::io::{BufRead, BufReader, Lines};
 use std::path::Path;
 use std::process::{Child, ChildStderr, Command, ExitStatus, Stdio};
 
+use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::lone::freeze;
+use crate::lone::{freeze, signal};
 use crate::run::{free_port, quorate, quorate_with, said, text, until};
 
 /// A server on a free port of this machine, and its log.
@@ -70,11 +71,8 @@ impl Server {
         panic!("it never said \"{text}\": {before}");
     }
 
-    pub(super) fn signal(&self, name: &str) {
-        let sent = Command::new("kill")
-            .args([&format!("-{name}"), &self.child.id().to_string()])
-            .status();
-        assert!(sent.expect("there is kill").success());
+    pub(super) fn signal(&self, which: Signal) {
+        signal(&self.child, which);
     }
 
     pub(super) fn freeze(&self) {
@@ -82,7 +80,7 @@ impl Server {
     }
 
     pub(super) fn end(mut self) -> ExitStatus {
-        self.signal("TERM");
+        self.signal(Signal::TERM);
         let _rest: Vec<_> = self.log.by_ref().collect();
         self.child.wait().expect("it is our child")
     }
@@ -150,7 +148,7 @@ fn a_hangup_does_not_end_a_server_and_is_answered_in_its_log() {
     let mut server = Server::start(&folder.path().join("data"), &[]);
     server.says("serving clients");
     for _ in 0..2 {
-        server.signal("HUP");
+        server.signal(Signal::HUP);
         server.says("configuration changes require a restart");
     }
     assert_eq!(server.end().code(), Some(0));
@@ -173,13 +171,13 @@ fn a_hangup_has_new_certificates_count_and_bad_ones_not() {
     fs::write(&config, lines).expect("a file");
     let mut server = Server::start(&folder.path().join("data"), &[text(&config)]);
     server.says("serving clients");
-    server.signal("HUP");
+    server.signal(Signal::HUP);
     server.says("certificates and keys are unchanged");
     fs::remove_file(&own).expect("it is there");
-    server.signal("HUP");
+    server.signal(Signal::HUP);
     server.says("remain in use");
     init();
-    server.signal("HUP");
+    server.signal(Signal::HUP);
     server.says("apply to new connections");
     assert_eq!(server.end().code(), Some(0));
 }
@@ -202,6 +200,8 @@ fn a_super_digest_may_come_from_a_file_in_utf_16() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_server_takes_huge_pages_once_it_has_grown() {
+    // A server that inherits a ban on huge pages keeps it.
+    rustix::thread::disable_transparent_huge_pages(false).expect("Linux has this setting");
     let folder = TempDir::new().expect("a temporary directory");
     let port = free_port().to_string();
     let data = folder.path().join("data");
@@ -221,10 +221,6 @@ fn a_server_takes_huge_pages_once_it_has_grown() {
     let huge = huge.and_then(|kib| kib.split_whitespace().next()?.parse::<u32>().ok());
     // The allocator has begun before we could say so.
     assert!(huge <= Some(4096), "{memory}");
-    if takes("self", "0") {
-        // Whoever runs this has ruled them out, for the server as well.
-        return;
-    }
     let large = folder.path().join("large");
     fs::write(&large, vec![b'd'; 900_000]).expect("a file");
     let address = format!("127.0.0.1:{port}");

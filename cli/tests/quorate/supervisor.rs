@@ -4,6 +4,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::time::Duration;
 
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::run::{free_port, text};
@@ -64,10 +65,10 @@ fn systemd_is_told_when_a_server_serves_reloads_and_stops() {
     let systemd = Systemd::new();
     let server = systemd.start(&[]);
     assert_eq!(systemd.hears(), "READY=1\nSTATUS=serving clients");
-    server.signal("HUP");
+    server.signal(Signal::HUP);
     assert!(systemd.hears().starts_with("RELOADING=1\nMONOTONIC_USEC="));
     assert_eq!(systemd.hears(), "READY=1");
-    server.signal("TERM");
+    server.signal(Signal::TERM);
     assert_eq!(systemd.hears(), "STOPPING=1\nSTATUS=stopping");
     assert_eq!(server.end().code(), Some(0));
 }
@@ -91,7 +92,7 @@ fn a_server_gives_signs_of_life_for_as_long_as_it_moves() {
         .set_read_timeout(interval)
         .expect("a timeout");
     assert!(systemd.socket.recv(&mut [0; 100]).is_err());
-    server.signal("CONT");
+    server.signal(Signal::CONT);
     assert_eq!(server.end().code(), Some(0));
 }
 
@@ -104,7 +105,7 @@ fn systemd_learns_the_state_once_its_queue_has_room_again() {
     assert_eq!(systemd.hears(), "READY=1\nSTATUS=serving clients");
     // Also the last one, which the end of the process must not cut off.
     systemd.fill_queue();
-    server.signal("TERM");
+    server.signal(Signal::TERM);
     server.says("stopped");
     assert_eq!(systemd.hears(), "STOPPING=1\nSTATUS=stopping");
     assert_eq!(server.end().code(), Some(0));

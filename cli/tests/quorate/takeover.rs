@@ -330,39 +330,39 @@ fn half_written_epochs_stop_no_server_that_is_alone() {
     end(alone);
 }
 
-/// Once it has said so, people start ZooKeeper: a power cut must not bring back what was there before.
-#[test]
-fn an_export_is_done_when_its_last_rename_is_on_disk() {
-    let tracer = Command::new("strace")
-        .args(["-e", "trace=none", "true"])
-        .status();
-    if !tracer.is_ok_and(|status| status.success()) {
-        eprintln!("skipped: strace does not work here");
-        return;
-    }
-    let folder = TempDir::new().expect("a temporary directory");
-    let (data, calls) = (folder.path().join("data"), folder.path().join("calls"));
-    let mut server = Server::start(&data, &[]);
-    assert_eq!(replace(&mut server, "1"), None);
-    end(server);
-    // The second time there is something to be moved away.
-    for _ in 0..2 {
-        let done = Command::new("strace")
-            .args([
-                "-f",
-                "-y",
-                "-qq",
-                "-e",
-                "trace=rename,renameat,renameat2,fsync",
-            ])
-            .args(["-o", text(&calls), env!("CARGO_BIN_EXE_quorate"), "export"])
-            .arg(&data)
-            .output();
-        assert!(done.expect("it runs").status.success());
-        let calls = fs::read_to_string(&calls).expect("the calls");
-        let (_, after) = calls.rsplit_once("rename").expect("it renames");
-        let synced = format!("<{}>", data.display());
-        let is_synced = |line: &str| line.contains("fsync(") && line.contains(&synced);
-        assert!(after.lines().any(is_synced), "{calls}");
+/// CI selects these tests with `--ignored ci_tier::`.
+mod ci_tier {
+    use super::*;
+
+    /// Once it has said so, people start ZooKeeper: a power cut must not bring back what was there before.
+    #[test]
+    #[ignore = "CI tier: needs strace"]
+    fn an_export_is_done_when_its_last_rename_is_on_disk() {
+        let folder = TempDir::new().expect("a temporary directory");
+        let (data, calls) = (folder.path().join("data"), folder.path().join("calls"));
+        let mut server = Server::start(&data, &[]);
+        assert_eq!(replace(&mut server, "1"), None);
+        end(server);
+        // The second time there is something to be moved away.
+        for _ in 0..2 {
+            let done = Command::new("strace")
+                .args([
+                    "-f",
+                    "-y",
+                    "-qq",
+                    "-e",
+                    "trace=rename,renameat,renameat2,fsync",
+                ])
+                .args(["-o", text(&calls), env!("CARGO_BIN_EXE_quorate"), "export"])
+                .arg(&data)
+                .output();
+            let done = done.expect("strace is missing: install it");
+            assert!(done.status.success(), "{done:?}");
+            let calls = fs::read_to_string(&calls).expect("the calls");
+            let (_, after) = calls.rsplit_once("rename").expect("it renames");
+            let synced = format!("<{}>", data.display());
+            let is_synced = |line: &str| line.contains("fsync(") && line.contains(&synced);
+            assert!(after.lines().any(is_synced), "{calls}");
+        }
     }
 }

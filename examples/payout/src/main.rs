@@ -108,8 +108,7 @@ mod tests {
         read -r _ || true
         $as pg_ctl stop --mode=immediate --pgdata=data >>log"#;
 
-    /// `None` if this machine has no PostgreSQL.
-    fn start_postgres(folder: &std::path::Path) -> Result<Option<Child>, Error> {
+    fn start_postgres(folder: &std::path::Path) -> Result<Child, Error> {
         let mut command = Command::new("sh");
         command.args(["-c", POSTGRES]).current_dir(folder);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -117,19 +116,17 @@ mod tests {
         let mut line = String::new();
         BufReader::new(child.stdout.take().expect("it is piped")).read_line(&mut line)?;
         match line.trim() {
-            "ready" => Ok(Some(child)),
-            "absent" => Ok(None),
+            "ready" => Ok(child),
+            "absent" => Err("initdb is missing: install the package postgresql".into()),
             _ => Err("PostgreSQL does not start".into()),
         }
     }
 
     #[tokio::test]
+    #[ignore = "CI tier: needs PostgreSQL"]
     async fn each_customer_is_paid_once_a_night_whoever_else_tries() -> Result<(), Error> {
         let folder = tempfile::tempdir()?;
-        let Some(mut postgres) = start_postgres(folder.path())? else {
-            eprintln!("skipped: there is no PostgreSQL: install the package postgresql");
-            return Ok(());
-        };
+        let mut postgres = start_postgres(folder.path())?;
         let database = format!(
             "host={} user=payout dbname=postgres",
             folder.path().display()

@@ -1,6 +1,6 @@
 //! The shell, in a terminal and without one.
 
-use quorate_tests::skip::{Need, available};
+use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::subjects::each_product_shared;
 use quorate_tests::this_test::{assert_begins, assert_has};
 
@@ -60,9 +60,7 @@ fn a_script_ends_at_its_first_failure_with_its_line_and_exit_code() {
 
 #[test]
 fn on_a_terminal_it_completes_tells_of_watches_and_outlives_ctrl_c() {
-    if !available(&[Need::Tmux]) {
-        return;
-    }
+    require(&[Need::Tmux]);
     each_product_shared(|server| {
         plant(&server, "/shell-terminal/configuration=blue");
         let home = tempfile::tempdir().unwrap();

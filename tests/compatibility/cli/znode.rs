@@ -3,9 +3,9 @@
 use std::io::Write;
 use std::process::Stdio;
 
+use quorate_tests::prerequisites::{ZOOKEEPER, require};
 use quorate_tests::process::{Signal, run};
 use quorate_tests::server::java;
-use quorate_tests::skip::{ZOOKEEPER, available};
 use quorate_tests::subjects::{Server, each_product_shared};
 use quorate_tests::this_test::{assert_begins, assert_has};
 use serde_json::Value;
@@ -350,9 +350,7 @@ fn zkcli(server: &Server, commands: &str) -> String {
 
 #[test]
 fn a_quota_is_the_same_for_zkcli() {
-    if !available(&[ZOOKEEPER]) {
-        return;
-    }
+    require(&[ZOOKEEPER]);
     each_product_shared(|server| {
         plant(&server, "/quota, /quota/a, /quota/a/b=12345, /quota/other");
         said(&server, "quota set /quota/a --count 5 --hard-bytes 100");

@@ -4,15 +4,13 @@ use std::time::Duration;
 
 use quorate_client::{AclEntry, Client, ConnectError, Perms, Reason, TlsOptions};
 use quorate_tests::certificates::Authority;
+use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::server::free_port;
-use quorate_tests::skip::{Need, available};
 use quorate_tests::subjects::{Server, Settings, each_product, servers};
 
 #[test]
 fn a_certificate_proves_who_we_are() {
-    if !available(&[Need::Jars(&["zookeeper", "slf4j-simple", "netty-codec"])]) {
-        return;
-    }
+    require(&[Need::Jars(&["zookeeper", "slf4j-simple", "netty-codec"])]);
     // They would all be told of the same port for TLS. One will do.
     if servers() > 1 {
         return;

@@ -4,9 +4,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Command;
 
 use quorate_tests::ensemble::Ensemble;
+use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::process::Process;
 use quorate_tests::server::free_port;
-use quorate_tests::skip::{Need, available};
 use quorate_tests::this_test::{assert_has, number as variable};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
@@ -22,10 +22,8 @@ pub(crate) struct Both {
 }
 
 impl Both {
-    pub(crate) fn start() -> Option<Self> {
-        if !available(&[Need::Etcd]) {
-            return None;
-        }
+    pub(crate) fn start() -> Self {
+        require(&[Need::Etcd]);
         let ours = started(ensemble(1));
         let address = || SocketAddr::from((Ipv4Addr::LOCALHOST, free_port().expect("a port")));
         let (clients, peers, folder) = (address(), address(), ours.folder(1));
@@ -39,11 +37,11 @@ impl Both {
         let process = Process::start("etcd", command, &folder.join("etcd.log")).expect("it starts");
         let etcd = Gateway::at(clients);
         etcd.until_healthy();
-        Some(Self {
+        Self {
             etcd,
             quorate: Gateway::of(&ours, 1),
             servers: (process, ours),
-        })
+        }
     }
 
     #[track_caller]
@@ -186,7 +184,7 @@ impl Draw {
 /// `QUORATE_REQUESTS` makes it longer, and `QUORATE_SEED` draws others.
 #[test]
 fn requests_drawn_by_chance_get_the_same_answers_and_make_the_same_events() {
-    let Some(both) = Both::start() else { return };
+    let both = Both::start();
     let everything = json!({ "key": base64("\0"), "range_end": base64("\0"), "prev_kv": true });
     let mut draw = Draw {
         random: SmallRng::seed_from_u64(variable("QUORATE_SEED").unwrap_or(1)),
@@ -285,7 +283,7 @@ get app/x";
 
 #[test]
 fn etcdctl_prints_the_same() {
-    let Some(both) = Both::start() else { return };
+    let both = Both::start();
     for line in SCRIPT.lines() {
         let (words, input) = line.split_once('<').unwrap_or((line, ""));
         let [theirs, ours] = [&both.etcd, &both.quorate].map(|server| {
@@ -317,7 +315,7 @@ fn etcdctl_prints_the_same() {
 
 #[test]
 fn locks_and_elections_of_the_server_have_the_same_keys_and_answers() {
-    let Some(both) = Both::start() else { return };
+    let both = Both::start();
     let name = base64("post");
     for id in [26, 27] {
         both.call("lease/grant", &json!({ "ID": id, "TTL": 600 }));
@@ -344,7 +342,7 @@ fn locks_and_elections_of_the_server_have_the_same_keys_and_answers() {
 
 #[test]
 fn watches_that_cannot_be_are_refused_alike() {
-    let Some(both) = Both::start() else { return };
+    let both = Both::start();
     let create = |request: Value| json!({ "create_request": request }).to_string();
     let requests = [
         create(json!({ "key": base64("b"), "range_end": base64("a") })),

@@ -115,7 +115,7 @@ fn keys_are_put_read_watched_and_deleted_and_holders_shown() {
 
 #[test]
 fn an_import_that_is_begun_again_ends_with_the_keys_revisions_and_leases_of_etcd() {
-    let Some(both) = Both::start() else { return };
+    let both = Both::start();
     let (etcd, ours) = (&both.etcd, &both.quorate);
     for page in 0..11 {
         let put = |key| json!({ "request_put": { "key": base64(format!("{page}/{key}")), "value": base64("x") } });

@@ -11,9 +11,9 @@ use std::process::Command;
 use quorate_tests::client::{Connection, EPHEMERAL, create, get_data};
 use quorate_tests::ensemble::Ensemble;
 use quorate_tests::http::{self, Answer};
+use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::process::Process;
 use quorate_tests::server::{Product, class_path};
-use quorate_tests::skip::{Need, available};
 use quorate_tests::this_test::until;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -119,9 +119,7 @@ fn client(address: SocketAddr) -> Connection {
 
 #[test]
 fn commands_over_http_have_the_names_keys_and_layout_of_zookeepers() {
-    if !available(&[REFERENCE, Need::Jars(WEB)]) {
-        return;
-    }
+    require(&[REFERENCE, Need::Jars(WEB)]);
     let folder = TempDir::new().unwrap();
     // Two addresses that nobody else has.
     let mut ensemble = Ensemble::new(Product::Quorate, 2, None).unwrap();

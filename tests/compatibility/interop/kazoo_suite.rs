@@ -4,9 +4,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::process::run;
 use quorate_tests::server::quorate_binary;
-use quorate_tests::skip::{Need, available};
 
 /// Clients, watches, transactions, reconfig, TLS and SASL. `just kazoo` runs the others as well, which are about
 /// kazoo's recipes and take eight minutes.
@@ -15,9 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(600);
 
 #[test]
 fn kazoos_own_tests_of_its_client_pass() {
-    if !available(&[Need::Kazoo("2.11"), Need::PureSasl]) {
-        return;
-    }
+    require(&[Need::Kazoo("2.11"), Need::PureSasl]);
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("compatibility/kazoo/run");
     let mut command = Command::new(script);
     command

@@ -15,8 +15,8 @@ mod wire;
 
 use std::thread;
 
+use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::server::Product;
-use quorate_tests::skip::{Need, available};
 use quorate_tests::subjects::{Server, Settings, servers};
 use quorate_tests::this_test;
 use quorate_tests::transcript::{expect_equal, expected_of_quorate};
@@ -40,9 +40,7 @@ fn compare(
     script: impl Fn(&mut Server) -> Vec<String> + Sync,
 ) {
     let needs: Vec<Need> = [REFERENCE].iter().chain(needs).copied().collect();
-    if !available(&needs) {
-        return;
-    }
+    require(&needs);
     let (test, subject) = (&*this_test::name(), subject());
     let run = |product| {
         let mut server = Server::start(product, settings)

@@ -12,10 +12,10 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
+use quorate_tests::prerequisites::Need;
 use quorate_tests::process::{Finished, run};
 use quorate_tests::program::{java_program, python_program};
 use quorate_tests::proxy::Proxy;
-use quorate_tests::skip::Need;
 use quorate_tests::subjects::{Server, Settings};
 use quorate_tests::transcript::normalise;
 

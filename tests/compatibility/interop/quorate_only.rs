@@ -2,21 +2,16 @@
 //!
 //! Mostly what 3.9 does and 3.8.0 does not, and holes of ZooKeeper that Quorate does not have.
 
+use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::server::Product;
-use quorate_tests::skip::{Need, available, skip};
 use quorate_tests::subjects::{Server, Settings};
 
 use crate::interop::programs::{python, transcript};
-use crate::interop::subject;
 use crate::interop::wire::*;
 
 /// Runs `script` against a fresh Quorate, with a connection that has a session, and expects exactly these
 /// lines.
 fn expect(script: impl FnOnce(&Conversation, &mut Connection), lines: &[&str]) {
-    if subject() != Product::Quorate {
-        skip("another server is under test");
-        return;
-    }
     let server = Server::start(Product::Quorate, &Settings::default()).unwrap();
     let talk = Conversation::new(server.address());
     script(&talk, &mut talk.connect("a"));
@@ -170,9 +165,7 @@ fn whether_a_closed_znode_exists_is_for_readers_only() {
 /// Kazoo takes the empty answer for a reason to go on, and does so for ever against Apache ZooKeeper.
 #[test]
 fn kazoo_is_told_that_nobody_can_log_in_where_there_are_no_users() {
-    if !available(&[Need::Kazoo("2.11."), Need::PureSasl]) {
-        return;
-    }
+    require(&[Need::Kazoo("2.11."), Need::PureSasl]);
     let settings = Settings::default();
     let server = Server::start(Product::Quorate, &settings).unwrap();
     let printed = transcript(&server, python("sasl_without_users.py"));

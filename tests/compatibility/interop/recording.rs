@@ -7,9 +7,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::proxy::{Direction, Proxy};
 use quorate_tests::server::Product;
-use quorate_tests::skip::{Need, available};
 use quorate_tests::subjects::{Server, Settings};
 
 use crate::interop::REFERENCE;
@@ -22,9 +22,8 @@ const OTHER_EACH_TIME: [i32; 3] = [11, 101, 105];
 
 /// Runs the scripts, and compares with or writes `file`.
 pub(crate) fn record(file: &str, needs: &[Need], scripts: impl Fn() -> Vec<Command>) {
-    if !available(&[REFERENCE]) || !available(needs) {
-        return;
-    }
+    require(&[REFERENCE]);
+    require(needs);
     let mut sent: Vec<String> = Vec::new();
     for script in scripts() {
         let server = Server::start(Product::ApacheZookeeper, &Settings::default()).unwrap();

@@ -12,7 +12,7 @@ use quorate_tests::process::Signal;
 use quorate_tests::server::Product::{self, ApacheZookeeper, Quorate};
 use quorate_tests::this_test::{number, say};
 
-use crate::migration::all_is_installed;
+use crate::migration::require_zookeeper_and_clients;
 use crate::migration::running::Stage;
 use crate::migration::servers::{SESSION_MS, end_all, start_all};
 
@@ -30,9 +30,7 @@ const ATTEMPT: Duration = Duration::from_millis(500);
 #[test]
 #[ignore = "it measures: just switch-gap"]
 fn gap() {
-    if !all_is_installed() {
-        return;
-    }
+    require_zookeeper_and_clients();
     let rounds = number("QUORATE_ROUNDS").unwrap_or(1);
     let mut stage = Stage::new();
     let mut gaps = TURNS.map(|_| [const { Vec::new() }; 3]);

@@ -11,7 +11,7 @@ mod running;
 mod servers;
 mod starts;
 
-use quorate_tests::skip::{Need, available};
+use quorate_tests::prerequisites::{Need, require};
 
 const JARS: &[&str] = &[
     "zookeeper",
@@ -23,7 +23,7 @@ const JARS: &[&str] = &[
     "slf4j-simple",
 ];
 
-/// Whether ZooKeeper and all clients are installed; if not, the test is recorded as skipped.
-fn all_is_installed() -> bool {
-    available(&[Need::Jars(JARS), Need::JavaCompiler, Need::Kazoo("2.11.")])
+/// Fails unless ZooKeeper and all clients are installed.
+fn require_zookeeper_and_clients() {
+    require(&[Need::Jars(JARS), Need::JavaCompiler, Need::Kazoo("2.11.")]);
 }

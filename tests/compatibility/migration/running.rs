@@ -12,8 +12,8 @@ use quorate_tests::this_test::{number, say};
 use quorate_tests::tree::{Tree, of_server};
 use tempfile::TempDir;
 
-use crate::migration::all_is_installed;
 use crate::migration::clients::Clients;
+use crate::migration::require_zookeeper_and_clients;
 use crate::migration::servers::{SESSION_MS, end_all, have, start_all, zookeeper};
 
 /// What the programs need to be there.
@@ -61,9 +61,7 @@ const TURNS: [(Product, Signal); 4] = [
 
 #[test]
 fn clients_keep_sessions_locks_and_watches_when_quorate_takes_over_and_when_zookeeper_comes_back() {
-    if !all_is_installed() {
-        return;
-    }
+    require_zookeeper_and_clients();
     let mut stage = Stage::new();
     let holds = stage.state();
     stage.changes_are_seen();

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use quorate_tests::client::{Connection, EPHEMERAL, create, exists};
 use quorate_tests::ensemble::{Ensemble, copy_folder};
+use quorate_tests::prerequisites::{ZOOKEEPER, require};
 use quorate_tests::process::Signal;
 use quorate_tests::server::Product;
-use quorate_tests::skip::{ZOOKEEPER, available};
 use quorate_tests::this_test::{say, until};
 use quorate_tests::tree::{Tree, of_server};
 
@@ -29,9 +29,7 @@ const CASES: [Case; 4] = [
 
 #[test]
 fn servers_that_follow_in_any_order_go_on_from_the_last_acknowledged_write() {
-    if !available(&[ZOOKEEPER]) {
-        return;
-    }
+    require(&[ZOOKEEPER]);
     let mut ensemble = zookeeper();
     let mut client = Connection::open(ensemble.address(1), SESSION_MS).unwrap();
     assert_eq!(client.ask(&create("/before", b"", 0)).code(), 0);

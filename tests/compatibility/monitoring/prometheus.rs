@@ -7,22 +7,14 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 
+use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::process::{Process, succeed};
 use quorate_tests::server::free_port;
-use quorate_tests::this_test::{say, skip, until};
+use quorate_tests::this_test::{say, until};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::monitoring::{METRICS_PORT, file, get, load, questions, servers};
-
-/// Whether a program of Prometheus' is there; if not, the test is recorded as skipped.
-fn has(program: &str) -> bool {
-    let is_there = succeed(Command::new(program).arg("--version")).is_ok();
-    if !is_there {
-        skip(&format!("{program} is missing (install prometheus)"));
-    }
-    is_there
-}
 
 struct Prometheus {
     address: SocketAddr,
@@ -85,9 +77,7 @@ impl Prometheus {
 
 #[test]
 fn the_alerts_come_when_they_should() {
-    if !has("promtool") {
-        return;
-    }
+    require(&[Need::Prometheus]);
     for arguments in [
         ["check", "rules", "alerts.yml"],
         ["test", "rules", "alerts_test.yml"],
@@ -104,9 +94,7 @@ fn the_alerts_come_when_they_should() {
 
 #[test]
 fn whatever_dashboards_and_alerts_ask_has_an_answer() {
-    if !has("prometheus") {
-        return;
-    }
+    require(&[Need::Prometheus]);
     // A snapshot every second or so.
     let mut ensemble = servers(3).with("snapCount", "100");
     ensemble.start().unwrap();

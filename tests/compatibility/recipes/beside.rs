@@ -9,8 +9,8 @@ use quorate_recipes::{
     SharedValue,
 };
 use quorate_tests::client_scene::{Scene, against_both, against_both_alone};
+use quorate_tests::prerequisites::require;
 use quorate_tests::process::run;
-use quorate_tests::skip::available;
 use quorate_tests::subjects::Settings;
 use tokio::task::JoinHandle;
 
@@ -131,9 +131,7 @@ async fn instances(scene: &Scene, client: &Client) {
 
 #[test]
 fn state_is_shared_with_curator_kazoo_and_zookeepers_own_recipes() {
-    if !available(NEEDS) {
-        return;
-    }
+    require(NEEDS);
     against_both_alone(&Settings::default(), |scene| async move {
         values_and_queues(&scene, &scene.client().await).await;
     });
@@ -141,9 +139,7 @@ fn state_is_shared_with_curator_kazoo_and_zookeepers_own_recipes() {
 
 #[test]
 fn instances_of_a_service_are_shared_with_curator() {
-    if !available(NEEDS) {
-        return;
-    }
+    require(NEEDS);
     against_both_alone(&Settings::default(), |scene| async move {
         instances(&scene, &scene.client().await).await;
     });

@@ -23,9 +23,9 @@ use std::time::{Duration, Instant};
 
 use quorate_client::{Client, ClientBuilder};
 use quorate_tests::client_scene::{Scene, against_both_alone};
+use quorate_tests::prerequisites::{C_LOCK, Need, require};
 use quorate_tests::process::run;
 use quorate_tests::program::Program;
-use quorate_tests::skip::{C_LOCK, Need, available};
 use quorate_tests::subjects::Settings;
 use tempfile::TempDir;
 
@@ -38,13 +38,13 @@ const SESSION_MS: u32 = 30_000;
 /// The pause between two looks at what gives no notice: a server's list of watches.
 const POLL: Duration = Duration::from_millis(10);
 
-/// Plays a script with contenders of all languages against each product, where all are installed.
+/// Plays a script with contenders of all languages against each product.
 fn on_stage<F: Future<Output = ()>>(script: impl Fn(Stage) -> F) {
-    if available(NEEDS) && available(&[Need::CLock]) {
-        against_both_alone(&Settings::default(), |scene| async {
-            script(Stage::new(scene).await).await;
-        });
-    }
+    require(NEEDS);
+    require(&[Need::CLock]);
+    against_both_alone(&Settings::default(), |scene| async {
+        script(Stage::new(scene).await).await;
+    });
 }
 
 /// ZooKeeper's C recipe as a library, built once per run.

@@ -248,10 +248,7 @@ async fn blocked(scene: &Scene) {
 #[test]
 fn a_wall_clock_that_jumps_makes_no_difference_to_a_holder() {
     let folder = tempfile::tempdir().unwrap();
-    let Some(library) = shim::build(folder.path()).unwrap() else {
-        eprintln!("skipped: there is no C compiler");
-        return;
-    };
+    let library = shim::build(folder.path()).unwrap();
     let (library, folder) = (&library, &folder);
     against_both_alone(&Settings::default(), |scene| async move {
         let name = format!("clock-{:?}", scene.server.product());

@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
+use quorate_tests::prerequisites::Need;
 use quorate_tests::program::{java_program, python_program};
-use quorate_tests::skip::Need;
 
 const JARS: &[&str] = &[
     "zookeeper",

@@ -9,9 +9,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_tests::ensemble::copy_folder;
+use quorate_tests::prerequisites::{ZOOKEEPER, require};
 use quorate_tests::process::{Process, Signal};
 use quorate_tests::server::{class_path, four_letter_word, free_port};
-use quorate_tests::skip::{ZOOKEEPER, available};
 use quorate_tests::this_test::until;
 use tempfile::TempDir;
 
@@ -31,16 +31,14 @@ pub(crate) struct Version {
 }
 
 impl Version {
-    /// That of Debian, and what the environment names. Empty, with a note, if there is none at all.
+    /// That of Debian, and what the environment names.
     pub(crate) fn all() -> Vec<Self> {
-        let mut versions = Vec::new();
-        if available(&[ZOOKEEPER]) {
-            let jars = ["zookeeper", "slf4j-simple", "netty-codec", "netty-resolver"];
-            versions.push(Self {
-                class_path: class_path(&jars),
-                release: (3, 8),
-            });
-        }
+        require(&[ZOOKEEPER]);
+        let jars = ["zookeeper", "slf4j-simple", "netty-codec", "netty-resolver"];
+        let mut versions = vec![Self {
+            class_path: class_path(&jars),
+            release: (3, 8),
+        }];
         let folders = std::env::var(MORE_VERSIONS).unwrap_or_default();
         let folders = folders.split(':').filter(|folder| !folder.is_empty());
         versions.extend(folders.map(|folder| Self::of(Path::new(folder))));

@@ -1,8 +1,10 @@
 //! Real processes under faults: whole runs drawn from seeds, each in a network of its own with disks of
 //! its own, recorded and judged.
 //!
-//! `just faults --runs 100` for a long form with the release binary; without arguments, as one of the
-//! tests, a run or two of the debug binary. The last line is a figure, and the exit code is not 0 if
+//! `just faults --runs 100` for a long form with the release binary; without arguments, one short
+//! run. Seeds start at 1 unless `--seed` is given, and a missing prerequisite is a failure.
+//!
+//! The last line is a figure, and the exit code is not 0 if
 //! anything was violated or a run said nothing. What failed is kept: `target/faults/<seed>` has the
 //! plan, the history, and the servers' logs and data.
 
@@ -22,8 +24,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_checker::{Figure, History, check};
-use quorate_tests::faults::{in_own_namespaces, possible};
+use quorate_tests::faults::{in_own_namespaces, require_namespaces};
 use quorate_tests::loop_disk::{FileSystem, LoopDisk, build_power_cutter};
+use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::process::{run as run_program, succeed};
 use quorate_tests::server::quorate_binary;
 
@@ -31,6 +34,8 @@ use crate::run::Report;
 
 /// A run takes 15 to 40 seconds; on a busy machine a multiple of that.
 const RUN_LIMIT: Duration = Duration::from_secs(180);
+/// Used unless `--seed` is given.
+const FIRST_SEED: u64 = 1;
 /// Of the short form.
 const SHORT_RUNS: u64 = 1;
 /// Enough for a file system with a journal.
@@ -169,23 +174,13 @@ fn inside(seed: u64, options: &Options) -> io::Result<bool> {
 
 /// All runs, so many at a time.
 fn all(options: &Options) -> io::Result<bool> {
-    if let Err(reason) = possible() {
-        say(&format!("skipped: faults: {reason}"));
-        let required = std::env::var("QUORATE_INTEGRATION").is_ok_and(|value| value == "required");
-        return Ok(!required);
-    }
-    if let Err(error) = loop_disks_possible(&options.folder) {
-        // Containers have no loop devices, whatever else they are allowed.
-        say(&format!(
-            "skipped: faults: no disks whose power can be cut: {error}"
-        ));
-        return Ok(options.is_short);
-    }
+    require_namespaces()?;
+    require(&[Need::Strace]);
+    FileSystem::Xfs.require()?;
+    require_loop_disks(&options.folder)?;
     let binary = quorate_binary()?;
     let begun = Instant::now();
-    let first = options
-        .first
-        .unwrap_or_else(|| rand::random::<u32>().into());
+    let first = options.first.unwrap_or(FIRST_SEED);
     let next = AtomicU64::new(first);
     let mut total = Total::default();
     thread::scope(|scope| {
@@ -210,7 +205,7 @@ fn all(options: &Options) -> io::Result<bool> {
 }
 
 /// Makes a disk, and cuts its power.
-fn loop_disks_possible(folder: &Path) -> io::Result<()> {
+fn require_loop_disks(folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     let folder = tempfile::Builder::new()
         .prefix("probe-")
@@ -220,7 +215,7 @@ fn loop_disks_possible(folder: &Path) -> io::Result<()> {
     succeed(probe.arg(folder.path())).map(drop)
 }
 
-/// What [`loop_disks_possible`] does inside of its namespaces.
+/// What [`require_loop_disks`] does inside of its namespaces.
 fn probe(folder: &Path) -> io::Result<()> {
     let cutter = build_power_cutter(folder)?;
     let disk = LoopDisk::mount(FileSystem::Ext4, PROBE_MIB, &folder.join("disk"), &cutter)?;

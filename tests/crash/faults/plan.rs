@@ -182,7 +182,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn draw(seed: u64, is_short: bool, has_xfs: bool) -> Self {
+    pub(crate) fn draw(seed: u64, is_short: bool) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let classes = match is_short {
             true => draw_classes(&mut rng, &Class::SHORT),
@@ -193,7 +193,7 @@ impl Plan {
             false => rng.random_range(FAULTS_MS),
         };
         let is_large = !is_short && rng.random_ratio(2, 5);
-        let file_system = match has_xfs && rng.random_ratio(1, 3) {
+        let file_system = match rng.random_ratio(1, 3) {
             true => FileSystem::Xfs,
             false => FileSystem::Ext4,
         };

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use quorate_checker::{History, Tally, check};
 use quorate_tests::ensemble::{Ensemble, copy_folder};
 use quorate_tests::faults::Network;
-use quorate_tests::loop_disk::{FileSystem, LoopDisk, build_power_cutter};
+use quorate_tests::loop_disk::{LoopDisk, build_power_cutter};
 use quorate_tests::recording::{Behaviour, Clients, Clock};
 use quorate_tests::server::Product;
 use quorate_tests::shim::{self, WallClock};
@@ -108,7 +108,7 @@ impl fmt::Display for Report {
 /// Plays the plan of `seed`; what is worth keeping is in `folder` afterwards.
 pub(crate) fn run(seed: u64, is_short: bool, patience: u32, folder: &Path) -> io::Result<Report> {
     let entered = Instant::now();
-    let plan = Plan::draw(seed, is_short, FileSystem::Xfs.is_there());
+    let plan = Plan::draw(seed, is_short);
     fs::create_dir_all(folder)?;
     fs::write(folder.join("plan.txt"), plan.to_string())?;
     let stage = Stage::new(&plan, folder)?;
@@ -205,7 +205,6 @@ impl Stage {
         let mut clocks = BTreeMap::new();
         if plan.has(Class::Clocks) {
             let library = shim::build(&ensemble.folder(1))?;
-            let library = library.ok_or_else(|| io::Error::other("there is no C compiler"))?;
             for id in ensemble.ids() {
                 let clock = WallClock::new(&ensemble.folder(id).join("clock"))?;
                 ensemble.launch(id).variables = clock.variables(&library);

@@ -13,7 +13,7 @@ use quorate_tests::ensemble::PATIENCE;
 use quorate_tests::process::succeed;
 use quorate_tests::scene::Scene;
 use quorate_tests::shim::{self, WallClock};
-use quorate_tests::this_test::{skip, until};
+use quorate_tests::this_test::until;
 use quorate_tests::transcript::now_ms;
 
 use crate::ensemble::scene::{faults, ours};
@@ -100,9 +100,7 @@ fn expires_in_time(scene: &mut Scene, ahead_ms: i64) {
 
 fn jump(choose: impl Fn(&mut Scene) -> u64) {
     let Some(mut ensemble) = ours(3) else { return };
-    let Some(library) = shim::build(&ensemble.folder(1)).unwrap() else {
-        return skip("there is no C compiler (cc)");
-    };
+    let library = shim::build(&ensemble.folder(1)).unwrap();
     // All of them: nobody knows yet who will lead.
     let clocks = [1, 2, 3].map(|id| {
         let clock = WallClock::new(&ensemble.folder(id).join("clock")).unwrap();

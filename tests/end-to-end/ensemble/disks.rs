@@ -1,12 +1,8 @@
 //! One server's disk gets slow: every sync takes longer than an election. Or it fails before
 //! the server serves anybody.
 
-use std::process::Command;
 use std::thread;
 use std::time::Duration;
-
-use quorate_tests::process::succeed;
-use quorate_tests::this_test::skip;
 
 use crate::ensemble::scene::{ensemble, faults, one_or_other, ours};
 use crate::ensemble::words::wait_for;
@@ -17,20 +13,9 @@ const EXIT_STORAGE: i32 = 5;
 const DELAY: &str = "delay_enter=2000000";
 const SLOW: Duration = Duration::from_millis(4_500);
 
-/// Whether strace is there, and may trace. If not, the test is recorded as skipped.
-pub(crate) fn may_trace() -> bool {
-    let traced = succeed(Command::new("strace").args(["-e", "trace=none", "true"]));
-    if traced.is_err() {
-        skip("strace is missing, or may not trace");
-    }
-    traced.is_ok()
-}
-
 #[test]
+#[ignore = "CI tier: needs strace"]
 fn a_slow_disk_of_one_server_holds_nobody_up() {
-    if !may_trace() {
-        return;
-    }
     faults(ensemble(3), 2, |scene, number| {
         let server = one_or_other(scene, number);
         scene.disturb(&[server]);
@@ -46,8 +31,9 @@ fn a_slow_disk_of_one_server_holds_nobody_up() {
 /// It stands for election all the while, and its vote has to be on disk: only that tells it that it cannot
 /// go on. Apache ZooKeeper looks on for ever: while it does, it writes nothing.
 #[test]
+#[ignore = "CI tier: needs strace"]
 fn a_server_whose_disk_fails_while_it_looks_for_the_others_ends() {
-    let Some(mut ensemble) = ours(3).filter(|_| may_trace()) else {
+    let Some(mut ensemble) = ours(3) else {
         return;
     };
     ensemble.start().unwrap();

@@ -35,7 +35,7 @@ const FILLERS: u32 = 80;
 
 type Disks = BTreeMap<u64, SmallDisk>;
 
-/// Every server has a small disk, so that it does not matter who leads; `None` where that cannot be had.
+/// Every server has a small disk, so that it does not matter who leads; `None` against ZooKeeper.
 fn on_small_disks() -> Option<(Ensemble, Disks)> {
     let mut ensemble = ours(3)?
         .with(SEGMENT.0, SEGMENT.1)
@@ -43,7 +43,7 @@ fn on_small_disks() -> Option<(Ensemble, Disks)> {
         .with(CUTS_LOG.0, CUTS_LOG.1);
     let mut disks = BTreeMap::new();
     for id in ensemble.ids() {
-        let disk = SmallDisk::mount(DISK_MIB)?;
+        let disk = SmallDisk::mount(DISK_MIB);
         let data = disk.folder().join("data");
         ensemble.set_data_dir(id, &data).unwrap();
         disks.insert(id, disk);
@@ -130,17 +130,20 @@ fn another_leads(scene: &mut Scene, others: &[u64], fill: impl Fn()) {
 }
 
 #[test]
+#[ignore = "CI tier: needs root, to mount a tmpfs"]
 fn a_full_disk_of_a_follower_holds_nobody_up() {
     fill_up(Scene::follower);
 }
 
 #[test]
+#[ignore = "CI tier: needs root, to mount a tmpfs"]
 fn a_full_disk_of_the_leader_has_another_lead() {
     fill_up(Scene::leader);
 }
 
 /// Two servers are well, so nobody has to wait for the third.
 #[test]
+#[ignore = "CI tier: needs root, to mount a tmpfs"]
 fn the_clients_of_a_server_with_a_full_disk_are_served_by_the_others() {
     let Some((mut ensemble, disks)) = on_small_disks() else {
         return;
@@ -177,6 +180,7 @@ fn the_clients_of_a_server_with_a_full_disk_are_served_by_the_others() {
 
 /// Writes and new sessions are refused, nobody expires, and all goes on by itself.
 #[test]
+#[ignore = "CI tier: needs root, to mount a tmpfs"]
 fn full_disks_everywhere_lose_nothing_and_nobody() {
     let Some((ensemble, disks)) = on_small_disks() else {
         return;

@@ -8,7 +8,6 @@ use quorate_tests::ensemble::PATIENCE;
 use quorate_tests::scene::{Scene, play};
 use quorate_tests::this_test::say;
 
-use crate::ensemble::disks::may_trace;
 use crate::ensemble::scene::{faults, ours, times};
 
 /// A server that is told to stop has ended by then: a turn for each of the others, and the end of
@@ -54,7 +53,10 @@ fn a_leader_that_is_told_to_stop_ends_though_nobody_can_take_over() {
 fn is_silent(scene: &mut Scene, leader: u64) -> bool {
     let silences = |scene: &Scene| scene.ensemble.log(leader).matches(SILENT).count();
     let before = silences(scene);
-    let _slow = scene.ensemble.spoil_syncs(leader, "delay_enter=60000000");
+    let _slow = scene
+        .ensemble
+        .spoil_syncs(leader, "delay_enter=60000000")
+        .unwrap();
     thread::sleep(HANG);
     freeze_all_but(scene, leader);
     let deadline = Instant::now() + SILENCE;
@@ -69,8 +71,9 @@ fn is_silent(scene: &mut Scene, leader: u64) -> bool {
 }
 
 #[test]
+#[ignore = "CI tier: needs strace"]
 fn a_leader_that_nobody_relieves_loses_nothing_and_is_relieved_in_the_end() {
-    let Some(ensemble) = ours(3).filter(|_| may_trace()) else {
+    let Some(ensemble) = ours(3) else {
         return;
     };
     play(ensemble, |scene| {

@@ -12,7 +12,6 @@ use quorate_tests::http::{self, Answer};
 use quorate_tests::process::Signal;
 use quorate_tests::this_test::until;
 
-use crate::ensemble::disks::may_trace;
 use crate::ensemble::scene::ours;
 
 /// Quorate's servers, each of which answers administrators at its own address.
@@ -87,13 +86,12 @@ fn probes_are_right_while_an_ensemble_starts_loses_its_majority_and_stops() {
 }
 
 #[test]
+#[ignore = "CI tier: needs root, to mount a tmpfs"]
 fn a_server_with_a_full_disk_is_alive_and_not_ready() {
     let Some(ensemble) = with_admin_ports(1) else {
         return;
     };
-    let Some(disk) = SmallDisk::mount(64) else {
-        return;
-    };
+    let disk = SmallDisk::mount(64);
     let mut ensemble = ensemble.with("quorate.logSegmentBytes", "1048576");
     ensemble.unset("preAllocSize");
     let data = disk.folder().join("data");
@@ -114,8 +112,9 @@ fn a_server_with_a_full_disk_is_alive_and_not_ready() {
 }
 
 #[test]
+#[ignore = "CI tier: needs strace"]
 fn a_server_whose_disk_takes_long_is_alive_and_not_ready() {
-    let Some(mut ensemble) = with_admin_ports(1).filter(|_| may_trace()) else {
+    let Some(mut ensemble) = with_admin_ports(1) else {
         return;
     };
     ensemble.start().unwrap();

@@ -17,7 +17,6 @@ use quorate_tests::process::Signal;
 use quorate_tests::server::Product;
 use quorate_tests::this_test::{assert_has, say, until};
 
-use crate::ensemble::disks::may_trace;
 use crate::ensemble::operators::write;
 use crate::ensemble::scene::{product, wait_for_line, wait_for_role};
 
@@ -619,8 +618,9 @@ fn a_leader_that_is_told_to_stop_hands_over_first() {
 }
 
 #[test]
+#[ignore = "CI tier: needs strace"]
 fn a_leader_whose_disk_hangs_hands_over_and_does_not_lead_again_soon() {
-    let Some(mut ensemble) = ours(3).filter(|_| may_trace()) else {
+    let Some(mut ensemble) = ours(3) else {
         return;
     };
     // Nothing else is to end its term.

@@ -4,8 +4,7 @@
 //! Every test records what its clients were told, and has it judged (`quorate-checker`). It
 //! makes a few faults, chosen by a seed it prints; `QUORATE_FAULTS=50` makes that many in each test.
 //! `QUORATE_ENSEMBLE=zookeeper` has Apache ZooKeeper stand the same tests, as far as it promises the
-//! same. What cannot be tested on a machine is skipped where everybody can see it;
-//! `QUORATE_INTEGRATION=required` makes that a failure.
+//! same.
 
 mod clocks;
 mod console;

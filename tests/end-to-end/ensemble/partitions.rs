@@ -16,10 +16,11 @@ use crate::ensemble::scene::{faults, product};
 /// How long a cut lasts at the least: a few elections.
 const CUT: Duration = Duration::from_millis(2_000);
 
-/// Runs a test with so many servers in a network of its own, where that is possible. `cut` is told how
+/// Runs a test with so many servers in a network of its own. `cut` is told how
 /// many cuts there have been.
 fn in_own_network(servers: u64, few: u32, cut: impl Fn(&mut Scene, u32)) {
     let Some(network) = enter(servers).unwrap() else {
+        // The test has run, and passed, in a child process inside the network.
         return;
     };
     let ensemble = Ensemble::new(product(), servers, Some(network)).unwrap();
@@ -53,6 +54,7 @@ fn split(scene: &mut Scene, ones: &[u64], others: &[u64], disturbed: &[u64]) {
 /// Cut off from all, or in one direction only. If it is heard, nobody else would stand for election; if it
 /// hears nobody, it commits nothing.
 #[test]
+#[ignore = "CI tier: needs root, iproute2 and nftables"]
 fn a_leader_that_hears_nobody_or_that_nobody_hears_is_replaced() {
     in_own_network(3, 3, |scene, number| {
         let leader = scene.leader();
@@ -67,6 +69,7 @@ fn a_leader_that_hears_nobody_or_that_nobody_hears_is_replaced() {
 
 /// It stands for election again and again, and must not bring down a leader that all others hear.
 #[test]
+#[ignore = "CI tier: needs root, iproute2 and nftables"]
 fn a_follower_that_hears_nobody_disturbs_nobody() {
     in_own_network(3, 1, |scene, _| {
         let follower = scene.follower();
@@ -77,6 +80,7 @@ fn a_follower_that_hears_nobody_disturbs_nobody() {
 
 /// Three of five on either side, one of them on both.
 #[test]
+#[ignore = "CI tier: needs root, iproute2 and nftables"]
 fn two_halves_that_share_one_server_still_serve() {
     in_own_network(5, 1, |scene, _| {
         let order = scene.some(5);
@@ -87,6 +91,7 @@ fn two_halves_that_share_one_server_still_serve() {
 
 /// The last link of a follower is to the leader; that of all others is to everybody but it.
 #[test]
+#[ignore = "CI tier: needs root, iproute2 and nftables"]
 fn a_leader_that_sees_one_of_two_followers_still_serves() {
     in_own_network(3, 1, |scene, _| {
         let (leader, follower) = (scene.leader(), scene.follower());
@@ -97,6 +102,7 @@ fn a_leader_that_sees_one_of_two_followers_still_serves() {
 /// Connections between servers end in the middle of what they carry. What was forwarded is
 /// done once, and clients notice nothing.
 #[test]
+#[ignore = "CI tier: needs root, iproute2 and nftables"]
 fn connections_between_servers_that_are_reset_cost_clients_nothing() {
     in_own_network(3, 1, |scene, _| {
         for _ in 0..10 {

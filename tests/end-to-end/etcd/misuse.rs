@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use quorate_tests::certificates::Authority;
 use quorate_tests::http;
-use quorate_tests::skip::{Need, available};
+use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::this_test::{assert_has, until};
 use serde_json::json;
 
@@ -267,10 +267,9 @@ fn old_revisions_are_compacted_if_that_is_asked_for_and_writes_are_audited_witho
 }
 
 #[test]
+#[ignore = "CI tier: needs etcdctl"]
 fn with_tls_a_certificate_names_the_user_and_plain_text_gets_nothing() {
-    if !available(&[Need::Etcd]) {
-        return;
-    }
+    require(&[Need::Etcd]);
     let mut ensemble = ensemble(1).with("etcd.tls", "true");
     let (one, folder) = (Gateway::of(&ensemble, 1), ensemble.folder(1));
     let authority = Authority::new(&folder, "ca");

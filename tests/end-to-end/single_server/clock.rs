@@ -15,7 +15,7 @@ const HOUR_MS: i64 = 3_600_000;
 #[test]
 fn a_wall_clock_that_jumps_expires_nobody_early_and_keeps_nobody_alive() {
     let mut node = Node::new();
-    let Some(shim) = node.shim() else { return };
+    let shim = node.shim();
     let clock = WallClock::new(&node.folder().join("clock")).unwrap();
     node.launch().variables = clock.variables(&shim);
     node.start();

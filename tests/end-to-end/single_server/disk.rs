@@ -12,21 +12,19 @@ use quorate_tests::client::{Connection, EPHEMERAL, create, get_data, set_data};
 use quorate_tests::disk::SmallDisk;
 use quorate_tests::ensemble::Launch;
 use quorate_tests::loop_disk::{FileSystem, LoopDisk};
+use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::scene::Scene;
 use quorate_tests::shim;
 use quorate_tests::this_test::{assert_has, until};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::single_server::harness::{EXIT_STORAGE, ID, Node, SYSTEM_ERROR, can, say, skip};
+use crate::single_server::harness::{EXIT_STORAGE, ID, Node, SYSTEM_ERROR, say};
 
 /// From the failing call to the end of the process.
 const FAIL_LIMIT: Duration = Duration::from_secs(5);
 /// Small segments, so that making the next one is hit as well; no snapshots.
 const SEGMENT: (&str, &str) = ("quorate.logSegmentBytes", "1048576");
-
-/// Whether servers can be traced.
-const TRACES: &str = "strace -e trace=none true";
 
 /// Kills a server that clients work on, and starts it with something in front of it.
 fn start_again_with(scene: &mut Scene, launch: Launch) {
@@ -38,9 +36,7 @@ fn start_again_with(scene: &mut Scene, launch: Launch) {
 /// Has clients work until the server ends itself, and checks that a good disk then has everything.
 /// `when` is as strace has it.
 fn fails_and_loses_nothing(call: &str, when: &str, what: &str) {
-    if !can(TRACES) {
-        return;
-    }
+    require(&[Need::Strace]);
     Node::new().with(SEGMENT.0, SEGMENT.1).play(|scene| {
         scene.writes(200);
         // The tracer is the grandchild, so the server keeps its place and dies with the test.
@@ -68,26 +64,28 @@ fn fails_and_loses_nothing(call: &str, when: &str, what: &str) {
 /// Once is enough: after a failed fsync the kernel may call the next one a success and have lost the
 /// data (Rebello et al., ATC 2020).
 #[test]
+#[ignore = "CI tier: needs strace"]
 fn one_failed_fsync_ends_the_server_and_loses_nothing() {
     fails_and_loses_nothing("fdatasync", "40", "sync");
 }
 
 #[test]
+#[ignore = "CI tier: needs strace"]
 fn a_disk_that_fails_every_fsync_ends_the_server_and_loses_nothing() {
     fails_and_loses_nothing("fdatasync", "25+", "sync");
 }
 
 #[test]
+#[ignore = "CI tier: needs strace"]
 fn a_failed_write_ends_the_server_and_loses_nothing() {
     fails_and_loses_nothing("pwrite64", "50", "write");
 }
 
 /// Each sync takes two seconds. Nobody expires, and only writes wait.
 #[test]
+#[ignore = "CI tier: needs strace"]
 fn a_slow_disk_delays_writes_and_nothing_else() {
-    if !can(TRACES) {
-        return;
-    }
+    require(&[Need::Strace]);
     let node = Node::new().with(SEGMENT.0, SEGMENT.1).started();
     node.connect().ask(&create("/slow", b"", 0));
     let _slow = node.0.spoil_syncs(ID, "delay_enter=2000000").unwrap();
@@ -126,7 +124,7 @@ fn a_slow_disk_delays_writes_and_nothing_else() {
 #[test]
 fn short_and_interrupted_writes_are_continued() {
     let mut node = Node::new().with_busy_storage();
-    let Some(shim) = node.shim() else { return };
+    let shim = node.shim();
     node.launch().variables = shim::variables(&shim, "SHIM_SHORT", "1");
     node.play(|scene| {
         for _ in 0..2 {
@@ -141,7 +139,7 @@ fn short_and_interrupted_writes_are_continued() {
 #[test]
 fn a_torn_write_is_cut_off_and_loses_nothing() {
     let node = Node::new().with_busy_storage();
-    let Some(shim) = node.shim() else { return };
+    let shim = node.shim();
     let tally = node.play(|scene| {
         for _ in 0..8 {
             // Starting and resuming the sessions take some writes, too, and more on a slow machine, where
@@ -170,19 +168,19 @@ fn a_torn_write_is_cut_off_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "CI tier: needs root, to mount a tmpfs"]
 fn a_full_disk_refuses_writes_serves_the_rest_and_recovers_when_space_returns() {
     fills_up(Node::new().with(SEGMENT.0, SEGMENT.1));
 }
 
 #[test]
+#[ignore = "CI tier: needs root, to mount a tmpfs"]
 fn a_full_disk_at_the_time_of_a_snapshot_does_no_more_harm() {
     fills_up(Node::new().with_busy_storage().with("snapCount", "60"));
 }
 
 fn fills_up(mut node: Node) {
-    let Some(disk) = SmallDisk::mount(16) else {
-        return;
-    };
+    let disk = SmallDisk::mount(16);
     disk.take(6).unwrap();
     node.set_data_dir(&disk.folder().join("data"));
     node.start();
@@ -235,11 +233,10 @@ fn fills_up(mut node: Node) {
 }
 
 #[test]
+#[ignore = "CI tier: needs root, to mount a tmpfs"]
 fn a_server_with_a_full_disk_stops_in_order_and_starts_again() {
     let mut node = Node::new().with(SEGMENT.0, SEGMENT.1);
-    let Some(disk) = SmallDisk::mount(8) else {
-        return;
-    };
+    let disk = SmallDisk::mount(8);
     node.set_data_dir(&disk.folder().join("data"));
     node.start();
     let mut client = node.connect();
@@ -278,20 +275,11 @@ fn a_server_with_a_full_disk_stops_in_order_and_starts_again() {
 
 /// A zeroed segment is no room in reserve there, as every write takes new blocks.
 #[test]
+#[ignore = "CI tier: needs root, loop devices and btrfs"]
 fn a_full_disk_that_copies_on_write_does_not_end_the_server() {
-    if !FileSystem::Btrfs.is_there() {
-        skip("mkfs.btrfs is missing");
-        return;
-    }
     let mut node = Node::new().with(SEGMENT.0, SEGMENT.1);
     let folder = node.folder().join("disk");
-    let disk = match LoopDisk::mount(FileSystem::Btrfs, 160, &folder, Path::new("")) {
-        Ok(disk) => disk,
-        Err(error) => {
-            skip(&format!("btrfs cannot be mounted: {error}"));
-            return;
-        }
-    };
+    let disk = LoopDisk::mount(FileSystem::Btrfs, 160, &folder, Path::new("")).unwrap();
     node.set_data_dir(&disk.folder().join("data"));
     node.start();
     let mut client = node.connect();

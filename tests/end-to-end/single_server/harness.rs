@@ -12,12 +12,13 @@ use std::time::{Duration, Instant};
 use quorate_checker::Tally;
 use quorate_tests::client::Connection;
 use quorate_tests::ensemble::{Ensemble, Launch};
-use quorate_tests::process::{Signal, succeed};
+use quorate_tests::process::Signal;
 use quorate_tests::recording::Behaviour;
 use quorate_tests::scene::{PURGE, Scene, keeps_log, play_with};
 use quorate_tests::server::{Product, four_letter_word};
 use quorate_tests::shim;
-pub(crate) use quorate_tests::this_test::{say, seed, skip};
+pub(crate) use quorate_tests::this_test::{say, seed};
+use rustix::process::{Resource, getrlimit, setrlimit};
 
 /// Any start and any stop, on a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
@@ -48,6 +49,7 @@ pub(crate) struct Node(pub(crate) Ensemble);
 impl Node {
     /// A server with short ticks and all four-letter words, not started yet.
     pub(crate) fn new() -> Self {
+        raise_file_limit();
         let mut ensemble = Ensemble::new(Product::Quorate, 1, None).unwrap();
         ensemble.unset("preAllocSize");
         ensemble.set("minSessionTimeout", "200");
@@ -220,14 +222,9 @@ impl Node {
         assert!(grown < than_mib, "{grown} MiB more");
     }
 
-    /// Builds the library that makes writes short and clocks jump. Without a compiler the test is recorded
-    /// as skipped.
-    pub(crate) fn shim(&self) -> Option<PathBuf> {
-        let library = shim::build(&self.folder()).unwrap();
-        if library.is_none() {
-            skip("there is no C compiler (cc)");
-        }
-        library
+    /// Builds the library that makes writes short and clocks jump.
+    pub(crate) fn shim(&self) -> PathBuf {
+        shim::build(&self.folder()).unwrap()
     }
 
     pub(crate) fn word(&self, word: &str) -> String {
@@ -248,11 +245,14 @@ pub(crate) fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     found
 }
 
-/// Whether a command runs and succeeds. If not, the test is recorded as skipped.
-pub(crate) fn can(line: &str) -> bool {
-    let mut words = line.split(' ');
-    let result = succeed(Command::new(words.next().unwrap()).args(words));
-    result.inspect_err(|error| skip(&error.to_string())).is_ok()
+/// Raises this process's soft limit on open files. The usual 1,024 is too low for the connections of these tests.
+fn raise_file_limit() {
+    const WANTED: u64 = 16_384;
+    let mut limit = getrlimit(Resource::Nofile);
+    if limit.current.is_some_and(|current| current < WANTED) {
+        limit.current = Some(limit.maximum.unwrap_or(WANTED).min(WANTED));
+        setrlimit(Resource::Nofile, limit).unwrap();
+    }
 }
 
 /// So many words, each by itself.

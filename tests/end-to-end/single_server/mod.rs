@@ -1,8 +1,7 @@
 //! The real binary as a child process: what must hold when it is killed, when its disk fails, when
 //! its clients are hostile and when the clock jumps.
 //!
-//! Every test has its own server on its own loopback address. What cannot be tested on a machine is
-//! skipped where everybody can see it; `QUORATE_INTEGRATION=required` makes that a failure.
+//! Every test has its own server on its own loopback address.
 
 mod clock;
 mod disk;

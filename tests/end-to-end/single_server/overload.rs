@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -10,11 +11,11 @@ use quorate_tests::client::{
     Connection, EPHEMERAL, Message, Reply, SEQUENTIAL, add_watch, create, exists, get_children,
     get_data, set_data,
 };
+use quorate_tests::process::succeed;
 use quorate_tests::this_test::until;
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-use crate::single_server::harness::{
-    NO_NODE, NODE_EXISTS, Node, PATIENCE, SYSTEM_ERROR, can, words,
-};
+use crate::single_server::harness::{NO_NODE, NODE_EXISTS, Node, PATIENCE, SYSTEM_ERROR, words};
 
 fn serves(client: &mut Connection, when: &str) {
     let begun = Instant::now();
@@ -265,10 +266,12 @@ fn out_of_file_descriptors_the_server_goes_on_and_recovers() {
     let node = Node::new().with("quorate.logSegmentBytes", "1048576");
     let (node, mut client) = node.connected();
     client.ask(&create("/fd", b"", 0));
-    let limit = format!("prlimit --pid={} --nofile", node.pid());
-    if !can(&format!("{limit}=5:20000")) {
-        return;
-    }
+    let server = Pid::from_raw(node.pid().cast_signed()).unwrap();
+    let low = Rlimit {
+        current: Some(5),
+        ..getrlimit(Resource::Nofile)
+    };
+    let before = prlimit(Some(server), Resource::Nofile, low).unwrap();
     // Writes are taken as long as the log has room, and refused then; nothing ends.
     let begun = Instant::now();
     let refused = loop {
@@ -281,7 +284,7 @@ fn out_of_file_descriptors_the_server_goes_on_and_recovers() {
     assert_eq!(refused, SYSTEM_ERROR);
     assert_eq!(client.ask(&get_data("/fd", false)).code(), 0);
     assert_eq!(client.ask(&Request::Ping).code(), 0);
-    assert!(can(&format!("{limit}=20000:20000")));
+    prlimit(Some(server), Resource::Nofile, before).unwrap();
     until(|| match client.ask(&set_data("/fd", b"again", -1)).code() {
         0 => Ok(()),
         _ => Err(node.log()),
@@ -301,9 +304,7 @@ fn write_much(client: &mut Connection) {
 fn a_log_that_nobody_reads_does_not_stop_the_server() {
     let mut node = Node::new();
     let pipe = node.folder().join("log-pipe");
-    if !can(&format!("mkfifo {}", pipe.display())) {
-        return;
-    }
+    succeed(Command::new("mkfifo").arg(&pipe)).unwrap();
     // Open at both ends, so that nobody waits for the other side, and never read.
     let mut both_ends = File::options();
     let unread = both_ends.read(true).write(true).open(&pipe).unwrap();

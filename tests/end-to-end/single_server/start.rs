@@ -10,12 +10,12 @@ use std::time::Instant;
 
 use quorate_tests::client::{create, get_data, set_data};
 use quorate_tests::ensemble::copy_folder;
-use quorate_tests::process::{run, succeed};
+use quorate_tests::prerequisites::{Need, require};
+use quorate_tests::process::run;
 use quorate_tests::this_test::{assert_begins, assert_has};
 
 use crate::single_server::harness::{
-    EXIT_BIND, EXIT_DATA_DIRECTORY, EXIT_STORAGE, EXIT_USAGE, Node, PATIENCE, contents, say, skip,
-    words,
+    EXIT_BIND, EXIT_DATA_DIRECTORY, EXIT_STORAGE, EXIT_USAGE, Node, PATIENCE, contents, say, words,
 };
 
 const SECTOR: usize = 512;
@@ -157,7 +157,9 @@ fn a_data_directory_that_is_a_file_is_refused() {
 }
 
 #[test]
+#[ignore = "CI tier: needs root, to mount a directory read-only"]
 fn a_data_directory_that_cannot_be_written_is_refused() {
+    require(&[Need::Mounts]);
     let mut node = used_node();
     // Root may write anywhere but on a file system that is mounted read-only.
     let folder = node.data_dir().display().to_string();
@@ -165,9 +167,6 @@ fn a_data_directory_that_cannot_be_written_is_refused() {
         "mount --bind '{folder}' '{folder}' && mount -o remount,bind,ro '{folder}' && exec \"$@\""
     );
     let program = words(["unshare", "--mount", "sh", "-c", &script, "sh"]);
-    if succeed(Command::new(&program[0]).args(&program[1..]).arg("true")).is_err() {
-        return skip("it takes root and mount namespaces to make a folder read-only");
-    }
     node.launch().wrapper = program;
     let words = [&*folder, "cannot write", "mounted read-only"];
     refuses_data(&mut node, &words);

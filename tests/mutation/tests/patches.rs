@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 /// The simulation's own services make this one.
 const IN_THE_SIMULATION: &str = "HolderGoesOn";
@@ -32,27 +31,6 @@ fn patches() -> Vec<(PathBuf, PathBuf)> {
 }
 
 #[test]
-fn every_patch_fits_its_file() {
-    let fits = |file: &Path, patch: &Path| {
-        let tried = Command::new("patch")
-            .args(["--dry-run", "--force", "--fuzz=1", "--silent"])
-            .arg(root().join(file))
-            .arg(patch)
-            .output();
-        tried.expect("there is `patch`").status.success()
-    };
-    let patches = patches().into_iter();
-    let unfit: Vec<PathBuf> = patches
-        .filter(|(file, patch)| !fits(file, patch))
-        .map(|(file, _)| file)
-        .collect();
-    assert!(
-        unfit.is_empty(),
-        "tests/mutation/plant says what to do about the patches for {unfit:?}"
-    );
-}
-
-#[test]
 fn every_mistake_is_made_somewhere() {
     let made: Vec<String> = patches()
         .into_iter()
@@ -69,4 +47,36 @@ fn every_mistake_is_made_somewhere() {
         count += 1;
     }
     assert!(count > 50, "only {count} mistakes were looked for");
+}
+
+/// CI selects these tests with `--ignored ci_tier::`.
+mod ci_tier {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    #[ignore = "CI tier: needs patch"]
+    fn every_patch_fits_its_file() {
+        let fits = |file: &Path, patch: &Path| {
+            let tried = Command::new("patch")
+                .args(["--dry-run", "--force", "--fuzz=1", "--silent"])
+                .arg(root().join(file))
+                .arg(patch)
+                .output();
+            tried
+                .expect("patch is missing: install it")
+                .status
+                .success()
+        };
+        let patches = patches().into_iter();
+        let unfit: Vec<PathBuf> = patches
+            .filter(|(file, patch)| !fits(file, patch))
+            .map(|(file, _)| file)
+            .collect();
+        assert!(
+            unfit.is_empty(),
+            "tests/mutation/plant says what to do about the patches for {unfit:?}"
+        );
+    }
 }

@@ -10,8 +10,8 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
+use crate::prerequisites::{Need, require};
 use crate::process::succeed;
-use crate::this_test::skip;
 
 /// A file system of its own, of some MiB; it goes with this.
 #[derive(Debug)]
@@ -20,19 +20,16 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// `None` where it cannot be had: then the test is recorded as skipped.
-    pub fn mount(mib: u32) -> Option<Self> {
+    /// Mounts a file system of `mib` MiB. Needs root.
+    pub fn mount(mib: u32) -> Self {
+        require(&[Need::Mounts]);
         let folder = tempfile::Builder::new().prefix("quorate-disk-").tempdir();
         let folder = folder.unwrap_or_else(|error| panic!("no folder for a small disk: {error}"));
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", &format!("size={mib}m")]);
-        match succeed(mount.arg("quorate-test").arg(folder.path())) {
-            Ok(_) => Some(Self { folder }),
-            Err(error) => {
-                skip(&format!("it takes root to mount a small disk: {error}"));
-                None
-            }
-        }
+        let mounted = succeed(mount.arg("quorate-test").arg(folder.path()));
+        mounted.unwrap_or_else(|error| panic!("cannot mount a tmpfs; run as root: {error}"));
+        Self { folder }
     }
 
     /// For what is to be on it.

@@ -3,9 +3,10 @@
 //! Each server has a folder, an address and a process of its own, all made from one `zoo.cfg`, but for
 //! what a test gives to one of them: other `server.N` lines, another program. A test kills, freezes and
 //! stops single servers, and waits for what they say about themselves (`srvr`), never for time to pass.
-//! Processes are ended by their own ids, when the ensemble is dropped or when the thread that made it ends.
+//! Processes are ended by their own ids, when the ensemble is dropped or when the test process exits.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::fs;
 use std::io;
@@ -18,8 +19,9 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::faults::{Network, dying_with_its_parent};
-use crate::process::{Finished, POLL, Process, Signal, run, succeed};
+use crate::faults::Network;
+use crate::prerequisites::{Need, require};
+use crate::process::{Finished, POLL, Process, Signal, die_with_this_process, run, succeed};
 use crate::server::{Product, apache_zookeeper_command, four_letter_word_within, quorate_binary};
 
 /// For anything that must come about in the end, on a machine that has other things to do.
@@ -367,17 +369,25 @@ impl Ensemble {
             Product::ApacheZookeeper => program.arg("zoo.cfg"),
             Product::Quorate => program.arg("serve").arg(config).args(&launch.flags),
         };
+        let mut words = launch
+            .wrapper
+            .iter()
+            .map(OsStr::new)
+            .chain([program.get_program()]);
         let mut command = match &self.network {
             Some(network) => network.command(id),
-            None => dying_with_its_parent(),
+            None => {
+                let mut command = Command::new(words.next().expect("there is a program"));
+                die_with_this_process(&mut command);
+                command
+            }
         };
         // Java reads its own properties from nowhere else; Quorate has them in the file.
         let settings = self.settings.iter();
         let properties = settings.filter(|(key, _)| key.starts_with("java."));
         let properties = properties.map(|(key, value)| format!("-D{key}={value} "));
         command
-            .args(&launch.wrapper)
-            .arg(program.get_program())
+            .args(words)
             .args(program.get_args())
             .env("JDK_JAVA_OPTIONS", properties.collect::<String>())
             .envs(launch.variables.iter().cloned())
@@ -592,8 +602,9 @@ impl Ensemble {
     }
 
     /// Does something to all syncs of `id`, in the words of strace, until what is returned is dropped;
-    /// `None` if it may not.
+    /// `None` if strace cannot attach, as when the server has exited.
     pub fn spoil_syncs(&self, id: u64, how: &str) -> Option<Process> {
+        require(&[Need::Strace]);
         let pid = self.pid(id)?;
         let words = format!(
             "-f -qq -o /dev/null -e trace=fdatasync,fsync -e inject=fdatasync,fsync:{how} -p {pid}"

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::ensemble::Ensemble;
 use crate::http;
+use crate::prerequisites::{Need, require};
 use crate::process::{Finished, run};
 use crate::server::Product;
 use crate::this_test::until;
@@ -162,6 +163,7 @@ impl Gateway {
 
     /// `words` have spaces between them.
     pub fn etcdctl(&self, words: &str, input: &str) -> Finished {
+        require(&[Need::Etcd]);
         let mut command = Command::new("etcdctl");
         if !words.contains("--endpoints") {
             command.arg(format!("--endpoints=http://{}", self.address));

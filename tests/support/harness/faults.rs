@@ -13,9 +13,9 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
+use crate::prerequisites::require_higher_tier;
 use crate::process::{run, succeed};
 use crate::server::quorate_binary;
-use crate::this_test::skip;
 
 /// Set for the test that runs inside.
 const INSIDE: &str = "QUORATE_TEST_IS_IN_ITS_NETWORK";
@@ -63,24 +63,21 @@ fn rules(weather: &Weather, server: u64) -> String {
 }
 
 /// Runs the test that this is called by in a network with so many servers. There, this returns that network;
-/// out here nothing, once the test has passed in there, or was recorded as skipped.
+/// out here nothing, once the test has passed in there.
 pub fn enter(servers: u64) -> io::Result<Option<Network>> {
     if std::env::var_os(INSIDE).is_some() {
         return Network::new(servers).map(Some);
     }
-    if let Err(reason) = possible() {
-        skip(&reason);
-        return Ok(None);
-    }
+    require_namespaces()?;
     let this = thread::current();
     let test = this.name().unwrap_or_default();
     let mut command = in_own_namespaces();
     command
         .env(INSIDE, "1")
-        // Built out here, once for all tests.
         .env("QUORATE_BIN", quorate_binary()?)
         .arg(std::env::current_exe()?)
-        .args([test, "--exact", "--nocapture", "--test-threads=1"]);
+        .args([test, "--exact", "--include-ignored"])
+        .args(["--nocapture", "--test-threads=1"]);
     let done = run(command, "", TEST_LIMIT)?;
     // What passing tests say is for whoever runs them; a failing one's last words come as an error.
     if done.success && done.stdout.contains("1 passed") {
@@ -94,6 +91,7 @@ pub fn enter(servers: u64) -> io::Result<Option<Network>> {
 
 /// A command that runs its arguments as if on a machine of their own, and ends with this process.
 pub fn in_own_namespaces() -> Command {
+    require_higher_tier("root and namespaces");
     let mut command = dying_with_its_parent();
     command.args(["unshare", "--net", "--mount", "--pid", "--mount-proc"]);
     command.args(["--fork", "--kill-child", "--propagation", "private", "--"]);
@@ -101,19 +99,18 @@ pub fn in_own_namespaces() -> Command {
 }
 
 /// What is in front of a command that is to be killed when the thread that starts it ends.
-pub(crate) fn dying_with_its_parent() -> Command {
+fn dying_with_its_parent() -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--"]);
     command
 }
 
-/// Whether namespaces, bridges and filters can be had.
-pub fn possible() -> Result<(), String> {
-    let needs = "it takes root, iproute2 and nftables to have a network of one's own";
-    match succeed(in_own_namespaces().args(["sh", "-ec", &script(1)])) {
-        Ok(_) => Ok(()),
-        Err(error) => Err(format!("{needs}: {error}")),
-    }
+/// Fails unless namespaces, bridges and packet filters can be created.
+pub fn require_namespaces() -> io::Result<()> {
+    let remedy = "missing prerequisite: install util-linux, iproute2 and nftables, and run as root";
+    succeed(in_own_namespaces().args(["sh", "-ec", &script(1)]))
+        .map(drop)
+        .map_err(|error| io::Error::other(format!("{remedy} ({error})")))
 }
 
 /// Makes the bridge, and namespaces `s1`, `s2` and so on.

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 
+use crate::prerequisites::{Need, require};
 use crate::process::{POLL, succeed};
 use crate::{disk, shim};
 
@@ -39,9 +40,21 @@ impl FileSystem {
         }
     }
 
-    /// Whether it can be made here.
-    pub fn is_there(self) -> bool {
-        succeed(Command::new(self.program()).arg("-V")).is_ok()
+    /// Fails unless the program that creates this file system is installed.
+    pub fn require(self) -> io::Result<()> {
+        let package = match self {
+            Self::Ext4 => "e2fsprogs",
+            Self::Xfs => "xfsprogs",
+            Self::Btrfs => "btrfs-progs",
+        };
+        let program = self.program();
+        succeed(Command::new(program).arg("-V"))
+            .map(drop)
+            .map_err(|error| {
+                io::Error::other(format!(
+                    "missing prerequisite: install {package} ({program}: {error})"
+                ))
+            })
     }
 }
 
@@ -68,6 +81,8 @@ impl LoopDisk {
         folder: &Path,
         power_cutter: &Path,
     ) -> io::Result<Self> {
+        require(&[Need::Mounts]);
+        kind.require()?;
         fs::create_dir_all(folder)?;
         let disk = Self {
             image: folder.with_extension("image"),
@@ -86,7 +101,12 @@ impl LoopDisk {
             FileSystem::Xfs | FileSystem::Btrfs => &["-q", "-f"],
         };
         succeed(Command::new(kind.program()).args(flags).arg(&disk.image))?;
-        disk.attach()?;
+        disk.attach().map_err(|error| {
+            let needs = format!("loop devices and a kernel with {kind:?}");
+            io::Error::other(format!(
+                "cannot mount the image, which needs {needs}: {error}"
+            ))
+        })?;
         Ok(disk)
     }
 

@@ -6,8 +6,10 @@
 
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
+use std::sync::LazyLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -99,6 +101,22 @@ impl Drop for Process {
             );
         }
     }
+}
+
+/// Makes the process of `command` die with this one, even if this one is killed and runs no destructors.
+///
+/// The process joins the process group of a watchdog, which kills that group when its standard input closes.
+pub(crate) fn die_with_this_process(command: &mut Command) {
+    // The kernel sends SIGHUP to a group that is orphaned while one of its members is stopped.
+    const SCRIPT: &str = "trap '' HUP; read -r _; kill -s KILL -- -$$";
+    static WATCHDOG: LazyLock<Child> = LazyLock::new(|| {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", SCRIPT]).process_group(0);
+        shell.stdin(Stdio::piped());
+        shell.stdout(Stdio::null()).stderr(Stdio::null());
+        shell.spawn().expect("sh starts")
+    });
+    command.process_group(WATCHDOG.id().cast_signed());
 }
 
 /// Sends a signal to any process. After SIGSTOP it waits until the process stands still: one thread takes

@@ -4,14 +4,8 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
-
-use crate::process::run;
-
-/// A debug build of the whole server, from nothing.
-const BUILD_LIMIT: Duration = Duration::from_secs(900);
 
 /// Where Debian puts the jars of the packages `zookeeper` and `libcurator-recipes-java`.
 pub const DEBIAN_JARS: &str = "/usr/share/java";
@@ -95,45 +89,25 @@ pub fn class_path(jars: &[&str]) -> String {
     paths.collect::<Vec<_>>().join(":")
 }
 
-/// The `quorate` binary: the one `QUORATE_BIN` names, or the workspace's own, built once per run so
-/// that a stale one is never tested.
+/// Returns the `quorate` binary to test: `QUORATE_BIN`, or else the one in this test's target directory.
+///
+/// `cargo test --workspace` builds that binary. A command that selects a single test target does not.
 pub fn quorate_binary() -> io::Result<PathBuf> {
-    static BINARY: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    BINARY
-        .get_or_init(|| match std::env::var_os("QUORATE_BIN") {
-            Some(path) => Ok(path.into()),
-            None => build_quorate().map_err(|error| error.to_string()),
-        })
-        .clone()
-        .map_err(io::Error::other)
-}
-
-fn build_quorate() -> io::Result<PathBuf> {
-    // The test sits in <target>/<profile>/deps.
+    if let Some(path) = std::env::var_os("QUORATE_BIN") {
+        return Ok(path.into());
+    }
+    // The test is in <target>/<profile>/deps.
     let test = std::env::current_exe()?;
-    let profile_folder = test
-        .parent()
-        .and_then(Path::parent)
-        .ok_or_else(|| io::Error::other("the test binary is not in a target folder"))?;
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut command = Command::new(cargo);
-    // Of the whole workspace, so that all it is made of is built with the same features as for
-    // `cargo test --workspace`: there is nothing left to build then.
-    command.args(["build", "--workspace", "--bin", "quorate"]);
-    command.args(["--message-format", "short"]);
-    command.current_dir(env!("CARGO_MANIFEST_DIR"));
-    if let Some(target_folder) = profile_folder.parent() {
-        command.arg("--target-dir").arg(target_folder);
+    let profile = test.ancestors().nth(2).unwrap_or(Path::new("."));
+    let binary = profile.join("quorate");
+    if !binary.exists() {
+        let what = format!(
+            "{} is missing: run `cargo build --workspace --bin quorate` with this profile, or set QUORATE_BIN",
+            binary.display()
+        );
+        return Err(io::Error::new(io::ErrorKind::NotFound, what));
     }
-    if profile_folder.ends_with("release") {
-        command.arg("--release");
-    }
-    let built = run(command, "", BUILD_LIMIT)?;
-    if !built.success {
-        let what = format!("quorate does not build:\n{}", built.stderr);
-        return Err(io::Error::other(what));
-    }
-    Ok(profile_folder.join("quorate"))
+    Ok(binary)
 }
 
 /// Whether this Quorate is of `a3b6c78`. That one votes as soon as it comes, and comes back without its data only if

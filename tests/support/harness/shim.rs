@@ -10,14 +10,11 @@ use std::process::Command;
 
 use crate::process::succeed;
 
-/// Builds the library that makes writes short and clocks jump; `None` where there is no compiler.
-pub fn build(folder: &Path) -> io::Result<Option<PathBuf>> {
-    if succeed(Command::new("cc").arg("--version")).is_err() {
-        return Ok(None);
-    }
+/// Builds the library that makes writes short and clocks jump.
+pub fn build(folder: &Path) -> io::Result<PathBuf> {
     let library = folder.join("shim.so");
     compile("shim.c", &["-shared", "-fPIC", "-ldl"], &library)?;
-    Ok(Some(library))
+    Ok(library)
 }
 
 /// Compiles a source of this folder.
@@ -26,7 +23,11 @@ pub(crate) fn compile(source: &str, flags: &[&str], to: &Path) -> io::Result<()>
         .join("support/harness")
         .join(source);
     let mut cc = Command::new("cc");
-    succeed(cc.arg(source).arg("-O1").args(flags).arg("-o").arg(to)).map(drop)
+    succeed(cc.arg(source).arg("-O1").args(flags).arg("-o").arg(to))
+        .map(drop)
+        .map_err(|error| {
+            io::Error::other(format!("the C compiler (cc) is missing or failed: {error}"))
+        })
 }
 
 /// Environment variables that have a process load the library with one of its faults.

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use crate::ensemble::Ensemble;
 use crate::lock;
+use crate::prerequisites::{ZOOKEEPER, require};
 use crate::server::{CONTAINER_CHECK_MS, Product, four_letter_word};
-use crate::skip::{ZOOKEEPER, available};
 use crate::this_test::{self, number};
 
 /// The server that clients talk to.
@@ -43,7 +43,7 @@ pub struct Server {
     ensemble: Arc<Mutex<Ensemble>>,
     /// Ends the thread below.
     stop: Option<Sender<()>>,
-    /// Has started the servers. They end with it, and not with the first of several tests that share them.
+    /// Starts the servers, and kills them in turn if `QUORATE_INTEROP_KILLS` is set.
     keeper: Option<JoinHandle<()>>,
 }
 
@@ -177,8 +177,7 @@ fn keep(ensemble: &Mutex<Ensemble>, stopped: &Receiver<()>) {
     }
 }
 
-/// Plays a test against Quorate and against Apache ZooKeeper, each with a server of its own; one that
-/// is not installed is skipped, and says so.
+/// Plays a test against Quorate and against Apache ZooKeeper, each with a server of its own.
 pub fn each_product(settings: &Settings, play: impl Fn(Server)) {
     each(|product| {
         let server = Server::start(product, settings);
@@ -223,9 +222,10 @@ pub fn each(play: impl Fn(Product)) {
         if wanted.as_ref().is_some_and(|wanted| wanted != name) {
             continue;
         }
-        if product == Product::Quorate || available(&[ZOOKEEPER]) {
-            eprintln!("--- {} against {name}", this_test::name());
-            play(product);
+        if product == Product::ApacheZookeeper {
+            require(&[ZOOKEEPER]);
         }
+        eprintln!("--- {} against {name}", this_test::name());
+        play(product);
     }
 }

@@ -1,9 +1,8 @@
-//! What a test says of itself to whoever runs it: its name, its seed, and why it cannot run.
+//! The current test's name, seed and output, and helpers for polling and assertions.
 
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::str::FromStr;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Instant;
 
@@ -17,14 +16,9 @@ pub fn name() -> String {
     whole.rsplit("::").next().unwrap_or(whole).to_owned()
 }
 
-/// A line, which begins with the test's name.
+/// Prints a line after the test's name, directly to stderr: the test runner hides a passing test's output.
 pub fn say(line: &str) {
-    print(&format!("{}: {line}", name()));
-}
-
-/// Straight to stderr: the test runner would hide what a passing test prints.
-fn print(line: &str) {
-    let _ = writeln!(io::stderr(), "{line}");
+    let _ = writeln!(io::stderr(), "{}: {line}", name());
 }
 
 /// Looks again and again until it finds something; fails with what it saw last when it never does.
@@ -60,30 +54,15 @@ pub fn number<T: FromStr>(variable: &str) -> Option<T> {
     Some(number.unwrap_or_else(|| panic!("{variable}={text} is no number")))
 }
 
-/// The seed of a random test: the one `QUORATE_SEED` names, or a new one. Printed, to be used again.
+/// Prints and returns the seed of a randomized test: `QUORATE_SEED`, or else a fixed hash of the test's name.
 pub fn seed() -> u64 {
-    let seed = number("QUORATE_SEED").unwrap_or_else(rand::random);
+    // FNV-1a, because the standard library's hasher may change between Rust releases.
+    let hash = name()
+        .bytes()
+        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+        });
+    let seed = number("QUORATE_SEED").unwrap_or(hash);
     say(&format!("QUORATE_SEED={seed}"));
     seed
-}
-
-/// Records that this test cannot run here. It passes, except where `QUORATE_INTEGRATION=required`: there it
-/// fails.
-pub fn skip(reason: &str) {
-    skip_unless("QUORATE_INTEGRATION", reason);
-}
-
-/// As [`skip`], by another variable.
-pub fn skip_unless(variable: &str, reason: &str) {
-    static SKIPPED: AtomicUsize = AtomicUsize::new(0);
-    let count = SKIPPED.fetch_add(1, Ordering::Relaxed) + 1;
-    let name = name();
-    print(&format!(
-        "skipped: {name}: {reason} (skipped so far: {count})"
-    ));
-    let required = std::env::var(variable).is_ok_and(|value| value == "required");
-    assert!(
-        !required,
-        "skipped: {name}: {reason}, but {variable}=required"
-    );
 }

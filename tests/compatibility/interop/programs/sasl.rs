@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate_tests::skip::Need;
+use quorate_tests::prerequisites::Need;
 use quorate_tests::subjects::Settings;
 use tempfile::TempDir;
 

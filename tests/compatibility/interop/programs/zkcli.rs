@@ -1,8 +1,8 @@
 //! `zkCli.sh`: the class it starts, fed with commands, as an operator's script would.
 
+use quorate_tests::prerequisites::Need;
 use quorate_tests::process::Finished;
 use quorate_tests::server::java;
-use quorate_tests::skip::Need;
 use quorate_tests::subjects::{Settings, servers};
 use quorate_tests::transcript::normalise;
 
