@@ -27,6 +27,9 @@ use crate::wire::{AuthenticateRequest, AuthenticateResponse, Format, Message};
 
 /// A server that is silent for so long is pinged, and has as long to answer. etcd allows one in five seconds.
 const PING: Duration = Duration::from_secs(15);
+/// The largest window that HTTP/2 allows. h2 closes a connection whose unread small frames, such as watch events, weigh
+/// more than half of the connection's window. The window of each stream still limits the memory.
+const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
 #[derive(Clone)]
 pub struct Client {
@@ -97,6 +100,7 @@ impl Client {
         let mut builder = Builder::new(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .keep_alive_interval(PING)
             .keep_alive_timeout(PING);
         let opened = builder

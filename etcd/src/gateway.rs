@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited, StreamBody};
-use hyper::body::{Frame, Incoming};
+use hyper::body::Frame;
 use serde_json::de::IoRead;
 use serde_json::{Deserializer, Value, json};
 use tonic::body::Body;
@@ -30,7 +30,7 @@ pub(crate) fn call_of(path: &str) -> Option<&str> {
     prefixes.iter().find_map(|prefix| path.strip_prefix(prefix))
 }
 
-pub(crate) async fn answer(peer: Arc<Peer>, request: Request<Incoming>) -> Response<Body> {
+pub(crate) async fn answer(peer: Arc<Peer>, request: Request<Body>) -> Response<Body> {
     answered(peer, request).await.unwrap_or_else(|status| {
         let (text, code) = (status.message(), status.code() as i32);
         let error = json!({ "error": text, "message": text, "code": code });
@@ -38,7 +38,7 @@ pub(crate) async fn answer(peer: Arc<Peer>, request: Request<Incoming>) -> Respo
     })
 }
 
-async fn answered(peer: Arc<Peer>, request: Request<Incoming>) -> Result<Response<Body>, Status> {
+async fn answered(peer: Arc<Peer>, request: Request<Body>) -> Result<Response<Body>, Status> {
     let (head, body) = request.into_parts();
     let path = head.uri.path();
     let name = call_of(path).unwrap_or(path);
@@ -66,7 +66,7 @@ async fn answered(peer: Arc<Peer>, request: Request<Incoming>) -> Result<Respons
     ))
 }
 
-async fn read(body: Incoming) -> Result<Bytes, Status> {
+async fn read(body: Body) -> Result<Bytes, Status> {
     let whole = Limited::new(body, BODY_BYTES_MAX).collect();
     match tokio::time::timeout(BODY_PATIENCE, whole).await {
         Ok(Ok(whole)) => Ok(whole.to_bytes()),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use hyper::body::Incoming;
 use tonic::body::Body;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::server::{Grpc, StreamingService};
@@ -19,10 +18,7 @@ use crate::wire::Format;
 const BUFFER_BYTES: usize = 256;
 const PIECE_BYTES: usize = 32 << 10;
 
-pub(crate) async fn answer(
-    peer: Arc<Peer>,
-    request: http::Request<Incoming>,
-) -> http::Response<Body> {
+pub(crate) async fn answer(peer: Arc<Peer>, request: http::Request<Body>) -> http::Response<Body> {
     let path = request.uri().path();
     let Some(method) = services::METHODS.iter().find(|method| method.path == path) else {
         return services::unimplemented(path).into_http();

@@ -8,12 +8,12 @@ mod authority;
 mod call;
 pub mod client;
 mod errors;
-mod executor;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
 mod gateway;
 mod grpc;
+mod http2;
 mod pages;
 pub mod port;
 mod services;

@@ -6,15 +6,16 @@
 use std::convert::Infallible;
 use std::io::{self, Cursor};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use http::{Request, Response, header};
 use hyper::body::Incoming;
+use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
 use quorate_server::clients::socket;
 use quorate_server::config::Config;
 use quorate_server::network::tls::PlainClients;
@@ -22,7 +23,7 @@ use quorate_server::network::{Listener, Network, ReadHalf, Stream};
 use quorate_server::services::Services;
 use quorate_server::system::log_limit::LogLimit;
 use quorate_server::tasks::{self, on_this_host};
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{interval, sleep, timeout};
@@ -32,16 +33,8 @@ use tonic::body::Body;
 
 use crate::authority::{AnyAuthority, PREFACE};
 use crate::call::{Api, Peer};
-use crate::executor::{self, Executor};
-use crate::{gateway, grpc, pages};
+use crate::{gateway, grpc, http2, pages};
 
-/// Calls under way on one connection. A client for Go has only one, for everything.
-const STREAMS_MAX: u32 = 16_384;
-/// What a client may send before it is read: on one call, and on all.
-const STREAM_WINDOW: u32 = 1 << 20;
-const CONNECTION_WINDOW: u32 = 4 << 20;
-/// A client that is silent for so long is pinged, and has as long to answer.
-const PING: Duration = Duration::from_secs(60);
 /// How long a connection with HTTP/1.1 may be without a request.
 const IDLE: Duration = Duration::from_secs(300);
 /// How long answers may take to leave when a connection is to end.
@@ -203,20 +196,21 @@ async fn converse(
     });
     let is_http2 = first.starts_with(PREFACE);
     let reader = AnyAuthority::new(Cursor::new(first).chain(reader), is_http2);
-    let io = TokioIo::new(tokio::io::join(reader, writer));
-    let service = service_fn(move |request| route(Arc::clone(&peer), request));
-    let (executor, mut calls) = executor::new();
-    let builder = builder(executor);
-    let connection = builder.serve_connection(io, service);
-    tokio::pin!(connection);
-    let ended = tokio::select! {
-        ended = calls.beside(connection.as_mut()) => ended,
-        () = leave.cancelled() => {
-            connection.as_mut().graceful_shutdown();
-            timeout(STOP_PATIENCE, calls.beside(connection)).await.unwrap_or(Ok(()))
+    let io = tokio::io::join(reader, writer);
+    let serving = async {
+        match is_http2 {
+            true => http2::serve(io, |request| route(Arc::clone(&peer), request), &leave).await,
+            false => serve_http1(io, &peer).await,
         }
     };
-    ended.map_err(io::Error::other)
+    let overdue = async {
+        leave.cancelled().await;
+        sleep(STOP_PATIENCE).await;
+    };
+    tokio::select! {
+        ended = serving => ended,
+        () = overdue => Ok(()),
+    }
 }
 
 /// Enough to tell which HTTP a client speaks. The TLS handshake is over by then.
@@ -230,32 +224,30 @@ async fn first_words(reader: &mut ReadHalf) -> io::Result<BytesMut> {
     Ok(first)
 }
 
-fn builder(executor: Executor) -> auto::Builder<Executor> {
-    let mut builder = auto::Builder::new(executor);
-    builder
-        .http1()
-        .timer(TokioTimer::new())
-        .header_read_timeout(IDLE);
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        .auto_date_header(false)
-        .keep_alive_interval(PING)
-        .keep_alive_timeout(PING)
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
-        .max_concurrent_streams(STREAMS_MAX)
-        // A client gives up many calls at once when their deadline passes.
-        .max_pending_accept_reset_streams(STREAMS_MAX as usize);
-    builder
+async fn serve_http1(io: impl AsyncRead + AsyncWrite + Unpin, peer: &Arc<Peer>) -> io::Result<()> {
+    let service = service_fn(|request: Request<Incoming>| {
+        let response = route(Arc::clone(peer), request.map(Body::new));
+        async { Ok::<_, Infallible>(response.await) }
+    });
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(IDLE);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
+    let ended = tokio::select! {
+        ended = connection.as_mut() => ended,
+        () = peer.leave.cancelled() => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    ended.map_err(io::Error::other)
 }
 
-async fn route(peer: Arc<Peer>, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+async fn route(peer: Arc<Peer>, request: Request<Body>) -> Response<Body> {
     let kind = request.headers().get(header::CONTENT_TYPE);
     let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
-    Ok(match gateway::call_of(request.uri().path()) {
+    match gateway::call_of(request.uri().path()) {
         _ if is_grpc => grpc::answer(peer, request).await,
         Some(_) => Box::pin(gateway::answer(peer, request)).await,
         None => Box::pin(pages::answer(&peer.api, request.uri())).await,
-    })
+    }
 }
