@@ -1,13 +1,17 @@
 //! A sorted list in pieces: an insertion moves one piece, and an item takes little more memory than its own size.
 //!
 //! What the items are sorted by is the caller's to know, so keys that stand elsewhere need no copy here.
+//!
+//! A clone shares the pieces until one of them is changed.
+
+use triomphe::Arc;
 
 /// The most that a run holds: what an insertion has to move. Few where assertions are on, so that tests see many runs.
 const RUN_MAX: usize = if cfg!(debug_assertions) { 32 } else { 512 };
 
 /// No run is empty.
-#[derive(Debug)]
-pub(crate) struct Runs<T>(Vec<Vec<T>>);
+#[derive(Clone, Debug)]
+pub(crate) struct Runs<T>(Vec<Arc<Vec<T>>>);
 
 /// Of an item, or behind the last one. It holds until the next insertion or removal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,12 +22,13 @@ pub(crate) struct Place {
 
 impl<T: Copy> Runs<T> {
     pub(crate) fn of(sorted: &[T]) -> Self {
-        Self(sorted.chunks(RUN_MAX).map(<[_]>::to_vec).collect())
+        let runs = sorted.chunks(RUN_MAX);
+        Self(runs.map(|run| Arc::new(run.to_vec())).collect())
     }
 
     /// The place of the first item that is not below.
     pub(crate) fn seek(&self, is_below: impl Fn(&T) -> bool) -> Place {
-        let ends_below = |run: &Vec<T>| run.last().is_some_and(&is_below);
+        let ends_below = |run: &Arc<Vec<T>>| run.last().is_some_and(&is_below);
         // Queues grow at their end, and shrink at their beginning.
         if self.0.last().is_none_or(ends_below) {
             return self.end();
@@ -38,7 +43,7 @@ impl<T: Copy> Runs<T> {
 
     pub(crate) fn end(&self) -> Place {
         let run = self.0.len().saturating_sub(1);
-        let at = self.0.last().map_or(0, Vec::len);
+        let at = self.0.last().map_or(0, |run| run.len());
         Place { run, at }
     }
 
@@ -57,28 +62,39 @@ impl<T: Copy> Runs<T> {
         })
     }
 
+    /// Counts the items of [`Self::between`] in one step per run.
+    pub(crate) fn count(&self, from: Place, to: Place) -> usize {
+        let to = to.max(from);
+        let whole = self.0[from.run..to.run].iter().map(|run| run.len());
+        whole.sum::<usize>() + to.at - from.at
+    }
+
+    fn run_mut(&mut self, run: usize) -> &mut Vec<T> {
+        Arc::make_mut(&mut self.0[run])
+    }
+
     pub(crate) fn replace(&mut self, place: Place, item: T) {
-        self.0[place.run][place.at] = item;
+        self.run_mut(place.run)[place.at] = item;
     }
 
     pub(crate) fn insert(&mut self, Place { mut run, mut at }: Place, item: T) {
         if self.0.is_empty() {
-            self.0.push(Vec::new());
+            self.0.push(Arc::default());
         }
         if self.0[run].len() == RUN_MAX {
             // What grows at its end leaves full runs behind.
             let kept = if at == RUN_MAX { at } else { RUN_MAX / 2 };
-            let rest = self.0[run].split_off(kept);
-            self.0.insert(run + 1, rest);
+            let rest = self.run_mut(run).split_off(kept);
+            self.0.insert(run + 1, Arc::new(rest));
             if at >= kept {
                 (run, at) = (run + 1, at - kept);
             }
         }
-        self.0[run].insert(at, item);
+        self.run_mut(run).insert(at, item);
     }
 
     pub(crate) fn remove(&mut self, place: Place) -> T {
-        let items = &mut self.0[place.run];
+        let items = self.run_mut(place.run);
         let item = items.remove(place.at);
         if items.is_empty() {
             self.0.remove(place.run);
@@ -117,6 +133,8 @@ mod tests {
             }
             let found = runs.between(seek(&runs, from), seek(&runs, to));
             prop_assert!(found.eq(set.range(from..to.max(from)).copied()));
+            let count = runs.count(seek(&runs, from), seek(&runs, to));
+            prop_assert_eq!(count, set.range(from..to.max(from)).count());
             prop_assert!(runs.between(Place::default(), runs.end()).eq(set));
         }
     }

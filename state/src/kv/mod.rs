@@ -8,6 +8,7 @@ mod answer;
 mod auth;
 mod import;
 mod keys;
+mod reading;
 mod request;
 mod snapshot;
 #[cfg(test)]
@@ -27,6 +28,7 @@ pub use self::answer::{Answer, Done, Error, Found, Pair};
 pub use self::auth::{Access, Auth, AuthChange, Caller, Permission, ROOT, Secret};
 pub use self::import::{Import, Step};
 pub use self::keys::Keys;
+pub use self::reading::{Cost, Frozen};
 pub use self::request::{
     Command, Compare, Delete, Op, Put, Range, Relation, Request, Sort, SortBy, Target, Txn,
 };
@@ -197,7 +199,24 @@ impl Store {
     /// All events from `revision` on, in order; `None` if some of them are gone. They stay for a moment after a
     /// compaction, until they are swept.
     pub fn events_from(&self, revision: i64) -> Option<impl Iterator<Item = Event<'_>>> {
-        self.versions.events_from(revision)
+        self.versions.events_at((revision, 0))
+    }
+
+    /// Like [`Store::events_from`], but starts at a revision and a [position](Event::position) within it.
+    pub fn events_at(&self, from: (i64, u32)) -> Option<impl ExactSizeIterator<Item = Event<'_>>> {
+        self.versions.events_at(from)
+    }
+
+    /// Returns those of [`Store::events_at`] that concern `keys`, without visiting the events of other keys.
+    ///
+    /// Returns `None` if some are gone, or if finding them takes more than `steps_max` [steps](Cost::steps).
+    pub fn events_of(
+        &self,
+        keys: &Keys,
+        from: (i64, u32),
+        steps_max: usize,
+    ) -> Option<Vec<Event<'_>>> {
+        self.versions.events_of(keys, from, steps_max)
     }
 
     /// Answers what [changes nothing](Op::is_read).

@@ -239,9 +239,12 @@ proptest! {
                 state = reloaded(&state);
                 continue;
             }
+            let (frozen, all) = (store(&state).freeze(), get(keys("\0", "\0"), model.compacted));
+            let before = store(&state).read(&Caller::Server, &all);
             let (request, succeeds) = model.take(&act);
             let outcome = run(&mut state, request.clone());
             prop_assert_eq!(outcome.is_ok(), succeeds);
+            prop_assert_eq!(frozen.read(&Caller::Server, &all), before);
             match request {
                 Request::Sweep => unswept.skip(state.last_zxid()),
                 _ => prop_assert_eq!(&run(&mut unswept, request.clone()), &outcome),
@@ -259,6 +262,13 @@ proptest! {
                 match store(&state).events_from(revision) {
                     Some(events) => prop_assert_eq!(events.map(Event::pair).collect::<Vec<_>>(), model.events_from(revision)),
                     None => prop_assert!(revision < first),
+                }
+                for (keys, from) in [(keys("a/", ""), (revision, 0)), (keys("a", "b"), (revision, 1))] {
+                    let scanned = store(&state).events_at(from).map(|events| {
+                        events.filter(|event| keys.contains(event.key())).map(Event::pair).collect::<Vec<_>>()
+                    });
+                    let indexed = store(&state).events_of(&keys, from, usize::MAX);
+                    prop_assert_eq!(indexed.map(|events| events.into_iter().map(Event::pair).collect()), scanned);
                 }
             }
             for event in store(&state).events_from(first + 1).unwrap() {
@@ -783,4 +793,62 @@ fn a_transaction_whose_ranges_would_fill_the_memory_is_refused_and_writes_nothin
     );
     assert_eq!(run(&mut state, with_put(9)), Err(Error::AnswerTooLarge));
     assert_eq!(run(&mut state, with_put(8)).unwrap().revision, 3);
+}
+
+fn with_keys(count: usize) -> State {
+    let mut state = open();
+    for number in 0..count {
+        let put = Op::Put(Put {
+            key: format!("k{number:04}").into(),
+            value: Some(Bytes::new()),
+            lease: Some(0),
+            wants_previous: false,
+        });
+        run(&mut state, Request::Op(put)).unwrap();
+    }
+    state
+}
+
+#[test]
+fn the_parts_of_a_split_range_cover_it_exactly() {
+    let state = with_keys(100);
+    for (whole, sizes) in [
+        (keys("k", "\0"), &[40, 40, 20][..]),
+        (keys("k0010", "k0090"), &[40, 40]),
+        (keys("k0010", ""), &[1]),
+        (keys("z", "a"), &[0]),
+    ] {
+        let (mut rest, mut parts) = (Some(whole.clone()), Vec::<Vec<Pair>>::new());
+        while let Some(keys) = rest {
+            let first;
+            (first, rest) = store(&state).split(&keys, 40);
+            parts.push(store(&state).pairs(&first).collect());
+        }
+        assert_eq!(parts.iter().map(Vec::len).collect::<Vec<_>>(), sizes);
+        assert!(store(&state).pairs(&whole).eq(parts.concat()));
+    }
+}
+
+#[test]
+fn the_cost_of_a_range_counts_every_key_that_it_sorts() {
+    let state = with_keys(1_600);
+    let cost = |op: &Op| store(&state).cost(&Caller::Nobody, op);
+    let first = |by| {
+        Op::Range(Range {
+            keys: keys("k", "l"),
+            limit: 1,
+            sort: Sort {
+                by,
+                descends: false,
+            },
+            ..Range::default()
+        })
+    };
+    let steps_and_pairs = |op| cost(&op).map(|cost| (cost.steps, cost.pairs));
+    assert_eq!(steps_and_pairs(first(SortBy::Key)), Ok((101, 1)));
+    assert_eq!(steps_and_pairs(first(SortBy::Value)), Ok((1_600, 1)));
+    assert_eq!(steps_and_pairs(get(keys("k", "l"), 0)), Ok((1_600, 1_600)));
+    let nested = |by| txn(vec![txn(vec![first(by); 64], vec![]); 64], vec![]);
+    assert!(cost(&nested(SortBy::Key)).is_ok());
+    assert_eq!(cost(&nested(SortBy::Value)), Err(Error::AnswerTooLarge));
 }

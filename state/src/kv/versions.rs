@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::reading::KEYS_PER_STEP;
 use super::{Error, Keys, Pair};
 use crate::digest::{Fact, Fingerprint};
 use crate::pages::{Indexes, Pages};
@@ -85,6 +86,11 @@ impl Version {
         &self.data[self.key_len as usize..]
     }
 
+    /// The order of the history.
+    fn place(&self) -> (i64, u32) {
+        (self.mod_revision, self.position)
+    }
+
     pub(super) fn is_live(&self) -> bool {
         self.version > 0
     }
@@ -122,6 +128,11 @@ impl<'a> Event<'a> {
 
     pub fn revision(self) -> i64 {
         self.version.mod_revision
+    }
+
+    /// Its place among the events of its revision, starting at 0. It is the same on all replicas.
+    pub fn position(self) -> u32 {
+        self.version.position
     }
 
     pub fn is_put(self) -> bool {
@@ -201,6 +212,22 @@ impl Versions {
         }
     }
 
+    /// A copy that shares its memory with this one, and serves only to read keys.
+    pub(super) fn without_history(&self) -> Self {
+        Self {
+            slots: self.slots.clone(),
+            indexes: Indexes::default(),
+            index: self.index.clone(),
+            history: VecDeque::new(),
+            ..*self
+        }
+    }
+
+    /// An upper bound of the keys in the index.
+    pub(super) fn indexed(&self) -> usize {
+        self.indexes.end() as usize
+    }
+
     pub(super) fn live(&self) -> u64 {
         self.live
     }
@@ -245,6 +272,28 @@ impl Versions {
         Some(self.slot(newest.slot))
     }
 
+    /// Where a range begins and ends in the index.
+    fn places(&self, keys: &Keys) -> (Place, Place) {
+        let key_of = |newest: &Newest| self.slot(newest.slot).key();
+        (
+            self.index.seek(|newest| *key_of(newest) < *keys.key),
+            self.index.seek(|newest| !keys.ends_before(key_of(newest))),
+        )
+    }
+
+    /// Counts the keys of a range that have any version, including deleted ones.
+    pub(super) fn span(&self, keys: &Keys) -> usize {
+        let (from, to) = self.places(keys);
+        self.index.count(from, to)
+    }
+
+    /// The key that follows the first `count` of those that [`Self::span`] counts.
+    pub(super) fn nth_key(&self, keys: &Keys, count: usize) -> Option<&[u8]> {
+        let (from, to) = self.places(keys);
+        let newest = self.index.between(from, to).nth(count)?;
+        Some(self.slot(newest.slot).key())
+    }
+
     /// The keys as they were at a revision that is not compacted, in order. Each is looked up when it is called for.
     pub(super) fn at<'a>(
         &'a self,
@@ -274,18 +323,58 @@ impl Versions {
         slots.map(move |slot| move || self.slot(slot))
     }
 
-    pub(super) fn events_from(&self, revision: i64) -> Option<impl Iterator<Item = Event<'_>>> {
-        let is_before = |slot: &u32| self.slot(*slot).mod_revision < revision;
+    fn event(&self, slot: u32) -> Event<'_> {
+        Event {
+            versions: self,
+            version: self.slot(slot),
+        }
+    }
+
+    /// The events from a revision and a position in it.
+    pub(super) fn events_at(
+        &self,
+        from: (i64, u32),
+    ) -> Option<impl ExactSizeIterator<Item = Event<'_>>> {
+        let is_before = |slot: &u32| self.slot(*slot).place() < from;
         // Most ask for the last few.
         let first = match self.history.iter().rev().take(8).position(is_before) {
             Some(newer) => self.history.len() - newer,
             None => self.history.partition_point(is_before),
         };
         let events = self.history.range(first..);
-        (revision > self.counters.forgotten).then_some(events.map(|slot| Event {
-            versions: self,
-            version: self.slot(*slot),
-        }))
+        (from.0 > self.counters.forgotten).then_some(events.map(|slot| self.event(*slot)))
+    }
+
+    /// Those of [`Self::events_at`] that concern `keys`, found through the index. A sweep unlinks only versions whose events
+    /// it has forgotten, so the chain of each key still has all the others.
+    pub(super) fn events_of(
+        &self,
+        keys: &Keys,
+        from: (i64, u32),
+        steps_max: usize,
+    ) -> Option<Vec<Event<'_>>> {
+        let (first, last) = self.places(keys);
+        let steps_left = steps_max.checked_sub(self.index.count(first, last) / KEYS_PER_STEP)?;
+        if from.0 <= self.counters.forgotten {
+            return None;
+        }
+        let changed = self
+            .index
+            .between(first, last)
+            .filter(|newest| newest.revision >= from.0);
+        let versions = changed.flat_map(|newest| {
+            let chain = std::iter::successors(Some(newest.slot), |slot| self.slot(*slot).previous);
+            chain
+                .map(|slot| self.event(slot))
+                .take_while(|event| event.revision() >= from.0)
+        });
+        let mut events: Vec<Event<'_>> = versions.take(steps_left.saturating_add(1)).collect();
+        if events.len() > steps_left {
+            return None;
+        }
+        events.retain(|event| event.version.place() >= from);
+        events.sort_unstable_by_key(|event| event.version.place());
+        Some(events)
     }
 
     /// Puts a key at `revision`, which is the newest or the next.
@@ -357,9 +446,8 @@ impl Versions {
 
     /// Adds a version of a snapshot, which has them in order. Returns whether it can be the next one.
     pub(super) fn restore(&mut self, version: Version) -> bool {
-        let place = |version: &Version| (version.mod_revision, version.position);
-        let last = self.history.back().map(|slot| place(self.slot(*slot)));
-        let fits = version.key_len as usize <= version.data.len() && last < Some(place(&version));
+        let last = self.history.back().map(|slot| self.slot(*slot).place());
+        let fits = version.key_len as usize <= version.data.len() && last < Some(version.place());
         if fits {
             self.add(version);
         }
