@@ -105,7 +105,7 @@ pub(super) async fn observe(
     let name = streams.only().await?.name;
     call.catch_up().await?;
     let watcher = call.api().watches.watcher();
-    let mut at = watch(&watcher, 0, line(&name), 0)?;
+    let mut at = watch(&watcher, 0, &line(&name), 0)?;
     let mut told = None;
     loop {
         // As of each change, so that none is left out. What is compacted by then is.
@@ -123,9 +123,12 @@ pub(super) async fn observe(
                 .await?;
         }
         watcher.due().await;
-        at = match watcher.turn(|_, _| false) {
-            Some((_, Turn::UpTo(revision))) => revision,
-            _ => watch(&watcher, 0, line(&name), 0)?,
+        at = loop {
+            match watcher.turn(|_, _| false) {
+                Some((_, Turn::Unfinished)) => tokio::task::yield_now().await,
+                Some((_, Turn::UpTo(revision))) => break revision,
+                _ => break watch(&watcher, 0, &line(&name), 0)?,
+            }
         };
     }
 }
@@ -196,8 +199,8 @@ async fn win(
             None => call.catch_up().await?,
             Some(ref ahead) => {
                 let watcher = call.api().watches.watcher();
-                watch(&watcher, 0, Keys::one(ahead.key.clone()), revision + 1)?;
-                watch(&watcher, 1, Keys::one(key.clone()), revision + 1)?;
+                watch(&watcher, 0, &Keys::one(ahead.key.clone()), revision + 1)?;
+                watch(&watcher, 1, &Keys::one(key.clone()), revision + 1)?;
                 call.while_served(async {
                     watcher.due().await;
                     Ok(())
@@ -275,7 +278,7 @@ fn given(leader: Option<LeaderKey>) -> Result<LeaderKey, Status> {
     }
 }
 
-fn watch(watcher: &Watcher<'_>, id: i64, keys: Keys, start: i64) -> Result<i64, Status> {
+fn watch(watcher: &Watcher<'_>, id: i64, keys: &Keys, start: i64) -> Result<i64, Status> {
     let added = watcher.add(id, keys, start);
     added.ok_or_else(|| {
         Status::resource_exhausted("quorate: this server has reached its watch limit")

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_state::kv::{Access, Error, Keys, Store};
+use quorate_state::kv::{self, Access, Error, Keys, Store};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::Status;
 
@@ -129,7 +129,7 @@ impl Stream<'_> {
         }
         let permitted = check()?;
         let compacted = self.call.look(|store| Ok(store.compacted()))?;
-        let (id, revision) = match self.add(&request, keys, permitted) {
+        let (id, revision) = match self.add(&request, &keys, permitted) {
             Ok(added) => added,
             Err(cancel_reason) => {
                 let refusal = self.response(NO_WATCH, self.revision()?);
@@ -158,7 +158,7 @@ impl Stream<'_> {
     fn add(
         &mut self,
         request: &WatchCreateRequest,
-        keys: Keys,
+        keys: &Keys,
         permitted: Result<(), Error>,
     ) -> Result<(i64, i64), String> {
         let reason = |error| {
@@ -219,7 +219,7 @@ impl Stream<'_> {
     /// Those of one watch.
     async fn send_events(&mut self) -> Result<(), Status> {
         let (mut events, mut bytes) = (Vec::new(), 0);
-        let turn = self.watcher.turn(|id, event| {
+        let mut take = |id, event: kv::Event<'_>| {
             let options = self.watches.get(&id);
             if let Some(options) =
                 options.filter(|it| if event.is_put() { it.puts } else { it.deletes })
@@ -237,12 +237,20 @@ impl Stream<'_> {
                 events.push(event);
             }
             events.len() < EVENTS_MAX && bytes < BYTES_MAX
-        });
-        let (id, revision) = match turn {
-            Some((id, Turn::Compacted(revision))) => return self.end_compacted(id, revision).await,
-            Some((id, Turn::UpTo(revision))) if !events.is_empty() => (id, revision),
-            _ => return Ok(()),
         };
+        let (id, revision) = loop {
+            match self.watcher.turn(&mut take) {
+                Some((_, Turn::Unfinished)) => tokio::task::yield_now().await,
+                Some((id, Turn::Compacted(revision))) => {
+                    return self.end_compacted(id, revision).await;
+                }
+                Some((id, Turn::UpTo(revision))) => break (id, revision),
+                None => return Ok(()),
+            }
+        };
+        if events.is_empty() {
+            return Ok(());
+        }
         let may_split = self.watches.get_mut(&id).is_some_and(|options| {
             options.had_events = true;
             options.fragment
@@ -272,15 +280,17 @@ impl Stream<'_> {
     }
 
     async fn answer_progress(&mut self) -> Result<(), Status> {
-        let progress = self.watcher.progress();
-        // With events to send, the answer follows them. With a start in the future there is none.
-        self.owes_progress = self.watcher.is_due();
-        match progress {
-            Some((revision, behind)) if behind.is_empty() => {
+        let noted = self.watcher.noted_revision().await;
+        match noted {
+            Some(revision) if self.watcher.have_all_reached(revision) => {
                 self.owes_progress = false;
                 self.streams.send(&self.response(NO_WATCH, revision)).await
             }
-            _ => Ok(()),
+            // With events to send, the response follows them. With a start in the future there is none.
+            _ => {
+                self.owes_progress = self.watcher.is_due();
+                Ok(())
+            }
         }
     }
 
@@ -290,11 +300,13 @@ impl Stream<'_> {
             (!std::mem::take(&mut it.had_events) && it.progress).then_some(*id)
         });
         let quiet: Vec<i64> = quiet.collect();
-        let Some((revision, behind)) = self.watcher.progress() else {
+        let Some(revision) = self.watcher.noted_revision().await else {
             return Ok(());
         };
-        for id in quiet.into_iter().filter(|id| !behind.contains(id)) {
-            self.streams.send(&self.response(id, revision)).await?;
+        for id in quiet {
+            if self.watcher.has_reached(id, revision) {
+                self.streams.send(&self.response(id, revision)).await?;
+            }
         }
         Ok(())
     }

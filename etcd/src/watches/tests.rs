@@ -1,7 +1,11 @@
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use quorate_protocol::Zxid;
 use quorate_state::kv::{self, Caller, Delete, Op, Put, Request, Secret};
 use quorate_state::{Action, Command, Origin, Rules, State};
 
+use super::table::SLICE_STEPS;
 use super::*;
 
 struct Scene {
@@ -52,14 +56,36 @@ impl Scene {
         self.apply(Request::Sweep);
     }
 
+    fn delete(&mut self, keys: Keys) {
+        let wants_previous = false;
+        self.apply(Request::Op(Op::Delete(Delete {
+            keys,
+            wants_previous,
+        })));
+    }
+
+    /// Puts the keys `a0`, `a1` and so on, at one revision each.
+    fn fill(&mut self, count: usize) {
+        (0..count).for_each(|key| self.put(&format!("a{key}")));
+    }
+
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "callers build the keys in place"
+    )]
     fn watch(&mut self, id: i64, keys: Keys, start: i64) {
         self.table
-            .add(self.state.kv().unwrap(), (1, id), keys, start)
+            .add(self.state.kv().unwrap(), (1, id), &keys, start)
             .unwrap();
     }
 
-    fn note(&mut self) {
-        while self.table.note_some(self.state.kv().unwrap()) {}
+    /// Returns the number of slices.
+    fn note(&mut self) -> usize {
+        let mut slices = 1;
+        while self.table.note_some(self.state.kv().unwrap()) {
+            slices += 1;
+        }
+        slices
     }
 
     /// The next turn of a watch that has room for one revision, with the revisions of its events.
@@ -108,22 +134,86 @@ fn no_event_falls_between_history_and_news_wherever_the_reader_is() {
 }
 
 #[test]
-fn the_events_of_one_revision_stay_together_however_many_they_are() {
+fn a_large_revision_is_taken_in_slices_and_stays_together() {
     let mut scene = Scene::new();
-    for key in 0..=EVENTS_AT_ONCE {
-        scene.put(&format!("a{key}"));
+    scene.fill(SLICE_STEPS + 1);
+    scene.watch(0, Keys::with_prefix("a".into()), 0);
+    scene.watch(1, one("a0"), 0);
+    scene.delete(Keys::with_prefix("a".into()));
+    scene.put("a");
+    assert!(scene.note() > 1);
+    let at = scene.table.revision - 1;
+    assert_eq!(
+        scene.turn(),
+        Some((0, Turn::Unfinished, vec![at; SLICE_STEPS]))
+    );
+    assert_eq!(scene.turn(), Some((0, Turn::UpTo(at), vec![at])));
+    assert_eq!(scene.drain(), [(0, vec![at + 1]), (1, vec![at])].into());
+}
+
+#[test]
+fn a_revision_that_is_taken_while_it_is_being_noted_arrives_once() {
+    let mut scene = Scene::new();
+    scene.fill(SLICE_STEPS);
+    scene.watch(0, Keys::with_prefix("a".into()), 0);
+    scene.delete(Keys::with_prefix("a".into()));
+    let at = scene.state.kv().unwrap().revision();
+    assert!(scene.table.note_some(scene.state.kv().unwrap()));
+    scene.watch(1, one("a999"), at);
+    scene.watch(2, one("a999"), 0);
+    assert_eq!(
+        scene.drain(),
+        [(0, vec![at; SLICE_STEPS]), (1, vec![at])].into()
+    );
+    scene.note();
+    assert_eq!(scene.turn(), None);
+}
+
+#[test]
+fn deleted_and_resumed_watches_take_one_slice_however_many_other_events_there_are() {
+    let mut scene = Scene::new();
+    scene.fill(SLICE_STEPS + 1);
+    scene.watch(0, one("a999"), 0);
+    scene.delete(Keys::with_prefix("a".into()));
+    scene.note();
+    let at = scene.table.revision;
+    assert_eq!(scene.turn(), Some((0, Turn::UpTo(at), vec![at])));
+    scene.watch(1, one("quiet"), 2);
+    scene.watch(2, Keys::with_prefix("quiet/".into()), 2);
+    for id in [1, 2] {
+        assert_eq!(scene.turn(), Some((id, Turn::UpTo(at), vec![])));
     }
-    let keys = Keys::with_prefix("a".into());
-    scene.watch(0, keys.clone(), 0);
-    scene.apply(Request::Op(Op::Delete(Delete {
-        keys,
-        wants_previous: false,
-    })));
+}
+
+#[test]
+fn many_watches_of_one_prefix_are_noted_and_removed_in_slices() {
+    let mut scene = Scene::new();
+    scene.fill(100);
+    for id in (0..).take(SLICE_STEPS + 1) {
+        scene.watch(id, Keys::with_prefix("a".into()), 0);
+    }
+    scene.delete(Keys::with_prefix("a".into()));
+    // Two slices for the watches of the first event, and one for all other events.
+    assert_eq!(scene.note(), 3);
+    scene.table.close(1);
+    assert!(scene.table.forget_some());
+    while scene.table.forget_some() {}
+    assert_eq!((scene.table.count, scene.table.index.height()), (0, 0));
+}
+
+#[test]
+fn progress_waits_for_events_and_for_a_start_in_the_future() {
+    let mut scene = Scene::new();
+    scene.watch(0, one("a"), 0);
+    scene.watch(1, one("b"), 4);
     scene.put("a");
     scene.note();
-    let deleted_at = scene.table.revision - 1;
-    let all = vec![deleted_at; EVENTS_AT_ONCE + 1];
-    assert_eq!(scene.turn(), Some((0, Turn::UpTo(deleted_at), all)));
+    assert!(!scene.table.has_reached((1, 0), 2));
+    scene.drain();
+    assert!(scene.table.has_reached((1, 0), 2) && !scene.table.have_all_reached(1, 2));
+    scene.put("c");
+    scene.note();
+    assert!(scene.table.have_all_reached(1, 3));
 }
 
 #[test]
@@ -173,6 +263,6 @@ fn the_end_of_one_watch_leaves_those_of_the_same_keys_and_no_trace() {
     assert_eq!(scene.drain(), [(1, vec![2]), (2, vec![2])].into());
     scene.table.remove((1, 1));
     scene.table.remove((1, 2));
-    assert!(scene.table.of_key.is_empty() && scene.table.of_range.is_empty());
+    assert_eq!(scene.table.index.height(), 0);
     assert_eq!(scene.table.count, 0);
 }
