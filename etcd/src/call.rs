@@ -1,5 +1,6 @@
 //! One call, whichever way it has come: who makes it, its messages in both directions, and what it can ask of the server.
 
+use std::any::TypeId;
 use std::marker::PhantomData;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,23 +14,32 @@ use http::HeaderMap;
 use quorate_server::consensus::leadership::Leadership;
 use quorate_server::services::Services;
 use quorate_server::serving::kv::KvError;
+use quorate_server::system::log_limit::LogLimit;
 use quorate_server::tasks;
-use quorate_state::kv::{self, Answer, Caller, Op, Request, Store};
+use quorate_state::kv::{self, Answer, Caller, Request, Store};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status};
 
+use crate::budget::{Account, Budget, Charge};
 use crate::errors::{self, failed, refused};
+use crate::outgoing::{BUFFERED_BYTES_MAX, Outgoing, Responses};
 use crate::tokens::Tokens;
 use crate::turns::Turns;
 use crate::watches::Watches;
-use crate::wire::{Acknowledgement, Format, Message, ResponseHeader};
+use crate::wire::{Acknowledgement, Encoding, Format, ResponseHeader, Shape, TxnRequest};
 
 /// etcd's default for `--max-request-bytes`.
 const REQUEST_BYTES_MAX: usize = 1536 << 10;
 /// Of a message that is read at all, and of a part of a watch's response: that and half a MiB.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 2 << 20;
+/// The most that decoding one request may allocate: tens of thousands of nested operations.
+const DECODED_BYTES_MAX: usize = 16 << 20;
+/// What a call holds apart from its messages.
+const CALL_BYTES: usize = 2 << 10;
+/// Large reads that run concurrently, each on its own thread. With two, one long read does not delay all others.
+const LARGE_READS_MAX: usize = 2;
 
 /// How often it is looked whether there is a leader, and how many looks without one end streams that ask for one:
 /// about three election timeouts.
@@ -43,6 +53,9 @@ pub(crate) struct Api {
     pub(crate) tokens: Tokens,
     /// One page of metrics, or one hash of all keys, is made at a time.
     pub(crate) scans: Turns,
+    pub(crate) large_reads: Turns,
+    pub(crate) budget: Arc<Budget>,
+    budget_warnings: LogLimit,
     /// Whether there has been no leader for a while.
     is_leaderless: watch::Sender<bool>,
 }
@@ -55,6 +68,10 @@ pub(crate) struct Peer {
     pub(crate) name: Option<String>,
     /// It is to go to another server.
     pub(crate) leave: CancellationToken,
+    /// For its calls, requests and responses.
+    pub(crate) account: Arc<Account>,
+    /// Separate, so that a connection with all the watches it may have can still receive their events.
+    pub(crate) watch_account: Arc<Account>,
 }
 
 #[derive(Clone)]
@@ -64,9 +81,10 @@ pub(crate) struct Call {
     pub(crate) format: Format,
     needs_leader: bool,
     streams: bool,
+    _charge: Arc<Charge>,
 }
 
-/// The encoded messages of one direction. An error is the last.
+/// The encoded requests of a call. An error is the last.
 pub(crate) type Messages = BoxStream<'static, Result<Bytes, Status>>;
 
 /// A call by its name, with what answers it.
@@ -77,10 +95,12 @@ pub(crate) struct Method {
     pub(crate) handler: Handler,
 }
 
-type Unary = dyn Fn(Call, Bytes) -> BoxFuture<'static, Result<Bytes, Status>> + Send + Sync;
-type Streaming = dyn Fn(Call, Messages, mpsc::Sender<Bytes>) -> BoxFuture<'static, Result<(), Status>>
+type Unary = dyn Fn(Call, Bytes) -> BoxFuture<'static, Result<Outgoing, Status>> + Send + Sync;
+type Streaming = dyn Fn(Call, Messages, mpsc::Sender<Outgoing>) -> BoxFuture<'static, Result<(), Status>>
     + Send
     + Sync;
+
+type Charging = fn(&Call, usize) -> Result<Charge, Status>;
 
 pub(crate) enum Handler {
     Unary(Box<Unary>),
@@ -89,37 +109,57 @@ pub(crate) enum Handler {
 
 /// The two directions of a call that streams.
 pub(crate) struct Streams<Q, A> {
-    format: Format,
+    call: Call,
     requests: Messages,
-    responses: mpsc::Sender<Bytes>,
+    /// For the request that is being handled.
+    request_charge: Option<Charge>,
+    responses: mpsc::Sender<Outgoing>,
     kinds: PhantomData<fn(A) -> Q>,
 }
 
 impl Handler {
-    pub(crate) fn unary<Q: Message, A: Message, F>(answer: fn(Call, Q) -> F) -> Self
+    /// For a call that may change something. Its response is never refused for lack of memory, so it must either be small
+    /// or have been reserved before.
+    pub(crate) fn unary<Q: Shape, A: Shape, F>(answer: fn(Call, Q) -> F) -> Self
+    where
+        F: Future<Output = Result<A, Status>> + Send + 'static,
+    {
+        Self::with_one_response(answer, |call, bytes| Ok(call.peer.account.force(bytes)))
+    }
+
+    /// For a unary call that changes nothing, and so can still be refused when its response is ready.
+    pub(crate) fn query<Q: Shape, A: Shape, F>(answer: fn(Call, Q) -> F) -> Self
+    where
+        F: Future<Output = Result<A, Status>> + Send + 'static,
+    {
+        Self::with_one_response(answer, Call::charge)
+    }
+
+    fn with_one_response<Q: Shape, A: Shape, F>(answer: fn(Call, Q) -> F, charge: Charging) -> Self
     where
         F: Future<Output = Result<A, Status>> + Send + 'static,
     {
         Self::Unary(Box::new(move |call, request| {
             Box::pin(async move {
-                let format = call.format;
-                let request: Q = format.decode(request)?;
+                let (request, _request_charge) = call.decode::<Q>(request)?;
                 if request.encoded_len() > REQUEST_BYTES_MAX {
-                    return Err(errors::etcd(Code::InvalidArgument, "request is too large"));
+                    return Err(errors::too_large());
                 }
-                Ok(format.encode(&answer(call, request).await?))
+                let response = answer(call.clone(), request).await?;
+                call.outgoing(response, charge)
             })
         }))
     }
 
-    pub(crate) fn streaming<Q: Message, A: Message, F>(answer: fn(Call, Streams<Q, A>) -> F) -> Self
+    pub(crate) fn streaming<Q: Shape, A: Shape, F>(answer: fn(Call, Streams<Q, A>) -> F) -> Self
     where
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
         Self::Streaming(Box::new(move |call, requests, responses| {
             let streams = Streams {
-                format: call.format,
+                call: call.clone(),
                 requests,
+                request_charge: None,
                 responses,
                 kinds: PhantomData,
             };
@@ -128,11 +168,16 @@ impl Handler {
     }
 }
 
-impl<Q: Message, A: Message> Streams<Q, A> {
+impl<Q: Shape, A: Shape> Streams<Q, A> {
     /// `None` once the client has said all. Cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Q>, Status> {
-        let next = self.requests.next().await.transpose()?;
-        next.map(|bytes| self.format.decode(bytes)).transpose()
+        self.request_charge = None;
+        let Some(bytes) = self.requests.next().await.transpose()? else {
+            return Ok(None);
+        };
+        let (request, charge) = self.call.decode(bytes)?;
+        self.request_charge = Some(charge);
+        Ok(Some(request))
     }
 
     /// The request of a call that has one.
@@ -141,8 +186,11 @@ impl<Q: Message, A: Message> Streams<Q, A> {
     }
 
     /// Waits while the client does not read.
-    pub(crate) async fn send(&mut self, response: &A) -> Result<(), Status> {
-        let sent = self.responses.send(self.format.encode(response)).await;
+    pub(crate) async fn send(&mut self, response: A) -> Result<(), Status> {
+        let sent = self
+            .responses
+            .send(self.call.outgoing(response, Call::charge)?)
+            .await;
         sent.map_err(|_| Status::cancelled("the client disconnected"))
     }
 }
@@ -161,7 +209,7 @@ impl Method {
         &'static self,
         call: Call,
         mut requests: Messages,
-    ) -> Result<Messages, Status> {
+    ) -> Result<Responses, Status> {
         let count = self.counter(&call);
         if call.needs_leader && call.leadership() == Leadership::Unknown {
             return count(Err(errors::no_leader())).map(|()| stream::empty().boxed());
@@ -182,10 +230,6 @@ impl Method {
                 Ok(stream::iter([response]).boxed())
             }
             Handler::Streaming(answer) => {
-                let call = Call {
-                    streams: true,
-                    ..call
-                };
                 let (responses, unsent) = mpsc::channel(1);
                 let answering = answer(call.clone(), requests.fuse().boxed(), responses);
                 let answering = async move { count(call.while_served(answering).await) };
@@ -215,8 +259,8 @@ impl Method {
 /// What a handler sends, and then its error. It runs while these are waited for, so it needs no task.
 fn drive(
     answering: BoxFuture<'static, Result<(), Status>>,
-    mut unsent: mpsc::Receiver<Bytes>,
-) -> Messages {
+    mut unsent: mpsc::Receiver<Outgoing>,
+) -> Responses {
     let (mut answering, mut failure) = (Some(answering), None);
     let responses = stream::poll_fn(move |context| {
         if let Some(Poll::Ready(result)) = answering.as_mut().map(|it| it.as_mut().poll(context)) {
@@ -234,6 +278,9 @@ impl Api {
             watches: Watches::new(Arc::clone(&server.replica)),
             tokens: Tokens::default(),
             scans: Turns::new(1),
+            large_reads: Turns::new(LARGE_READS_MAX),
+            budget: Budget::new(server.kv_memory_budget_bytes()),
+            budget_warnings: LogLimit::default(),
             is_leaderless: watch::Sender::new(false),
             server,
         }
@@ -255,8 +302,35 @@ impl Api {
     }
 }
 
+impl Peer {
+    /// Logs that the memory budget has refused something, and returns the error for the client.
+    pub(crate) fn over_budget(&self, is_stream: bool) -> Status {
+        if let Some(left_out) = self.api.budget_warnings.next() {
+            tracing::warn!(
+                peer = %self.address,
+                held_bytes = self.account.held_bytes(),
+                watch_bytes = self.watch_account.held_bytes(),
+                budget_bytes = self.api.budget.bytes_max,
+                left_out,
+                "rejected an etcd request: its connection has used its share of the memory budget; check the client, or raise \
+                 etcd.memoryBudgetBytes"
+            );
+        }
+        errors::over_budget(is_stream)
+    }
+}
+
 impl Call {
-    pub(crate) fn new(peer: Arc<Peer>, format: Format, headers: &HeaderMap) -> Self {
+    pub(crate) fn new(
+        peer: Arc<Peer>,
+        method: &Method,
+        format: Format,
+        headers: &HeaderMap,
+    ) -> Result<Self, Status> {
+        let mut charge = peer.account.force(0);
+        charge
+            .resize(CALL_BYTES)
+            .map_err(|_| peer.over_budget(method.streams()))?;
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let token = header("token")
             .or(header("authorization"))
@@ -274,13 +348,53 @@ impl Call {
         };
         let needs_leader =
             header("hasleader").or(header("grpc-metadata-hasleader")) == Some("true");
-        Self {
+        Ok(Self {
             peer,
             caller,
             format,
             needs_leader,
-            streams: false,
+            streams: method.streams(),
+            _charge: Arc::new(charge),
+        })
+    }
+
+    /// Charges memory to this call's connection.
+    pub(crate) fn charge(&self, bytes: usize) -> Result<Charge, Status> {
+        let mut charge = self.peer.account.force(0);
+        self.resize(&mut charge, bytes)?;
+        Ok(charge)
+    }
+
+    pub(crate) fn resize(&self, charge: &mut Charge, bytes: usize) -> Result<(), Status> {
+        charge
+            .resize(bytes)
+            .map_err(|_| self.peer.over_budget(self.streams))
+    }
+
+    /// Decodes a request, if the result is within the limit and the budget.
+    fn decode<Q: Shape>(&self, request: Bytes) -> Result<(Q, Charge), Status> {
+        let decoded_bytes = self.format.decoded_bytes::<Q>(&request)?;
+        if decoded_bytes > DECODED_BYTES_MAX {
+            return Err(match TypeId::of::<Q>() == TypeId::of::<TxnRequest>() {
+                true => refused(kv::Error::TooManyOps),
+                false => errors::too_large(),
+            });
         }
+        let charge = self.charge(request.len() + decoded_bytes)?;
+        Ok((self.format.decode(request)?, charge))
+    }
+
+    fn outgoing(&self, response: impl Shape, charge: Charging) -> Result<Outgoing, Status> {
+        let length = response.encoded_len();
+        Ok(Outgoing {
+            length: u32::try_from(length).map_err(|_| {
+                Status::resource_exhausted(
+                    "quorate: the response exceeds 4 GiB: request fewer keys",
+                )
+            })?,
+            _charge: charge(self, response.list_bytes() + length.min(BUFFERED_BYTES_MAX))?,
+            encoding: Encoding::new(self.format, response, length),
+        })
     }
 
     pub(crate) fn api(&self) -> &Api {
@@ -313,8 +427,18 @@ impl Call {
         }
     }
 
-    /// A stream stands still while its client does not read. What it asks of the server has a place in lines that others
-    /// wait in, so that goes on as a task.
+    /// Runs work that has a place in a queue that other clients wait in. A stream stalls while its client does not read, so
+    /// its work continues as a task. `None` if that task has failed.
+    pub(crate) async fn detached<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        match self.streams {
+            true => AbortOnDropHandle::new(tasks::spawn(work)).await.ok(),
+            false => Some(work.await),
+        }
+    }
+
     async fn ask<T: Send + 'static, F>(
         &self,
         ask: impl FnOnce(Arc<Services>) -> F,
@@ -322,11 +446,7 @@ impl Call {
     where
         F: Future<Output = Result<T, KvError>> + Send + 'static,
     {
-        let server = Arc::clone(&self.api().server);
-        if !self.streams {
-            return ask(server).await;
-        }
-        let asking = AbortOnDropHandle::new(tasks::spawn(ask(server)));
+        let asking = self.detached(ask(Arc::clone(&self.api().server)));
         asking.await.unwrap_or(Err(KvError::Unknown))
     }
 
@@ -356,10 +476,6 @@ impl Call {
             .inspect_kv(look)
             .map_err(failed)?
             .map_err(refused)
-    }
-
-    pub(crate) fn read(&self, op: &Op) -> Result<Answer, Status> {
-        self.look(|store| store.read(&self.caller, op))
     }
 
     pub(crate) fn header(&self, revision: i64) -> Option<ResponseHeader> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf as _, BufMut as _, Bytes};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use http::uri::{PathAndQuery, Uri};
@@ -18,11 +18,11 @@ use quorate_server::network::tls::{ClientConfig, ServerName};
 use tokio::net::TcpStream;
 use tonic::body::Body;
 use tonic::client::{Grpc, GrpcService};
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::metadata::{Ascii, MetadataValue};
 pub use tonic::{Code, Status};
 use tonic::{Request, Streaming};
 
-use crate::grpc::Encoded;
 use crate::wire::{AuthenticateRequest, AuthenticateResponse, Format, Message};
 
 /// A server that is silent for so long is pinged, and has as long to answer. etcd allows one in five seconds.
@@ -30,6 +30,9 @@ const PING: Duration = Duration::from_secs(15);
 /// The largest window that HTTP/2 allows. h2 closes a connection whose unread small frames, such as watch events, weigh
 /// more than half of the connection's window. The window of each stream still limits the memory.
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
+/// Most messages are small. Requests go out in pieces of the second size.
+const BUFFER_BYTES: usize = 256;
+const PIECE_BYTES: usize = 32 << 10;
 
 #[derive(Clone)]
 pub struct Client {
@@ -218,5 +221,51 @@ impl<A: Message> Responses<A> {
         let next = self.0.message().await?;
         Format::Protobuf
             .decode(next.ok_or_else(|| Status::unavailable("the server closed the stream"))?)
+    }
+}
+
+/// Passes messages through tonic as they are.
+#[derive(Clone, Copy)]
+struct Encoded;
+
+impl Codec for Encoded {
+    type Encode = Bytes;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Encoded {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, message: Bytes, into: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        into.put_slice(&message);
+        Ok(())
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(BUFFER_BYTES, PIECE_BYTES)
+    }
+}
+
+impl Decoder for Encoded {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(from.copy_to_bytes(from.remaining())))
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(BUFFER_BYTES, PIECE_BYTES)
     }
 }

@@ -16,6 +16,24 @@ pub(crate) fn stopped() -> Status {
     etcd(Code::Unavailable, "server stopped")
 }
 
+pub(crate) fn too_large() -> Status {
+    etcd(Code::InvalidArgument, "request is too large")
+}
+
+/// A stream ends with `Unavailable`, the code after which etcd's clients resume their watches and keep-alives.
+pub(crate) fn over_budget(is_stream: bool) -> Status {
+    let code = if is_stream {
+        Code::Unavailable
+    } else {
+        Code::ResourceExhausted
+    };
+    Status::new(
+        code,
+        "quorate: this connection has used its share of the server's memory budget (etcd.memoryBudgetBytes): read pending \
+         responses, reduce concurrency or request fewer keys, and retry",
+    )
+}
+
 pub(crate) fn refused(error: Error) -> Status {
     use Error::*;
     let code = match error {

@@ -7,16 +7,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::{Request, Response, StatusCode, header};
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited, StreamBody};
+use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::Frame;
-use serde_json::de::IoRead;
-use serde_json::{Deserializer, Value, json};
+use serde_json::json;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
+use crate::budget::Charge;
 use crate::call::{Call, MESSAGE_BYTES_MAX, Peer};
+use crate::outgoing::{self, Framing, PIECE_BYTES};
 use crate::services;
-use crate::wire::Format;
+use crate::wire::{Format, first_json_object};
 
 /// A message in base64, and some more.
 const BODY_BYTES_MAX: usize = MESSAGE_BYTES_MAX * 3 / 2;
@@ -51,60 +52,74 @@ async fn answered(peer: Arc<Peer>, request: Request<Body>) -> Result<Response<Bo
             "{path} requires the POST method"
         )));
     }
-    let requests = stream::iter(messages(read(body).await?));
-    let call = Call::new(peer, Format::Json, &head.headers);
-    let mut responses = method.answer(call, requests.boxed()).await?;
+    let account = Arc::clone(&peer.account);
+    let call = Call::new(peer, method, Format::Json, &head.headers)?;
+    let (body, charge) = tokio::time::timeout(BODY_PATIENCE, read(&call, body))
+        .await
+        .map_err(|_| Status::deadline_exceeded("timed out reading the request body"))??;
+    let requests = stream::iter(messages(body, charge).map(Ok));
+    let responses = method.answer(call, requests.boxed()).await?;
+    let framing = if method.streams() {
+        Framing::JsonLines
+    } else {
+        Framing::None
+    };
+    let mut pieces = outgoing::pieces(responses, framing, account);
+    let mut first = None;
     if !method.streams() {
-        let only = responses.next().await.transpose()?;
-        return Ok(response(StatusCode::OK, JSON, only.unwrap_or_default()));
+        first = pieces.next().await.transpose()?;
+        // A response that is complete in one piece is sent with its length.
+        if let Some(whole) = first.take_if(|first| first.len() < PIECE_BYTES) {
+            return Ok(response(StatusCode::OK, JSON, whole));
+        }
     }
-    let lines = responses.map(|next| Ok::<_, Infallible>(Frame::data(line(next))));
+    let pieces = stream::iter(first)
+        .chain(pieces.map(|piece| piece.unwrap_or_else(|status| error_line(&status))));
+    let frames = pieces.map(|piece| Ok::<_, Infallible>(Frame::data(piece)));
     Ok(with_body(
         StatusCode::OK,
         JSON,
-        Body::new(StreamBody::new(lines)),
+        Body::new(StreamBody::new(frames)),
     ))
 }
 
-async fn read(body: Body) -> Result<Bytes, Status> {
-    let whole = Limited::new(body, BODY_BYTES_MAX).collect();
-    match tokio::time::timeout(BODY_PATIENCE, whole).await {
-        Ok(Ok(whole)) => Ok(whole.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(Status::resource_exhausted(
-            format!("the request body exceeds {BODY_BYTES_MAX} bytes"),
-        )),
-        Ok(Err(error)) => Err(Status::invalid_argument(format!(
-            "cannot read the request body: {error}"
-        ))),
-        Err(_) => Err(Status::deadline_exceeded(
-            "timed out reading the request body",
-        )),
+/// Allocates and charges only as the bytes arrive.
+async fn read(call: &Call, mut body: Body) -> Result<(Bytes, Charge), Status> {
+    let (mut whole, mut charge) = (Vec::new(), call.charge(0)?);
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| {
+            Status::invalid_argument(format!("cannot read the request body: {}", error.message()))
+        })?;
+        let part = frame.into_data().unwrap_or_default();
+        if whole.len() + part.len() > BODY_BYTES_MAX {
+            return Err(Status::resource_exhausted(format!(
+                "the request body exceeds {BODY_BYTES_MAX} bytes"
+            )));
+        }
+        whole.extend_from_slice(&part);
+        call.resize(&mut charge, whole.capacity())?;
     }
+    Ok((whole.into(), charge))
 }
 
-/// The objects of a body. One without any stands for a request without fields.
-fn messages(mut body: Bytes) -> impl Iterator<Item = Result<Bytes, Status>> {
+/// The objects of a body, not parsed yet. A body without any stands for a request without fields.
+fn messages(mut body: Bytes, charge: Charge) -> impl Iterator<Item = Bytes> {
     if body.trim_ascii().is_empty() {
         body = Bytes::from_static(b"{}");
     }
-    let values = Deserializer::new(IoRead::new(std::io::Cursor::new(body))).into_iter::<Value>();
-    values.map(|value| match value {
-        Ok(value) => Ok(value.to_string().into()),
-        Err(error) => Err(Status::invalid_argument(format!(
-            "the request body is not valid JSON: {error}"
-        ))),
+    let mut unread = Some((body, charge));
+    std::iter::from_fn(move || {
+        unread.take_if(|(body, _)| body.trim_ascii_start().is_empty());
+        let (body, _) = unread.as_mut()?;
+        Some(body.split_to(first_json_object(body)))
     })
 }
 
-fn line(next: Result<Bytes, Status>) -> Bytes {
-    match next {
-        Ok(result) => [b"{\"result\":", &result[..], b"}\n"].concat().into(),
-        Err(status) => {
-            let (code, http) = (status.code() as i32, http_status(status.code()).as_u16());
-            let error = json!({ "code": code, "grpc_code": code, "http_code": http, "message": status.message() });
-            format!("{}\n", json!({ "error": error })).into()
-        }
-    }
+fn error_line(status: &Status) -> Bytes {
+    let (code, http) = (status.code() as i32, http_status(status.code()).as_u16());
+    let error =
+        json!({ "code": code, "grpc_code": code, "http_code": http, "message": status.message() });
+    format!("{}\n", json!({ "error": error })).into()
 }
 
 fn http_status(code: Code) -> StatusCode {

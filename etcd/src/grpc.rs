@@ -1,92 +1,142 @@
-//! Calls that come as gRPC. tonic does the framing; messages pass through it encoded.
+//! Calls that come as gRPC: length-prefixed messages in both directions, and a status in the trailers.
+//!
+//! The framing is done here, because tonic allocates a request's announced length before it has arrived, and needs each
+//! response in one buffer. See <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
-use bytes::{Buf as _, BufMut as _, Bytes};
-use futures_util::future::BoxFuture;
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use http::{HeaderMap, HeaderValue, Request, Response, header};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Frame;
+use tonic::Status;
 use tonic::body::Body;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
-use tonic::server::{Grpc, StreamingService};
-use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::call::{Call, MESSAGE_BYTES_MAX, Messages, Method, Peer};
+use crate::call::{Call, MESSAGE_BYTES_MAX, Peer};
+use crate::outgoing::{self, Framing};
 use crate::services;
 use crate::wire::Format;
 
-/// Most messages are small, and there may be thousands of calls. Responses go out in pieces of the second size.
-const BUFFER_BYTES: usize = 256;
-const PIECE_BYTES: usize = 32 << 10;
+/// A flag for compression, and the length.
+const PREFIX_BYTES: usize = 5;
 
-pub(crate) async fn answer(peer: Arc<Peer>, request: http::Request<Body>) -> http::Response<Body> {
-    let path = request.uri().path();
-    let Some(method) = services::METHODS.iter().find(|method| method.path == path) else {
-        return services::unimplemented(path).into_http();
+pub(crate) async fn answer(peer: Arc<Peer>, request: Request<Body>) -> Response<Body> {
+    answered(peer, request)
+        .await
+        .unwrap_or_else(Status::into_http)
+}
+
+async fn answered(peer: Arc<Peer>, request: Request<Body>) -> Result<Response<Body>, Status> {
+    let (head, body) = request.into_parts();
+    let path = head.uri.path();
+    let method = services::METHODS.iter().find(|method| method.path == path);
+    let method = method.ok_or_else(|| services::unimplemented(path))?;
+    if head
+        .headers
+        .get("grpc-encoding")
+        .is_some_and(|it| it != "identity")
+    {
+        let mut status = Status::unimplemented(
+            "quorate: compressed requests are not supported: turn off gRPC compression",
+        );
+        let identity = tonic::metadata::MetadataValue::from_static("identity");
+        status
+            .metadata_mut()
+            .insert("grpc-accept-encoding", identity);
+        return Err(status);
+    }
+    let account = Arc::clone(&peer.account);
+    let call = Call::new(peer, method, Format::Protobuf, &head.headers)?;
+    drop(head);
+    let reader = Reader {
+        call: call.clone(),
+        body,
+        chunk: Bytes::new(),
     };
-    let call = Call::new(peer, Format::Protobuf, request.headers());
-    let mut grpc = Grpc::new(Encoded).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    grpc.streaming(Answering(method, call), request).await
+    let requests = stream::try_unfold(reader, |mut reader| async {
+        Ok(reader.message().await?.map(|message| (message, reader)))
+    });
+    let responses = method.answer(call, requests.boxed()).await?;
+    // The body ends with the first trailers.
+    let pieces = outgoing::pieces(responses, Framing::Grpc, account)
+        .chain(stream::iter([Err(Status::ok(""))]));
+    let frames = pieces.map(|piece| {
+        Ok::<_, Infallible>(piece.map_or_else(|status| trailers(&status), Frame::data))
+    });
+    let mut response = Response::new(Body::new(StreamBody::new(frames)));
+    let kind = HeaderValue::from_static("application/grpc");
+    response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    Ok(response)
 }
 
-struct Answering(&'static Method, Call);
-
-impl StreamingService<Bytes> for Answering {
-    type Response = Bytes;
-    type ResponseStream = Messages;
-    type Future = BoxFuture<'static, Result<Response<Messages>, Status>>;
-
-    fn call(&mut self, request: Request<Streaming<Bytes>>) -> Self::Future {
-        // A message that is too large has another code in gRPC for Go.
-        let requests = request.into_inner().map_err(|status| match status.code() {
-            Code::OutOfRange => Status::resource_exhausted(status.message()),
-            _ => status,
-        });
-        let responses = self.0.answer(self.1.clone(), requests.boxed());
-        Box::pin(async { responses.await.map(Response::new) })
-    }
+fn trailers(status: &Status) -> Frame<Bytes> {
+    let mut trailers = HeaderMap::new();
+    // Only details can be invalid, and no status here has any.
+    status.add_header(&mut trailers).ok();
+    Frame::trailers(trailers)
 }
 
-#[derive(Clone, Copy)]
-pub(crate) struct Encoded;
-
-impl Codec for Encoded {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-
-    fn decoder(&mut self) -> Self {
-        Self
-    }
+/// Splits a request body into messages.
+struct Reader {
+    call: Call,
+    body: Body,
+    /// Received, and not yet part of a message.
+    chunk: Bytes,
 }
 
-impl Encoder for Encoded {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, message: Bytes, into: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        into.put_slice(&message);
-        Ok(())
+impl Reader {
+    async fn message(&mut self) -> Result<Option<Bytes>, Status> {
+        if !self.has_more().await? {
+            return Ok(None);
+        }
+        let [0, a, b, c, d] = self.take(PREFIX_BYTES).await?[..] else {
+            return Err(Status::internal(
+                "a request message is compressed, but the call has no grpc-encoding",
+            ));
+        };
+        let length = u32::from_be_bytes([a, b, c, d]) as usize;
+        if length > MESSAGE_BYTES_MAX {
+            return Err(Status::resource_exhausted(format!(
+                "the request message has {length} bytes, and the limit is {MESSAGE_BYTES_MAX} bytes"
+            )));
+        }
+        self.take(length).await.map(Some)
     }
 
-    fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(BUFFER_BYTES, PIECE_BYTES)
+    async fn has_more(&mut self) -> Result<bool, Status> {
+        while self.chunk.is_empty() {
+            // An empty slice would keep its buffer.
+            self.chunk = Bytes::new();
+            match self.body.frame().await.transpose()? {
+                Some(frame) => self.chunk = frame.into_data().unwrap_or_default(),
+                None => return Ok(false),
+            }
+        }
+        Ok(true)
     }
-}
 
-impl Decoder for Encoded {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(from.copy_to_bytes(from.remaining())))
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(BUFFER_BYTES, PIECE_BYTES)
+    /// Allocates and charges only as the bytes arrive.
+    async fn take(&mut self, length: usize) -> Result<Bytes, Status> {
+        if self.chunk.len() >= length {
+            return Ok(self.chunk.split_to(length));
+        }
+        let (mut whole, mut charge) = (Vec::new(), self.call.charge(0)?);
+        while whole.len() < length {
+            if !self.has_more().await? {
+                return Err(Status::internal("the request ends within a message"));
+            }
+            let part = self
+                .chunk
+                .split_to(self.chunk.len().min(length - whole.len()));
+            if whole.len() + part.len() > whole.capacity() {
+                let capacity = length.min(2 * (whole.len() + part.len()));
+                self.call.resize(&mut charge, capacity)?;
+                whole.reserve_exact(capacity - whole.len());
+            }
+            whole.extend_from_slice(&part);
+        }
+        Ok(whole.into())
     }
 }

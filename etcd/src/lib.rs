@@ -5,6 +5,7 @@
 //! [`quorate_state::kv`]. Nothing here is replicated: watches are served from the store's history.
 
 mod authority;
+mod budget;
 mod call;
 pub mod client;
 mod errors;
@@ -14,8 +15,10 @@ pub mod fuzzing;
 mod gateway;
 mod grpc;
 mod http2;
+mod outgoing;
 mod pages;
 pub mod port;
+mod reads;
 mod services;
 mod tokens;
 mod turns;

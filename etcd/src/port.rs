@@ -189,6 +189,8 @@ async fn converse(
     };
     let certificate = reader.peer_certificate();
     let peer = Arc::new(Peer {
+        account: api.budget.account(),
+        watch_account: api.budget.lasting_account(),
         api,
         address: address.ip(),
         name: certificate.and_then(|shown| quorate_certificates::common_name_of(&shown)),
@@ -199,7 +201,15 @@ async fn converse(
     let io = tokio::io::join(reader, writer);
     let serving = async {
         match is_http2 {
-            true => http2::serve(io, |request| route(Arc::clone(&peer), request), &leave).await,
+            true => {
+                http2::serve(
+                    io,
+                    &peer.account,
+                    |request| route(Arc::clone(&peer), request),
+                    &leave,
+                )
+                .await
+            }
             false => serve_http1(io, &peer).await,
         }
     };

@@ -1,9 +1,10 @@
 //! Work that takes a core for long: so many at a time, on threads of their own.
 
+use std::io;
 use std::sync::Arc;
 
+use quorate_server::tasks;
 use tokio::sync::Semaphore;
-use tokio::task::{JoinError, spawn_blocking};
 
 #[derive(Debug)]
 pub(crate) struct Turns(Arc<Semaphore>);
@@ -17,9 +18,9 @@ impl Turns {
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, JoinError> {
+    ) -> io::Result<T> {
         let turn = Arc::clone(&self.0).acquire_owned().await;
-        let working = spawn_blocking(move || {
+        let working = tasks::blocking(move || {
             let _turn = turn;
             work()
         });

@@ -15,12 +15,16 @@ use hyper::body::{Body, Frame};
 use parking_lot::Mutex;
 use tonic::Status;
 
+use crate::budget::Charge;
+
 /// Frames are joined into chunks of up to this size, which is that of the largest frame.
 const CHUNK_BYTES: usize = 16 << 10;
 
 struct Inbox {
     stream: RecvStream,
     chunks: VecDeque<Vec<u8>>,
+    /// Never refused: the window has already allowed these bytes.
+    charge: Charge,
     /// Set when no more bytes will arrive, or none are wanted.
     end: Option<Result<(), Status>>,
     reader: Option<Waker>,
@@ -34,11 +38,13 @@ pub(super) struct Reader(Arc<Mutex<Inbox>>);
 /// round.
 pub(super) fn open(
     stream: RecvStream,
+    charge: Charge,
     context: &mut Context<'_>,
 ) -> (Reader, Option<impl Future<Output = ()> + use<>>) {
     let mut inbox = Inbox {
         stream,
         chunks: VecDeque::new(),
+        charge,
         end: None,
         reader: None,
         filler: None,
@@ -75,6 +81,7 @@ impl Inbox {
     }
 
     fn push(&mut self, data: &[u8]) {
+        self.charge.force(self.charge.bytes() + data.len());
         match self.chunks.back_mut() {
             Some(last) if last.len() + data.len() <= CHUNK_BYTES => last.extend_from_slice(data),
             _ => self.chunks.push_back(data.to_vec()),
@@ -83,6 +90,7 @@ impl Inbox {
 
     fn pop(&mut self) -> Option<Vec<u8>> {
         let chunk = self.chunks.pop_front()?;
+        self.charge.force(self.charge.bytes() - chunk.len());
         // This fails only for a stream that has been reset, whose window h2 releases.
         self.stream
             .flow_control()

@@ -17,6 +17,7 @@ mod tests;
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -34,6 +35,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
 use self::paced::{Pace, Paced};
+use crate::budget::Account;
 
 /// Concurrent calls on one connection. The Go client uses a single connection for everything.
 const STREAMS_MAX: u32 = 16_384;
@@ -47,13 +49,14 @@ const SEND_BUFFER_BYTES: usize = 64 << 10;
 const PING: Duration = Duration::from_secs(60);
 
 /// Serves requests with `route` until the connection ends. Once `leave` is cancelled, it accepts no further calls, and ends
-/// when those in flight have finished.
+/// when those in flight have finished. Unread requests are charged to `account`.
 ///
 /// # Errors
 ///
 /// [`io::ErrorKind::InvalidData`] if the server closed the connection because the client violated the protocol or a limit.
 pub(crate) async fn serve<F: Future<Output = Response<Body>>>(
     io: impl AsyncRead + AsyncWrite + Unpin,
+    account: &Arc<Account>,
     route: impl Fn(Request<Body>) -> F,
     leave: &CancellationToken,
 ) -> io::Result<()> {
@@ -75,7 +78,7 @@ pub(crate) async fn serve<F: Future<Output = Response<Body>>>(
                 return Poll::Ready(Ok(()));
             };
             let request = request.map(|stream| {
-                let (body, filler) = inbox::open(stream, context);
+                let (body, filler) = inbox::open(stream, account.force(0), context);
                 fillers.extend(filler);
                 Body::new(body)
             });

@@ -1,5 +1,3 @@
-use std::sync::Arc;
-
 use h2::client::SendRequest;
 use http_body_util::Full;
 use tokio::io::{AsyncWriteExt as _, DuplexStream};
@@ -8,6 +6,7 @@ use tokio::task::JoinHandle;
 
 use super::*;
 use crate::authority::PREFACE;
+use crate::budget::Budget;
 
 /// A server that responds with the length of a request. `/held` reads its request only once `gate` has a permit, and `/ignored`
 /// never reads it.
@@ -27,7 +26,15 @@ fn start(gate: &Arc<Semaphore>) -> (DuplexStream, JoinHandle<io::Result<()>>) {
             Response::new(Body::new(Full::new(Bytes::from(length.to_string()))))
         }
     };
-    let serving = async move { serve(far, route, &CancellationToken::new()).await };
+    let serving = async move {
+        serve(
+            far,
+            &Budget::new(0).account(),
+            route,
+            &CancellationToken::new(),
+        )
+        .await
+    };
     (near, tokio::spawn(serving))
 }
 

@@ -90,7 +90,9 @@ pub(super) async fn resign(
 
 pub(super) async fn leader(call: Call, request: LeaderRequest) -> Result<LeaderResponse, Status> {
     call.catch_up().await?;
-    let (revision, leader) = first(&call, oldest(&request.name, 0)).map_err(as_etcd)?;
+    let (revision, leader) = first(&call, oldest(&request.name, 0))
+        .await
+        .map_err(as_etcd)?;
     let leader = leader.ok_or_else(|| Status::unknown("election: no leader"))?;
     Ok(LeaderResponse {
         header: call.header(revision),
@@ -109,14 +111,19 @@ pub(super) async fn observe(
     let mut told = None;
     loop {
         // As of each change, so that none is left out. What is compacted by then is.
-        let leader = first(&call, oldest(&name, at)).or_else(|_| first(&call, oldest(&name, 0)));
+        let leader = match first(&call, oldest(&name, at)).await {
+            Err(status) if status.code() == Code::OutOfRange => {
+                first(&call, oldest(&name, 0)).await
+            }
+            found => found,
+        };
         if let (_, Some(leader)) = leader.map_err(as_etcd)?
             && told < Some((leader.create_revision, leader.mod_revision))
         {
             told = Some((leader.create_revision, leader.mod_revision));
             let header = call.header(at.max(leader.mod_revision));
             streams
-                .send(&LeaderResponse {
+                .send(LeaderResponse {
                     header,
                     kv: Some(key_value(leader)),
                 })
@@ -181,12 +188,13 @@ async fn win(
     };
     let mut is_current = true;
     loop {
-        let (revision, ahead) = first(call, before.clone())?;
+        let (revision, ahead) = first(call, before.clone()).await?;
         let own = Range {
             keys: Keys::one(key.clone()),
             ..Range::default()
         };
-        let own = first(call, own)?
+        let own = first(call, own)
+            .await?
             .1
             .filter(|own| own.create_revision == place.created_at);
         let own = own.ok_or_else(|| Status::unknown("mutex: session is expired"))?;
@@ -304,8 +312,8 @@ fn oldest(name: &[u8], revision: i64) -> Range {
 }
 
 /// The store's revision, and the first key that is found.
-fn first(call: &Call, range: Range) -> Result<(i64, Option<Pair>), Status> {
-    match call.read(&Op::Range(range))? {
+async fn first(call: &Call, range: Range) -> Result<(i64, Option<Pair>), Status> {
+    match call.read(&Op::Range(range)).await?.0 {
         Answer {
             revision,
             done: Done::Range(found),

@@ -7,13 +7,9 @@ use quorate_state::kv::{
 };
 use tonic::{Code, Status};
 
-use crate::call::{Call, Streams};
+use crate::call::Call;
 use crate::errors::{etcd, refused};
 use crate::wire::{self, *};
-
-/// A part of a streamed range has at most so many keys, and ends after so many bytes.
-const CHUNK_KEYS: usize = 1_000;
-const CHUNK_BYTES: usize = 1 << 20;
 
 pub(super) async fn range(call: Call, request: RangeRequest) -> Result<RangeResponse, Status> {
     let is_serializable = request.serializable;
@@ -72,61 +68,19 @@ pub(super) async fn compact(
     call.acknowledge(Request::Compact { revision }).await
 }
 
-pub(super) async fn range_stream(
-    call: Call,
-    mut streams: Streams<RangeRequest, RangeStreamResponse>,
-) -> Result<(), Status> {
-    let request = streams.only().await?;
-    let is_serializable = request.serializable;
-    let has_order = request.sort_order != 0;
-    let range = range_of(request)?;
-    if has_order && range.sort != Sort::default()
-        || (range.mod_revisions, range.create_revisions) != ((0, 0), (0, 0))
-    {
-        return Err(Status::unimplemented(
-            "RangeStream does not support sorting or revision filters: use Range",
-        ));
-    }
-    // The pairs share their memory with the store, so only the part that is being sent is a copy.
-    let (header, whole) = run(&call, Op::Range(range), is_serializable).await?;
-    let whole = whole.response_range.unwrap_or_default();
-    let (mut kvs, mut bytes) = (Vec::new(), 0);
-    for kv in whole.kvs {
-        if kvs.len() >= CHUNK_KEYS || bytes >= CHUNK_BYTES {
-            let range_response = Some(RangeResponse {
-                kvs,
-                ..RangeResponse::default()
-            });
-            streams
-                .send(&RangeStreamResponse { range_response })
-                .await?;
-            (kvs, bytes) = (Vec::new(), 0);
-        }
-        bytes += kv.key.len() + kv.value.len();
-        kvs.push(kv);
-    }
-    let range_response = Some(RangeResponse {
-        header,
-        kvs,
-        more: whole.more,
-        count: whole.count,
-    });
-    streams.send(&RangeStreamResponse { range_response }).await
-}
-
 async fn run(
     call: &Call,
     op: Op,
     is_serializable: bool,
 ) -> Result<(Option<ResponseHeader>, ResponseOp), Status> {
     op.validate().map_err(refused)?;
-    let answer = if op.is_read() {
+    let (answer, _charge) = if op.is_read() {
         if !is_serializable {
             call.catch_up().await?;
         }
-        call.read(&op)?
+        call.read(&op).await?
     } else {
-        call.write(Request::Op(op)).await?
+        call.write_op(op).await?
     };
     Ok((call.header(answer.revision), response_of(answer)))
 }
@@ -144,7 +98,7 @@ pub(super) fn one_of<T: Copy>(values: &[T], number: i32) -> Option<T> {
     values.get(usize::try_from(number).ok()?).copied()
 }
 
-fn range_of(request: RangeRequest) -> Result<Range, Status> {
+pub(super) fn range_of(request: RangeRequest) -> Result<Range, Status> {
     use SortBy::*;
     let by = one_of(&[Key, Version, Create, Mod, Value], request.sort_target);
     let sort = by.zip(one_of(&[false, false, true], request.sort_order));

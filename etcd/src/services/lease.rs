@@ -38,7 +38,7 @@ pub(super) async fn keep_alive(
                 Some(LeaseId { id }) => under_way.push_back(renew(&call, id)),
                 None => has_more = false,
             },
-            Some(response) = under_way.next() => streams.send(&response?).await?,
+            Some(response) = under_way.next() => streams.send(response?).await?,
             else => return Ok(()),
         }
     }

@@ -192,7 +192,7 @@ pub(super) async fn watch_health(
     } else {
         SERVICE_UNKNOWN
     };
-    streams.send(&HealthCheckResponse { status }).await?;
+    streams.send(HealthCheckResponse { status }).await?;
     std::future::pending().await
 }
 

@@ -6,6 +6,7 @@ mod import;
 pub(crate) mod kv;
 mod lease;
 mod maintenance;
+mod range_stream;
 mod watch;
 
 use std::sync::LazyLock;
@@ -28,11 +29,11 @@ macro_rules! methods {
 pub(crate) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
     methods! {
         "etcdserverpb.KV" {
-            "Range" "kv/range" => unary(kv::range),
+            "Range" "kv/range" => query(kv::range),
             "Txn" "kv/txn" => unary(kv::txn),
             "Put" "kv/put" => unary(kv::put),
             "DeleteRange" "kv/deleterange" => unary(kv::delete_range),
-            "RangeStream" => streaming(kv::range_stream),
+            "RangeStream" => streaming(range_stream::range_stream),
             "Compact" "kv/compaction" => unary(kv::compact),
         }
         "etcdserverpb.Watch" {
@@ -42,8 +43,8 @@ pub(crate) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
             "LeaseGrant" "lease/grant" => unary(lease::grant),
             "LeaseRevoke" "lease/revoke" "kv/lease/revoke" => unary(lease::revoke),
             "LeaseKeepAlive" "lease/keepalive" => streaming(lease::keep_alive),
-            "LeaseTimeToLive" "lease/timetolive" "kv/lease/timetolive" => unary(lease::time_to_live),
-            "LeaseLeases" "lease/leases" "kv/lease/leases" => unary(lease::leases),
+            "LeaseTimeToLive" "lease/timetolive" "kv/lease/timetolive" => query(lease::time_to_live),
+            "LeaseLeases" "lease/leases" "kv/lease/leases" => query(lease::leases),
         }
         "v3lockpb.Lock" {
             "Lock" "lock/lock" => unary(election::lock),
@@ -52,7 +53,7 @@ pub(crate) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
         "v3electionpb.Election" {
             "Campaign" "election/campaign" => unary(election::campaign),
             "Proclaim" "election/proclaim" => unary(election::proclaim),
-            "Leader" "election/leader" => unary(election::leader),
+            "Leader" "election/leader" => query(election::leader),
             "Observe" "election/observe" => streaming(election::observe),
             "Resign" "election/resign" => unary(election::resign),
         }
@@ -79,15 +80,15 @@ pub(crate) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
             "AuthDisable" "auth/disable" => unary(auth::disable),
             "AuthStatus" "auth/status" => unary(auth::status),
             "UserAdd" "auth/user/add" => unary(auth::add_user),
-            "UserGet" "auth/user/get" => unary(auth::get_user),
-            "UserList" "auth/user/list" => unary(auth::list_users),
+            "UserGet" "auth/user/get" => query(auth::get_user),
+            "UserList" "auth/user/list" => query(auth::list_users),
             "UserDelete" "auth/user/delete" => unary(auth::delete_user),
             "UserChangePassword" "auth/user/changepw" => unary(auth::change_password),
             "UserGrantRole" "auth/user/grant" => unary(auth::grant_role),
             "UserRevokeRole" "auth/user/revoke" => unary(auth::revoke_role),
             "RoleAdd" "auth/role/add" => unary(auth::add_role),
-            "RoleGet" "auth/role/get" => unary(auth::get_role),
-            "RoleList" "auth/role/list" => unary(auth::list_roles),
+            "RoleGet" "auth/role/get" => query(auth::get_role),
+            "RoleList" "auth/role/list" => query(auth::list_roles),
             "RoleDelete" "auth/role/delete" => unary(auth::delete_role),
             "RoleGrantPermission" "auth/role/grant" => unary(auth::grant_permission),
             "RoleRevokePermission" "auth/role/revoke" => unary(auth::revoke_permission),

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_state::kv::{self, Access, Error, Keys, Store};
+use quorate_state::kv::{Access, Error, Keys, Store};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::Status;
 
 use super::kv::{key_value, keys};
+use crate::budget::Charge;
 use crate::call::{Call, MESSAGE_BYTES_MAX, Streams};
 use crate::errors::{name_of, refused};
 use crate::watches::{Turn, Watcher};
@@ -21,6 +22,8 @@ use crate::wire::*;
 /// A response takes no further revision beyond so many events or bytes.
 const EVENTS_MAX: usize = 1_000;
 const BYTES_MAX: usize = 1 << 20;
+/// What a watch takes in this stream and in the table of watches, apart from its keys.
+const WATCH_BYTES: usize = 700;
 
 /// In place of a watch's id: none, or all.
 const NO_WATCH: i64 = -1;
@@ -45,6 +48,7 @@ struct Options {
     progress: bool,
     /// Since progress was last due.
     had_events: bool,
+    _charge: Charge,
 }
 
 pub(super) async fn watch(
@@ -108,7 +112,7 @@ impl Stream<'_> {
                 canceled: true,
                 ..self.response(watch_id, self.revision()?)
             };
-            self.streams.send(&response).await?;
+            self.streams.send(response).await?;
         }
         Ok(())
     }
@@ -139,11 +143,11 @@ impl Stream<'_> {
                     cancel_reason,
                     ..refusal
                 };
-                return self.streams.send(&refusal).await;
+                return self.streams.send(refusal).await;
             }
         };
         self.streams
-            .send(&WatchResponse {
+            .send(WatchResponse {
                 created: true,
                 ..self.response(id, revision)
             })
@@ -189,6 +193,10 @@ impl Stream<'_> {
             }
             id => id,
         };
+        let mut charge = self.call.peer.watch_account.force(0);
+        charge
+            .resize(WATCH_BYTES + keys.key.len() + keys.end.len())
+            .map_err(|_| self.call.peer.over_budget(true).message().to_owned())?;
         let revision = self.watcher.add(id, keys, request.start_revision);
         let revision = revision.ok_or("quorate: this server has reached its watch limit")?;
         let options = Options {
@@ -198,6 +206,7 @@ impl Stream<'_> {
             fragment: request.fragment,
             progress: request.progress_notify,
             had_events: false,
+            _charge: charge,
         };
         self.watches.insert(id, options);
         Ok((id, revision))
@@ -208,7 +217,7 @@ impl Stream<'_> {
         self.watcher.remove(id);
         let response = self.response(id, self.revision()?);
         self.streams
-            .send(&WatchResponse {
+            .send(WatchResponse {
                 canceled: true,
                 compact_revision,
                 ..response
@@ -219,27 +228,30 @@ impl Stream<'_> {
     /// Those of one watch.
     async fn send_events(&mut self) -> Result<(), Status> {
         let (mut events, mut bytes) = (Vec::new(), 0);
-        let mut take = |id, event: kv::Event<'_>| {
-            let options = self.watches.get(&id);
-            if let Some(options) =
-                options.filter(|it| if event.is_put() { it.puts } else { it.deletes })
-            {
-                let event = Event {
-                    kind: (!event.is_put()).into(),
-                    kv: Some(key_value(event.pair())),
-                    prev_kv: options
-                        .previous
-                        .then(|| event.previous())
-                        .flatten()
-                        .map(key_value),
-                };
-                bytes += event.encoded_len();
-                events.push(event);
-            }
-            events.len() < EVENTS_MAX && bytes < BYTES_MAX
-        };
+        let mut charge = self.call.charge(0)?;
         let (id, revision) = loop {
-            match self.watcher.turn(&mut take) {
+            let turn = self.watcher.turn(|id, event| {
+                let options = self.watches.get(&id);
+                if let Some(options) =
+                    options.filter(|it| if event.is_put() { it.puts } else { it.deletes })
+                {
+                    let event = Event {
+                        kind: (!event.is_put()).into(),
+                        kv: Some(key_value(event.pair())),
+                        prev_kv: options
+                            .previous
+                            .then(|| event.previous())
+                            .flatten()
+                            .map(key_value),
+                    };
+                    bytes += event.encoded_len();
+                    events.push(event);
+                }
+                events.len() < EVENTS_MAX && bytes < BYTES_MAX
+            });
+            self.call
+                .resize(&mut charge, size_of_val(events.as_slice()))?;
+            match turn {
                 Some((_, Turn::Unfinished)) => tokio::task::yield_now().await,
                 Some((id, Turn::Compacted(revision))) => {
                     return self.end_compacted(id, revision).await;
@@ -257,22 +269,30 @@ impl Stream<'_> {
         });
         let mut response = self.response(id, revision);
         if !may_split || bytes < MESSAGE_BYTES_MAX {
+            // The response is charged in its turn.
+            drop(charge);
             return self
                 .streams
-                .send(&WatchResponse { events, ..response })
+                .send(WatchResponse { events, ..response })
                 .await;
         }
         (response.fragment, bytes) = (true, 0);
         for event in events {
             if bytes > 0 && bytes + event.encoded_len() > BYTES_MAX {
-                self.streams.send(&response).await?;
-                (response.events, bytes) = (Vec::new(), 0);
+                let events = std::mem::take(&mut response.events);
+                self.streams
+                    .send(WatchResponse {
+                        events,
+                        ..response.clone()
+                    })
+                    .await?;
+                bytes = 0;
             }
             bytes += event.encoded_len();
             response.events.push(event);
         }
         self.streams
-            .send(&WatchResponse {
+            .send(WatchResponse {
                 fragment: false,
                 ..response
             })
@@ -284,7 +304,7 @@ impl Stream<'_> {
         match noted {
             Some(revision) if self.watcher.have_all_reached(revision) => {
                 self.owes_progress = false;
-                self.streams.send(&self.response(NO_WATCH, revision)).await
+                self.streams.send(self.response(NO_WATCH, revision)).await
             }
             // With events to send, the response follows them. With a start in the future there is none.
             _ => {
@@ -305,7 +325,7 @@ impl Stream<'_> {
         };
         for id in quiet {
             if self.watcher.has_reached(id, revision) {
-                self.streams.send(&self.response(id, revision)).await?;
+                self.streams.send(self.response(id, revision)).await?;
             }
         }
         Ok(())

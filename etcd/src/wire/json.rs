@@ -17,7 +17,8 @@ pub trait Json: Sized {
 }
 
 pub(super) fn decode<M: Json>(bytes: &[u8]) -> Result<M, String> {
-    let value = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+    let value =
+        serde_json::from_slice(bytes).map_err(|error| format!("it is not valid JSON: {error}"))?;
     M::from_json(value, &[])
 }
 

@@ -4,6 +4,8 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 
 use super::json::{Fields, Json};
+use super::pieces::{Key, Step};
+use super::shape::{Field, Shape};
 
 macro_rules! messages {
     ($($(#[doc = $doc:literal])* $name:ident { $($fields:tt)* })*) => {
@@ -39,6 +41,24 @@ macro_rules! message {
         #[derive(Clone, prost::Message)]
         pub struct $name {
             $(#[prost($($prost)*, tag = $tag)] pub $field: $type,)*
+        }
+
+        impl Shape for $name {
+            fn defer_fields(&mut self) -> Vec<Step> {
+                let steps: Vec<Option<Step>> = vec![$(self.$field.defer(Key { tag: $tag, name: $json })),*];
+                steps.into_iter().flatten().collect()
+            }
+
+            fn list_bytes(&self) -> usize {
+                0 $(+ Field::list_bytes(&self.$field))*
+            }
+
+            fn decoded_field_bytes(tag: usize, _payload: &[u8], _depth: usize) -> Option<usize> {
+                match tag {
+                    $($tag => <$type>::decoded_bytes(_payload, _depth),)*
+                    _ => Some(0),
+                }
+            }
         }
 
         impl Json for $name {

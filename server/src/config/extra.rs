@@ -12,12 +12,17 @@ use super::{Config, Override, check};
 /// The settings that were added after [`Config`] was frozen. Later versions add fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct ExtraConfig {}
+pub struct ExtraConfig {
+    /// `etcd.memoryBudgetBytes`. `None` derives the budget from the memory limit of the process.
+    pub etcd_memory_budget_bytes: Option<u64>,
+}
 
 impl ExtraConfig {
     /// Must succeed if nothing is set. A default that depends on another setting is an `Option` field.
-    fn new(_set: &Settings) -> Result<Self, ConfigError> {
-        Ok(Self {})
+    fn new(set: &Settings) -> Result<Self, ConfigError> {
+        Ok(Self {
+            etcd_memory_budget_bytes: set.bound("etcd.memoryBudgetBytes"),
+        })
     }
 }
 

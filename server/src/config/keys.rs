@@ -231,6 +231,8 @@ pub(super) const TABLES: &[&[Key]] = &[
             "With `true`, the etcd port accepts only TLS, configured by the `ssl.*` keys."),
         key("etcd.quotaBytes", Number(1, BYTES_MAX), "2147483648",
             "Limit on the total size of all versions of all keys. Exceeding it raises the NOSPACE alarm."),
+        key("etcd.memoryBudgetBytes", Number(0, BYTES_MAX), "0",
+            "[Memory budget](etcd.md#memory-budget) for requests, watches and unsent responses. 0 means a quarter of the memory limit."),
         key("etcd.revisionsKept", Number(0, BYTES_MAX), "0",
             "Automatic compaction: the leader keeps this many recent revisions. 0 leaves compaction to clients."),
         key("etcd.progressIntervalMs", Number(100, I32_MAX), "600000",

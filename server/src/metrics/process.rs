@@ -76,6 +76,12 @@ pub(crate) fn memory_limit_bytes() -> Option<u64> {
     Some(allowed.unwrap_or(u64::MAX).min(total))
 }
 
+/// The lowest of [`memory_limit_bytes`] and the resource limit on the heap (`ulimit -d`).
+pub(crate) fn heap_limit_bytes() -> Option<u64> {
+    let limits = [memory_limit_bytes(), getrlimit(Resource::Data).current];
+    limits.into_iter().flatten().min()
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Status, parse_status};

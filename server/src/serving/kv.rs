@@ -17,8 +17,10 @@ use tokio::time::{sleep, timeout};
 use super::room::Writes;
 use super::services::Services;
 use crate::consensus::leadership::Leadership;
+use crate::metrics::process;
 use crate::replica::budget::Admission;
 use crate::system::random::Randomness;
+use crate::system::tasks;
 
 /// How long a request may wait for a majority, as in etcd.
 const PATIENCE: Duration = Duration::from_secs(7);
@@ -28,6 +30,8 @@ const OPEN_LOOK: Duration = Duration::from_millis(200);
 /// Writes that are under way or wait for their turn: so many small ones, or fewer of 256 MiB together.
 const UNITS_MAX: usize = 65_536;
 const UNIT_BYTES: usize = 4_096;
+/// Stands in for the memory limit where that is unknown, and in a simulation.
+const ASSUMED_MEMORY_BYTES: u64 = 4 << 30;
 
 /// Why a request has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -76,6 +80,18 @@ impl KvRequests {
 }
 
 impl Services {
+    /// The memory that the etcd API may hold for its clients: `etcd.memoryBudgetBytes`, or a quarter of the memory limit.
+    pub fn kv_memory_budget_bytes(&self) -> usize {
+        let bytes = self
+            .extra_config()
+            .etcd_memory_budget_bytes
+            .unwrap_or_else(|| {
+                let limit = (!tasks::is_simulated()).then(process::heap_limit_bytes);
+                limit.flatten().unwrap_or(ASSUMED_MEMORY_BYTES) / 4
+            });
+        usize::try_from(bytes).unwrap_or(usize::MAX)
+    }
+
     /// Looks at this server's store, which stands still for as long.
     ///
     /// # Errors

@@ -1,4 +1,5 @@
 //! The etcd API on real servers, under faults and with misbehaving clients.
 
 mod ensemble;
+mod large;
 mod misuse;
