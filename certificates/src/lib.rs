@@ -1,9 +1,10 @@
-//! Certificates: whom to believe, and what to show, for both sides of connections by rustls.
+//! Certificate validation and selection for rustls clients and servers, compatible with Java.
 //!
-//! Those that ZooKeeper's servers and clients believe are believed here. The TLS library's own rules are made for the
-//! public web: they turn away certificates that work with Java. [`Trust`] has the rules, [`Refusal`] says in words why a
-//! certificate is not believed, and [`Identity`] chooses among several keys. Nothing here reads a file, a socket or
-//! a clock.
+//! Start with [`Trust`] to validate a peer's certificate, and [`Identity`] to choose among several keys. [`Refusal`]
+//! explains why a certificate was rejected.
+//!
+//! The crate accepts the certificates that ZooKeeper's servers and clients accept. The default rules of rustls are made
+//! for the public web, and reject some that work with Java. The crate uses no file, socket or clock.
 
 mod algorithms;
 mod certificate;

@@ -1,5 +1,8 @@
 //! etcd's v3 API on a Quorate server.
 //!
+//! Start with [`EtcdPort`]: [`EtcdPort::open`] binds the port, and [`EtcdPort::serves`] connects it to a running server.
+//! [`client::Client`] is a minimal client for the messages in [`wire`].
+//!
 //! A call goes from [`port`] through `grpc` or `gateway` to its row in `services`, and from there to the server, of
 //! which it asks two things: to have a command applied, and to have caught up. What the answers are is decided by
 //! [`quorate_state::kv`]. Nothing here is replicated: watches are served from the store's history.

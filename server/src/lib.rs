@@ -1,7 +1,11 @@
-//! Everything that waits: sockets, the log, the Raft library, clocks.
+//! The Quorate server as a library: client and peer ports, Raft replication and storage.
 //!
-//! [`Server::start`] builds each part and hands it its neighbours. Calls go from [`clients`] to [`consensus`] to
-//! [`storage`], and come back only through [`replica`] and the outboxes.
+//! To embed a server, start with [`config::FullConfig::load`] and [`Server::start_with`], then use [`Server::ready`],
+//! [`Server::failed`] and [`Server::shutdown`]. [`repair`] works on the files of a stopped server. To run servers in
+//! tests, use the `quorate-testing` crate instead.
+//!
+//! The other modules are the parts that a [`Server`] is built from; most programs do not need them. Calls go from
+//! [`clients`] to [`consensus`] to [`storage`], and come back only through [`replica`] and the outboxes.
 
 pub mod admin;
 pub mod clients;

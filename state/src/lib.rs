@@ -1,6 +1,7 @@
 //! The replicated state: the tree, its sessions and the rules of both, as plain synchronous
 //! functions.
 //!
+//! Start with [`State`] and [`Command`].
 //! [`State::apply`] is the only way to change a [`State`]; [`State::read`] is the only way to look
 //! into one. A [`StateBuilder`] makes one of what another program has stored. [`WatchTable`] turns
 //! the [`Change`]s of an apply into events for the connections of one server, and [`ExpiryQueue`]

@@ -1,7 +1,9 @@
 //! What Apache ZooKeeper's servers leave on disk: read into a [`State`](quorate_state::State), and
 //! written from one.
 //!
-//! [`load`] does what a starting ZooKeeper does: it takes the newest snapshot that is whole, and the
+//! Start with [`Folders`] and [`load()`] to read a data directory, or [`export()`] to write one.
+//!
+//! [`load()`] does what a starting ZooKeeper does: it takes the newest snapshot that is whole, and the
 //! transaction logs from there on. It only reads. Versions 3.4 to 3.9 are understood. Where ZooKeeper
 //! would go on without some of the data, this stops, and says which file, which byte and what to do:
 //!
@@ -13,7 +15,7 @@
 //! - records of a type or length that no known version writes.
 //!
 //! [`summarize`] finds out how far the files go without loading them, to compare servers.
-//! [`export`] writes a snapshot that ZooKeeper starts from, and [`export_for_restore`] one that it restores while it
+//! [`export()`] writes a snapshot that ZooKeeper starts from, and [`export_for_restore`] one that it restores while it
 //! runs.
 
 mod epochs;

@@ -1,4 +1,6 @@
 //! The allocator, the one call of it that has no safe form, and how much it has taken.
+//!
+//! Start with [`MiMalloc`] as the `#[global_allocator]`, and call [`take_back`] on threads that become idle.
 
 pub use mimalloc::MiMalloc;
 

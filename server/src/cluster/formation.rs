@@ -7,7 +7,7 @@
 //!   acknowledged. If it counted as before, entries could be lost that only it and one other server
 //!   had. So the leader takes it in as a learner, which gets its vote back when it has caught up.
 //! - If a majority is without data and nobody has any, they found an ensemble.
-//! - If ZooKeeper has left data on them, the server with the last ones begins: see [`zookeeper`].
+//! - If ZooKeeper has left data on them, the server with the last ones begins: see `zookeeper`.
 //!
 //! The founders all begin with the same entry, which has the ensemble's id, its first zxid and its
 //! members. One server proposes it, the others support the proposal of the lowest server id, and a

@@ -6,7 +6,7 @@
 //! outage, entries that still wait for an answer on an older connection are sent again on a new
 //! one.
 //!
-//! Every request goes only to the data directory that the [`Roster`] expects, so no other's response is counted.
+//! Every request goes only to the data directory that the `Roster` expects, so no other's response is counted.
 
 use std::collections::BTreeMap;
 use std::future::Future;

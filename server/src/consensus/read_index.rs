@@ -5,7 +5,7 @@
 //! sessions that were active here. Once it is confirmed,
 //!
 //! - a ping may be acknowledged, as the leader has noted it (unless it came too late: see
-//!   [`leader`]);
+//!   `leader`);
 //! - a sync or a linearizable read may be answered as soon as this server has applied the index.
 //!
 //! One request is under way at a time, and all who arrive meanwhile share the next one, so

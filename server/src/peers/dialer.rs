@@ -2,7 +2,7 @@
 //!
 //! Connections are made when needed. The address is resolved each time, and a separate task
 //! connects, so that a caller who gives up does not interrupt a handshake. After a failure a lane
-//! waits for [`RETRY_PAUSE`], so that a server that returns is found soon.
+//! waits for `RETRY_PAUSE`, so that a server that returns is found soon.
 
 mod connection;
 mod control_lane;

@@ -1,4 +1,4 @@
-//! The listening side: who connects, and whether it may. What it asks for then is for [`lanes`].
+//! The listening side: who connects, and whether it may. What it asks for then is for `lanes`.
 //!
 //! Each connection has one task, and their number is bounded.
 

@@ -3,7 +3,7 @@
 //! Applying a committed command, firing the watches it touches and answering its origin happen in
 //! one critical section; so do a read, the registration of its watch and its answer. From that
 //! follow read-your-writes, the order of a session's answers, and an event that always precedes an
-//! answer which shows its change. Of many events most wait to be delivered ([`pending_events`]), and no answer is
+//! answer which shows its change. Of many events most wait to be delivered (`pending_events`), and no answer is
 //! given before those of its connection.
 //!
 //! Lock order: state, then watches, then one outbox at a time. Nothing waits under them.

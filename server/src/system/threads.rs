@@ -1,7 +1,7 @@
 //! The threads that serve, and short waits for the disk on one of them.
 //!
 //! To hand a write to the log's thread and back takes a third as long as a fast disk does. So while nothing else is under
-//! way, one of several serving threads syncs by itself: [`block_briefly`]. The others sleep then, and tokio has none of
+//! way, one of several serving threads syncs by itself: `block_briefly`. The others sleep then, and tokio has none of
 //! them mind sockets and timers. Should the sync take long after all, a standby wakes one after a few milliseconds, and
 //! all goes on but for a task that has yielded on the blocking thread just before.
 //!

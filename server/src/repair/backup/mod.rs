@@ -3,7 +3,7 @@
 //! [`Source`] finds the newest snapshot and the log that belongs to it, as far as both will not
 //! change any more. [`save`] copies them into an [`Archive`], which can be read like a data
 //! directory, without unpacking it. [`restore`] makes a new ensemble of it in an empty directory.
-//! [`schedule`] has a running server make backups, and deletes old ones.
+//! `schedule` has a running server make backups, and deletes old ones.
 //!
 //! Files are copied, and no server is asked for its state: so whoever can read the data directory can make a backup,
 //! also of a server that has stopped or lost the others, and of millions of znodes without the memory for a second tree

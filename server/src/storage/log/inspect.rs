@@ -1,7 +1,7 @@
 //! Reads a log without opening it, for tools that run while the server does not.
 //!
 //! [`scan`] reads all segments record by record, past any damage, and reports all of it.
-//! [`outlook`] reports what a start would find and do, and [`written`] what a running server has written, both with
+//! [`outlook`] reports what a start would find and do, and `written` what a running server has written, both with
 //! the code of a start. None of them changes anything.
 
 use std::ops::Range;

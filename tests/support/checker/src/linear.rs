@@ -2,14 +2,14 @@
 //! one moment between its question and its answer, and which gives the answers that were given?
 //!
 //! It trusts no zxid, no log and no version but those in the answers, so it would notice a server
-//! that lies consistently. Zxids only say which order is tried first ([`witness`]).
+//! that lies consistently. Zxids only say which order is tried first (`witness`).
 //!
 //! Writes are searched for, and reads that must not be old: those behind a sync or a write of their
 //! own connection. A read may show any state since that one was asked for.
 //! What nobody answered may be done at any later time, or never, unless the log knows; then it only
 //! says whether, and by when.
 //!
-//! The paths are split into groups that nothing ties together ([`groups`]): linearizability of each
+//! The paths are split into groups that nothing ties together (`groups`): linearizability of each
 //! is that of the whole. A search that takes too long is reported, never passed.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! Faults that fire on protocol events.
 //!
 //! The steps of a membership change last milliseconds, so a fault at a random time almost never hits one. A
-//! [`Trigger`] waits for a [`Moment`] and injects its [`Fault`] there. Moments are derived from applied entries,
+//! `Trigger` waits for a [`Moment`] and injects its [`Fault`] there. Moments are derived from applied entries,
 //! the servers' public accessors and their disks, never from log messages.
 
 use std::collections::BTreeSet;
