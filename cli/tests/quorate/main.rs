@@ -15,6 +15,7 @@ mod lone;
 mod offline;
 mod recover;
 mod run;
+mod sample_etcd;
 mod samples;
 mod serve;
 mod snapshot;

@@ -1,7 +1,8 @@
 //! What released versions have stored has to open, whole, for ever.
 //!
 //! `tests/fixtures/releases/<commit>` holds the data directory of a server of that version, each file compressed;
-//! what its clients could read, in `tree.txt`; and a session that had not ended, in `ticket.txt`.
+//! what its clients could read, in `tree.txt`; and a session that had not ended, in `ticket.txt`. From `24363aa`
+//! on, a sample also has inherited ACLs and the etcd data that `etcd.txt` lists, both in a snapshot and in the log.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -12,9 +13,13 @@ use quorate_client::{AclEntry, Client, Perms, SessionTicket};
 use tempfile::TempDir;
 
 use crate::lone::{CREDENTIALS, Lone, tree, wait};
+use crate::run::free_port;
+use crate::sample_etcd::{Etcd, IN_LOG, IN_SNAPSHOT, Part};
 
 /// So that a snapshot covers some of it, and the log alone the rest.
 const SETTINGS: &str = "snapCount=40\n";
+/// These releases have neither the etcd API nor inherited ACLs.
+const BEFORE_ETCD: [&str; 2] = ["a3b6c78", "c3bb978"];
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn samples() -> PathBuf {
@@ -65,6 +70,35 @@ async fn use_it(server: &Lone, sample: &Path) {
     client.close().await;
 }
 
+/// Reads all etcd data, and checks that users, leases and inherited ACLs are in effect.
+fn use_etcd_and_inherited_acls(server: &Lone, etcd: &Etcd, sample: &Path, is_recovered: bool) {
+    let expected = fs::read_to_string(sample.join("etcd.txt")).expect("a file");
+    assert_eq!(etcd.contents(), expected);
+    for part in [IN_SNAPSHOT, IN_LOG] {
+        // Recovery compacts the history.
+        if !is_recovered {
+            etcd.check_history(part);
+        }
+        etcd.use_part(part);
+        wait(async {
+            let client = server.client().await;
+            let path = format!("/inheriting-{}/child/new", part.name);
+            client.create(&path, b"").await.expect("it is created");
+            let (acl, _) = client.acl(&path).await.expect("its ACL");
+            assert_eq!(acl, inheritable());
+            client.close().await;
+        });
+    }
+}
+
+fn inheritable() -> [AclEntry; 2] {
+    let own = format!("digest:{}", quorate_client::digest_id(CREDENTIALS));
+    [
+        AclEntry::new(Perms(31), "inherit", &own),
+        AclEntry::new(Perms::READ, "inherit", "world:anyone"),
+    ]
+}
+
 #[test]
 fn what_every_released_version_has_stored_opens_whole_and_can_be_written_to() {
     let mut count = 0;
@@ -72,10 +106,24 @@ fn what_every_released_version_has_stored_opens_whole_and_can_be_written_to() {
         let sample = entry.expect("an entry").path();
         for is_recovered in [false, true] {
             let folder = unpacked(&sample);
+            let has_etcd = !BEFORE_ETCD.iter().any(|name| sample.ends_with(name));
+            let etcd_port = has_etcd.then(free_port);
+            let etcd_line = etcd_port.map_or_else(String::new, |port| format!("etcdPort={port}\n"));
             let mut server = Lone::of(
                 env!("CARGO_BIN_EXE_quorate").into(),
                 folder.path(),
-                "enforceQuota=true\n",
+                &format!("enforceQuota=true\n{etcd_line}"),
+            );
+            // A server loads only the newest snapshot; this loads each, and replays the log between them.
+            let checked = Command::new(env!("CARGO_BIN_EXE_quorate"))
+                .arg("check")
+                .arg(server.data())
+                .output();
+            let checked = checked.expect("the binary runs");
+            assert!(
+                checked.status.success(),
+                "{}: {checked:?}",
+                sample.display()
             );
             if is_recovered {
                 let done = Command::new(env!("CARGO_BIN_EXE_quorate"))
@@ -86,6 +134,9 @@ fn what_every_released_version_has_stored_opens_whole_and_can_be_written_to() {
             }
             server.start();
             wait(use_it(&server, &sample));
+            if let Some(port) = etcd_port {
+                use_etcd_and_inherited_acls(&server, &Etcd::at(port), &sample, is_recovered);
+            }
             server.stop();
             // Once more, from what this version has made of it.
             server.start();
@@ -143,6 +194,36 @@ async fn fill(client: &Client) {
     }
 }
 
+/// Writes one part of the etcd data, and znodes with inherited ACLs.
+async fn fill_part(client: &Client, etcd: &Etcd, part: Part) {
+    etcd.fill(part);
+    let path = format!("/inheriting-{}", part.name);
+    let parent = client.create(&path, b"").acl(inheritable());
+    parent.await.expect("it is created");
+    let child = client.create(&format!("{path}/child"), b"").await;
+    child.expect("it is created");
+}
+
+/// Writes until a snapshot contains all earlier writes.
+async fn write_until_snapshot(client: &Client, data: &Path) {
+    let newest = || {
+        let paths = fs::read_dir(data)
+            .expect("its data")
+            .flatten()
+            .map(|entry| entry.path());
+        paths
+            .filter(|path| path.extension() == Some("snap".as_ref()))
+            .max()
+    };
+    // The first one may have been in progress already.
+    for _ in 0..2 {
+        let before = newest();
+        while newest() == before {
+            client.set("/data/0", b"").await.expect("it is set");
+        }
+    }
+}
+
 /// Makes the sample of a new release: see `CONTRIBUTING.md`.
 #[test]
 #[ignore = "writes to tests/fixtures/releases: for a new release alone"]
@@ -150,12 +231,29 @@ fn a_sample_is_made() {
     let variable = |name: &str| std::env::var(name).expect("see CONTRIBUTING.md");
     let sample = samples().join(variable("QUORATE_SAMPLE"));
     let folder = TempDir::new().expect("a folder");
-    let mut server = Lone::of(variable("QUORATE_BIN").into(), folder.path(), SETTINGS);
-    server.start();
+    let etcd_port = free_port();
+    let start = |settings: &str| {
+        let settings = format!("etcdPort={etcd_port}\n{settings}");
+        let mut server = Lone::of(variable("QUORATE_BIN").into(), folder.path(), &settings);
+        server.start();
+        (server, Etcd::at(etcd_port))
+    };
+    let (mut server, etcd) = start(SETTINGS);
     fs::create_dir_all(&sample).expect("a new folder");
     wait(async {
         let client = server.client().await;
         fill(&client).await;
+        fill_part(&client, &etcd, IN_SNAPSHOT).await;
+        write_until_snapshot(&client, &server.data()).await;
+        client.close().await;
+    });
+    server.stop();
+    // With the default `snapCount`, the rest is only in the log.
+    let (mut server, etcd) = start("");
+    wait(async {
+        let client = server.client().await;
+        fill_part(&client, &etcd, IN_LOG).await;
+        fs::write(sample.join("etcd.txt"), etcd.contents()).expect("a file");
         let lasting = Client::builder(&server.address()).session_timeout(HOUR);
         let lasting = lasting.connect().await.expect("it connects");
         let ephemeral = lasting.create("/ephemeral", b"").ephemeral();
@@ -169,7 +267,8 @@ fn a_sample_is_made() {
     for entry in fs::read_dir(server.data()).expect("its data") {
         let path = entry.expect("an entry").path();
         let name = path.file_name().expect("a name").to_string_lossy();
-        if name != "lock" {
+        // The reserve is a megabyte of incompressible filler.
+        if name != "lock" && name != "snapshot-reserve.snap.tmp" {
             let packed = File::create(sample.join(format!("{name}.zst"))).expect("a file");
             let file = File::open(&path).expect("a file");
             zstd::stream::copy_encode(file, packed, 19).expect("it is packed");
