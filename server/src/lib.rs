@@ -10,9 +10,11 @@
 pub mod admin;
 pub mod clients;
 mod cluster;
+mod compat;
 pub mod config;
 pub mod consensus;
-pub mod metrics;
+#[path = "metrics/mod.rs"]
+mod metrics_layer;
 pub mod peers;
 pub mod repair;
 pub mod replica;
@@ -21,6 +23,13 @@ mod server;
 pub mod serving;
 pub mod storage;
 pub mod system;
+
+/// Counters and histograms of a server.
+// Assembled here, because its deprecated names depend on layers that `metrics/` must not use.
+pub mod metrics {
+    pub use crate::compat::*;
+    pub use crate::metrics_layer::*;
+}
 
 pub use self::repair::takeover::TakeoverError;
 pub use self::server::Server;

@@ -153,6 +153,7 @@ fn without_tests(source: &str) -> &str {
 
 /// The directories of `server/src`, from the top layer down. A directory may use its own layer and those below it.
 const LAYERS: &[&[&str]] = &[
+    &["compat"],
     &["server"],
     &["clients"],
     &["admin"],

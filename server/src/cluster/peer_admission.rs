@@ -60,7 +60,9 @@ pub trait EnsembleView: fmt::Debug + Send + Sync {
     }
 
     /// Whether its log has no room.
-    fn is_full(&self) -> bool;
+    fn is_full(&self) -> bool {
+        false
+    }
 
     /// `server` has connected, with data of another ensemble.
     fn on_rival(&self, server: u64);

@@ -16,12 +16,14 @@ use quorate_state::{Action, Command, CommandDecoder, Origin, State};
 
 use super::backstop::ADVICE;
 use super::compaction::Progress;
+#[expect(deprecated, reason = "a released name")]
+pub use super::compat::Zxids;
 use super::proposals::Proposals;
 use super::snapshot_io::Source;
 use super::types::{
     Entry, LogId, Membership, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig,
 };
-use super::zxids::{ZxidBase, Zxids};
+use super::zxids::{self, ZxidBase};
 use super::{Parts, ServerRun, snapshot_io};
 use crate::cluster::configuration;
 use crate::cluster::roster::Roster;
@@ -41,7 +43,7 @@ pub(crate) struct Shared {
     pub(crate) usage: Arc<Usage>,
     pub(super) proposals: Arc<Proposals>,
     pub(super) progress: Arc<Progress>,
-    pub(crate) zxids: Arc<Zxids>,
+    pub(crate) zxids: Arc<zxids::Zxids>,
 }
 
 /// The Raft library's state machine.
@@ -199,7 +201,7 @@ impl Applier {
                 usage: Arc::new(usage),
                 proposals: Arc::new(Proposals::new(Arc::clone(&parts.proposal_budget))),
                 progress: Arc::new(Progress::new(&parts.compaction)),
-                zxids: Arc::new(Zxids::new(parts.replica.inspect(base))),
+                zxids: Arc::new(zxids::Zxids::new(parts.replica.inspect(base))),
             },
             replica: Arc::clone(&parts.replica),
             snapshots: parts.snapshots.clone(),

@@ -158,7 +158,8 @@ impl Compaction {
         why
     }
 
-    async fn run(self, stop: CancellationToken) {
+    /// Takes snapshots when they are due, until `stop`.
+    pub async fn run(self, stop: CancellationToken) {
         let state_bytes = || {
             self.replica
                 .inspect(quorate_state::State::approximate_data_size)

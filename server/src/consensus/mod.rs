@@ -9,6 +9,7 @@ pub(crate) mod background;
 mod backstop;
 mod clock_check;
 pub mod compaction;
+mod compat;
 pub mod digest_check;
 mod embedding;
 mod ensemble_view;

@@ -8,6 +8,8 @@ use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
 use rand::rngs::SmallRng;
 
+#[expect(deprecated, reason = "a released name")]
+pub use super::compat::EngineRuntime;
 use super::timings::LEASE_HEARTBEATS;
 use crate::system::tasks;
 

@@ -36,6 +36,7 @@ use self::wire::{
     Append, Appended, Ballot, LogPosition, Probe, Probed, Rejoin, ServerStatus, SnapshotTaken,
     StatusAsked, Transfer, Transferred, VoteAsked, Voted,
 };
+use crate::system::clock::{Clock as _, SystemClock};
 
 /// Decides which servers this one talks to. Called at every handshake on both sides, so it must not
 /// wait.
@@ -72,8 +73,10 @@ pub trait Service: Send + Sync + 'static {
     /// A stream of writes that another server forwards.
     type Forwarded: Forwarded;
 
-    /// This server's wall clock.
-    fn time_ms(&self) -> i64;
+    /// This server's wall clock; by default, the operating system's.
+    fn time_ms(&self) -> i64 {
+        SystemClock::new().wall_ms()
+    }
 
     fn append(
         &self,

@@ -77,7 +77,10 @@ pub trait File: Debug + Send + Sync + 'static {
     /// effect on dirty pages.
     fn forget_cached(&self) -> io::Result<()>;
     /// Whether `path` leads to this very file, and not to another one or nowhere.
-    fn is_at(&self, path: &Path) -> io::Result<bool>;
+    /// The default is true, so a file that was moved or deleted goes unnoticed.
+    fn is_at(&self, _path: &Path) -> io::Result<bool> {
+        Ok(true)
+    }
 }
 
 /// Writes all of `bytes`. Repeats an interrupted call and continues a short write. Fails if a call
