@@ -3,9 +3,10 @@
 use std::fs;
 use std::path::PathBuf;
 
+use quorate_ports::reserve_port;
 use tempfile::TempDir;
 
-use crate::run::{free_port, quorate, quorate_with, said, text};
+use crate::run::{quorate, quorate_with, said, text};
 use crate::serve::Server;
 
 /// The files of one server.
@@ -20,7 +21,7 @@ impl Node {
         let data = folder.path().join(id.to_string());
         fs::create_dir_all(&data).expect("a directory");
         fs::write(data.join("myid"), id.to_string()).expect("a file");
-        let (client_port, admin_port) = (free_port(), free_port());
+        let (client_port, admin_port) = (reserve_port(), reserve_port());
         let settings = format!(
             "dataDir={}\nclientPort={client_port}\nclientPortAddress=127.0.0.1\nadmin.serverPort={admin_port}\n\
              tickTime=200\ninitLimit=100\nsyncLimit=20\npreAllocSize=1024\ndb.autocreate=false\n{lines}",
@@ -61,7 +62,13 @@ fn folder() -> TempDir {
 }
 
 fn lines(servers: u8) -> String {
-    let line = |id| format!("server.{id}=127.0.0.1:{}:{}\n", free_port(), free_port());
+    let line = |id| {
+        format!(
+            "server.{id}=127.0.0.1:{}:{}\n",
+            reserve_port(),
+            reserve_port()
+        )
+    };
     (1..=servers).map(line).collect()
 }
 
@@ -143,7 +150,7 @@ fn a_container_is_bootstrapped_by_its_variables() {
     let servers = lines(1);
     let extra = format!(
         "db.autocreate=false standaloneEnabled=false clientPort={} clientPortAddress=127.0.0.1",
-        free_port()
+        reserve_port()
     );
     let variables = [
         ("ZOO_CONF_DIR", text(folder.path())),

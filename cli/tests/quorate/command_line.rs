@@ -169,7 +169,7 @@ fn wrong_arguments_are_refused_in_one_line() {
 #[test]
 fn an_empty_variable_counts_as_not_set() {
     let quorate = Quorate::new();
-    let nobody = format!("127.0.0.1:{}", crate::run::free_port());
+    let nobody = format!("127.0.0.1:{}", quorate_ports::reserve_port());
     quorate.write(
         "contexts.toml",
         &format!("current = \"a\"\n[a]\nserver = \"{nobody}\"\n"),

@@ -5,9 +5,10 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 
+use quorate_ports::reserve_port;
 use tempfile::TempDir;
 
-use crate::run::{free_port, quorate_with, said, text};
+use crate::run::{quorate_with, said, text};
 use crate::serve::Server;
 
 /// A container's folders, and a variable for each.
@@ -196,7 +197,7 @@ fn a_data_folder_of_another_user_is_named() {
 fn a_container_listens_where_it_is_told_to() {
     let container = Container::new();
     let (conf, data) = (container.path("conf"), container.path("data"));
-    let port = free_port().to_string();
+    let port = reserve_port().to_string();
     for (name, value, expected) in [
         ("ZOO_CFG_EXTRA", "clientPortAddress=127.0.0.2", "127.0.0.2"),
         (
@@ -222,7 +223,7 @@ fn a_container_listens_where_it_is_told_to() {
 fn a_container_with_a_port_for_tls_has_one_without_only_if_that_is_named() {
     let container = Container::new();
     let (conf, data) = (container.path("conf"), container.path("data"));
-    let (plain, secure) = (free_port(), free_port());
+    let (plain, secure) = (reserve_port(), reserve_port());
     let line = "server.1=localhost:2888:3888";
     let extra =
         format!("secureClientPort={secure} ssl.keyStore.location=/x ssl.trustStore.location=/x");
@@ -238,7 +239,7 @@ fn a_container_with_a_port_for_tls_has_one_without_only_if_that_is_named() {
             ("ZOO_DATA_DIR", &data),
             ("ZOO_SERVERS", &servers),
             ("ZOO_CFG_EXTRA", &extra),
-            ("QUORATE_ADMIN_PORT_NUMBER", &free_port().to_string()),
+            ("QUORATE_ADMIN_PORT_NUMBER", &reserve_port().to_string()),
         ];
         let status = said(&quorate_with(&["zkserver", "status"], &environment), 1);
         assert!(status.contains(&expected), "{status}");

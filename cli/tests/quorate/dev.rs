@@ -10,9 +10,10 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_ports::reserve_port;
 use tempfile::TempDir;
 
-use crate::run::{free_port, quorate, said, until};
+use crate::run::{quorate, said, until};
 
 /// For anything that must come about in the end, on a machine that has other things to do.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -173,20 +174,10 @@ fn ask(address: &str, word: &str) -> String {
     answer
 }
 
-/// A client port, with which all ports of three servers are free. Not one of those the system gives
-/// to outgoing connections, and another one for each test and process.
+/// Reserves the client, peer, election and admin ports of three servers, and returns the first client port.
 pub(crate) fn free_ports() -> u16 {
-    static NEXT: std::sync::atomic::AtomicU16 = std::sync::atomic::AtomicU16::new(0);
-    let begin = 20_000 + u16::try_from(std::process::id() % 250).expect("it is small") * 40;
-    loop {
-        let next = NEXT.fetch_add(5, std::sync::atomic::Ordering::Relaxed);
-        let port = begin + next;
-        let ports = [0, 707, 1_707].into_iter();
-        let mut ports = ports.flat_map(|offset| (0..3).map(move |id| port + offset + id));
-        if ports.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
-            return port;
-        }
-    }
+    let offsets = [0, 707, 1_707, 5_899].map(|first| [first, first + 1, first + 2]);
+    quorate_ports::reserve_ports(offsets.as_flattened())
 }
 
 fn folder_of(path: &Path) -> String {
@@ -268,8 +259,7 @@ fn a_port_that_is_taken_is_named() {
 #[test]
 fn the_printed_console_url_works_even_if_the_usual_admin_port_is_taken() {
     let ports = free_ports();
-    // If this fails, another program has the port, which serves the test as well.
-    let _taken = TcpListener::bind(("127.0.0.1", ports + 5_899));
+    let _taken = TcpListener::bind(("127.0.0.1", ports + 5_899)).expect("it is free");
     let mut dev = Dev::start_at(&["--servers", "1"], &ports.to_string());
     dev.wait_for_start();
     let mut lines = dev.said.iter();
@@ -311,7 +301,7 @@ fn every_server_serves_the_etcd_api_at_its_printed_endpoint() {
 
 #[test]
 fn an_etcd_port_that_is_taken_or_needed_twice_is_named_with_its_flag() {
-    let (ports, taken) = (free_ports(), free_port());
+    let (ports, taken) = (free_ports(), reserve_port());
     let _taken = TcpListener::bind(("127.0.0.1", taken)).expect("it is free");
     let client_port = ports.to_string();
     for port in [taken, ports].map(|port| port.to_string()) {

@@ -4,11 +4,12 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use quorate_ports::reserve_port;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::lone::{Lone, signal, wait};
-use super::run::{free_port, quorate, said};
+use super::run::{quorate, said};
 
 /// Each ends within a second; a busy machine may take longer. Sessions time out after ten.
 const SOON: Duration = Duration::from_secs(5);
@@ -77,7 +78,7 @@ fn whoever_is_told_to_end_does_so_soon_also_where_no_server_answers() {
 
 #[test]
 fn a_lock_that_is_to_be_had_at_once_or_not_at_all_waits_for_no_server() {
-    let nobody = format!("127.0.0.1:{}", free_port());
+    let nobody = format!("127.0.0.1:{}", reserve_port());
     let lock = start(&nobody, &["lock", "/lock", "--wait", "0", "--", "true"]);
     let (code, words) = end(lock);
     assert_eq!(code, Some(125), "{words}");

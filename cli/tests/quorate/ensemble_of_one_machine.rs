@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use quorate_ports::reserve_port;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::run::{free_port, quorate, said, until};
+use crate::run::{quorate, said, until};
 use crate::serve::Server;
 
 /// The default of `--timeout`.
@@ -31,7 +32,13 @@ fn health(address: &str, code: i32) -> String {
 fn each_server_gives_the_same_verdict_and_a_dead_one_has_its_id() {
     let folder = TempDir::new().expect("a temporary directory");
     let lines: Vec<String> = (1..=3)
-        .map(|id| format!("--server={id}=127.0.0.1:{}:{}", free_port(), free_port()))
+        .map(|id| {
+            format!(
+                "--server={id}=127.0.0.1:{}:{}",
+                reserve_port(),
+                reserve_port()
+            )
+        })
         .collect();
     let start = |id: usize| {
         let id = id.to_string();

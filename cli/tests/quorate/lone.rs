@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use quorate_client::{AclEntry, Client, Stat};
+use quorate_ports::reserve_port;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::run::{free_port, until};
+use crate::run::until;
 
 /// Whose znodes nobody else may read.
 pub(crate) const CREDENTIALS: &[u8] = b"keeper:of-secrets";
@@ -26,7 +27,7 @@ impl Lone {
     }
 
     pub(crate) fn of(binary: PathBuf, folder: &Path, settings: &str) -> Self {
-        let port = free_port();
+        let port = reserve_port();
         let text = format!(
             "dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\npreAllocSize=1024\nmaxSessionTimeout=3600000\n{settings}",
             folder.join("data").display()

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
@@ -12,6 +11,7 @@ use quorate_client::Client;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::dev::free_ports;
 use crate::lone::signal;
 
 /// Three servers that have served and were stopped, and the folder of each.
@@ -53,17 +53,6 @@ fn leave_behind(while_it_runs: impl FnOnce(&[PathBuf])) -> Left {
         _folder: folder,
         servers,
     }
-}
-
-fn free_ports() -> u16 {
-    let begin = 4_000 + u16::try_from(std::process::id() % 100).expect("it is small") * 10;
-    let mut starts = (begin..begin + 2_000).step_by(3);
-    let is_free = |start: &u16| {
-        let ports = [0, 707, 1_707].into_iter();
-        let mut ports = ports.flat_map(|offset| (0..3).map(move |id| start + offset + id));
-        ports.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok())
-    };
-    starts.find(is_free).expect("some ports are free")
 }
 
 fn write(connect: &str) {

@@ -1,9 +1,7 @@
 //! Runs the binary, and asks what it has said.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -22,17 +20,6 @@ pub(crate) fn quorate_with(arguments: &[&str], environment: &[(&str, &str)]) -> 
 
 pub(crate) fn text(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
-}
-
-/// A port of this machine where nobody is. It stays so: the system gives out none as low.
-pub(crate) fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Another process begins elsewhere.
-    let first = 10_000 + u16::try_from(std::process::id() % 50).expect("it is small") * 100;
-    let mut ports = std::iter::repeat_with(|| first + NEXT.fetch_add(1, Ordering::Relaxed));
-    ports
-        .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
-        .expect("they do not end")
 }
 
 /// Waits until `happened`, far longer than it should take.

@@ -13,7 +13,6 @@ use quorate_client::{AclEntry, Client, Perms, SessionTicket};
 use tempfile::TempDir;
 
 use crate::lone::{CREDENTIALS, Lone, tree, wait};
-use crate::run::free_port;
 use crate::sample_etcd::{Etcd, IN_LOG, IN_SNAPSHOT, Part};
 
 /// So that a snapshot covers some of it, and the log alone the rest.
@@ -107,7 +106,7 @@ fn what_every_released_version_has_stored_opens_whole_and_can_be_written_to() {
         for is_recovered in [false, true] {
             let folder = unpacked(&sample);
             let has_etcd = !BEFORE_ETCD.iter().any(|name| sample.ends_with(name));
-            let etcd_port = has_etcd.then(free_port);
+            let etcd_port = has_etcd.then(quorate_ports::reserve_port);
             let etcd_line = etcd_port.map_or_else(String::new, |port| format!("etcdPort={port}\n"));
             let mut server = Lone::of(
                 env!("CARGO_BIN_EXE_quorate").into(),
@@ -231,7 +230,7 @@ fn a_sample_is_made() {
     let variable = |name: &str| std::env::var(name).expect("see CONTRIBUTING.md");
     let sample = samples().join(variable("QUORATE_SAMPLE"));
     let folder = TempDir::new().expect("a folder");
-    let etcd_port = free_port();
+    let etcd_port = quorate_ports::reserve_port();
     let start = |settings: &str| {
         let settings = format!("etcdPort={etcd_port}\n{settings}");
         let mut server = Lone::of(variable("QUORATE_BIN").into(), folder.path(), &settings);

@@ -5,11 +5,12 @@ use std::io::{BufRead, BufReader, Lines};
 use std::path::Path;
 use std::process::{Child, ChildStderr, Command, ExitStatus, Stdio};
 
+use quorate_ports::reserve_port;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::lone::{freeze, signal};
-use crate::run::{free_port, quorate, quorate_with, said, text, until};
+use crate::run::{quorate, quorate_with, said, text, until};
 
 /// A server on a free port of this machine, and its log.
 pub(super) struct Server {
@@ -203,7 +204,7 @@ fn a_server_takes_huge_pages_once_it_has_grown() {
     // A server that inherits a ban on huge pages keeps it.
     rustix::thread::disable_transparent_huge_pages(false).expect("Linux has this setting");
     let folder = TempDir::new().expect("a temporary directory");
-    let port = free_port().to_string();
+    let port = reserve_port().to_string();
     let data = folder.path().join("data");
     let flags = ["serve", "--client-port", &port, "--data-dir", text(&data)];
     let mut server = Server::run(&flags, &[]);

@@ -4,10 +4,11 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_ports::reserve_port;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::run::{free_port, text};
+use crate::run::text;
 use crate::serve::Server;
 
 /// Far longer than anything here takes.
@@ -117,7 +118,13 @@ fn a_new_server_counts_as_started_while_it_waits_for_the_others() {
     let systemd = Systemd::new();
     let mut flags = vec!["--tick-ms", "100", "--server-id", "1"];
     let lines: Vec<String> = (1..=3)
-        .map(|id| format!("--server={id}=127.0.0.1:{}:{}", free_port(), free_port()))
+        .map(|id| {
+            format!(
+                "--server={id}=127.0.0.1:{}:{}",
+                reserve_port(),
+                reserve_port()
+            )
+        })
         .collect();
     flags.extend(lines.iter().map(String::as_str));
     let server = systemd.start(&flags);

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use quorate_client::Client;
+use quorate_ports::reserve_port;
 use tempfile::TempDir;
 
-use crate::run::{free_port, quorate, quorate_with, said, text};
+use crate::run::{quorate, quorate_with, said, text};
 use crate::serve::Server;
 
 /// The znode `/a` of a server; its data are set to `new`.
@@ -312,7 +313,7 @@ fn half_written_epochs_stop_no_server_that_is_alone() {
     for name in ["currentEpoch", "acceptedEpoch"] {
         fs::write(data.join("version-2").join(name), "").expect("a file");
     }
-    let lines = [1, 2].map(|id| format!("{id}=localhost:{}:{}", free_port(), free_port()));
+    let lines = [1, 2].map(|id| format!("{id}=localhost:{}:{}", reserve_port(), reserve_port()));
     let lines = lines.join(" ");
     let member = [
         ("QUORATE_SERVERS", lines.as_str()),

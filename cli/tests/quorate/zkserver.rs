@@ -6,9 +6,10 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
+use quorate_ports::reserve_port;
 use tempfile::TempDir;
 
-use crate::run::{free_port, quorate, said, text, until};
+use crate::run::{quorate, said, text, until};
 
 /// A folder with the script and a configuration.
 struct Installed {
@@ -20,7 +21,7 @@ impl Installed {
         let folder = TempDir::new().expect("a temporary directory");
         let installed = Self { folder };
         symlink(env!("CARGO_BIN_EXE_quorate"), installed.path("zkServer.sh")).expect("a link");
-        installed.configure(&format!("clientPort={}", free_port()));
+        installed.configure(&format!("clientPort={}", reserve_port()));
         installed
     }
 
@@ -133,7 +134,7 @@ fn start_with_tls_alone(installed: &Installed, more: &str) -> PathBuf {
     let zoo_cfg = format!(
         "dataDir={}\nsecureClientPort={}\nssl.keyStore.location={}\nssl.trustStore.location={}\n{more}\n",
         text(&installed.path("data")),
-        free_port(),
+        reserve_port(),
         text(&made.join("localhost.pem")),
         text(&made.join("ca.pem")),
     );
@@ -146,7 +147,7 @@ fn start_with_tls_alone(installed: &Installed, more: &str) -> PathBuf {
 #[test]
 fn the_status_of_a_server_with_tls_alone_needs_no_certificate() {
     let installed = Installed::new();
-    start_with_tls_alone(&installed, &format!("admin.serverPort={}", free_port()));
+    start_with_tls_alone(&installed, &format!("admin.serverPort={}", reserve_port()));
     let status = said(&installed.run(&["status"]), 0);
     assert!(
         status.contains("Client SSL: true.\nMode: standalone\n"),

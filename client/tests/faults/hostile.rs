@@ -464,12 +464,7 @@ async fn an_expired_session_is_the_end_unless_another_one_is_asked_for() {
 
 #[tokio::test]
 async fn hosts_that_cannot_be_reached_are_named_with_what_is_wrong_with_them() {
-    let mut hosts = Vec::new();
-    for _ in 0..3 {
-        // Free again as soon as it is dropped.
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        hosts.push(listener.local_addr().unwrap().to_string());
-    }
+    let hosts = [(); 3].map(|()| format!("127.0.0.1:{}", quorate_ports::reserve_port()));
     let builder = Client::builder(&hosts.join(",")).session_timeout(TIMEOUT);
     let limit = Duration::from_millis(700);
     let began = Instant::now();

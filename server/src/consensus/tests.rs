@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use quorate_ports::reserve_port;
 use quorate_state::{Action, State};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +24,7 @@ use crate::peers::wire::{Append, Ballot, Kind, LogPosition, Rejoin, SentEntry, V
 use crate::peers::{AddressBook, Links, PeerError, PeerPolicy, PeerResponse, Peers, Service};
 use crate::server::environment::Environment;
 use crate::system::clock::{Clock, SystemClock};
-use crate::system::network::{Network, SystemNetwork, free_port};
+use crate::system::network::{Network, SystemNetwork};
 use crate::{Server, StartError};
 
 /// Enough time for anything that three servers do.
@@ -41,7 +42,7 @@ impl Ensemble {
     fn new(roles: &[&str]) -> Self {
         let lines = (1..)
             .zip(roles)
-            .map(|(id, role)| format!("{id}=127.0.0.1:{}:1:{role}", free_port()));
+            .map(|(id, role)| format!("{id}=127.0.0.1:{}:1:{role}", reserve_port()));
         Self {
             lines: lines.collect(),
             folder: tempfile::tempdir().unwrap(),

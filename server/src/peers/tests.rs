@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
+use quorate_ports::reserve_port;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout};
@@ -14,7 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::listener::PeerPort;
 use super::wire::{FrameReader, FrameWriter, Hello, Kind, Standing, VERSIONS, send_first_frame};
 use super::*;
-use crate::system::network::{Listener, SystemNetwork, free_port};
+use crate::system::network::{Listener, SystemNetwork};
 
 /// Enough time for anything on one machine.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -301,7 +302,7 @@ async fn ask_vote(peers: &Peers, kind: Kind) -> Result<Voted, PeerError> {
 
 /// Where nobody listens.
 fn nowhere() -> String {
-    format!("127.0.0.1:{}", free_port())
+    format!("127.0.0.1:{}", reserve_port())
 }
 
 fn append(index: u64) -> Append {

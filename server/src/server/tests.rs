@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_ports::reserve_port;
 use quorate_protocol::Password;
 use quorate_state::Action;
 use tempfile::TempDir;
@@ -17,7 +18,6 @@ use crate::consensus::Role;
 use crate::consensus::leadership::Leadership;
 use crate::peers::Links;
 use crate::replica::outbox::OutOfService;
-use crate::system::network::free_port;
 
 /// For anything that must come about in the end, on a machine that has other things to do.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -46,7 +46,7 @@ async fn three() -> (TempDir, Vec<Server>) {
 /// The `server.N` lines of three servers.
 fn lines() -> [String; 3] {
     [1, 2, 3].map(|id| {
-        let [quorum, election, client] = [free_port(), free_port(), free_port()];
+        let [quorum, election, client] = [reserve_port(), reserve_port(), reserve_port()];
         format!("server.{id}=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\n")
     })
 }

@@ -441,24 +441,6 @@ pub(crate) fn host_of(address: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-/// A port for tests that is free, and stays free while nobody listens there: the system gives none below
-/// 32768 to outgoing connections.
-#[cfg(test)]
-pub(crate) fn free_port() -> u16 {
-    use std::sync::atomic::{AtomicU32, Ordering};
-    const FIRST: u32 = 16_000;
-    const COUNT: u32 = 16_000;
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    // Another process begins elsewhere.
-    let begin = std::process::id().wrapping_mul(397);
-    let candidates = (0..COUNT).map(|_| {
-        let next = begin.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
-        u16::try_from(FIRST + next % COUNT).expect("it is small")
-    });
-    let is_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok();
-    candidates.into_iter().find(is_free).expect("a free port")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

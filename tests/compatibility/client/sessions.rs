@@ -179,7 +179,7 @@ fn options_that_contradict_each_other_make_no_client() {
 
 #[tokio::test]
 async fn nobody_there_is_said_within_the_limit() {
-    let port = quorate_tests::server::free_port().unwrap();
+    let port = quorate_ports::reserve_port();
     let limit = Duration::from_millis(400);
     let client = Client::builder(&format!("127.0.0.1:{port}")).connect_timeout(limit);
     let error = client.connect().await.unwrap_err();

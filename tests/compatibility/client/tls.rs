@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use quorate_client::{AclEntry, Client, ConnectError, Perms, Reason, TlsOptions};
+use quorate_ports::reserve_port;
 use quorate_tests::certificates::Authority;
 use quorate_tests::prerequisites::{Need, require};
-use quorate_tests::server::free_port;
 use quorate_tests::subjects::{Server, Settings, each_product, servers};
 
 #[test]
@@ -22,7 +22,7 @@ fn a_certificate_proves_who_we_are() {
     for name in ["server", "worker"] {
         authority.issue(name, &["127.0.0.1"], file(&format!("{name}.pem")).as_ref());
     }
-    let port = free_port().unwrap();
+    let port = reserve_port();
     let apache = |class: &str| format!("org.apache.zookeeper.server.{class}");
     let settings = Settings::default()
         .with("secureClientPort", &port.to_string())

@@ -3,10 +3,10 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Command;
 
+use quorate_ports::reserve_port;
 use quorate_tests::ensemble::Ensemble;
 use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::process::Process;
-use quorate_tests::server::free_port;
 use quorate_tests::this_test::{assert_has, number as variable};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
@@ -25,7 +25,7 @@ impl Both {
     pub(crate) fn start() -> Self {
         require(&[Need::Etcd]);
         let ours = started(ensemble(1));
-        let address = || SocketAddr::from((Ipv4Addr::LOCALHOST, free_port().expect("a port")));
+        let address = || SocketAddr::from((Ipv4Addr::LOCALHOST, reserve_port()));
         let (clients, peers, folder) = (address(), address(), ours.folder(1));
         let flags = format!(
             "--data-dir=etcd --listen-client-urls=http://{clients} --advertise-client-urls=http://{clients} \

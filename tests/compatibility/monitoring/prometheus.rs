@@ -7,9 +7,9 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 
+use quorate_ports::reserve_port;
 use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::process::{Process, succeed};
-use quorate_tests::server::free_port;
 use quorate_tests::this_test::{say, until};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -31,7 +31,7 @@ impl Prometheus {
         );
         let file = folder.path().join("prometheus.yml");
         fs::write(&file, config).unwrap();
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port().unwrap()));
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, reserve_port()));
         let mut command = Command::new("prometheus");
         command
             .arg(format!("--config.file={}", file.display()))

@@ -8,10 +8,11 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_ports::reserve_port;
 use quorate_tests::ensemble::copy_folder;
 use quorate_tests::prerequisites::{ZOOKEEPER, require};
 use quorate_tests::process::{Process, Signal};
-use quorate_tests::server::{class_path, four_letter_word, free_port};
+use quorate_tests::server::{class_path, four_letter_word};
 use quorate_tests::this_test::until;
 use tempfile::TempDir;
 
@@ -90,7 +91,7 @@ impl Apache {
     }
 
     pub(crate) fn start(&mut self) {
-        let port = free_port().unwrap();
+        let port = reserve_port();
         let text = format!(
             "tickTime=2000\ndataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\n\
              maxClientCnxns=0\nadmin.enableServer=false\n4lw.commands.whitelist=*\n\

@@ -10,13 +10,13 @@ use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::fs;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
+use quorate_ports::reserve_address;
 use tempfile::TempDir;
 
 use crate::faults::Network;
@@ -130,7 +130,7 @@ impl Ensemble {
     fn add(&mut self, id: u64, is_stranger: bool, is_observer: bool) -> io::Result<()> {
         let ip = match &self.network {
             Some(network) => network.address(id),
-            None => own_address(),
+            None => reserve_address().into(),
         };
         let server = Server {
             product: self.product,
@@ -184,7 +184,7 @@ impl Ensemble {
     /// it in its file.
     pub fn change_address(&mut self, id: u64) {
         assert!(self.server(id).process.is_none(), "server {id} runs");
-        self.server_mut(id).ip = own_address();
+        self.server_mut(id).ip = reserve_address().into();
     }
 
     /// Adds or replaces a line of every `zoo.cfg`; counts from a server's next start on.
@@ -663,27 +663,4 @@ pub fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
     let parent = to.parent().ok_or(io::ErrorKind::InvalidInput)?;
     fs::create_dir_all(parent)?;
     succeed(Command::new("cp").arg("-r").arg(from).arg(to)).map(drop)
-}
-
-/// A loopback address that no other test of this machine uses. All are as long: what servers say of each other
-/// is compared.
-fn own_address() -> IpAddr {
-    /// Of one process. The tests of clients against ensembles need some 500.
-    const SERVERS: u32 = 13 * 156;
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let process = std::process::id();
-    loop {
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        assert!(number < SERVERS, "more servers than addresses");
-        let octets = [
-            128 + process % 128,
-            100 + process / 128 % 12 * 13 + number / 156,
-            100 + number % 156,
-        ];
-        let [second, third, fourth] = octets.map(|octet| u8::try_from(octet).unwrap_or(u8::MAX));
-        let ip = Ipv4Addr::new(127, second, third, fourth);
-        if TcpStream::connect_timeout(&(ip, CLIENT_PORT).into(), POLL).is_err() {
-            return ip.into();
-        }
-    }
 }

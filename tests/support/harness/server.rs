@@ -1,10 +1,9 @@
 //! The two products, Apache ZooKeeper and Quorate: their programs, and the four-letter words that both answer.
 
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 /// Where Debian puts the jars of the packages `zookeeper` and `libcurator-recipes-java`.
@@ -36,24 +35,6 @@ pub fn four_letter_word_within(
     stream.read_to_end(&mut answer)?;
     let _ = stream.shutdown(Shutdown::Both);
     Ok(String::from_utf8_lossy(&answer).into_owned())
-}
-
-/// A loopback port that is free, and stays free while a server restarts: the system gives none below 32768
-/// to outgoing connections.
-pub fn free_port() -> io::Result<u16> {
-    const FIRST: u32 = 16_000;
-    const COUNT: u32 = 16_000;
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    // Another process begins elsewhere.
-    let begin = std::process::id().wrapping_mul(397);
-    for _ in 0..COUNT {
-        let next = begin.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
-        let port = u16::try_from(FIRST + next % COUNT).map_err(io::Error::other)?;
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            return Ok(port);
-        }
-    }
-    Err(io::ErrorKind::AddrNotAvailable.into())
 }
 
 /// How often empty containers and overdue TTL znodes are looked for; a minute by default.

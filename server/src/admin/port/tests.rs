@@ -62,7 +62,7 @@ async fn opened(lines: &str) -> Node {
     let text = format!(
         "dataDir={}\nclientPort={}\nclientPortAddress=127.0.0.1\nadmin.serverPort=0\n{lines}",
         folder.path().join("data").display(),
-        crate::system::network::free_port()
+        quorate_ports::reserve_port()
     );
     std::fs::write(&file, text).unwrap();
     let config = Config::load(Some(&file), &[]).unwrap().0;

@@ -1,6 +1,6 @@
 //! Servers that are called one thing here and another there, and servers that move.
 
-use quorate_tests::server::free_port;
+use quorate_ports::reserve_port;
 
 use super::{all_serve, stop, three_with};
 use crate::ensemble::scene::ensemble;
@@ -10,7 +10,7 @@ use crate::ensemble::words;
 fn servers_that_call_themselves_0_0_0_0_and_localhost_form_an_ensemble_one_after_the_other() {
     let mut ensemble = ensemble(3);
     let ids = ensemble.ids();
-    let ports = [(); 3].map(|()| (free_port().unwrap(), free_port().unwrap()));
+    let ports = [(); 3].map(|()| (reserve_port(), reserve_port()));
     for (writer, own_name) in [(1, "0.0.0.0"), (2, "localhost"), (3, "127.0.0.1")] {
         let line = |(id, (peers, election)): (&u64, &(u16, u16))| {
             let host = if *id == writer { own_name } else { "127.0.0.1" };
