@@ -56,7 +56,7 @@ fn nothing_is_left_of_an_ensemble_that_is_dropped() {
     }
     // The kernel lists a thread for a moment after it was joined.
     let begun = std::time::Instant::now();
-    while threads() != threads_before && begun.elapsed().as_secs() < 3 {
+    while threads() != threads_before && begun.elapsed().as_secs() < 60 {
         std::thread::sleep(std::time::Duration::from_millis(10));
     }
     assert_eq!(threads(), threads_before);

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_ports::reserve_port;
 use rustix::process::Signal;
@@ -11,13 +11,14 @@ use tempfile::TempDir;
 use super::lone::{Lone, signal, wait};
 use super::run::{quorate, said};
 
-/// Each ends within a second; a busy machine may take longer. Sessions time out after ten.
-const SOON: Duration = Duration::from_secs(5);
+/// Far longer than the hang deadline, so that a command that waits for a timeout fails the test.
+const LONG: &str = "1h";
 
 fn start(server: &str, arguments: &[&str]) -> Child {
     let child = Command::new(env!("CARGO_BIN_EXE_quorate"))
         .args(arguments)
         .env("QUORATE_SERVER", server)
+        .env("QUORATE_TIMEOUT", LONG)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -33,17 +34,17 @@ fn first_line(child: &mut Child) {
     assert!(!line.is_empty(), "it has ended");
 }
 
-/// Its exit code and its last words, if it ends soon enough.
+/// Its exit code and its last words.
 fn end(mut child: Child) -> (Option<i32>, String) {
     // `wait` would close it, and for some that is the end that they wait for.
     let _open = child.stdin.take();
-    let begun = Instant::now();
+    super::run::until("the command exits", || {
+        child.try_wait().expect("it is our child").is_some()
+    });
     let status = child.wait().expect("it is our child");
-    let took = begun.elapsed();
     let mut words = String::new();
     let mut errors = child.stderr.take().expect("a pipe");
     errors.read_to_string(&mut words).expect("UTF-8");
-    assert!(took < SOON, "{took:?}: {words}");
     (status.code(), words)
 }
 
@@ -54,7 +55,7 @@ fn whoever_is_told_to_end_does_so_soon_also_where_no_server_answers() {
     server.start();
     let address = server.address();
     let mut create = start(&address, &["create", "/held", "--ephemeral"]);
-    let mut lock = start(&address, &["lock", "/lock"]);
+    let mut lock = start(&address, &["lock", "/lock", "--session-timeout", LONG]);
     let mut shell = start(&address, &["shell"]);
     let mut lines = shell.stdin.take().expect("a pipe");
     writeln!(lines, "create -e /mine").expect("it reads");

@@ -1,6 +1,6 @@
 //! `quorate health` and `status` where the `server.N` lines do not say where clients go: nobody can ask the other servers.
 
-use std::time::{Duration, Instant};
+use std::thread;
 
 use quorate_ports::reserve_port;
 use serde_json::Value;
@@ -8,9 +8,6 @@ use tempfile::TempDir;
 
 use crate::run::{quorate, said, until};
 use crate::serve::Server;
-
-/// The default of `--timeout`.
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where the server answers clients.
 fn address(server: &mut Server) -> String {
@@ -72,9 +69,10 @@ fn each_server_gives_the_same_verdict_and_a_dead_one_has_its_id() {
 
     // The last one does not know yet that it is alone.
     drop(servers.remove(0));
-    let begun = Instant::now();
-    let verdict = health(&addresses[2], 8);
-    assert!(begun.elapsed() < TIMEOUT, "{:?}", begun.elapsed());
+    let last = addresses[2].clone();
+    let checking = thread::spawn(move || health(&last, 8));
+    until("health exits without a quorum", || checking.is_finished());
+    let verdict = checking.join().expect("the exit code is 8");
     assert!(verdict.contains("not served"), "{verdict}");
 }
 

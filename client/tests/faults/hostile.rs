@@ -21,6 +21,9 @@ use tokio::time::{Instant, sleep};
 use crate::peer::{Asked, Peer, SESSION, TIMEOUT, good_reply, reply};
 use crate::{LIMIT, within};
 
+/// A session timeout that cannot pass during a test, so that a client that waits for it hangs.
+const LONG_TIMEOUT_MS: i32 = 3_600_000;
+
 /// Behaves as its script says, on each connection anew; the script is told which one it is, from 1.
 pub(crate) struct Fake {
     pub(crate) address: String,
@@ -117,18 +120,16 @@ async fn a_server_that_falls_silent_is_left_for_another_one_after_two_thirds_of_
     });
     let hosts = format!("{},{}", silent.address, good.address);
     let builder = Client::builder(&hosts).session_timeout(TIMEOUT);
+    let began = Instant::now();
     let client = builder.connect().await.unwrap();
     STRUCK.notified().await;
     let mut states = client.states();
     IS_OPEN.store(true, Ordering::SeqCst);
-    let began = Instant::now();
     let (set, get) = (client.set("/a", b"x").send(), client.get("/a").send());
     let error = within(set).await.unwrap_err();
     let took = began.elapsed();
-    assert!(
-        took > TIMEOUT / 3 && took < TIMEOUT + TIMEOUT / 3,
-        "given up after {took:?}"
-    );
+    // `a_silent_server_is_asked_and_then_given_up` checks the upper bound, on a manual clock.
+    assert!(took > TIMEOUT / 3, "given up after {took:?}");
     assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
     assert_eq!(&within(get).await.unwrap().0[..], b"/a");
     let session = SessionId::new(SESSION).unwrap();
@@ -218,7 +219,7 @@ const SPOILT: [(&str, Answer); 7] = [
 async fn a_spoilt_answer_ends_the_connection_and_no_request_is_told_what_is_not_so() {
     for (spoilt, bytes) in SPOILT {
         let fake = Fake::start(move |number, mut peer: Peer| async move {
-            peer.greet().await?;
+            peer.grant(SESSION, LONG_TIMEOUT_MS).await?;
             if number > 1 {
                 return peer.serve_well().await;
             }
@@ -236,7 +237,6 @@ async fn a_spoilt_answer_ends_the_connection_and_no_request_is_told_what_is_not_
         let set = client.set("/a", b"x").send();
         let second = client.set("/b", b"x").send();
         let get = client.get("/c").send();
-        let began = Instant::now();
         let set = within(set).await;
         if spoilt == TWICE {
             set.unwrap();
@@ -245,7 +245,6 @@ async fn a_spoilt_answer_ends_the_connection_and_no_request_is_told_what_is_not_
         }
         let error = within(second).await.unwrap_err();
         assert_eq!(error.outcome(), Outcome::Unknown, "{spoilt}: {error}");
-        assert!(began.elapsed() < TIMEOUT / 2, "{spoilt}: at once");
         assert_eq!(&within(get).await.unwrap().0[..], b"/c", "{spoilt}");
         check(&client).await;
         assert_eq!(fake.connections(), 2, "{spoilt}");
@@ -467,6 +466,8 @@ async fn hosts_that_cannot_be_reached_are_named_with_what_is_wrong_with_them() {
     let hosts = [(); 3].map(|()| format!("127.0.0.1:{}", quorate_ports::reserve_port()));
     let builder = Client::builder(&hosts.join(",")).session_timeout(TIMEOUT);
     let limit = Duration::from_millis(700);
+    // From here on, time is virtual.
+    tokio::time::pause();
     let began = Instant::now();
     let connected = within(builder.connect_timeout(limit).connect()).await;
     assert!(began.elapsed() < limit * 3);
@@ -564,6 +565,8 @@ async fn a_client_is_closed_in_time_whatever_the_server_does() {
         None
     });
     let clients = [silent.client().await, gone.client().await];
+    // From here on, time is virtual.
+    tokio::time::pause();
     let closing = clients.map(|client| {
         tokio::spawn(async move {
             let clone = client.clone();
@@ -582,7 +585,7 @@ async fn a_client_is_closed_in_time_whatever_the_server_does() {
 #[tokio::test]
 async fn a_close_is_not_put_off_by_what_others_go_on_to_ask() {
     let fake = Fake::start(async |_, mut peer: Peer| {
-        peer.greet().await?;
+        peer.grant(SESSION, LONG_TIMEOUT_MS).await?;
         peer.serve_well().await
     });
     let client = fake.client().await;
@@ -597,10 +600,9 @@ async fn a_close_is_not_put_off_by_what_others_go_on_to_ask() {
             }
         }
     });
-    sleep(Duration::from_millis(50)).await;
-    let began = Instant::now();
+    // The other task runs while this one waits.
+    check(&client).await;
     within(client.close()).await;
-    assert!(began.elapsed() < TIMEOUT, "{:?}", began.elapsed());
     let error = within(asking).await.unwrap();
     assert!(
         matches!(error, Error::Closed { sent: false, .. }),

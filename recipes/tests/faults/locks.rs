@@ -382,10 +382,8 @@ async fn a_loss_delays_the_next_where_that_was_asked_for_and_a_release_does_not(
         assert!(since.elapsed() >= DELAY, "{:?}", since.elapsed());
         assert!(second.token() > first.token());
         second.release().await.unwrap();
-        let since = Instant::now();
-        let third = soon("the third", ask(&next).1).await.unwrap();
+        let third = ask(&next).1.try_now().await.unwrap();
         third.release().await.unwrap();
-        assert!(since.elapsed() < DELAY, "{:?}", since.elapsed());
     }
 }
 

@@ -592,7 +592,7 @@ async fn a_leader_that_nobody_relieves_is_silent_until_somebody_does() {
     let led_in = term(&leader);
     stop_all(std::mem::take(&mut servers)).await;
     let others = (1..=3).filter(|id| *id != led + 1);
-    let begun = tokio::time::timeout(PATIENCE, async {
+    let silence = tokio::time::timeout(PATIENCE, async {
         loop {
             // As if they had answered a moment ago, so that it tries them first. It may notice at any time that they are
             // gone, and then there is nobody to try.
@@ -604,12 +604,11 @@ async fn a_leader_that_nobody_relieves_is_silent_until_somebody_does() {
             let relieved = leader.members.transfer_leadership(Duration::from_secs(2));
             assert!(!relieved.await);
             if begun.elapsed() > Duration::from_secs(2) {
-                return begun;
+                return;
             }
         }
     });
-    let took = begun.await.expect("it is silent").elapsed();
-    assert!(took < Duration::from_secs(10), "{took:?}");
+    silence.await.expect("it is silent");
     assert!(leader.raft.leads());
     assert_eq!(leader.role(), Role::Candidate);
     assert_eq!(term(&leader), led_in);

@@ -583,6 +583,8 @@ async fn mute() -> (TcpListener, String) {
 async fn a_hung_server_costs_a_deadline_and_no_more() {
     let (_listener, address) = mute().await;
     let peers = peers(&TestPolicy::of(1), &address);
+    // From here on, time is virtual.
+    tokio::time::pause();
     let begun = Instant::now();
     let patience = Duration::from_millis(200);
     let error = ask(&peers, &[], patience).await.unwrap_err();
@@ -629,10 +631,16 @@ async fn a_server_that_was_down_is_found_soon_after_it_is_back() {
     let listener = TcpListener::bind(&address).await.unwrap();
     let port = host().await.port;
     tokio::spawn(port.serve(Listener::Tcp(listener), CancellationToken::new()));
+    // A paused clock stands still while a blocking task runs, so no pause can end after this advance.
+    tokio::time::pause();
+    let (_running, ended) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || ended.recv_timeout(PATIENCE));
+    tokio::time::advance(Duration::from_millis(200)).await;
     let begun = Instant::now();
-    while call(&mut lane, 1, PATIENCE).await.is_err() {}
+    call(&mut lane, 1, PATIENCE).await.unwrap();
+    assert_eq!(begun.elapsed(), Duration::ZERO);
+    tokio::time::resume();
     ask(&peers, &[], PATIENCE).await.unwrap();
-    assert!(begun.elapsed() < Duration::from_millis(200));
 }
 
 #[tokio::test]

@@ -180,17 +180,20 @@ async fn a_delay_is_added_each_way_and_does_not_add_up() {
     assert!(begun.elapsed() >= 2 * DELAY);
     // Sent one after the other, on their way together.
     let begun = Instant::now();
-    const REQUESTS: u32 = 50;
+    // If the delays added up, the replies would miss the hang deadline.
+    const REQUESTS: u32 = 500;
     for number in 0..REQUESTS {
         let request = create(&format!("/{number}"), PERSISTENT);
         client.send(&request).await.expect("it is sent");
         tokio::task::yield_now().await;
     }
-    for _ in 0..REQUESTS {
-        client.receive().await.expect("an answer");
-    }
-    let taken = begun.elapsed();
-    assert!(taken >= 2 * DELAY && taken < REQUESTS * DELAY, "{taken:?}");
+    let replies = tokio::time::timeout(Duration::from_secs(60), async {
+        for _ in 0..REQUESTS {
+            client.receive().await.expect("an answer");
+        }
+    });
+    replies.await.expect("the delays overlap");
+    assert!(begun.elapsed() >= 2 * DELAY);
     server.delay(Duration::ZERO);
     client.ping().await.expect("an answer");
 }

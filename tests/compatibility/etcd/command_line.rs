@@ -14,8 +14,11 @@ use crate::etcd::beside_etcd::Both;
 use quorate_tests::etcd::{Gateway, base64, ensemble, started};
 
 fn command(at: &Gateway, words: &str) -> Command {
-    let mut command = Command::new(quorate_binary().expect("it is built"));
+    // Under `nohup`, the command would inherit an ignored SIGHUP.
+    let mut command = Command::new("env");
     command
+        .arg("--default-signal=HUP")
+        .arg(quorate_binary().expect("it is built"))
         .args(words.split(' '))
         .arg(format!("--endpoint=http://{}", at.address));
     command
@@ -137,15 +140,11 @@ fn an_import_that_is_begun_again_ends_with_the_keys_revisions_and_leases_of_etcd
         import
     };
     import("first.log").kill();
-    // Nor does a lost terminal finish it. Under `nohup` it would not notice.
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|it| it.strip_prefix("SigIgn:\t"));
-    if ignored.is_some_and(|mask| u64::from_str_radix(mask, 16).unwrap() & 1 == 0) {
-        let mut hung_up = import("hung-up.log");
-        hung_up.signal(Signal::HUP).unwrap();
-        let ended = until(|| hung_up.exit_status().ok_or("it runs"));
-        assert_eq!(ended.code(), Some(129));
-    }
+    // Nor does a lost terminal finish it.
+    let mut hung_up = import("hung-up.log");
+    hung_up.signal(Signal::HUP).unwrap();
+    let ended = until(|| hung_up.exit_status().ok_or("it runs"));
+    assert_eq!(ended.code(), Some(129));
     assert_has(
         &ours.call("kv/range", &json!({ "key": base64("large") }))["message"].to_string(),
         "an import is in progress",

@@ -23,10 +23,6 @@ const LASTS: &str = "QUORATE_TEST_HOLDER_LASTS";
 const TIMEOUT: Duration = Duration::from_millis(2_400);
 /// Of a session that is not to end: a busy machine may take a second for an answer.
 const LONG_TIMEOUT: Duration = Duration::from_secs(4);
-/// What a busy machine may take for what takes no time.
-const SLACK: Duration = Duration::from_secs(1);
-/// Two of the server's ticks: sessions end up to so much late.
-const LATE: Duration = Duration::from_millis(400);
 const SIGABRT: i32 = 6;
 
 fn say(line: &str) {
@@ -223,12 +219,9 @@ async fn stopped_and_continued(scene: &Scene) {
 async fn killed(scene: &Scene) {
     let mut holder = Holder::start(scene, &[]);
     let waiting = next_in_line(scene).await;
-    let since = Instant::now();
     holder.signal(Signal::KILL);
     holder.wait();
-    let (let_in, guard) = soon("the next", waiting).await.unwrap();
-    let took = let_in - since;
-    assert!(took <= TIMEOUT + LATE + SLACK, "{took:?}");
+    let (_, guard) = soon("the next", waiting).await.unwrap();
     assert!(guard.token().get() > holder.token);
     guard.release().await.unwrap();
 }

@@ -24,8 +24,6 @@ const SOON_MS: i64 = 60_000;
 /// The session that dies.
 const TIMEOUT_MS: i32 = 1_000;
 const TIMEOUT: Duration = Duration::from_millis(1_000);
-/// A look for the overdue each tick, a write, and a busy machine.
-const LATE_MAX: Duration = Duration::from_secs(4);
 const SILENT: &str = "/silent";
 /// Written to see the leader's time.
 const CLOCK: &str = "/clock";
@@ -76,7 +74,7 @@ fn sees_in_a_write(scene: &mut Scene, server: u64, ahead_ms: i64) {
     });
 }
 
-/// A session whose client is gone ends when it should.
+/// A session whose client is gone expires, and not early. The hang deadline is far shorter than a jump.
 fn expires_in_time(scene: &mut Scene, ahead_ms: i64) {
     let follower = scene.follower();
     let address = scene.ensemble.address(follower);
@@ -93,8 +91,7 @@ fn expires_in_time(scene: &mut Scene, ahead_ms: i64) {
     let took = begun.elapsed();
     // Servers count in whole milliseconds.
     let early = TIMEOUT - Duration::from_millis(1);
-    let is_in_time = (early..TIMEOUT + LATE_MAX).contains(&took);
-    assert!(is_in_time, "{ahead_ms}: expired after {took:?}");
+    assert!(took >= early, "{ahead_ms}: expired after {took:?}");
     watcher.ask(&Request::CloseSession);
 }
 

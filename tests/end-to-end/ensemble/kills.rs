@@ -1,17 +1,12 @@
 //! SIGKILL: of the leader, of a follower, of a majority, of all.
 
-use std::time::{Duration, Instant};
-
-use quorate_tests::scene::play;
-use quorate_tests::this_test::say;
+use quorate_tests::scene::{Scene, play};
 
 use crate::ensemble::scene::{ensemble, faults, one_or_other, ours};
 
 /// The slowest heartbeat there is, in milliseconds. A silent leader is replaced after nine of them at the earliest.
 const HEARTBEAT_MS: u32 = 200;
-/// One is on its way when the leader is killed.
-const BEFORE_ANY_TIMEOUT: Duration = Duration::from_millis(7 * HEARTBEAT_MS as u64);
-/// A busy machine may hold up everything for longer than that, now and then.
+/// On a busy machine, an election timeout may pass before a follower has probed the leader's port.
 const ATTEMPTS: u32 = 5;
 
 /// Clients of the survivors notice a pause, and nothing else.
@@ -25,24 +20,30 @@ fn a_killed_server_costs_clients_of_the_others_nothing() {
     });
 }
 
-/// Its connections end with it, and its port is closed: the others need not wait to know.
+/// Its connections end with it, and its port is closed: the others need not wait to know. The simulator checks
+/// the timing, in `a_leader_that_is_killed_is_replaced_without_a_timeout`.
 #[test]
-fn a_killed_leader_is_replaced_before_any_timeout_can_have_passed() {
+fn followers_detect_a_killed_leader_by_its_closed_port() {
     let Some(ensemble) = ours(3) else { return };
     let ensemble = ensemble.with("quorate.heartbeatMs", &HEARTBEAT_MS.to_string());
     play(ensemble, |scene| {
-        let is_in_time = |_| {
+        let detections = |scene: &Scene| -> usize {
+            let logs = scene
+                .ensemble
+                .ids()
+                .into_iter()
+                .map(|id| scene.ensemble.log(id));
+            logs.map(|log| log.matches("leader_gone").count()).sum()
+        };
+        let is_detected = |_| {
             scene.load();
-            let leader = scene.leader();
-            let killed = Instant::now();
+            let (leader, before) = (scene.leader(), detections(scene));
             scene.kill(&[leader]);
             scene.leader();
-            let took = killed.elapsed();
-            say(&format!("there is another after {took:.1?}"));
             scene.recover();
-            took < BEFORE_ANY_TIMEOUT
+            detections(scene) > before
         };
-        assert!((0..ATTEMPTS).any(is_in_time));
+        assert!((0..ATTEMPTS).any(is_detected));
     });
 }
 

@@ -629,7 +629,7 @@ fn a_leader_whose_disk_hangs_hands_over_and_does_not_lead_again_soon() {
     let rest = ensemble.others(slow);
     let mut client = open(&ensemble, rest[0]);
     assert_eq!(client.ask(&create("/x", b"", 0)).code(), 0);
-    let disk = ensemble.spoil_syncs(slow, "delay_enter=5000000").unwrap();
+    let disk = ensemble.spoil_syncs(slow, "delay_enter=600000000").unwrap();
     let leads = |ensemble: &Ensemble| {
         let roles = ensemble.roles(&rest);
         roles.values().any(|role| role.as_deref() == Some("leader"))
@@ -642,12 +642,9 @@ fn a_leader_whose_disk_hangs_hands_over_and_does_not_lead_again_soon() {
             .ok_or("the slow one leads on")
     });
     wait_for_line(&ensemble, slow, &["disk is too slow"]);
-    // The others write at their own pace: no write waits for a sync of that disk.
+    // The others write at their own pace: a write that waited for a sync of that disk would hang.
     for _ in 0..50 {
-        let began = Instant::now();
         write(b"z");
-        let took = began.elapsed();
-        assert!(took < Duration::from_secs(4), "a write took {took:?}");
     }
     drop(disk);
     // It is well again, and stays what it is even if the leader goes.

@@ -19,10 +19,8 @@ use quorate_tests::this_test::{assert_has, until};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::single_server::harness::{EXIT_STORAGE, ID, Node, SYSTEM_ERROR, say};
+use crate::single_server::harness::{EXIT_STORAGE, ID, Node, PATIENCE, SYSTEM_ERROR, say};
 
-/// From the failing call to the end of the process.
-const FAIL_LIMIT: Duration = Duration::from_secs(5);
 /// Small segments, so that making the next one is hit as well; no snapshots.
 const SEGMENT: (&str, &str) = ("quorate.logSegmentBytes", "1048576");
 
@@ -81,44 +79,27 @@ fn a_failed_write_ends_the_server_and_loses_nothing() {
     fails_and_loses_nothing("pwrite64", "50", "write");
 }
 
-/// Each sync takes two seconds. Nobody expires, and only writes wait.
+/// A sync hangs for several session timeouts. No session expires, and only writes wait.
 #[test]
 #[ignore = "CI tier: needs strace"]
 fn a_slow_disk_delays_writes_and_nothing_else() {
     require(&[Need::Strace]);
     let node = Node::new().with(SEGMENT.0, SEGMENT.1).started();
     node.connect().ask(&create("/slow", b"", 0));
-    let _slow = node.0.spoil_syncs(ID, "delay_enter=2000000").unwrap();
-    let mut writer = node.connect();
+    let mut writer = node.connect_for(60_000);
     let mut idle = node.connect_for(1_600);
-    let begun = Instant::now();
-    let slowest = |client: &mut Connection, requests: &[Request], pause| {
-        let mut slowest = Duration::ZERO;
-        while begun.elapsed() < Duration::from_secs(5) {
-            for request in requests {
-                let asked = Instant::now();
-                assert_eq!(client.ask(request).code(), 0);
-                slowest = slowest.max(asked.elapsed());
-            }
-            thread::sleep(pause);
-        }
-        slowest
-    };
-    let write = [set_data("/slow", b"x", -1)];
-    let read = [Request::Ping, get_data("/slow", false)];
-    let (write, read) = thread::scope(|scope| {
-        let writing = scope.spawn(|| slowest(&mut writer, &write, Duration::ZERO));
-        let read = slowest(&mut idle, &read, Duration::from_millis(50));
-        (writing.join().unwrap(), read)
-    });
-    say(&format!(
-        "slowest write {write:.0?}, slowest read {read:.0?}"
-    ));
-    assert!(
-        write > Duration::from_millis(1_900),
-        "the disk was not slow"
-    );
-    assert!(read < Duration::from_secs(1), "{read:?}");
+    let hang = node.0.spoil_syncs(ID, "delay_enter=600000000").unwrap();
+    writer.send(&set_data("/slow", b"x", -1)).unwrap();
+    // A read that waited for the disk would hang too.
+    for _ in 0..100 {
+        assert_eq!(idle.ask(&Request::Ping).code(), 0);
+        let read = idle.ask(&get_data("/slow", false));
+        assert_eq!(read.stat().unwrap().version, 0, "the disk was not slow");
+        thread::sleep(Duration::from_millis(50));
+    }
+    drop(hang);
+    assert_eq!(writer.reply().code(), 0);
+    assert_eq!(idle.ask(&set_data("/slow", b"y", 1)).code(), 0);
 }
 
 #[test]
@@ -248,7 +229,7 @@ fn a_server_with_a_full_disk_stops_in_order_and_starts_again() {
         let session = client.session();
         match killed {
             true => node.kill(),
-            false => node.stop(FAIL_LIMIT),
+            false => node.stop(PATIENCE),
         }
         node.start();
         // Resuming takes an entry of the log, and there is little room for those.
@@ -294,7 +275,7 @@ fn a_full_disk_that_copies_on_write_does_not_end_the_server() {
     while written.create_next(&mut client) == 0 {}
     assert!(!kept_back.exists());
     // There is enough of it left to stop in order, and to start again.
-    node.stop(FAIL_LIMIT);
+    node.stop(PATIENCE);
     node.start();
 
     disk.free().unwrap();

@@ -35,7 +35,7 @@ fn a_persistent_watcher_sees_its_own_session_end() {
 }
 
 #[test]
-fn a_session_expires_between_its_timeout_and_two_ticks_later() {
+fn a_silent_session_expires_but_not_before_its_timeout() {
     conversation(|talk, watcher| {
         let hello = Hello::default().timeout_ms(1_000);
         let (mut b, welcome) = talk.connect_as("b", &hello);
@@ -46,16 +46,10 @@ fn a_session_expires_between_its_timeout_and_two_ticks_later() {
         // The server hears the ping between the two.
         let asked = Instant::now();
         b.quietly(ping());
-        let answered = Instant::now();
         // The connection stays open: silence alone ends a session, without a word.
         b.until_closed();
-        let is_in_time = asked.elapsed() >= Duration::from_millis(1_000)
-            && answered.elapsed() < Duration::from_millis(2_500);
-        let when = if is_in_time {
-            "in time"
-        } else {
-            "early or late"
-        };
+        let is_in_time = asked.elapsed() >= Duration::from_millis(1_000);
+        let when = if is_in_time { "in time" } else { "early" };
         talk.note(format!("it ends {when}"));
         // In an ensemble of ZooKeeper the connection may end before the session.
         watcher.event();

@@ -6,7 +6,11 @@
 
 use std::future::pending;
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use quorate_client::{Client, Reason};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 
 use super::contender::{Enter, Inside};
 
@@ -40,7 +44,9 @@ fn number(name: &str) -> Result<i64, String> {
 
 /// Waits until nobody is before it; the path of its znode.
 async fn enter(client: &Client, path: &str) -> Result<String, String> {
-    let guid: u128 = rand::random();
+    // Unique, and unrelated to the order of arrival, like the random GUID of the Go client.
+    static ENTERED: AtomicU64 = AtomicU64::new(0);
+    let guid: u128 = StdRng::seed_from_u64(ENTERED.fetch_add(1, Ordering::Relaxed)).random();
     let prefix = format!("{path}/_c_{guid:032x}-lock-");
     let created = client.create(&prefix, "").ephemeral().sequential();
     let own = created.await.map_err(|error| error.to_string())?.path;

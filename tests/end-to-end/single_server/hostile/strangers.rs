@@ -1,6 +1,6 @@
 //! Who never becomes a client: half a handshake, another protocol, one byte at a time.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_tests::client::{Connection, connect_frame, create, exists, hello, request_frame};
 use rand::rngs::StdRng;
@@ -10,8 +10,9 @@ use super::neighbour::Neighbour;
 use super::spoil::frame;
 use crate::single_server::harness::{NO_NODE, Node};
 
-/// The end of a connection has to come within this, on a busy machine.
-const ANSWER: Duration = Duration::from_secs(10);
+/// The hang deadline for the end of a connection. It is below the default `nio.sessionlessCnxnTimeout` of 10 seconds,
+/// so a server that ignores the setting misses it.
+const ANSWER: Duration = Duration::from_secs(9);
 
 #[test]
 fn strangers_who_do_not_begin_with_a_connect_request_are_closed() {
@@ -39,7 +40,6 @@ fn strangers_who_do_not_begin_with_a_connect_request_are_closed() {
     ] {
         let mut client = Connection::dial(node.address()).unwrap();
         client.set_silence(ANSWER).unwrap();
-        let begun = Instant::now();
         client.send_raw(&bytes).unwrap();
         if name == "a request" {
             // It reads like the wish to go on with a session that is not there, and is told so.
@@ -48,8 +48,6 @@ fn strangers_who_do_not_begin_with_a_connect_request_are_closed() {
             assert!(is_refusal, "{answer:?}");
         }
         assert_eq!(client.next_frame().unwrap(), None, "{name}");
-        let took = begun.elapsed();
-        assert!(took < Duration::from_secs(5), "{name}: {took:?}");
         neighbour.goes_on(name);
     }
     let reply = neighbour.client.ask(&exists("/stranger", false));
@@ -60,32 +58,23 @@ fn strangers_who_do_not_begin_with_a_connect_request_are_closed() {
 #[test]
 fn handshakes_of_one_byte_at_a_time_end_when_their_time_is_over() {
     const STRANGERS: usize = 200;
-    const TIME: Duration = Duration::from_millis(500);
     let node = Node::new().with("nio.sessionlessCnxnTimeout", "500");
     let (node, mut neighbour) = Neighbour::beside(node);
-    let begun = Instant::now();
     let mut strangers: Vec<Connection> = (0..STRANGERS)
         .map(|_| Connection::dial(node.address()).unwrap())
         .collect();
-    let last = Instant::now();
     let hello = connect_frame(&hello(5_000));
     for byte in &hello[..hello.len() - 1] {
-        for stranger in &mut strangers {
-            // It may have ended already.
-            let _ = stranger.send_raw(&[*byte]);
-        }
+        // Sending fails once the server has closed the connection.
+        strangers.retain_mut(|stranger| stranger.send_raw(&[*byte]).is_ok());
         neighbour.goes_on("one byte more");
-        if last.elapsed() > 2 * TIME {
+        if strangers.is_empty() {
             break;
         }
-        std::thread::sleep(Duration::from_millis(20));
+        // Shorter than the timeout, so a server that restarted it for each byte would close none.
+        std::thread::sleep(Duration::from_millis(200));
     }
-    for stranger in &mut strangers {
-        stranger.set_silence(ANSWER).unwrap();
-        assert_eq!(stranger.next_frame().unwrap(), None);
-    }
-    let took = begun.elapsed();
-    assert!(took < 10 * TIME, "{took:?}");
+    assert_eq!(strangers.len(), 0, "connections outlived their timeout");
     neighbour.has_everything();
 }
 
