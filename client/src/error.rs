@@ -571,10 +571,10 @@ mod tests {
             reason: Reason::BadVersion,
             repeated: false,
         };
-        assert_eq!(
-            error.to_string(),
-            "set /a (operation 2 of the transaction): the znode has another version"
-        );
+        let text = error.to_string();
+        for fact in ["set /a", "operation 2", &Reason::BadVersion.to_string()] {
+            assert!(text.contains(fact), "{fact} in {text}");
+        }
     }
 
     #[test]

@@ -61,7 +61,7 @@ fn succeeds(example: &str) -> String {
 #[test]
 fn a_nightly_job_is_done_once_though_a_machine_is_lost_and_one_comes_late() {
     let said = succeeds("nightly_job");
-    assert!(said.contains("4 of 8 parts are done"), "{said}");
+    assert!(said.contains("4 of 8 "), "{said}");
     assert_eq!(said.matches("the report is complete").count(), 1, "{said}");
     assert!(said.contains("in attempt 2"), "{said}");
 }

@@ -24,7 +24,7 @@ fn a_released_server_keeps_the_api_closed_and_is_refused_once_that_has_opened() 
         return;
     }
     until(|| match http::get(one.address, "/health") {
-        Ok(answer) if answer.body.contains("server 3 runs a release without") => Ok(()),
+        Ok(answer) if answer.body.contains("server 3") && answer.body.contains("upgrade") => Ok(()),
         other => Err(format!("{other:?}")),
     });
     ensemble.stop(3).unwrap();

@@ -9,7 +9,7 @@ use quorate_server::config::Config;
 use quorate_server::tls::Credentials;
 use tempfile::TempDir;
 
-use crate::run::{quorate, said, text};
+use crate::run::{assert_names, quorate, said, text};
 
 fn init(folder: &Path, servers: &[&str]) -> String {
     let arguments = ["certs", "init", "--dir", text(folder)];
@@ -84,7 +84,7 @@ fn files_that_are_there_stay_as_they_are() {
     // Another authority would not be believed by those who have this one's certificate.
     fs::remove_file(certs.join("ca.key")).expect("it is there");
     let refused = quorate(&["certs", "init", "--dir", text(&certs), "zk3"]);
-    assert!(said(&refused, 2).contains("ca.key is missing"));
+    assert_names(&said(&refused, 2), &["ca.key", "--dir"]);
     assert!(!certs.join("zk3.pem").exists());
 }
 

@@ -6,7 +6,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::lone::{Lone, wait};
-use super::run::{quorate, said, text};
+use super::run::{assert_names, quorate, said, text};
 
 #[test]
 fn a_configuration_is_judged_before_the_first_start_and_beside_a_server() {
@@ -25,9 +25,10 @@ fn a_configuration_is_judged_before_the_first_start_and_beside_a_server() {
     };
 
     let verdict = check("text", 0);
-    assert!(verdict.contains("did you mean tickTime?"), "{verdict}");
-    assert!(verdict.contains("the configuration is valid"), "{verdict}");
-    assert!(verdict.contains("does not exist yet"), "{verdict}");
+    assert_names(
+        &verdict,
+        &["tickTme", "tickTime", text(&config), text(&server.data())],
+    );
 
     server.start();
     wait(async { server.client().await.close().await });
@@ -38,7 +39,7 @@ fn a_configuration_is_judged_before_the_first_start_and_beside_a_server() {
         Some(1)
     );
     let unchecked = report["unchecked"].as_str().expect("a reason");
-    assert!(unchecked.contains("is in use by process"), "{unchecked}");
+    assert_names(unchecked, &[text(&server.data()), &server.process()]);
     server.stop();
 
     // The files as well, once they can be looked at.

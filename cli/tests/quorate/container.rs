@@ -8,7 +8,7 @@ use std::path::Path;
 use quorate_ports::reserve_port;
 use tempfile::TempDir;
 
-use crate::run::{quorate_with, said, text};
+use crate::run::{assert_names, quorate_with, said, text};
 use crate::serve::Server;
 
 /// A container's folders, and a variable for each.
@@ -96,7 +96,7 @@ fn a_mounted_zoo_cfg_counts_and_the_log_says_which_variables_do_not() {
         ("QUORATE_FOUR_LETTER_WORDS", "conf"),
     ]);
     let line = server.says("ZOO_TICK_TIME");
-    assert!(line.contains("zoo.cfg takes precedence"), "{line}");
+    assert_names(&line, &["zoo.cfg"]);
     let answer = ask(&mut server, "conf");
     assert!(answer.contains("tickTime=1111"), "{answer}");
     assert_eq!(server.end().code(), Some(0));
@@ -148,8 +148,11 @@ fn zoo_my_id_is_written_down_once() {
     let container = Container::new();
     for (given, kept) in [("2", "2\n"), ("3", "2\n")] {
         let log = container.try_to_start(&[("ZOO_SERVERS", THREE), ("ZOO_MY_ID", given)]);
-        let is_told =
-            log.contains("ZOO_MY_ID identifies this as server 3, but it is running as server 2");
+        let is_told = log.lines().any(|line| {
+            ["ZOO_MY_ID", "server 3", "server 2"]
+                .iter()
+                .all(|fact| line.contains(fact))
+        });
         assert_eq!(is_told, given == "3", "{log}");
         assert_eq!(container.my_id().as_deref(), Some(kept));
     }

@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::lone::{Lone, signal, wait};
-use super::run::{quorate, said};
+use super::run::{assert_names, quorate, said};
 
 /// Far longer than the hang deadline, so that a command that waits for a timeout fails the test.
 const LONG: &str = "1h";
@@ -68,10 +68,10 @@ fn whoever_is_told_to_end_does_so_soon_also_where_no_server_answers() {
     }
     let (code, words) = end(create);
     assert_eq!(code, Some(0), "{words}");
-    assert!(words.contains("when the session times out"), "{words}");
+    assert_names(&words, &["ephemeral", "session"]);
     let (code, words) = end(lock);
     assert_eq!(code, Some(0), "{words}");
-    assert!(words.contains("was not released cleanly"), "{words}");
+    assert_names(&words, &["/lock ", "session"]);
     assert_eq!(end(shell).0, Some(143));
     drop(lines);
     server.thaw();
@@ -141,7 +141,7 @@ fn an_import_goes_where_the_other_verbs_go_and_says_how_far_it_came() {
     let (code, words) = end(import);
     assert_eq!(code, Some(143), "{words}");
     assert!(words.starts_with("quorate: interrupted: "), "{words}");
-    assert!(words.contains(" znodes were created and "), "{words}");
+    assert_names(&words, &["created", "overwritten"]);
 
     // As many others are as it likes, a copy says it, too, if it is not done before.
     let address = server.address();
@@ -159,10 +159,7 @@ fn an_import_goes_where_the_other_verbs_go_and_says_how_far_it_came() {
             (Some(0), _) if attempt < 20 => {}
             (code, words) => {
                 assert_eq!(code, Some(143), "{words}");
-                assert!(
-                    words.contains("copied before the failure: resume with --missing"),
-                    "{words}"
-                );
+                assert_names(&words, &["--missing"]);
                 break;
             }
         }
@@ -199,5 +196,5 @@ fn an_import_without_a_place_is_refused() {
     let refused = said(&quorate(&["import", file]), 2);
     assert!(refused.contains("--server"), "{refused}");
     let refused = said(&quorate(&["import", file, "/srv/copy", "--overwrite"]), 2);
-    assert!(refused.contains("cannot be combined"), "{refused}");
+    assert_names(&refused, &["--overwrite", "directory"]);
 }

@@ -8,7 +8,7 @@ use quorate_client::{AclEntry, Client, Perms};
 use tempfile::TempDir;
 
 use crate::lone::{CREDENTIALS, Lone, wait};
-use crate::run::{quorate, said, text};
+use crate::run::{assert_names, quorate, said, text};
 
 fn export(place: &Path, flags: &[&str]) -> String {
     let arguments = [&["export", text(place), "--format", "jsonl"], flags].concat();
@@ -88,7 +88,7 @@ fn lines_become_the_same_tree_again() {
         &quorate(&["import", text(&file), text(&server.config())]),
         0,
     );
-    assert!(done.contains("starts at zxid"), "{done}");
+    assert_names(&done, &["zxid 0x"]);
     server.start();
     wait(async {
         let client = server.client().await;
@@ -194,10 +194,7 @@ fn lines_of_format_1_can_be_imported() {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples/tree-1.jsonl");
     let target = folder.path().join("data");
     let done = said(&quorate(&["import", text(&sample), text(&target)]), 0);
-    assert!(
-        done.starts_with("7 znodes\n1 ephemeral znodes skipped"),
-        "{done}"
-    );
+    assert_names(&done, &["7 znodes\n", "\n1 ephemeral"]);
     let again = export(&target, &["--path", "/app"]);
     let sample = fs::read_to_string(sample).expect("a file");
     let mut expected = sample.lines().skip(2);

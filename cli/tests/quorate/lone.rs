@@ -49,6 +49,11 @@ impl Lone {
         self.folder.join("data")
     }
 
+    /// How messages name the running server when it holds a lock on its data directory.
+    pub(crate) fn process(&self) -> String {
+        format!("process {}", self.child.as_ref().expect("it runs").id())
+    }
+
     pub(crate) fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }

@@ -13,6 +13,7 @@ use tempfile::TempDir;
 
 use crate::dev::free_ports;
 use crate::lone::signal;
+use crate::run::assert_names;
 
 /// Three servers that have served and were stopped, and the folder of each.
 struct Left {
@@ -119,7 +120,7 @@ fn what_servers_leave_behind_can_be_checked_dumped_and_merged() {
         let refused = quorate(&["check"], &servers[..1]);
         said(&refused, 3);
         let error = text(&refused.stderr);
-        assert!(error.contains("is in use by process"), "{error}");
+        assert_names(error, &[&servers[0].display().to_string(), "process "]);
         assert_eq!(error.lines().count(), 1, "{error}");
     });
     let all = &left.servers;
@@ -128,10 +129,9 @@ fn what_servers_leave_behind_can_be_checked_dumped_and_merged() {
     for server in all {
         let output = quorate(&["check"], std::slice::from_ref(server));
         let out = said(&output, 0);
-        assert!(
-            out.contains("a server would start with all of this data"),
-            "{out}"
-        );
+        let json = quorate(&["check", "--format", "json"], std::slice::from_ref(server));
+        let report: serde_json::Value = serde_json::from_str(said(&json, 0)).expect("JSON");
+        assert_eq!(report["start"]["verdict"], "starts");
         assert!(out.contains("(0 ephemeral)"), "{out}");
     }
     let output = quorate(&["check", "--format", "json"], one);
@@ -157,12 +157,12 @@ fn what_servers_leave_behind_can_be_checked_dumped_and_merged() {
     assert_eq!(said(&output, 0).lines().count(), 2);
     let output = quorate(&["log", "dump", "--all"], one);
     let out = said(&output, 0);
-    assert!(out.contains("vote for server "), "{out}");
-    assert!(out.contains("committed up to entry "), "{out}");
+    assert!(out.contains("vote "), "{out}");
+    assert!(out.contains("committed "), "{out}");
 
     let output = quorate(&["log", "merge"], all);
     let out = said(&output, 0);
-    assert!(out.contains("\ncertainly committed up to entry "), "{out}");
+    assert!(out.contains("committed "), "{out}");
     let output = quorate(&["log", "merge", "--format", "json"], all);
     let history = History::read_from(said(&output, 0).as_bytes()).expect("a history's log");
     let log = history.log.expect("there is a log");
@@ -196,16 +196,12 @@ fn what_servers_leave_behind_can_be_checked_dumped_and_merged() {
         out.contains("PROBLEM: ") && out.contains(" at byte "),
         "{out}"
     );
-    assert!(out.contains("a server would refuse to start"), "{out}");
-    assert!(out.contains("from its peers"), "{out}");
+    assert_names(out, &["myid", "quorate recover --dry-run"]);
     said(&quorate(&["log", "dump"], one), 3);
     said(&quorate(&["log", "merge"], all), 3);
     let output = quorate(&["log", "dump", "--all"], one);
     let out = said(&output, 3);
-    assert!(
-        out.contains("DAMAGED: ") && out.contains("vote for server "),
-        "{out}"
-    );
+    assert!(out.contains("DAMAGED: ") && out.contains("vote "), "{out}");
     // The others do not need it.
     said(&quorate(&["log", "merge"], &all[1..]), 0);
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::lone::{Lone, tree, wait};
-use crate::run::{quorate, said, text};
+use crate::run::{assert_names, quorate, said, text};
 
 fn recover(place: &Path, arguments: &[&str]) -> Output {
     quorate(&[&["recover", text(place)], arguments].concat())
@@ -50,7 +50,7 @@ fn an_ensemble_that_was_recovered_has_all_there_was_and_goes_on_with_its_session
     server.start();
     let (ticket, before) = wait(work(&server));
     let refused = said(&recover(&server.data(), &["--yes"]), 3);
-    assert!(refused.contains("is in use by process"), "{refused}");
+    assert_names(&refused, &[text(&server.data()), &server.process()]);
     server.stop();
 
     let old = files(&server.data());
@@ -60,7 +60,7 @@ fn an_ensemble_that_was_recovered_has_all_there_was_and_goes_on_with_its_session
         "{shown}"
     );
     let refused = said(&recover(&server.data(), &[]), 2);
-    assert!(refused.contains("nothing was changed"), "{refused}");
+    assert_names(&refused, &["--yes"]);
     assert!(files(&server.data()) == old);
 
     let done = recover(&server.config(), &["--yes", "--format", "json"]);
@@ -88,8 +88,7 @@ fn an_ensemble_that_was_recovered_has_all_there_was_and_goes_on_with_its_session
     server.stop();
     // Once more, and for people.
     let done = said(&recover(&server.data(), &["--yes"]), 0);
-    assert!(done.contains("the old files are in "), "{done}");
-    assert!(done.contains("next: start this server"), "{done}");
+    assert_names(&done, &["set-aside-", "server.N"]);
     server.start();
     wait(async {
         let client = server.client().await;

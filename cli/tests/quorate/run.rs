@@ -32,6 +32,14 @@ pub(crate) fn until(what: &str, mut happened: impl FnMut() -> bool) {
     }
 }
 
+/// Fails unless `text` contains all `facts`: the paths, keys, flags and ids that a message must name.
+#[track_caller]
+pub(crate) fn assert_names(text: &str, facts: &[&str]) {
+    for fact in facts {
+        assert!(text.contains(fact), "{fact:?} is not in:\n{text}");
+    }
+}
+
 /// Asserts the exit code, and returns both streams.
 #[track_caller]
 pub(crate) fn said(output: &Output, code: i32) -> String {

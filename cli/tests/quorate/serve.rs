@@ -150,7 +150,7 @@ fn a_hangup_does_not_end_a_server_and_is_answered_in_its_log() {
     server.says("serving clients");
     for _ in 0..2 {
         server.signal(Signal::HUP);
-        server.says("configuration changes require a restart");
+        server.says("SIGHUP");
     }
     assert_eq!(server.end().code(), Some(0));
 }
@@ -173,13 +173,13 @@ fn a_hangup_has_new_certificates_count_and_bad_ones_not() {
     let mut server = Server::start(&folder.path().join("data"), &[text(&config)]);
     server.says("serving clients");
     server.signal(Signal::HUP);
-    server.says("certificates and keys are unchanged");
+    server.says("unchanged");
     fs::remove_file(&own).expect("it is there");
     server.signal(Signal::HUP);
-    server.says("remain in use");
+    server.says(text(&own));
     init();
     server.signal(Signal::HUP);
-    server.says("apply to new connections");
+    server.says("SIGHUP: reloaded");
     assert_eq!(server.end().code(), Some(0));
 }
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::lone::{Lone, tree, wait};
-use crate::run::{quorate, said, text};
+use crate::run::{assert_names, quorate, said, text};
 use crate::serve::Server;
 
 fn snapshot(command: &str, places: &[&Path], flags: &[&str]) -> Output {
@@ -67,7 +67,7 @@ fn a_backup_made_under_load_is_restored_with_all_that_was_acknowledged_before_it
 
     let backup = PathBuf::from(saved["path"].as_str().expect("a path"));
     let verified = said(&snapshot("verify", &[&backup], &[]), 0);
-    assert!(verified.ends_with("the backup is valid\n"), "{verified}");
+    assert_names(&verified, &["valid"]);
     assert!(
         verified.contains("(1 ephemeral), open sessions: "),
         "{verified}"
@@ -126,7 +126,7 @@ fn what_is_wrong_is_said_in_one_line_and_changes_nothing() {
             "directory exists",
         ),
         ("save", [&folder.path().join("none"), &backup], 3, "none"),
-        ("restore", [&backup, &data], 3, "is in use by process"),
+        ("restore", [&backup, &data], 3, &*server.process()),
         (
             "restore",
             [&server.config(), &empty],
@@ -141,7 +141,7 @@ fn what_is_wrong_is_said_in_one_line_and_changes_nothing() {
     }
     server.stop();
     let refused = said(&snapshot("restore", &[&backup, &data], &[]), 3);
-    assert!(refused.contains("holds the data of server"), "{refused}");
+    assert_names(&refused, &[text(&data), "server 1 "]);
 
     let bytes = fs::read(&backup).expect("a file");
     for (spoilt, part) in [

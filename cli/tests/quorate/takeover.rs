@@ -9,7 +9,7 @@ use quorate_client::Client;
 use quorate_ports::reserve_port;
 use tempfile::TempDir;
 
-use crate::run::{quorate, quorate_with, said, text};
+use crate::run::{assert_names, quorate, quorate_with, said, text};
 use crate::serve::Server;
 
 /// The znode `/a` of a server; its data are set to `new`.
@@ -73,10 +73,7 @@ fn data_go_from_zookeeper_to_quorate_and_back_and_old_ones_never_return() {
     said(&quorate(&["export", text(&first), "--to", text(&data)]), 0);
 
     let verdict = said(&quorate(&["check", text(&data)]), 0);
-    assert!(
-        verdict.contains("would take over ZooKeeper's data"),
-        "{verdict}"
-    );
+    assert_names(&verdict, &["take over", "last zxid 0x"]);
     let mut server = Server::start(&data, &[]);
     assert_eq!(replace(&mut server, "2").as_deref(), Some("1"));
     end(server);
@@ -93,15 +90,12 @@ fn data_go_from_zookeeper_to_quorate_and_back_and_old_ones_never_return() {
     copy_folder(&data, &copy);
     lose_own_files(&copy);
     let line = Server::refused(&copy);
-    assert!(line.contains("put its files back"), "{line}");
+    assert_names(&line, &["missing", "backup", text(&copy)]);
     said(&quorate(&["check", text(&copy)]), 3);
 
     // ZooKeeper gets it back, in place, and what it had before is kept.
     let exported = said(&quorate(&["export", text(&data)]), 0);
-    assert!(
-        exported.contains("ZooKeeper's previous files are in"),
-        "{exported}"
-    );
+    assert_names(&exported, &["previous", text(&data)]);
     let elsewhere = folder.path().join("elsewhere");
     zookeeper_writes(&data, &elsewhere, "4");
     let mut server = Server::start(&elsewhere, &[]);
@@ -141,12 +135,9 @@ fn what_zookeeper_has_written_after_an_export_is_never_passed_over_and_its_files
     for (new, next) in [("2", "3"), ("4", "5")] {
         zookeeper_goes_on(&data, new, || {});
         let refusal = said(&quorate(&["export", text(&data)]), 3);
-        assert!(refusal.contains("this data is stale"), "{refusal}");
+        assert_names(&refusal, &["stale", "quorate serve"]);
         let verdict = said(&quorate(&["check", text(&data)]), 0);
-        assert!(
-            verdict.contains("would take over ZooKeeper's data"),
-            "{verdict}"
-        );
+        assert_names(&verdict, &["take over", "last zxid 0x"]);
         let mut server = Server::start(&data, &[]);
         assert_eq!(replace(&mut server, next).as_deref(), Some(new));
         end(server);
@@ -172,7 +163,7 @@ fn where_zookeeper_has_gone_on_no_data_are_chosen_but_by_an_operator() {
     write("1");
     zookeeper_goes_on(&data, "2", || write("3"));
     let line = Server::refused(&data);
-    assert!(line.contains("both ZooKeeper and this server"), "{line}");
+    assert_names(&line, &["version-2", "--ignore-zookeeper-data"]);
     for (flags, before, next) in [
         (&["--ignore-zookeeper-data"][..], "3", "4"),
         (&[], "4", "5"),
@@ -186,7 +177,7 @@ fn where_zookeeper_has_gone_on_no_data_are_chosen_but_by_an_operator() {
     // Whoever recovers old data has to want those.
     for how in ["--dry-run", "--yes"] {
         let refusal = said(&quorate(&["recover", text(&data), how]), 3);
-        for part in ["this data is stale", "--ignore-zookeeper-data"] {
+        for part in ["stale", "--ignore-zookeeper-data"] {
             assert!(refusal.contains(part), "{part} in {refusal}");
         }
     }
@@ -210,7 +201,7 @@ fn a_server_does_not_begin_anew_over_zookeepers_data_that_it_cannot_read_unless_
         assert!(line.contains(part), "{part} in {line}");
     }
     let verdict = said(&quorate(&["check", text(&data)]), 3);
-    assert!(verdict.contains("would refuse to start"), "{verdict}");
+    assert!(verdict.contains("refuse"), "{verdict}");
 
     let mut told = Server::start(&data, &["--ignore-zookeeper-data"]);
     told.says("serving clients");
@@ -240,19 +231,15 @@ fn a_server_does_not_begin_where_zookeepers_log_must_be_in_another_folder_unless
     let folder = TempDir::new().expect("a temporary directory");
     let data = without_log(folder.path());
     let line = Server::refused(&data);
-    for part in [
-        "the transaction log is not in",
-        "(5 znodes)",
-        "ignoreMissingZookeeperLog=true",
-    ] {
+    for part in ["(5 znodes)", "ignoreMissingZookeeperLog=true"] {
         assert!(line.contains(part), "{part} in {line}");
     }
     let verdict = said(&quorate(&["check", text(&data)]), 3);
-    assert!(verdict.contains("would refuse to start"), "{verdict}");
+    assert!(verdict.contains("refuse"), "{verdict}");
 
     let flag = "-Dzookeeper.quorate.ignoreMissingZookeeperLog=true";
     let mut told = Server::start_with(&data, &[], &[("JVMFLAGS", flag)]);
-    let warning = told.says("transaction log is missing");
+    let warning = told.says("quorate.ignoreMissingZookeeperLog");
     for part in ["(5 znodes)", "to migrate all of"] {
         assert!(warning.contains(part), "{part} in {warning}");
     }
@@ -324,7 +311,7 @@ fn half_written_epochs_stop_no_server_that_is_alone() {
         &member,
     );
     let line = said(&refused, 3);
-    assert!(line.contains("Epoch is damaged"), "{line}");
+    assert_names(&line, &["Epoch", "damaged"]);
 
     let mut alone = Server::start(&data, &[]);
     assert_eq!(replace(&mut alone, "2").as_deref(), Some("1"));

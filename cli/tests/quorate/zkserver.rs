@@ -9,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 use quorate_ports::reserve_port;
 use tempfile::TempDir;
 
-use crate::run::{quorate, said, text, until};
+use crate::run::{assert_names, quorate, said, text, until};
 
 /// A folder with the script and a configuration.
 struct Installed {
@@ -170,5 +170,5 @@ fn without_a_port_for_administrators_the_status_is_asked_for_by_the_files_of_ser
     };
     assert!(said(&with_flags("client.pem"), 0).contains("\nMode: standalone\n"));
     let failed = said(&with_flags("absent.pem"), 1);
-    assert!(failed.contains("absent.pem: cannot be read"), "{failed}");
+    assert_names(&failed, &["absent.pem", "os error 2"]);
 }

@@ -522,7 +522,7 @@ async fn connecting_ends_at_once_where_every_server_refuses_for_a_reason_that_la
     let text = refusal(&[serve(asks).await], Some(trusting(&ours))).await;
     assert!(text.contains("ssl.clientAuth=need"), "{text}");
     let text = refusal(&[strange], None).await;
-    assert!(text.contains("the server speaks TLS"), "{text}");
+    assert!(text.contains(&Stranger::Tls.to_string()), "{text}");
 }
 
 #[tokio::test]
@@ -540,7 +540,7 @@ async fn a_port_without_tls_that_only_closes_is_asked_in_plain_words() {
         }
     });
     let text = refusal(&[address], Some(trusting(&Authority::new("A")))).await;
-    assert!(text.contains("does not speak TLS on this port"), "{text}");
+    assert!(text.contains(&TlsFault::NotTls.to_string()), "{text}");
 }
 
 #[tokio::test]

@@ -388,8 +388,11 @@ async fn a_server_that_grants_no_session_is_asked_again_after_a_pause() {
         let connected = builder.connect_timeout(Duration::from_secs(3)).connect();
         match within(connected).await {
             Err(ConnectError::NoServer { failures, .. }) => {
-                let text = failures[0].1.to_string();
-                assert!(text.contains("did not grant a session"), "{text}");
+                let failure: &quorate_client::DialError = &failures[0].1;
+                assert!(
+                    matches!(failure, quorate_client::DialError::NoSession { .. }),
+                    "{failure}"
+                );
             }
             other => panic!("{other:?}"),
         }

@@ -684,12 +684,12 @@ async fn whoever_stands_in_its_own_way_is_told() {
         let refused = [tried.await, waited.await].map(Result::unwrap_err);
         for error in &refused {
             let text = error.to_string();
-            assert!(text.contains("drop that guard first"), "{text}");
+            assert!(text.contains("this process"), "{text}");
         }
         held.release().await.unwrap();
         // It is not in the way any more.
         let text = refused[0].to_string();
-        assert!(!text.contains("drop that guard first"), "{text}");
+        assert!(!text.contains("this process"), "{text}");
     }
 }
 

@@ -75,6 +75,13 @@ impl Files {
         texts(self, &warnings)
     }
 
+    /// The place of each warning, without the directory, and its kind.
+    fn notes(&self) -> Vec<(String, Note)> {
+        let (_, warnings) = self.load().unwrap();
+        let note = |it: ConfigWarning| (self.short(&it.place.to_string()), it.note);
+        warnings.into_iter().map(note).collect()
+    }
+
     /// The error without the directory in its text.
     fn error(&self) -> String {
         self.short(&self.load().unwrap_err().to_string())
@@ -95,6 +102,14 @@ fn texts(files: &Files, warnings: &[ConfigWarning]) -> Vec<String> {
 #[track_caller]
 fn has(text: &str, words: &str) {
     assert!(text.contains(words), "{words:?} is not in {text:?}");
+}
+
+/// Fails unless `text` contains all `facts`: the paths, keys, flags and ids that a message must name.
+#[track_caller]
+fn names(text: &str, facts: &[&str]) {
+    for fact in facts {
+        assert!(text.contains(fact), "{fact:?} is not in:\n{text}");
+    }
 }
 
 #[track_caller]

@@ -429,10 +429,9 @@ async fn a_server_that_is_looked_for_elsewhere_refuses() {
         panic!("{error:?}");
     };
     assert_eq!(refusal.code, RefusalCode::WrongServer);
-    assert_eq!(
-        refusal.reason,
-        "server 1 expected server 3 at this address, but this is server 2: check the addresses"
-    );
+    for server in ["server 1", "server 2", "server 3"] {
+        assert!(refusal.reason.contains(server), "{}", refusal.reason);
+    }
 }
 
 #[tokio::test]
@@ -498,7 +497,9 @@ async fn versions_without_a_common_one_are_refused_and_others_agree_on_the_newes
     let refusal: Refusal = answer.decode().unwrap();
     assert_eq!(refusal.code, RefusalCode::Version);
     let reason = &refusal.reason;
-    assert!(reason.ends_with("upgrade the older server"), "{reason}");
+    for version in [VERSIONS.0, VERSIONS.1, VERSIONS.1 + 1, VERSIONS.1 + 2] {
+        assert!(reason.contains(&format!(" {version}")), "{reason}");
+    }
 
     let answer = say_hello(&host.address, hello((VERSIONS.0, VERSIONS.1 + 5))).await;
     assert_eq!(answer.kind, Kind::Welcome);

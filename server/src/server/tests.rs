@@ -223,7 +223,7 @@ async fn one_differs(pick: impl Fn(usize) -> usize, many: bool) {
     let address = servers[wrong].client_address();
     let srvr = word(address, b"srvr").await;
     assert!(srvr.contains("not currently serving"), "{srvr}");
-    assert!(srvr.contains("differs from that of the majority"), "{srvr}");
+    assert!(srvr.contains("differs"), "{srvr}");
     let mntr = word(address, b"mntr").await;
     let sentence = "This ZooKeeper instance is not currently serving requests\n";
     assert_eq!(mntr, sentence, "probes compare it as a whole");

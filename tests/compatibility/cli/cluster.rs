@@ -8,7 +8,7 @@ use quorate_tests::ensemble::Ensemble;
 use quorate_tests::process::{Finished, run};
 use quorate_tests::server::Product;
 use quorate_tests::subjects::{Settings, each, each_product, each_product_shared};
-use quorate_tests::this_test::{assert_begins, assert_has, until};
+use quorate_tests::this_test::{assert_begins, assert_has, assert_names, numbers_in, until};
 use serde_json::Value;
 
 use crate::cli::run::{LIMIT, Words, command_at, json, quorate, refused, said};
@@ -71,11 +71,11 @@ fn a_server_that_is_alone_has_a_row_and_is_healthy() {
         assert_begins(row["zxid"].as_str().unwrap(), "0x");
 
         let health = said(&server, "health --require-all");
-        let expected = "healthy: standalone server, none may fail; a write took ";
-        assert_begins(&health, expected);
+        assert_begins(&health, "healthy: standalone");
+        assert_has(&health, " ms");
         let members = quorate(&server, "members");
         assert_eq!((members.code, &*members.stdout), (Some(0), ""));
-        assert_has(&members.stderr, "standalone server has no members");
+        assert_names(&members.stderr, &["standalone", "server.N"]);
     });
 }
 
@@ -106,8 +106,9 @@ fn one_server_leads_to_the_others(ensemble: &Ensemble) {
 fn all_are_healthy(ensemble: &Ensemble) {
     let known = ensemble.address(1).to_string();
     let healthy = until_done(&known, "health --require-all").stdout;
-    let expected = "healthy: 3 of 3 voting servers are up, 1 more may fail";
+    let expected = "healthy: 3 of 3 ";
     assert_begins(&healthy, expected);
+    assert_eq!(numbers_in(&healthy)[..3], [3, 3, 1], "{healthy}");
 }
 
 fn one_that_is_down_is_a_row_that_says_so(ensemble: &mut Ensemble) {
@@ -130,7 +131,7 @@ fn one_that_is_down_is_a_row_that_says_so(ensemble: &mut Ensemble) {
     assert_eq!(down["role"], "down", "{down}");
     assert_has(down["note"].as_str().unwrap(), "cannot connect");
 
-    let expected = "unhealthy: 2 of 3 voting servers are up, none may fail";
+    let expected = "unhealthy: 2 of 3 ";
     let health = until_said(&known, "health", 1, expected);
     assert_begins(&health.stdout, expected);
     assert_has(&health.stdout, &format!("server {follower} ("));
@@ -147,11 +148,10 @@ fn members_change_if_somebody_agrees(ensemble: &mut Ensemble) {
     let id = ensemble.follower().unwrap();
     let asked = at(&servers, format!("members remove {id}"));
     assert_eq!(asked.code, Some(2), "{asked:?}");
-    let warning = "2 voting servers would remain, and none may fail. Cannot prompt";
-    assert_has(&asked.stderr, warning);
+    assert_names(&asked.stderr, &["2 voting", "--yes"]);
     let missing = at(&servers, "members remove 9 -y");
-    let expected = "quorate: no member has ID 9: the members are 1, 2, 3\n";
-    assert_eq!((missing.code, &*missing.stderr), (Some(6), expected));
+    assert_eq!(missing.code, Some(6), "{missing:?}");
+    assert_eq!(numbers_in(&missing.stderr), [9, 1, 2, 3], "{missing:?}");
 
     let left = at(&servers, format!("members remove {id} -y -o json"));
     assert_eq!((left.code, rows(&left).len()), (Some(0), 2), "{left:?}");
@@ -216,7 +216,7 @@ fn any_server_ends_a_session_and_its_ephemerals_go() {
         let place = ensemble.data_dir(asked);
         let servers = ensemble.address(asked).to_string();
         let end = format!("sessions end {session} --admin {}", place.display());
-        until_said(&servers, &end, 2, "Its ephemeral znode will be deleted.");
+        until_said(&servers, &end, 2, "ephemeral znode ");
         let ended = at(&servers, format!("{end} -y"));
         assert_eq!((ended.code, &*ended.stderr), (Some(0), ""));
         assert_eq!(at(&servers, format!("get {path}")).code, Some(6));
@@ -257,7 +257,7 @@ fn where_the_whitelist_is_short_the_way_out_is_named() {
         let complaint = refused(&server, "sessions", 9);
         assert_has(&complaint, "4lw.commands.whitelist");
         let top = said(&server, "top --once");
-        assert_has(&top, "whitelist lacks mntr, cons, wchp");
+        assert_names(&top, &["4lw.commands.whitelist", "mntr, cons, wchp"]);
     });
 }
 

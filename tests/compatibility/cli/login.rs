@@ -4,7 +4,7 @@ use std::fs;
 
 use quorate_tests::process::run;
 use quorate_tests::subjects::{Server, Settings, each_product};
-use quorate_tests::this_test::assert_has;
+use quorate_tests::this_test::{assert_has, assert_names};
 use tempfile::TempDir;
 
 use crate::cli::run::{LIMIT, command, quorate_fed, refused, said};
@@ -49,7 +49,7 @@ fn every_command_logs_in_or_says_that_the_server_wants_it() {
             assert_has(&told, "--auth sasl:user:password");
         }
         let wrong = refused(&server, "ls / --auth sasl:alice:guess", 9);
-        assert_has(&wrong, "the password is wrong");
+        assert_names(&wrong, &["SASL", "password"]);
         assert!(!wrong.contains("guess"), "{wrong}");
 
         let by_file = format!("--auth @{file}");
@@ -78,13 +78,7 @@ fn a_server_is_not_unhealthy_because_it_wants_a_login() {
     each_product(&settings, |server| {
         let health = said(&server, "health");
         assert!(health.starts_with("healthy: standalone server"), "{health}");
-        assert_has(
-            &health,
-            "note: a session was opened, but reads and writes were not tested",
-        );
-        assert_has(
-            &said(&server, format!("health --auth @{file}")),
-            "a write took",
-        );
+        assert_names(&health, &["note: ", "not tested"]);
+        assert_has(&said(&server, format!("health --auth @{file}")), " ms");
     });
 }

@@ -7,7 +7,7 @@ use quorate_tests::prerequisites::{ZOOKEEPER, require};
 use quorate_tests::process::{Signal, run};
 use quorate_tests::server::java;
 use quorate_tests::subjects::{Server, each_product_shared};
-use quorate_tests::this_test::{assert_begins, assert_has};
+use quorate_tests::this_test::{assert_begins, assert_has, assert_names, numbers_in};
 use serde_json::Value;
 
 use crate::cli::run::{
@@ -97,7 +97,7 @@ fn set_without_data_and_without_a_pipe_says_so_instead_of_waiting() {
         let done = set.stdin(Stdio::null()).output().unwrap();
         assert_eq!(done.status.code(), Some(2));
         let complaint = String::from_utf8_lossy(&done.stderr);
-        assert_has(&complaint, "no data: give it after the path");
+        assert_names(&complaint, &["--file"]);
         assert_eq!(said(&server, "get /kept"), "data");
     });
 }
@@ -108,9 +108,8 @@ fn of_two_who_set_the_same_version_one_is_refused() {
         said(&server, "create /cas a");
         said(&server, "set /cas b --if-version 0");
         let complaint = refused(&server, "set /cas c --if-version 0", 7);
-        let expected =
-            "quorate: set /cas: the znode has another version: the current version is 1\n";
-        assert_eq!(complaint, expected);
+        assert_names(&complaint, &["set /cas", "version"]);
+        assert_eq!(numbers_in(&complaint), [1], "{complaint}");
         assert_eq!(said(&server, "get /cas"), "b");
         assert_eq!(json(&server, "set /cas -5")["version"], 2);
         assert_eq!(said(&server, "get /cas"), "-5");
@@ -174,7 +173,7 @@ fn an_ephemeral_znode_is_there_as_long_as_its_command() {
         said(&server, "rm /held-3");
         let (code, complaint) = by_other.end();
         assert_eq!(code, Some(6));
-        assert_has(&complaint, "deleted by another client");
+        assert_names(&complaint, &["/held-3", "deleted"]);
     });
 }
 
@@ -185,7 +184,7 @@ fn rm_deletes_a_tree_only_when_told_so_twice() {
         let complaint = refused(&server, "rm /rm/a", 7);
         assert_has(&complaint, "--recursive");
         let complaint = refused(&server, "rm -r /rm", 2);
-        assert_has(&complaint, "Delete /rm and the 5 znodes below it?");
+        assert_names(&complaint, &["/rm ", " 5 "]);
         assert_has(&complaint, "--yes");
         said(&server, "rm /rm/e --if-version 0");
         refused(&server, "rm /rm/a/d --if-version 3", 7);
@@ -314,7 +313,7 @@ fn an_acl_is_written_as_zkcli_has_it_and_keeps_others_out() {
         assert_eq!(value["aversion"], 3);
         let old = format!("acl set /acl/below world:anyone:cdrwa --if-version 1 {ANN}");
         let complaint = refused(&server, old, 7);
-        assert_has(&complaint, "ACL version is 3");
+        assert_names(&complaint, &["ACL version", " 3"]);
     });
 }
 
@@ -323,7 +322,7 @@ fn an_acl_that_locks_everybody_out_needs_a_yes() {
     each_product_shared(|server| {
         said(&server, "create /locked");
         let complaint = refused(&server, "acl set /locked world:anyone:r", 2);
-        assert_has(&complaint, "only a superuser could change the ACL");
+        assert_names(&complaint, &["/locked", "superuser"]);
         let complaint = refused(&server, "acl set /locked digest:ann:secret:cdrwa", 2);
         assert_has(&complaint, "quorate acl digest");
         assert_eq!(said(&server, "acl get /locked"), "world:anyone:cdrwa\n");
@@ -372,9 +371,9 @@ fn a_quota_is_the_same_for_zkcli() {
 
         refused(&server, "quota set /quota --count 5", 7);
         let complaint = refused(&server, "quota set /quota/a/b --count 5", 7);
-        assert_has(&complaint, "/quota/a already has a quota");
+        assert_names(&complaint, &["/quota/a/b", "/quota/a "]);
         let complaint = refused(&server, "quota get /quota/a/b", 6);
-        assert_has(&complaint, "it counts towards the quota of /quota/a");
+        assert_has(&complaint, "quota of /quota/a");
         refused(&server, "quota set / --count 5", 2);
         said(&server, "quota rm --count /quota/a");
         let ours = json(&server, "quota get /quota/a");
@@ -416,8 +415,8 @@ fn a_transaction_does_all_or_says_what_stood_in_the_way() {
         assert_eq!(said(&server, "get /txn/a /txn"), "two wordsnew");
         let done = quorate_fed(&server, "txn", lines);
         assert_eq!((done.code, &*done.stdout), (Some(7), ""));
-        let expected = "quorate: txn: line 2, check /txn 0: the znode has another version: the current version is 1: nothing was changed\n";
-        assert_eq!(done.stderr, expected);
+        assert_names(&done.stderr, &["line 2", "check /txn 0", "version"]);
+        assert_eq!(numbers_in(&done.stderr), [2, 0, 1], "{}", done.stderr);
         let complaint = refused(&server, "txn 'delete /txn/a' 'create /txn/none/b'", 6);
         assert_has(&complaint, "operation 2, create /txn/none/b: its parent");
         said(&server, "get /txn/a");

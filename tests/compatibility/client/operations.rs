@@ -26,7 +26,17 @@ fn a_znode_is_created_read_set_and_deleted() {
         client.delete("/a").if_version(1).await.unwrap();
         assert_eq!(client.exists("/a").await.unwrap(), None);
         let error = client.get("/a").await.unwrap_err();
-        assert_eq!(error.to_string(), "get /a: no such znode");
+        assert!(
+            matches!(
+                error,
+                Error::Refused {
+                    reason: Reason::NoNode,
+                    ..
+                }
+            ),
+            "{error}"
+        );
+        assert_has(&error.to_string(), "get /a");
     });
 }
 

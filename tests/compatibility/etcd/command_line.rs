@@ -147,7 +147,7 @@ fn an_import_that_is_begun_again_ends_with_the_keys_revisions_and_leases_of_etcd
     assert_eq!(ended.code(), Some(129));
     assert_has(
         &ours.call("kv/range", &json!({ "key": base64("large") }))["message"].to_string(),
-        "an import is in progress",
+        "quorate import --from-etcd",
     );
     let copied = etcd.put("0/0", "y");
     let mut import = import("second.log");
@@ -158,7 +158,7 @@ fn an_import_that_is_begun_again_ends_with_the_keys_revisions_and_leases_of_etcd
         &json!({ "key": base64("1/"), "range_end": base64("10") }),
     );
     import.signal(Signal::TERM).unwrap();
-    until_said(&import, "the import finishes once");
+    until_said(&import, "Ctrl-C again");
     // A client that was not stopped in time.
     let last = etcd.put("0/0", "z");
     let ended = until(|| import.exit_status().ok_or("it runs"));
@@ -177,7 +177,7 @@ fn an_import_that_is_begun_again_ends_with_the_keys_revisions_and_leases_of_etcd
     );
     both.call("lease/revoke", &json!({ "ID": 26 }));
     assert_eq!(ours.get("door/1a"), None);
-    assert_has(&quorate(ours, &words).stderr, "a store that was never used");
+    assert_has(&quorate(ours, &words).stderr, "never used");
 }
 
 #[test]
@@ -191,6 +191,6 @@ fn the_rest_of_a_script_is_not_taken_for_a_value() {
         one.address
     );
     let done = run(shell, &script, Duration::from_secs(60)).unwrap();
-    assert_has(&done.stderr, "give the value after the key");
+    assert_has(&done.stderr, "standard input");
     assert_eq!(one.get("k"), None);
 }

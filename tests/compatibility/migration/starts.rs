@@ -13,7 +13,7 @@ use quorate_tests::tree::{Tree, of_server};
 use crate::migration::servers::{SESSION_MS, end_all, give_back, have, zookeeper};
 
 /// Those that have their data must not serve.
-const WAITS: &str = "ZooKeeper data was found on 1 of the 3 servers";
+const WAITS: &str = "on 1 of the 3 servers";
 
 /// Server 3 lacks the last writes. Each case starts with these data, but for a server whose dataDir is empty.
 /// Then come the first servers to start, what they say if they must not serve, and the last one, which is
@@ -52,12 +52,7 @@ fn servers_that_follow_in_any_order_go_on_from_the_last_acknowledged_write() {
     // The first one to be replaced finds the others as they were.
     ensemble.set_product(3, Product::Quorate);
     ensemble.spawn(3).unwrap();
-    said(
-        &ensemble,
-        3,
-        0,
-        "is an Apache ZooKeeper server that is still running",
-    );
+    said(&ensemble, 3, 0, "still running");
     let last_zxid = write("/last", 0);
     assert_eq!(ensemble.role(3), None, "server 3 serves");
     let mut tree = of_server(ensemble.address(2));

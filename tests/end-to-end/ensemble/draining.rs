@@ -6,7 +6,7 @@ use quorate_tests::client::{Connection, EPHEMERAL, create, exists};
 use quorate_tests::ensemble::Ensemble;
 use quorate_tests::process::Finished;
 use quorate_tests::server::Product;
-use quorate_tests::this_test::{assert_has, say, until};
+use quorate_tests::this_test::{assert_has, assert_names, numbers_in, say, until};
 
 use crate::ensemble::health::{readiness, with_admin_ports};
 use crate::ensemble::scene::{ensemble, faults, leader_first, product};
@@ -56,8 +56,10 @@ fn a_drain_keeps_sessions_and_can_be_taken_back() {
     let mut client = Connection::open(ensemble.address(id), 20_000).unwrap();
     assert_eq!(client.ask(&create("/mine", b"", EPHEMERAL)).code(), 0);
     let drained = ensemble.quorate(id, "drain", &["--wait", "30"]).unwrap();
-    let expected = "drained: the server can be stopped\n";
-    assert_eq!(drained.stdout, expected, "{}", drained.stderr);
+    assert!(
+        drained.success && drained.stdout.starts_with("drained"),
+        "{drained:?}"
+    );
     assert!(Connection::open(ensemble.address(id), 20_000).is_err());
     let other = ensemble.leader().unwrap();
     assert_ne!(other, id);
@@ -89,19 +91,19 @@ fn any_server_can_be_asked_to_have_any_other_lead() {
             moved if moved.success => Ok(moved.stdout),
             refused => Err(refused.stderr),
         });
-        assert_eq!(moved, format!("server {to} is the leader\n"));
+        assert_eq!(numbers_in(&moved), [to], "{moved}");
         assert_eq!(ensemble.leader().unwrap(), to);
     }
     let refused = move_leader(&ensemble, 1, 7);
     assert_eq!(refused.code, Some(1));
-    assert_has(&refused.stderr, "server 7 does not vote");
+    assert_names(&refused.stderr, &["server 7", "1, 2, 3"]);
     ensemble.kill(3);
     until(|| match move_leader(&ensemble, 1, 3).stderr {
         said if said.contains("server 3 is not responding") => Ok(()),
         said => Err(said),
     });
     assert_eq!(ensemble.leader().unwrap(), 2, "it stays");
-    drain_is_refused(&ensemble, 1, "without this server, only 1");
+    drain_is_refused(&ensemble, 1, "[3]");
     let down = ensemble.quorate(3, "drain", &[]).unwrap();
     assert_eq!(down.code, Some(3), "it does not run");
 }

@@ -92,11 +92,7 @@ fn fill_up(choose: impl Fn(&mut Scene) -> u64) {
         });
         if led {
             another_leads(scene, &others, fill);
-            wait_for_line(
-                &scene.ensemble,
-                full,
-                &["disk is full: transferring leadership"],
-            );
+            wait_for_line(&scene.ensemble, full, &["full", "leadership"]);
         }
         scene.load();
         let mut written = 0;

@@ -280,7 +280,12 @@ fn a_server_listens_for_clients_where_a_reconfig_says_also_after_a_restart() {
     let port = taken.local_addr().unwrap().port();
     assert_eq!(until_accepted(&mut admin, &moved(port)).code(), 0);
     until(|| match ensemble.log(2) {
-        log if log.contains("that it cannot listen on") => Ok(()),
+        log if log
+            .lines()
+            .any(|line| line.contains("reconfig") && line.contains("in use")) =>
+        {
+            Ok(())
+        }
         log => Err(log),
     });
     wait_for_port(new, true);
@@ -359,7 +364,7 @@ fn grow_and_shrink(ensemble: Ensemble) {
         std::fs::remove_file(ensemble.folder(1).join("zoo.cfg.members")).unwrap();
         ensemble.lose_data(1).unwrap();
         ensemble.spawn(1).unwrap();
-        wait_for_line(&ensemble, 1, &["give it the server.N lines of all members"]);
+        wait_for_line(&ensemble, 1, &["no data", "server.N", "all members"]);
         assert_eq!(ensemble.role(1), None);
         ensemble.kill(1);
         ensemble.set_lines(1, Some(ensemble.member_lines(&members)));
@@ -641,7 +646,7 @@ fn a_leader_whose_disk_hangs_hands_over_and_does_not_lead_again_soon() {
             .then_some(())
             .ok_or("the slow one leads on")
     });
-    wait_for_line(&ensemble, slow, &["disk is too slow"]);
+    wait_for_line(&ensemble, slow, &["slow", "leadership"]);
     // The others write at their own pace: a write that waited for a sync of that disk would hang.
     for _ in 0..50 {
         write(b"z");

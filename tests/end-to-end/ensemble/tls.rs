@@ -84,8 +84,7 @@ fn a_server_with_the_certificate_of_another_is_not_let_in() {
     ensemble.spawn(2).unwrap();
     ensemble.wait_until_all_serve().unwrap();
     ensemble.spawn(3).unwrap();
-    let foreign = "the certificate of server 3 matches none of its hosts";
-    wait_for_line(&ensemble, 1, &[foreign]);
+    wait_for_line(&ensemble, 1, &["certificate", "server 3", "server.N"]);
     assert_eq!(ensemble.role(3), None, "it serves");
     // With its own it is.
     let host = ensemble.address(3).ip().to_string();

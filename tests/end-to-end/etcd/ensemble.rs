@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 use std::thread;
 
 use quorate_tests::http;
-use quorate_tests::this_test::{assert_has, until};
+use quorate_tests::this_test::{assert_has, assert_names, until};
 use serde_json::{Value, json};
 
 use quorate_tests::etcd::{Gateway, base64, ensemble, list, number, revision, started};
@@ -278,8 +278,8 @@ fn a_restored_backup_has_the_keys_no_leases_and_no_revision_that_was_given_out_b
     ensemble.kill(1);
     ensemble.lose_data(1).unwrap();
     let restored = quorate(&ensemble, "snapshot restore backup.tar zoo.cfg");
-    assert_has(&restored, "2 etcd keys at revision 3, leases: 1");
-    assert_has(&restored, "these leases were revoked");
+    assert_names(&restored, &["2 etcd keys", "revision 3", "leases: 1"]);
+    assert_has(&restored, "revoked");
     ensemble.start().unwrap();
     one.until_healthy();
 

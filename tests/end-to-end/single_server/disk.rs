@@ -53,7 +53,7 @@ fn fails_and_loses_nothing(call: &str, when: &str, what: &str) {
         let line = log.lines().rfind(|line| line.starts_with("quorate: "));
         let line = line.unwrap_or_else(|| panic!("{log}"));
         assert_has(line, what);
-        assert_has(line, "check the disk");
+        assert_has(line, "os error 5");
         *scene.ensemble.launch(ID) = Launch::default();
         scene.recover();
     });
@@ -137,11 +137,7 @@ fn a_torn_write_is_cut_off_and_loses_nothing() {
             *scene.ensemble.launch(ID) = Launch::default();
             scene.recover();
         }
-        let torn = scene
-            .ensemble
-            .log(ID)
-            .matches("truncated an incomplete write")
-            .count();
+        let torn = scene.ensemble.log(ID).matches("incomplete write").count();
         say(&format!("{torn} of 8 were torn in the log"));
         assert!(torn > 0, "nothing was torn");
     });

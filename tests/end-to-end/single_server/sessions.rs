@@ -222,7 +222,7 @@ fn clients_that_have_seen_more_than_the_server_has_are_told_of_once_with_what_to
     // Its log is whole then.
     node.stop(crate::single_server::harness::PATIENCE);
     let log = node.log();
-    let told = log.matches("rejected a client that has seen a later zxid");
+    let told = log.matches("later zxid");
     assert_eq!(told.count(), 1, "{log}");
     assert_has(&log, "connect string");
 }

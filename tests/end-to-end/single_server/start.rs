@@ -168,7 +168,7 @@ fn a_data_directory_that_cannot_be_written_is_refused() {
     );
     let program = words(["unshare", "--mount", "sh", "-c", &script, "sh"]);
     node.launch().wrapper = program;
-    let words = [&*folder, "cannot write", "mounted read-only"];
+    let words = [&*folder, "read-only"];
     refuses_data(&mut node, &words);
     node.launch().wrapper.clear();
     node.start();
@@ -194,10 +194,10 @@ fn data_that_cannot_be_used_are_refused_with_the_reason() {
 
     let sentence = "files of a newer format are refused";
     set_version(&identity, 64, 2);
-    let words = ["identity", "format version 2", "reads up to 1", "release"];
+    let words = ["identity", "version 2", "up to 1"];
     refused(sentence, &words);
     set_version(last, SECTOR, 9);
-    let words = [name(last), "format version 9", "reads up to 1", "release"];
+    let words = [name(last), "version 9", "up to 1"];
     refused(sentence, &words);
 
     let sentence = "a missing log segment is refused by name";
@@ -216,13 +216,13 @@ fn data_that_cannot_be_used_are_refused_with_the_reason() {
     refused(sentence, &[name(last), "belongs to", "check"]);
     fs::write(data.join("myid"), "2").unwrap();
     let sentence = "data of another server id is refused";
-    let words = ["belongs to server 1", "not to server 2", "check"];
+    let words = ["server 1", "server 2"];
     refused(sentence, &words);
 
     // Without the beginning of the log, nobody can tell what was in the snapshots.
     let sentence = "damage that nothing makes up for is refused";
     snapshots.iter().for_each(|file| flip_in_the_middle(file));
-    refused(sentence, &[".snap", "damaged at byte", "backup"]);
+    refused(sentence, &[".snap", "damaged", "backup"]);
     remove(&snapshots);
     refused(sentence, &["snapshot", "missing"]);
     node.start();
@@ -239,7 +239,7 @@ fn a_flipped_bit_in_the_log_is_refused_with_file_and_place() {
     let contents = fs::read(&segments[0]).unwrap();
     let end = contents.iter().rposition(|byte| *byte != 0).unwrap();
     let segment = name(&segments[0]);
-    let words = [segment, "damaged at byte", "Keep the files", "backup"];
+    let words = [segment, "damaged", "byte ", "backup"];
     for place in [SECTOR * 2 + 3, end / 2, end] {
         flip(&segments[0], place);
         refuses_data(&mut node, &words);

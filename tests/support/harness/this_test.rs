@@ -40,6 +40,20 @@ pub fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "{part:?} is not in:\n{text}");
 }
 
+/// Fails unless `text` contains all `facts`: the paths, keys, flags and ids that a message must name.
+#[track_caller]
+pub fn assert_names(text: &str, facts: &[&str]) {
+    for fact in facts {
+        assert!(text.contains(fact), "{fact:?} is not in:\n{text}");
+    }
+}
+
+/// Returns the decimal numbers that are whole words of `text`, in order.
+pub fn numbers_in(text: &str) -> Vec<u64> {
+    let words = text.split(|c: char| !c.is_alphanumeric());
+    words.filter_map(|word| word.parse().ok()).collect()
+}
+
 /// Fails, and shows the text, unless it begins like this.
 #[track_caller]
 pub fn assert_begins(text: &str, beginning: &str) {

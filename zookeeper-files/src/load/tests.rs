@@ -319,8 +319,11 @@ fn missing_files_are_noticed() {
         if is_whole {
             assert_eq!(server.restored().summary.last_zxid, Zxid(next));
         } else {
-            let error = server.refusal();
-            assert!(error.contains("transactions are missing"), "{error}");
+            let error = server.load().unwrap_err();
+            assert!(
+                matches!(error, LoadError::Gap { next: found, .. } if found == Zxid(next)),
+                "{error}"
+            );
         }
     }
 }
@@ -372,8 +375,11 @@ fn a_snapshot_that_is_not_whole_is_passed_over_if_the_logs_have_everything() {
     assert_eq!(restored.passed_over[0].file, server.path("snapshot.3"));
 
     server.write("log.2", &log(&txns[..1]));
-    let error = server.refusal();
-    assert!(error.contains("its changes after 0x2"), "{error}");
+    let error = server.load().unwrap_err();
+    assert!(
+        matches!(error, LoadError::SnapshotLost { last: Zxid(2), .. }),
+        "{error}"
+    );
 
     // It came from a leader of epoch 5, with transactions that are in no log.
     let epoch = 5 << 32;
@@ -384,8 +390,11 @@ fn a_snapshot_that_is_not_whole_is_passed_over_if_the_logs_have_everything() {
         server.path(&format!("snapshot.{epoch:x}")),
     )
     .unwrap();
-    let error = server.refusal();
-    assert!(error.contains("its changes after 0x2"), "{error}");
+    let error = server.load().unwrap_err();
+    assert!(
+        matches!(error, LoadError::SnapshotLost { last: Zxid(2), .. }),
+        "{error}"
+    );
     fs::rename(
         server.path(&format!("snapshot.{epoch:x}")),
         server.path("snapshot.3"),
@@ -404,9 +413,16 @@ fn a_snapshot_with_more_than_the_logs_is_refused() {
     let bytes = snapshot(&server, 3, &["/a"]);
     fs::remove_file(server.path("snapshot.3")).unwrap();
     server.write("snapshot.2", &bytes);
-    let error = server.refusal();
+    let error = server.load().unwrap_err();
     assert!(
-        error.contains("up to 0x3, but the transaction logs end with 0x2"),
+        matches!(
+            error,
+            LoadError::LogsTooShort {
+                newest: Zxid(3),
+                last: Zxid(2),
+                ..
+            }
+        ),
         "{error}"
     );
     server.write("log.3", &log(&[create(3, "/a", 1)]));

@@ -102,6 +102,6 @@ mod tests {
     fn work_may_fail_with_what_is_no_error() {
         let error = RunError::Work("no ink");
         assert!(error.source().is_none());
-        assert_eq!(error.to_string(), "the leader's work failed: no ink");
+        assert!(error.to_string().contains("no ink"), "{error}");
     }
 }

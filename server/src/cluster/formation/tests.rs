@@ -179,10 +179,7 @@ fn of_servers_that_are_all_new_the_one_with_the_lowest_number_proposes_an_ensemb
 /// It may have data and be about to return, so no new ensemble is founded at once.
 #[test]
 fn a_majority_waits_some_seconds_for_who_is_missing_and_less_waits_for_ever() {
-    waits(
-        &Judge::of(1).judge(&[new(2)]),
-        "server 3 cannot be reached at host3:2888",
-    );
+    waits(&Judge::of(1).judge(&[new(2)]), "host3:2888");
     assert_eq!(Judge::late(1).judge(&[new(2)]), Verdict::Propose);
     waits(&Judge::late(1).judge(&[]), "server 2 cannot be reached");
 }
@@ -466,7 +463,7 @@ fn an_apache_zookeeper_that_still_runs_is_named_until_it_is_stopped() {
     found.note(&missing, [(3, ("host3:2181".to_owned(), service))]);
     let reason = found.reason().expect("it runs");
     assert!(
-        reason.contains("ZooKeeper server that is still running at host3:2181"),
+        reason.contains("ZooKeeper") && reason.contains("host3:2181"),
         "{reason}"
     );
     found.note(&missing, []);

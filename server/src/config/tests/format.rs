@@ -59,11 +59,9 @@ fn a_continued_line_is_no_comment_whatever_it_begins_with() {
 fn the_last_of_several_lines_counts_and_the_others_are_named() {
     let files = Files::with("tickTime=bad\nzookeeper.tickTime=20\n# c\ntickTime=30\n");
     assert_eq!(
-        files.warnings(),
-        [
-            "zoo.cfg:3: tickTime: ignored, set again on line 6",
-            "zoo.cfg:4: zookeeper.tickTime: ignored, set again on line 6",
-        ]
+        files.notes(),
+        ["zoo.cfg:3: tickTime", "zoo.cfg:4: zookeeper.tickTime"]
+            .map(|place| (place.to_owned(), Note::Duplicate { later_line: 6 }))
     );
     assert_eq!(files.load().unwrap().0.tick_ms, 30);
 }
@@ -72,14 +70,19 @@ fn the_last_of_several_lines_counts_and_the_others_are_named() {
 fn unknown_keys_are_named_one_by_one_without_their_values() {
     let files = Files::with("tikcTime=1\n\nfoo.bar : hush\nodd\\nkey=1\n=x\n");
     assert_eq!(
-        files.warnings(),
+        files.notes(),
         [
-            "zoo.cfg:3: tikcTime: unknown key, ignored: did you mean tickTime?",
-            "zoo.cfg:5: foo.bar: unknown key, ignored",
-            "zoo.cfg:6: odd\\nkey: unknown key, ignored",
-            "zoo.cfg:7: : unknown key, ignored",
+            (
+                "zoo.cfg:3: tikcTime",
+                Note::MisspeltKey { meant: "tickTime" }
+            ),
+            ("zoo.cfg:5: foo.bar", Note::UnknownKey),
+            ("zoo.cfg:6: odd\\nkey", Note::UnknownKey),
+            ("zoo.cfg:7: ", Note::UnknownKey)
         ]
+        .map(|(place, note)| (place.to_owned(), note))
     );
+    assert!(!files.warnings().concat().contains("hush"));
 }
 
 #[test]
@@ -89,11 +92,11 @@ fn keys_without_effect_are_accepted_with_the_reason() {
          nio.numWorkerThreads=4\nzookeeper.commitProcessor.numWorkerThreads=4\n\
          authProvider.1=org.example.Auth\n",
     );
-    let warnings = files.warnings();
-    assert_eq!(warnings.len(), 6);
-    for (line, warning) in warnings.iter().enumerate() {
-        begins(warning, &format!("zoo.cfg:{}: ", line + 3));
-        has(warning, ": no effect: ");
+    let notes = files.notes();
+    assert_eq!(notes.len(), 6);
+    for (line, (place, note)) in notes.iter().enumerate() {
+        begins(place, &format!("zoo.cfg:{}: ", line + 3));
+        assert!(matches!(note, Note::NoEffect(_)), "{note:?}");
     }
 }
 
@@ -102,20 +105,13 @@ fn line_numbers_point_to_where_an_entry_begins() {
     let files = Files::raw(
         b"\xef\xbb\xbf# \\u is fine in a comment\r\n\r\ndataDir=\\\r\n  /d\r\n! x\r\ntickTime=\\\r\n\\\r\n x\r\n",
     );
-    assert_eq!(
-        files.error(),
-        "zoo.cfg:6: tickTime: \"x\" is not a whole number from 1 to 86400000"
-    );
+    names(&files.error(), &["zoo.cfg:6: tickTime: ", "\"x\""]);
 }
 
 #[test]
 fn a_malformed_escape_is_reported_with_its_line() {
     let files = Files::with("tickTime=\\u12\n");
-    assert_eq!(
-        files.error(),
-        "zoo.cfg:3: \\u is to be followed by the number of a character in four hexadecimal digits; a \
-         backslash is written \\\\"
-    );
+    names(&files.error(), &["zoo.cfg:3: ", "\\u"]);
 }
 
 #[test]
@@ -127,11 +123,7 @@ fn a_file_that_cannot_be_read_is_named() {
         matches!(missing, ConfigError::Unreadable { .. }),
         "{missing}"
     );
-    assert!(
-        missing
-            .to_string()
-            .contains("nowhere.cfg: cannot be read (No such file")
-    );
+    names(&missing.to_string(), &["nowhere.cfg", "os error 2"]);
     let below_a_file = load(files.path("zoo.cfg/zoo.cfg"));
     assert!(matches!(below_a_file, ConfigError::Unreadable { .. }));
     let directory = load(files.dir.path().to_owned());
@@ -159,9 +151,10 @@ fn a_file_is_read_up_to_a_bound() {
 
 #[test]
 fn an_empty_file_asks_for_the_data_directory() {
-    assert_eq!(
-        Files::raw(b"").error(),
-        "zoo.cfg: dataDir is not set: set it to the directory for snapshots and myid"
+    let error = Files::raw(b"").load().unwrap_err();
+    assert!(
+        matches!(error, ConfigError::Missing { key: "dataDir", .. }),
+        "{error}"
     );
     has(
         &Files::raw(b"\xff\xfe\x00\x01\n\x00").error(),

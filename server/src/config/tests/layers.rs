@@ -93,10 +93,7 @@ fn a_port_from_a_flag_stays_on_loopback_without_a_file_and_opens_up_with_one() {
 #[test]
 fn a_bad_flag_is_named_as_the_user_knows_it() {
     let error = Config::load(None, &[flag("tickTime", "--tick-ms", "soon")]).unwrap_err();
-    assert_eq!(
-        error.to_string(),
-        "--tick-ms: \"soon\" is not a whole number from 1 to 86400000"
-    );
+    names(&error.to_string(), &["--tick-ms: ", "\"soon\"", "86400000"]);
 }
 
 #[test]

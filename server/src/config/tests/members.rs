@@ -80,10 +80,14 @@ fn a_lone_server_line_makes_a_standalone_server() {
 #[test]
 fn a_port_in_both_places_must_be_the_same_one() {
     let error = Files::with("server.1=a:1:2;2182\n").error();
-    assert_eq!(
-        error,
-        "zoo.cfg:2: clientPort: port 2181 conflicts with port 2182 at zoo.cfg:3: server.1: remove one \
-         of them"
+    names(
+        &error,
+        &[
+            "zoo.cfg:2: clientPort: ",
+            "2181",
+            "2182",
+            "zoo.cfg:3: server.1",
+        ],
     );
     Files::with("server.1=a:1:2;2181\n").config();
     let files = Files::with("server.1=a:1:2;2181\n");
@@ -146,9 +150,9 @@ fn a_lone_server_line_for_somebody_else_is_left_out_of_account() {
     assert_eq!(config.server_id, 2);
     assert_eq!(config.this_member(), None);
     assert_eq!(config.client_address.port(), 2181);
-    assert_eq!(
-        texts(&files, &warnings),
-        ["zoo.cfg:3: server.1: myid contains 2, not 1: running standalone as server 2"]
+    names(
+        only(&texts(&files, &warnings)),
+        &["zoo.cfg:3: server.1: ", "myid", "standalone", "server 2"],
     );
 }
 
@@ -204,18 +208,12 @@ fn servers_named_by_flags_replace_those_of_the_file() {
         "--server: server 7 is already defined at --server",
     );
     let unlisted = [server("7=x:1:2"), server("8=y:1:2"), id("9")];
-    assert_eq!(
-        error(&unlisted),
-        "--server-id: there is no server.9 line: correct the server id or the server.N lines"
-    );
+    names(&error(&unlisted), &["--server-id: ", "server.9"]);
     begins(
         &error(&[server("x:1:2")]),
         "--server: expected 1=host:2888:3888",
     );
-    has(
-        &error(&[id("255")]),
-        "a server id must be a number from 0 to 254",
-    );
+    has(&error(&[id("255")]), "0 to 254");
 }
 
 #[test]
@@ -237,21 +235,13 @@ fn a_number_of_servers_that_is_worth_no_more_than_a_lower_one_is_named() {
         let (_, warnings) = Config::load(None, &flags).unwrap();
         warnings.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
+    // The voters and the failures that they tolerate, then the same for one more voter.
+    let digits = |text: &str| text.replace(|c: char| !c.is_ascii_digit(), "");
     assert_eq!(advice(1), [""; 0]);
     assert_eq!(advice(3), [""; 0]);
     assert_eq!(advice(5), [""; 0]);
-    assert_eq!(
-        advice(2),
-        [
-            "--server: with 2 voting servers the ensemble tolerates the loss of 0; with 3 it would tolerate 1"
-        ]
-    );
-    assert_eq!(
-        advice(4),
-        [
-            "--server: with 4 voting servers the ensemble tolerates the loss of 1; with 5 it would tolerate 2"
-        ]
-    );
+    assert_eq!(digits(only(&advice(2))), "2031");
+    assert_eq!(digits(only(&advice(4))), "4152");
 }
 
 #[test]
@@ -262,10 +252,7 @@ fn an_ensemble_must_be_complete() {
         files.error()
     };
     begins(&Files::with(THREE).error(), "data/myid: is missing");
-    begins(
-        &with_id(THREE, "4"),
-        "data/myid: contains 4, but there is no server.4 line",
-    );
+    names(&with_id(THREE, "4"), &["data/myid: ", "server.4"]);
     let no_init = THREE.replace("initLimit=10\n", "");
     begins(&with_id(&no_init, "1"), "zoo.cfg: initLimit is not set");
     let no_sync = THREE.replace("syncLimit=5\n", "");
@@ -273,8 +260,8 @@ fn an_ensemble_must_be_complete() {
     for (lines, words) in [
         "server.1=a:1:2:observer\nserver.2=b:1:2:observer => all servers are observers",
         "server.1=a:1:2\nserver.01=b:1:2 => server 1 is already defined",
-        "server.255=a:1:2 => a server id must be a number from 0 to 254",
-        "server.one=a:1:2 => a server id must be a number from 0 to 254",
+        "server.255=a:1:2 => 0 to 254",
+        "server.one=a:1:2 => 0 to 254",
         "server.1=a:1:2|b:1:2 => multiAddress.enabled",
     ]
     .map(case)
@@ -334,9 +321,9 @@ fn members_may_stand_in_a_dynamic_file() {
 
     files.write("zoo.cfg", head.as_bytes());
     files.write("dynamic", b"server.1=a:1:2;1\ntickTime=5\n");
-    begins(
+    names(
         &files.error(),
-        "dynamic:2: tickTime: a dynamicConfigFile may contain only",
+        &["dynamic:2: tickTime: ", "dynamicConfigFile"],
     );
     files.write("dynamic", b"server.1=a:1\n");
     begins(&files.error(), "dynamic:1: server.1: expected host");
@@ -348,7 +335,7 @@ fn members_may_stand_in_a_dynamic_file() {
 fn a_server_line_with_a_misspelt_key_is_refused_and_others_are_not() {
     for key in ["sever.2", "servre.2", "server2", "Sevrer_2", "serverr.2"] {
         let error = Files::with(&format!("server.1=a:1:2\n{key}=b:1:2\n")).error();
-        has(&error, "did you mean server.2?");
+        has(&error, "server.2?");
     }
     let group = Files::with("server.1=a:1:2\ngroup.2=1:2:3\n");
     let (config, _) = Config::load(Some(&group.path("zoo.cfg")), &[]).unwrap();

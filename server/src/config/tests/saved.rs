@@ -67,7 +67,7 @@ fn text_in_two_encodings_is_refused_with_the_line_where_the_second_begins() {
     bytes.extend(utf_16("tickTime=2000\r\n", "", u16::to_le_bytes));
     files.write("zoo.cfg", &bytes);
     let error = files.error();
-    begins(&error, "zoo.cfg:3: the file contains a NUL byte");
+    names(&error, &["zoo.cfg:3: ", "NUL"]);
     assert!(
         error.contains("UTF-16") && error.contains("UTF-8"),
         "{error}"
@@ -76,7 +76,7 @@ fn text_in_two_encodings_is_refused_with_the_line_where_the_second_begins() {
     let mut bytes = utf_16("dataDir=/d\n", "\u{feff}", u16::to_le_bytes);
     bytes.extend(b"clientPort=1\n");
     let error = Files::raw(&bytes).error();
-    begins(&error, "zoo.cfg:2: the file starts as UTF-16");
+    names(&error, &["zoo.cfg:2: ", "UTF-16"]);
 
     files.write("zoo.cfg", b"dataDir=d\nclientPort=1\n");
     files.write("data/myid", b"\0\0");
@@ -84,16 +84,16 @@ fn text_in_two_encodings_is_refused_with_the_line_where_the_second_begins() {
         "zoo.cfg",
         format!("dataDir={}\nclientPort=1", files.path("data").display()).as_bytes(),
     );
-    begins(&files.error(), "data/myid: the file contains a NUL byte");
+    names(&files.error(), &["data/myid: ", "NUL"]);
 }
 
 #[test]
 fn a_name_that_notepad_has_made_longer_is_found_and_named() {
     let files = Files::with("initLimit=1\nsyncLimit=1\nserver.1=a:1:2\nserver.2=b:1:2\n");
     files.write("data/myid.txt", b"1");
-    ends(&files.error(), "found myid.txt: rename it to myid");
+    has(&files.error(), "myid.txt");
     fs::rename(files.path("zoo.cfg"), files.path("zoo.cfg.txt")).unwrap();
-    has(&files.error(), "but zoo.cfg.txt exists");
+    has(&files.error(), "zoo.cfg.txt");
 }
 
 #[test]
@@ -147,9 +147,9 @@ fn quotes_and_comments_around_a_value_do_not_count() {
 #[test]
 fn a_number_that_helm_has_shortened_is_refused_with_its_digits() {
     let error = Files::with("maxSessionTimeout=6e+07\n").error();
-    assert_eq!(
-        error,
-        "zoo.cfg:3: maxSessionTimeout: \"6e+07\" is not a whole number from 1 to 2147483647: write 60000000"
+    names(
+        &error,
+        &["zoo.cfg:3: maxSessionTimeout: ", "\"6e+07\"", " 60000000"],
     );
     ends(&Files::with("tickTime=2000.0\n").error(), ": write 2000");
     ends(&Files::with("tickTime=6e+47\n").error(), " to 86400000");
@@ -218,10 +218,7 @@ fn a_key_in_another_letter_case_or_in_quotes_counts_with_a_warning() {
     assert_eq!(config.members.len(), 1);
     let warnings = texts(&files, &warnings);
     assert_eq!(warnings.len(), 6, "{warnings:?}");
-    assert_eq!(
-        warnings[0],
-        "zoo.cfg:1: datadir: interpreted as dataDir; ZooKeeper would ignore this spelling"
-    );
+    names(&warnings[0], &["zoo.cfg:1: datadir: ", "dataDir"]);
 }
 
 #[test]
@@ -229,9 +226,9 @@ fn a_key_as_zookeeper_writes_it_counts_more_than_another_spelling() {
     let files = Files::with("tickTime=700\nticktime=800\n");
     let (config, warnings) = files.load().unwrap();
     assert_eq!(config.tick_ms, 700);
-    assert_eq!(
-        texts(&files, &warnings),
-        ["zoo.cfg:4: ticktime: ignored because tickTime is also set"]
+    names(
+        only(&texts(&files, &warnings)),
+        &["zoo.cfg:4: ticktime: ", "tickTime"],
     );
 }
 
@@ -245,10 +242,7 @@ fn what_lets_people_do_more_to_the_data_counts_only_as_it_is_written() {
     let (config, warnings) = files.load().unwrap();
     assert!(!config.skip_acl && !config.reconfig_enabled && config.super_digest.is_none());
     let warnings = texts(&files, &warnings);
-    assert_eq!(
-        warnings[0],
-        "zoo.cfg:3: skipacl: unknown key, ignored: did you mean skipACL?"
-    );
+    names(&warnings[0], &["zoo.cfg:3: skipacl: ", "skipACL"]);
     assert_eq!(warnings.len(), 3);
     assert!(!warnings.concat().contains("c2VjcmV0"));
 

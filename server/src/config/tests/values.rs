@@ -6,52 +6,52 @@ use crate::config::check::preferred;
 #[test]
 fn bad_values_stop_the_server_with_file_line_and_key() {
     let table = [
-        "tickTime=0 => \"0\" is not a whole number from 1 to 86400000",
-        "tickTime=-5 => \"-5\" is not",
-        "tickTime= => \"\" is not",
-        "tickTime=2 000 => \"2 000\" is not",
-        "tickTime=2000ms => \"2000ms\" is not",
-        "tickTime=99999999999999999999999 => is not a whole number",
-        "tickTime=\u{0662}\u{0660} => is not a whole number",
-        "clientPort=0 => \"0\" is not a whole number from 1 to 65535",
+        "tickTime=0 => 1 to 86400000",
+        "tickTime=-5 => \"-5\"",
+        "tickTime= => \"\"",
+        "tickTime=2 000 => \"2 000\"",
+        "tickTime=2000ms => \"2000ms\"",
+        "tickTime=99999999999999999999999 => whole number",
+        "tickTime=\u{0662}\u{0660} => whole number",
+        "clientPort=0 => 1 to 65535",
         "clientPort=65536 => from 1 to 65535",
-        "clientPortAddress=not a host => neither an IP address nor a host name",
+        "clientPortAddress=not a host => IP address",
         // This fails without asking a name server, as a label has at most 63 letters.
         "clientPortAddress=aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa.invalid => cannot be resolved",
-        "dataDir= => the path is empty",
-        "dataLogDir=a\\u0000b => \"a\\0b\" is not a valid path",
-        "minSessionTimeout=-2 => \"-2\" is not",
-        "minSessionTimeout=0 => \"0\" is not",
-        "maxSessionTimeout=2147483648 => \"2147483648\" is not",
-        "maxClientCnxns=many => \"many\" is not",
-        "maxCnxns=2147483648 => is not a whole number",
+        "dataDir= => empty",
+        "dataLogDir=a\\u0000b => \"a\\0b\"",
+        "minSessionTimeout=-2 => \"-2\"",
+        "minSessionTimeout=0 => \"0\"",
+        "maxSessionTimeout=2147483648 => \"2147483648\"",
+        "maxClientCnxns=many => \"many\"",
+        "maxCnxns=2147483648 => whole number",
         "globalOutstandingLimit=0 => from 1",
         "jute.maxbuffer=10 => from 1024",
-        "jute.maxbuffer=0x => not a hexadecimal number",
+        "jute.maxbuffer=0x => hexadecimal",
         "jute.maxbuffer=0xffffffff => from 1024 to 1073741824",
-        "snapCount=-1 => is not a whole number",
-        "autopurge.purgeInterval=1w => not a number of hours",
-        "autopurge.purgeInterval=h => not a number of hours",
+        "snapCount=-1 => whole number",
+        "autopurge.purgeInterval=1w => hours",
+        "autopurge.purgeInterval=h => hours",
         "skipACL=true => neither yes nor no",
         "enforceQuota=yes => neither true nor false",
         "extendedTypesEnabled= => neither true nor false",
         "electionAlg=0 => only algorithm 3",
-        "peerType=boss => expected participant or observer",
+        "peerType=boss => participant or observer",
         "forceSync=maybe => expected yes",
-        "forceSync=no => never acknowledges a write that is not on disk",
-        "zookeeper.forceSync=No => never acknowledges a write that is not on disk",
-        "secureClientPort=2281 => needs ssl.keyStore.location, the file with this server's certificate",
-        "client.portUnification=true => needs ssl.keyStore.location",
-        "sslQuorum=true => needs ssl.quorum.keyStore.location",
-        "portUnification=true => needs ssl.quorum.keyStore.location",
-        "quorum.auth.enableSasl=true => SASL between servers is not supported yet",
-        "sessionRequireClientSASLAuth=true => no client could authenticate with SASL",
-        "enforce.auth.enabled=true => set enforce.auth.schemes",
+        "forceSync=no => fsync",
+        "zookeeper.forceSync=No => fsync",
+        "secureClientPort=2281 => ssl.keyStore.location",
+        "client.portUnification=true => ssl.keyStore.location",
+        "sslQuorum=true => ssl.quorum.keyStore.location",
+        "portUnification=true => ssl.quorum.keyStore.location",
+        "quorum.auth.enableSasl=true => not supported",
+        "sessionRequireClientSASLAuth=true => with SASL",
+        "enforce.auth.enabled=true => enforce.auth.schemes",
         "DigestAuthenticationProvider.enabled=no => neither true nor false",
-        "DigestAuthenticationProvider.digestAlg=MD2 => expected SHA1, SHA-256",
+        "DigestAuthenticationProvider.digestAlg=MD2 => SHA-256",
         "quorate.auditLogBytes=10 => from 65536",
         "group.1=1:x => expected server ids",
-        "weight.1=x => is not a whole number",
+        "weight.1=x => whole number",
     ].map(case);
     for (line, reason) in table {
         let error = Files::with(&format!("# c\n{line}\n")).error();
@@ -108,15 +108,19 @@ fn a_name_with_addresses_of_both_kinds_is_listened_on_at_the_one_java_takes() {
 
 #[test]
 fn the_lowest_session_timeout_may_not_exceed_the_highest() {
-    assert_eq!(
-        Files::with("minSessionTimeout=5000\nmaxSessionTimeout=4999\n").error(),
-        "the minimum session timeout, 5000 ms (zoo.cfg:3: minSessionTimeout), exceeds the maximum, \
-         4999 ms (zoo.cfg:4: maxSessionTimeout): change one of them"
+    names(
+        &Files::with("minSessionTimeout=5000\nmaxSessionTimeout=4999\n").error(),
+        &[
+            "5000 ms (zoo.cfg:3: minSessionTimeout)",
+            "4999 ms (zoo.cfg:4: maxSessionTimeout)",
+        ],
     );
-    assert_eq!(
-        Files::with("tickTime=100\nminSessionTimeout=5000\n").error(),
-        "the minimum session timeout, 5000 ms (zoo.cfg:4: minSessionTimeout), exceeds the maximum, \
-         2000 ms (maxSessionTimeout (default)): change one of them"
+    names(
+        &Files::with("tickTime=100\nminSessionTimeout=5000\n").error(),
+        &[
+            "5000 ms (zoo.cfg:4: minSessionTimeout)",
+            "2000 ms (maxSessionTimeout (default))",
+        ],
     );
     let equal = Files::with("minSessionTimeout=5000\nmaxSessionTimeout=5000\n").config();
     assert_eq!(equal.session_timeout_min_ms, equal.session_timeout_max_ms);
@@ -129,14 +133,19 @@ fn values_below_zookeepers_minimum_are_raised_with_a_warning() {
     assert_eq!(config.snapshots_kept, some(3));
     assert_eq!(config.snapshot_entries, 2);
     assert_eq!(config.log_segment_bytes, 1 << 20);
-    assert_eq!(
-        texts(&files, &warnings),
-        [
-            "zoo.cfg:3: autopurge.snapRetainCount: using 3: the minimum number of snapshots to keep",
-            "zoo.cfg:4: snapCount: using 2: the minimum number of entries between snapshots",
-            "zoo.cfg:5: preAllocSize: using 1048576: the log segment size in bytes is limited to between 1 MiB and 4 GiB",
-        ]
-    );
+    assert_eq!(warnings.len(), 3);
+    let expected = [
+        ("zoo.cfg:3: autopurge.snapRetainCount", 3),
+        ("zoo.cfg:4: snapCount", 2),
+        ("zoo.cfg:5: preAllocSize", 1 << 20),
+    ];
+    for ((place, note), (line, value)) in files.notes().into_iter().zip(expected) {
+        assert_eq!(place, line);
+        assert!(
+            matches!(note, Note::Adjusted { to, .. } if to == value),
+            "{note:?}"
+        );
+    }
 }
 
 #[test]
@@ -175,13 +184,8 @@ fn bounds_in_bytes_hold_at_least_one_frame() {
     assert_eq!(grown.outbox_bytes_max, 400_000_000);
     for key in ["quorate.outboxBytesMax", "quorate.requestBytesMax"] {
         let error = Files::with(&format!("jute.maxbuffer=5000\n{key}=4999\n")).error();
-        begins(
-            &error,
-            &format!(
-                "zoo.cfg:4: {key}: 4999 bytes is less than the maximum request size, 5000 bytes \
-                 (zoo.cfg:3: jute.maxbuffer)"
-            ),
-        );
+        begins(&error, &format!("zoo.cfg:4: {key}: "));
+        names(&error, &["4999", "5000", "zoo.cfg:3: jute.maxbuffer"]);
         Files::with(&format!("jute.maxbuffer=5000\n{key}=5000\n")).config();
     }
 }

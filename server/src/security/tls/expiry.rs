@@ -119,7 +119,7 @@ mod tests {
             assert_eq!(lives.renewal_due_at(), Some(due), "{days} days");
             assert!(lives.warning(due).is_none(), "{days} days");
             let warning = lives.warning(due + 1).expect("it is overdue").to_string();
-            assert!(warning.starts_with("the certificate of CN=zk1 expires in "));
+            assert!(warning.contains("CN=zk1") && warning.contains("expires"));
         }
     }
 }

@@ -55,7 +55,7 @@ fn a_second_server_is_told_who_uses_the_folder() {
     let error = DataDir::open(folder.path(), &folder.path().join("log")).unwrap_err();
     let holder = format!("process {}", std::process::id());
     assert!(matches!(&error, StorageError::Locked { holder: found, .. } if *found == holder));
-    assert!(error.to_string().contains("is in use by"), "{error}");
+    assert!(error.to_string().contains(&holder), "{error}");
     // The log's directory is always locked as well.
     let other = tempfile::tempdir().unwrap();
     let shared_log = DataDir::open(other.path(), &folder.path().join("log"));

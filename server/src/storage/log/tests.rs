@@ -496,7 +496,7 @@ fn a_segment_under_a_wrong_name_of_another_server_or_a_later_format_is_refused()
     else {
         panic!("{found:?}");
     };
-    assert!(error.to_string().contains("run the release that wrote it"));
+    assert!(error.to_string().contains("format version"), "{error}");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use quorate_client::{AclEntry, Perms};
 use quorate_tests::process::Signal;
 use quorate_tests::server::Product;
 use quorate_tests::subjects::{Server, Settings, each_product_shared};
-use quorate_tests::this_test::{assert_begins, assert_has, until};
+use quorate_tests::this_test::{assert_begins, assert_has, assert_names, numbers_in, until};
 
 use super::{ALICE, for_alice};
 use crate::cli::run::{Running, plant, quorate, quorate_fed, refused, said};
@@ -20,8 +20,8 @@ fn cp_copies_data_and_acls_and_says_what_it_leaves_out() {
         let set = client.wait(|c| c.set_acl("/cp/from/a", closed.clone()));
         set.unwrap();
         let copied = said(&server, "cp /cp/from /cp/new/to");
-        let expected = "4 znodes created at /cp/new/to; 1 ephemeral, skipped\n";
-        assert_eq!(copied, expected);
+        assert_eq!(numbers_in(&copied), [4, 1], "{copied}");
+        assert_names(&copied, &["/cp/new/to", "1 ephemeral"]);
         assert_eq!(client.get("/cp/new/to/a/b").unwrap().0, "1");
         let (acl, _) = client.wait(|client| client.acl("/cp/new/to/a")).unwrap();
         assert_eq!(acl, closed);
@@ -36,7 +36,7 @@ fn cp_replaces_only_what_it_is_told_to() {
         let znodes = "/over/a/x=new, /over/a/y=new, /over/b/x=old, /over/b/z=old";
         let client = plant(&server, znodes);
         let complaint = refused(&server, "cp /over/a /over/b", 7);
-        assert_begins(&complaint, "quorate: /over/b already exists: ");
+        assert_names(&complaint, &["/over/b", "--overwrite", "--missing"]);
         let complaint = refused(&server, "cp /over/a /over/a/x/y", 2);
         assert_has(&complaint, "is inside /over/a");
         let plan = said(&server, "cp /over/a /over/b --missing --dry-run");
@@ -60,11 +60,11 @@ fn cp_goes_to_other_servers_and_keeps_secrets_secret() {
         let there = format!("/there/a /a --to-server {}/elsewhere", server.address());
         let copied = quorate(&server, format!("cp {there}"));
         assert_eq!(copied.code, Some(9), "{}", copied.stderr);
-        let expected = "1 znode created at /a; 1 not readable, skipped\n";
-        assert_eq!(copied.stdout, expected);
+        assert_eq!(numbers_in(&copied.stdout), [1, 1], "{}", copied.stdout);
+        assert_names(&copied.stdout, &["/a", "readable"]);
         let copied = said(&server, format!("cp {there} --missing --auth {ALICE}"));
-        let expected = "2 znodes created at /a; 1 already existed, unchanged\n";
-        assert_eq!(copied, expected);
+        assert_eq!(numbers_in(&copied), [2, 1], "{copied}");
+        assert_names(&copied, &["/a", "existed"]);
         let proof = client.wait(|c| c.authenticate("digest", "alice:secret"));
         proof.unwrap();
         let (acl, _) = client.wait(|c| c.acl("/elsewhere/a/b")).unwrap();
@@ -136,7 +136,7 @@ fn a_mirror_follows_through_a_restart_of_its_servers_and_mends_what_others_did_t
             "already exists",
         );
         let mut mirror = Running::start(&server, &*format!("cp {both} --follow --overwrite"));
-        assert_begins(&mirror.line(), "2 znodes created at /mirror");
+        assert_names(&mirror.line(), &["2 znodes", "/mirror"]);
         are_equal();
         source
             .wait(|c| c.create("/mirror/held", b"").ephemeral())
@@ -179,7 +179,7 @@ fn a_mirror_that_holds_its_source_or_lies_in_it_is_refused_under_any_name_of_the
             format!("/nested/a / --to-server {at}/nested"),
         ] {
             let complaint = refused(&server, &*format!("cp --follow --overwrite {places}"), 2);
-            assert_has(&complaint, "one contains the other");
+            assert_names(&complaint, &["/nested", "contains"]);
         }
         assert_eq!(client.children("/nested/a").unwrap().0, ["b"]);
     });
@@ -265,7 +265,7 @@ fn a_mirror_names_what_it_leaves_out_for_the_hashes_in_its_acl() {
     client.create("/app/z", "").unwrap();
     until(|| client.exists("/mirror/z").unwrap().ok_or("not yet"));
     mirror.signal(Signal::INT);
-    assert_has(&mirror.end().1, "/app/a is not mirrored");
+    assert_names(&mirror.end().1, &["/app/a ", "--auth"]);
 }
 
 #[test]

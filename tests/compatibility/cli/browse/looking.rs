@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use quorate_tests::subjects::each_product_shared;
-use quorate_tests::this_test::{assert_begins, assert_has};
+use quorate_tests::this_test::{assert_begins, assert_has, assert_names};
 
 use super::{ALICE, for_alice, plant_children};
 use crate::cli::run::{command, plant, quorate, refused, said};
@@ -29,7 +29,7 @@ fn tree_draws_what_is_there_and_sums_up_the_rest() {
         assert!(drawn.ends_with("102\n\n109 znodes, 13 B of data\n"));
         for (path, code) in [("/tre", 6), ("tree", 2)] {
             let complaint = refused(&server, format!("tree {path}"), code);
-            assert_has(&complaint, "did you mean /tree?");
+            assert_has(&complaint, " /tree?");
         }
     });
 }
@@ -117,8 +117,8 @@ fn what_may_not_be_read_is_named_and_the_rest_goes_on() {
         set.unwrap();
         let found = quorate(&server, "grep red /denied");
         assert_eq!(found.stdout, "/denied/a: red\n/denied/c: red\n");
-        let expected = "quorate: not permitted to read /denied/b: authenticate with --auth\n";
-        assert_eq!((found.code, &*found.stderr), (Some(9), expected));
+        assert_eq!(found.code, Some(9));
+        assert_names(&found.stderr, &["/denied/b", "--auth"]);
         let all = said(&server, format!("grep red /denied --auth {ALICE}"));
         assert_eq!(all, found.stdout);
         let drawn = quorate(&server, "tree /denied");

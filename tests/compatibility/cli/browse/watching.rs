@@ -102,7 +102,7 @@ fn watch_begins_after_a_write_or_says_that_it_cannot() {
         expect_end(watch);
         assert_has(
             &refused(&server, "watch /since --since 0x7fffffffffffffff", 2),
-            "later than the last zxid",
+            "--since 0x7fffffffffffffff",
         );
     });
 }

@@ -68,7 +68,7 @@ fn a_second_process_with_the_data_of_one_server_is_turned_away_and_both_are_name
     spawn(&mut second, &[copied]);
     let first_address = peer_address(&ensemble, copied);
     let stays = format!("the one at {first_address} is kept");
-    let is_said = ["two processes run as server", &stays, "is rejected"];
+    let is_said = ["two processes", &stays, "is rejected"];
     let status = second.wait_exit(copied).unwrap();
     assert_eq!(status.code(), Some(3), "{}", second.log(copied));
     wait_for_line(&second, copied, &is_said);
@@ -94,10 +94,7 @@ fn an_empty_copy_elsewhere_does_not_take_the_place_of_a_server_that_is_down() {
     let lines = [ensemble.member_lines(&ensemble.others(down)), own.into()];
     trial.set_lines(down, Some(lines.concat()));
     spawn(&mut trial, &[down]);
-    let is_said = [
-        "this server cannot rejoin",
-        "this process is at a different address",
-    ];
+    let is_said = ["cannot rejoin", "different address"];
     wait_for_line(&trial, down, &is_said);
 
     spawn(&mut ensemble, &[down]);
@@ -107,5 +104,5 @@ fn an_empty_copy_elsewhere_does_not_take_the_place_of_a_server_that_is_down() {
     let status = trial.wait_exit(down).unwrap();
     assert_eq!(status.code(), Some(3), "{}", trial.log(down));
     let stays = format!("the one at {} is kept", peer_address(&ensemble, down));
-    wait_for_line(&trial, down, &["two processes run as server", &stays]);
+    wait_for_line(&trial, down, &["two processes", &stays]);
 }

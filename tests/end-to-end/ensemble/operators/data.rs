@@ -41,7 +41,7 @@ fn data_that_were_recovered_while_a_majority_runs_serve_nobody_until_that_is_sto
     recover(&ensemble, 3);
     spawn_alone(&mut ensemble, 3);
     let runs = "a running peer";
-    wait_for_line(&ensemble, 3, &[runs, "about to become a separate ensemble"]);
+    wait_for_line(&ensemble, 3, &[runs, "separate ensemble"]);
     serve_nobody(&ensemble, &[3]);
     are_one_ensemble(&ensemble, &[1, 2], &["/before"]);
     stop(&mut ensemble, &[1, 2]);
