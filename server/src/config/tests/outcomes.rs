@@ -51,6 +51,7 @@ etcdPortAddress=127.0.0.2 => address: Some(127.0.0.2:2379)
 etcd.url=https://zk1:2379/ => url: Some("https://zk1:2379")
 etcd.tls=true => tls: true
 etcd.quotaBytes=77 => quota_bytes: 77
+etcd.memoryBudgetBytes=77 => etcd_memory_budget_bytes: Some(77)
 etcd.revisionsKept=77 => revisions_kept: Some(77)
 etcd.progressIntervalMs=777 => progress_interval_ms: 777
 leaderServes=no => leader_serves: false
@@ -176,7 +177,12 @@ quorum.auth.serverRequireSasl=true => NotSupported
 
 #[test]
 fn every_key_reaches_its_field() {
-    let outcome = |line: &str| format!("{:?}", Files::with(&format!("{ALL_ON}{line}\n")).load());
+    let outcome = |line: &str| {
+        format!(
+            "{:?}",
+            Files::with(&format!("{ALL_ON}{line}\n")).load_full()
+        )
+    };
     let before = outcome("");
     let mut tried = HashSet::new();
     for (line, says) in OUTCOMES.trim().lines().map(case) {
