@@ -10,6 +10,7 @@ mod extensions;
 mod harness;
 mod hostile;
 mod overload;
+mod pipelining;
 mod sessions;
 mod start;
 mod stop;

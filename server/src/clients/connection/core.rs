@@ -207,6 +207,18 @@ impl Core {
         (bytes > LONG_REQUEST_BYTES).then_some(LENGTH_BYTES + bytes)
     }
 
+    /// Returns true if [`Core::next`] needs no more input to make progress: the next request is complete, or its
+    /// length is invalid.
+    pub(super) fn has_request(&self, input: &[u8]) -> bool {
+        let (Some(_), Some((prefix, rest))) = (self.session(), input.split_first_chunk()) else {
+            return false;
+        };
+        match usize::try_from(i32::from_be_bytes(*prefix)) {
+            Ok(bytes) => bytes <= rest.len() || bytes > self.settings.frame_bytes_max,
+            Err(_) => true,
+        }
+    }
+
     /// Takes requests off the input, up to one that asks for a step, or for as long as there is room.
     ///
     /// # Errors

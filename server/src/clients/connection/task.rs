@@ -2,6 +2,9 @@
 //!
 //! It alone owns the socket, and sends what the [`Outbox`] holds, many frames in one system call. Dropping a
 //! connection does not end its session; only expiry or a close request does.
+//!
+//! Whenever the connection has capacity for another request, the task takes it from the input buffer if it is there, and
+//! reads the socket only if it is not. So no request waits for more input, and the buffer holds at most one read.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -49,6 +52,8 @@ pub(in crate::clients) struct Connection {
     outbox: Arc<Outbox>,
     core: Core,
     input: BytesMut,
+    /// No request has been taken since the last read, which touched the session.
+    is_input_fresh: bool,
     /// Room made before the next read.
     read_bytes: usize,
     /// Room for the long request that is being read, or has been and waits.
@@ -90,6 +95,7 @@ impl Connection {
             shared,
             outbox,
             input,
+            is_input_fresh: false,
             read_bytes: READ_BYTES_MIN,
             reservation: Reservation::default(),
             output: BytesMut::new(),
@@ -177,7 +183,8 @@ impl Connection {
                 .into_iter()
                 .flatten()
                 .min();
-            let may_read = !self.patience.is_draining() && self.may_read();
+            let may_take = !self.patience.is_draining() && self.may_take();
+            let has_request = self.core.has_request(&self.input);
             tokio::select! {
                 biased;
                 sent = writer.write_buf(&mut self.output), if !self.output.is_empty() => match sent {
@@ -185,7 +192,7 @@ impl Connection {
                     Err(_) => return Disconnect::Socket,
                 },
                 () = self.outbox.ready() => {}
-                read = reader.receive(&mut self.input, self.read_bytes), if may_read => match read {
+                read = reader.receive(&mut self.input, self.read_bytes), if may_take && !has_request => match read {
                     Ok(0) => return Disconnect::ByClient,
                     Ok(bytes) => {
                         if self.core.is_greeting()
@@ -216,6 +223,8 @@ impl Connection {
                 () = &mut stopped, if !self.patience.is_draining() => {
                     self.patience.on_stop(Instant::now());
                 }
+                // Last, so that a long backlog delays neither a deadline nor a shutdown.
+                () = tokio::task::yield_now(), if may_take && has_request => {}
             }
         }
     }
@@ -314,6 +323,10 @@ impl Connection {
             self.reservation.on_taken();
         }
         let taken = requests_max - room.requests;
+        // The socket is not read during a backlog, which can outlast the session timeout.
+        if taken > 0 && !std::mem::take(&mut self.is_input_fresh) {
+            self.touch_session();
+        }
         let metrics = &self.shared.server.metrics;
         metrics.packets_received.fetch_add(taken as u64, Relaxed);
         result
@@ -583,9 +596,15 @@ impl Connection {
         if self.input.len() == self.input.capacity() {
             self.read_bytes = (self.read_bytes * 4).min(READ_BYTES_MAX);
         }
+        let metrics = &self.shared.server.metrics;
+        metrics.bytes_received.fetch_add(bytes as u64, Relaxed);
+        self.is_input_fresh = true;
+        self.touch_session();
+    }
+
+    fn touch_session(&self) {
         let server = &self.shared.server;
         let metrics = &server.metrics;
-        metrics.bytes_received.fetch_add(bytes as u64, Relaxed);
         if let Some(heartbeat) = &self.heartbeat
             && heartbeat.touch(server.clock.monotonic_ms())
         {
@@ -594,7 +613,7 @@ impl Connection {
     }
 
     /// Whether there is room for what more requests would bring with them.
-    fn may_read(&self) -> bool {
+    fn may_take(&self) -> bool {
         let must_wait = self.held.is_some() || self.reservation.waits();
         if self.end.is_some() || must_wait || self.core.is_opening() {
             return false;
