@@ -10,7 +10,7 @@
 //! A connection that closes takes a follower away at once, and no majority: a network that resets connections would
 //! otherwise have the leader give all sessions their whole timeout again, each time that it is called one anew.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -22,6 +22,9 @@ use tokio::time::Instant;
 use super::leadership::Leadership;
 use super::raft::View;
 use super::timings::confirmed_within;
+
+/// Confirmed read indexes that are remembered until they are applied. At the limit, the newest one is replaced.
+const UNAPPLIED_MAX: usize = 64;
 
 /// What one server knows of its majority.
 #[derive(Debug)]
@@ -37,6 +40,8 @@ pub(crate) struct QuorumContact {
     leader: Latest,
     /// The last moment at which a majority followed some leader. It survives a change of role.
     majority: Latest,
+    /// Read indexes from another leader, each with the time of its request.
+    unapplied: Mutex<VecDeque<(u64, Instant)>>,
     is_kept: AtomicBool,
 }
 
@@ -58,6 +63,7 @@ impl QuorumContact {
             new_answer: Notify::new(),
             leader: Latest::since(now),
             majority: Latest::since(now),
+            unapplied: Mutex::default(),
             is_kept: AtomicBool::new(false),
         }
     }
@@ -85,7 +91,33 @@ impl QuorumContact {
         self.leader.note(now);
     }
 
-    /// A read index that was asked for then was confirmed by a majority.
+    /// Another leader has confirmed the read index `index`. It counts as contact once it is applied here, because
+    /// contact bounds how stale this server's reads are.
+    pub(crate) fn on_confirmed(&self, index: u64, asked_at: Instant) {
+        let mut unapplied = self.unapplied.lock();
+        unapplied.truncate(UNAPPLIED_MAX - 1);
+        unapplied.push_back((index, asked_at));
+    }
+
+    /// Counts the confirmed read indexes up to the last applied entry as contact with a majority and with its leader.
+    /// `applied` is called only if there are any.
+    pub(crate) fn count_applied(&self, applied: impl FnOnce() -> Option<u64>) {
+        let mut unapplied = self.unapplied.lock();
+        if unapplied.is_empty() {
+            return;
+        }
+        let applied = applied();
+        unapplied.retain(|(index, asked_at)| {
+            let is_applied = Some(*index) <= applied;
+            if is_applied {
+                self.on_leader(*asked_at);
+                self.on_read_index(*asked_at);
+            }
+            !is_applied
+        });
+    }
+
+    /// This server has applied everything that a majority had committed at `asked_at`.
     pub(crate) fn on_read_index(&self, asked_at: Instant) {
         self.majority.note(asked_at);
     }
@@ -181,7 +213,7 @@ impl QuorumContact {
         is_kept
     }
 
-    #[cfg(test)]
+    /// The last moment at which a majority is known to have followed some leader.
     pub(crate) fn majority_at(&self) -> Option<Instant> {
         self.majority.at()
     }

@@ -127,6 +127,11 @@ impl Raft {
         leadership_of(&self.server_metrics().borrow_watched())
     }
 
+    /// The index of the last entry that this server has applied.
+    pub(crate) fn applied_index(&self) -> Option<u64> {
+        Some(self.metrics().borrow_watched().last_applied?.index)
+    }
+
     pub(crate) fn leads(&self) -> bool {
         matches!(self.leadership(), Leadership::Mine { .. })
     }

@@ -164,6 +164,8 @@ impl ReadIndexes {
     }
 
     /// Gets one read index, from whoever leads. `touched` are sessions that were active here.
+    ///
+    /// Every read index counts as quorum contact, whoever requests it. A leader's own counts through its heartbeats.
     pub(super) async fn request(&self, touched: Vec<SessionId>) -> Option<ReadIndex> {
         let raft = &self.leader.raft;
         match raft.leadership() {
@@ -171,6 +173,7 @@ impl ReadIndexes {
             now @ Leadership::Other { leader, .. } => {
                 let touched = touched.into_iter().map(SessionId::get).collect();
                 let request = PeerRequest::ReadIndex { touched };
+                let asked_at = Instant::now();
                 let answered = tokio::select! {
                     biased;
                     answered = self.peers.ask(leader, request, READ_INDEX_PATIENCE) => answered,
@@ -178,10 +181,14 @@ impl ReadIndexes {
                     Some(_) = raft.leadership_after(now) => return None,
                 };
                 match answered {
-                    Ok(PeerResponse::Confirmed { index, expiring }) => Some(ReadIndex {
-                        index,
-                        expiring: expiring.into_iter().filter_map(SessionId::new).collect(),
-                    }),
+                    Ok(PeerResponse::Confirmed { index, expiring }) => {
+                        self.leader.contact.on_confirmed(index, asked_at);
+                        self.count_applied();
+                        Some(ReadIndex {
+                            index,
+                            expiring: expiring.into_iter().filter_map(SessionId::new).collect(),
+                        })
+                    }
                     Ok(_) => None,
                     Err(error) => {
                         tracing::debug!(%error, leader, "a read index was not confirmed");
@@ -191,6 +198,12 @@ impl ReadIndexes {
             }
             Leadership::Unknown => None,
         }
+    }
+
+    /// Counts the read indexes that have been applied by now as quorum contact.
+    pub(super) fn count_applied(&self) {
+        let ReadIndexLeader { raft, contact, .. } = &self.leader;
+        contact.count_applied(|| raft.applied_index());
     }
 
     /// Requeues waiters for the next read index, unless their connections are gone.

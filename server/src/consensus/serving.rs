@@ -1,6 +1,7 @@
 //! Whether this server may serve clients: it has caught up, and a majority is in contact.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
@@ -24,7 +25,22 @@ impl Consensus {
     }
 
     fn has_quorum(&self) -> bool {
+        self.reads.count_applied();
         self.contact.is_kept(&self.raft.view(), Instant::now())
+    }
+
+    /// Returns the time since the last confirmed contact with a quorum, or `None` before the first.
+    pub(crate) fn quorum_contact_age(&self) -> Option<Duration> {
+        self.reads.count_applied();
+        let now = Instant::now();
+        self.contact.followed_since(&self.raft.view(), now);
+        Some(now.saturating_duration_since(self.contact.majority_at()?))
+    }
+
+    /// Counts an applied command of this server as quorum contact. It proves as much as a read index: a majority
+    /// committed it after `proposed_at`, behind everything that was committed before.
+    pub(crate) fn on_own_command_applied(&self, proposed_at: Instant) {
+        self.contact.on_read_index(proposed_at);
     }
 
     /// Whether this server has applied everything that was committed before its start.
@@ -77,7 +93,7 @@ impl Consensus {
                 None => false,
             };
             if is_heard {
-                self.contact.on_read_index(begun);
+                self.reads.count_applied();
                 self.settled
                     .send_if_modified(|settled| !std::mem::replace(settled, true));
             }

@@ -688,6 +688,38 @@ async fn a_server_that_finds_another_leader_hears_of_a_majority_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn any_read_index_or_session_handshake_renews_the_quorum_contact_of_a_follower() {
+    use tokio::io::AsyncWriteExt as _;
+
+    let mut ensemble = Ensemble::of_three();
+    // The periodic read index is not due during the test, nor is a report of active sessions.
+    ensemble.more.push(("tickTime", "600000".to_owned()));
+    ensemble.more.push(("syncLimit", "100".to_owned()));
+    let servers = ensemble.start_all().await;
+    let server = &servers[(leader_of(&servers) + 1) % 3];
+    let follower = server.consensus();
+    let renewed = async |since| {
+        let is_renewed = |one: &Consensus| one.may_serve() && one.contact.majority_at() >= since;
+        until(follower, |one| is_renewed(one).then_some(())).await;
+    };
+
+    let asked_at = tokio::time::Instant::now();
+    while follower.read_index().await.is_none() {
+        tokio::task::yield_now().await;
+    }
+    renewed(Some(asked_at)).await;
+
+    let asked_at = tokio::time::Instant::now();
+    let address = server.client_address();
+    let mut client = tokio::net::TcpStream::connect(address).await.unwrap();
+    // A connect request for a new session: all zeros, apart from the lengths of the frame and of the password.
+    let mut connect = [0; 48];
+    (connect[3], connect[31]) = (44, 16);
+    client.write_all(&connect).await.unwrap();
+    renewed(Some(asked_at)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_observer_follows_without_a_vote() {
     let ensemble = Ensemble::new(&["participant", "participant", "participant", "observer"]);
     let servers = ensemble.start_all().await;

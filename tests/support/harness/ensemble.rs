@@ -453,6 +453,39 @@ impl Ensemble {
         }
     }
 
+    /// Waits until every running server has confirmed contact with a quorum after `since`. A role alone does not show
+    /// that: a server keeps its role, and can still drop its clients, until `syncLimit` has passed.
+    pub fn wait_for_quorum_contact(&mut self, since: Instant) -> io::Result<()> {
+        let deadline = Instant::now() + PATIENCE;
+        for id in self.awake() {
+            while !self.has_quorum_contact(id, since) {
+                self.check_running()?;
+                if Instant::now() >= deadline {
+                    let logs = self.log_tails();
+                    return Err(io::Error::other(format!(
+                        "server {id} has no quorum contact\n{logs}"
+                    )));
+                }
+                thread::sleep(POLL);
+            }
+        }
+        Ok(())
+    }
+
+    /// True also for ZooKeeper and for earlier releases, which do not report their contact.
+    fn has_quorum_contact(&self, id: u64, since: Instant) -> bool {
+        // Measured before the request, so that a slow response cannot make an old contact look recent.
+        let elapsed_ms = since.elapsed().as_millis();
+        let Ok(text) = self.word(id, "mntr") else {
+            return false;
+        };
+        let mut lines = text.lines();
+        match lines.find_map(|line| line.strip_prefix("zk_quorate_quorum_contact_age_ms\t")) {
+            Some(age_ms) => age_ms.parse().is_ok_and(|age_ms: u128| age_ms < elapsed_ms),
+            None => self.role(id).is_some() && !text.contains("not currently serving"),
+        }
+    }
+
     /// Waits until one of `among` leads; returns which.
     pub fn wait_for_leader(&mut self, among: &[u64]) -> io::Result<u64> {
         self.wait_for("a leader", among, leader_of)

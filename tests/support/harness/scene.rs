@@ -156,7 +156,9 @@ impl Scene {
                 self.ensemble.thaw(id).unwrap();
             }
         }
+        let healed = Instant::now();
         self.ensemble.start().unwrap();
+        self.ensemble.wait_for_quorum_contact(healed).unwrap();
         self.writes(WRITES / 3);
         self.settle();
     }

@@ -67,6 +67,8 @@ pub(in crate::clients) struct Connection {
     /// A command that waits for room in the log's queue.
     held: Option<Held>,
     admission: Admission,
+    /// When the command that opens or resumes the session was created, until it is applied.
+    opening_since: Option<Instant>,
     /// Notes that the session shows life.
     heartbeat: Option<Arc<SessionHeartbeat>>,
     end: Option<End>,
@@ -103,6 +105,7 @@ impl Connection {
             reads: 0,
             held: None,
             admission: Admission::default(),
+            opening_since: None,
             heartbeat: None,
             end: None,
         }
@@ -236,6 +239,10 @@ impl Connection {
         if self.core.is_opening()
             && let Some(session) = server.replica.session_of(&self.outbox)
         {
+            // Otherwise a client that was admitted just after a partition could be dropped because of that partition.
+            if let Some(proposed_at) = self.opening_since.take() {
+                server.consensus.on_own_command_applied(proposed_at);
+            }
             self.heartbeat = server.sessions.heartbeat(session);
             self.core.on_open(session);
             self.patience.on_session();
@@ -410,6 +417,7 @@ impl Connection {
         match opening {
             Opening::Proposed(action) => {
                 self.core.on_opening();
+                self.opening_since = Some(Instant::now());
                 let pending = PendingReply::Handshake {
                     read_only: connect.read_only,
                 };

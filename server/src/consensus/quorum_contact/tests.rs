@@ -167,3 +167,37 @@ fn a_majority_that_was_lost_is_back_only_with_an_answer_that_lasts_for_a_while()
     assert!(contact.is_kept(&raft, after(13)));
     assert!(contact.is_kept(&raft, after(21)));
 }
+
+#[test]
+fn a_read_index_counts_as_contact_from_its_request_once_it_is_applied() {
+    let begun = Instant::now();
+    let after = |seconds| begun + Duration::from_secs(seconds);
+    let contact = QuorumContact::new(LIMIT, HEARTBEAT, begun);
+    contact.on_confirmed(5, after(1));
+    contact.on_confirmed(9, after(2));
+    for (applied, expected) in [(None, None), (Some(4), None), (Some(8), Some(after(1)))] {
+        contact.count_applied(|| applied);
+        assert_eq!(contact.majority_at(), expected, "{applied:?}");
+    }
+    // A server that lags keeps the oldest read indexes and the newest one.
+    for index in 10..1_000 {
+        contact.on_confirmed(index, after(index));
+    }
+    assert_eq!(contact.unapplied.lock().len(), UNAPPLIED_MAX);
+    contact.count_applied(|| Some(9));
+    assert_eq!(contact.majority_at(), Some(after(2)));
+    contact.count_applied(|| Some(999));
+    assert_eq!(contact.majority_at(), Some(after(999)));
+}
+
+#[test]
+fn a_restarted_follower_knows_its_leader_from_a_read_index_before_the_first_heartbeat() {
+    let now = Instant::now();
+    let raft = view(FOLLOWS, &[&[1, 2, 3]]);
+    let contact = QuorumContact::new(LIMIT, HEARTBEAT, now);
+    assert_eq!(contact.leadership(&raft, now), Leadership::Unknown);
+    contact.on_confirmed(5, now);
+    contact.count_applied(|| Some(5));
+    assert!(contact.is_kept(&raft, now));
+    assert_eq!(contact.leadership(&raft, now), FOLLOWS);
+}

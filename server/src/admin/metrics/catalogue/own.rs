@@ -121,6 +121,14 @@ fn clients(server: &Services, sheet: &mut Sheet) {
         "1 while this server serves clients; 0 without a quorum, or while its disk is full and its peers serve them.",
         Number::Whole(serves.into()),
     );
+    if let Some(age) = server.consensus.quorum_contact_age() {
+        sheet.gauge(
+            "quorate_quorum_contact_age_ms",
+            "Milliseconds since this server last confirmed contact with a quorum; at tickTime x syncLimit it \
+             disconnects its clients.",
+            u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
+        );
+    }
     sheet.gauge(
         "quorate_disk_full",
         "1 while the log disk is full and this server rejects client writes.",
