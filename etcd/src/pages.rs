@@ -84,6 +84,9 @@ async fn problem(server: &Services, needs_majority: bool, needs_space: bool) -> 
     if server.consensus.leadership() == Leadership::Unknown {
         return Some("RAFT NO LEADER".to_owned());
     }
+    if let Err(why) = server.admission() {
+        return Some(why.to_string());
+    }
     match tokio::time::timeout(READ_PATIENCE, server.catch_up_kv()).await {
         Ok(Ok(())) => None,
         Ok(Err(error)) => Some(format!("RANGE ERROR:{error}")),

@@ -1,9 +1,9 @@
 //! The one port for gRPC, the gateway and the pages, with or without TLS.
 //!
-//! It is taken before the server reads its data. Whoever connects while no server runs, or while that sends its
-//! clients to others, is disconnected at once, and tries the next.
+//! The port is bound before the server reads its data, and closes every connection until a server runs. While that
+//! server does not [admit](Services::admission) clients, the port disconnects them, because a gRPC balancer avoids only
+//! the endpoints that it cannot connect to. Probes and scrapes are still answered then, over HTTP/1.1.
 
-use std::convert::Infallible;
 use std::io::{self, Cursor};
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use http::{Request, Response, header};
+use http::{HeaderMap, Request, Response, header};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -127,36 +127,36 @@ async fn accept(listener: &Listener) -> (Stream, SocketAddr) {
 /// Serves connections until it is dropped, which tells them to end.
 async fn admit(listener: &Listener, api: &Arc<Api>, connections: &TaskTracker) {
     let server = &api.server;
-    let sends_away = || {
-        server.sends_clients_away().is_some()
-            || server.consensus.members().out_of_service().is_some()
-    };
     let refusals = Arc::new(LogLimit::default());
     let mut leave = CancellationToken::new();
     let mut _guard = leave.clone().drop_guard();
+    // Ends the connections that serve only pages.
+    let stop = CancellationToken::new();
+    let _stop_guard = stop.clone().drop_guard();
     let mut looks = interval(LOOK);
     loop {
         let (stream, address) = tokio::select! {
             accepted = accept(listener) => accepted,
             _ = looks.tick() => {
-                if sends_away() {
+                if server.admission().is_err() {
                     leave = CancellationToken::new();
                     _guard = leave.clone().drop_guard();
                 }
                 continue;
             }
         };
-        if sends_away() {
-            continue;
-        }
         let Some(slot) = server.connections.take(address) else {
             continue;
         };
+        let (scope, leave, awaited) = match server.admission() {
+            Ok(_) => (Scope::Calls, &leave, Some(server.drain.await_connection())),
+            Err(_) => (Scope::Pages, &stop, None),
+        };
         let (api, leave, refusals) = (Arc::clone(api), leave.child_token(), Arc::clone(&refusals));
         connections.spawn(on_this_host(async move {
-            let _slot = slot;
-            match converse(stream, address, api, leave).await {
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            let _held = (slot, awaited);
+            match converse(stream, address, api, scope, leave).await {
+                Err(error) if scope == Scope::Calls && error.kind() == io::ErrorKind::InvalidData => {
                     if let Some(left_out) = refusals.next() {
                         tracing::info!(peer = %address, %error, left_out, "rejected a client on the etcd port");
                     }
@@ -168,17 +168,30 @@ async fn admit(listener: &Listener, api: &Arc<Api>, connections: &TaskTracker) {
     }
 }
 
+/// What a connection is served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Scope {
+    /// Calls and pages.
+    Calls,
+    /// One page over HTTP/1.1. HTTP/2 or a call closes the connection.
+    Pages,
+}
+
 async fn converse(
     mut stream: Stream,
     address: SocketAddr,
     api: Arc<Api>,
+    scope: Scope,
     leave: CancellationToken,
 ) -> io::Result<()> {
     let server = &api.server;
     stream.prepare_for_client()?;
     if let (true, Some(credentials)) = (server.config.etcd.tls, &server.tls.clients) {
         let mut tls = Arc::unwrap_or_clone(credentials.acceptor());
-        tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        tls.alpn_protocols = match scope {
+            Scope::Calls => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
+            Scope::Pages => vec![b"http/1.1".to_vec()],
+        };
         stream = stream.with_tls(Arc::new(tls), PlainClients::Refused);
     }
     let (mut reader, writer) = stream.into_split();
@@ -197,6 +210,9 @@ async fn converse(
         leave: leave.clone(),
     });
     let is_http2 = first.starts_with(PREFACE);
+    if is_http2 && scope == Scope::Pages {
+        return Ok(());
+    }
     let reader = AnyAuthority::new(Cursor::new(first).chain(reader), is_http2);
     let io = tokio::io::join(reader, writer);
     let serving = async {
@@ -210,7 +226,7 @@ async fn converse(
                 )
                 .await
             }
-            false => serve_http1(io, &peer).await,
+            false => serve_http1(io, &peer, scope).await,
         }
     };
     let overdue = async {
@@ -234,13 +250,26 @@ async fn first_words(reader: &mut ReadHalf) -> io::Result<BytesMut> {
     Ok(first)
 }
 
-async fn serve_http1(io: impl AsyncRead + AsyncWrite + Unpin, peer: &Arc<Peer>) -> io::Result<()> {
+async fn serve_http1(
+    io: impl AsyncRead + AsyncWrite + Unpin,
+    peer: &Arc<Peer>,
+    scope: Scope,
+) -> io::Result<()> {
     let service = service_fn(|request: Request<Incoming>| {
+        let is_call =
+            is_grpc(request.headers()) || gateway::call_of(request.uri().path()).is_some();
         let response = route(Arc::clone(peer), request.map(Body::new));
-        async { Ok::<_, Infallible>(response.await) }
+        async move {
+            match scope {
+                // An error closes the connection without a response.
+                Scope::Pages if is_call => Err(io::Error::from(io::ErrorKind::ConnectionRefused)),
+                _ => Ok(response.await),
+            }
+        }
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE);
+    builder.keep_alive(scope == Scope::Calls);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
@@ -252,11 +281,14 @@ async fn serve_http1(io: impl AsyncRead + AsyncWrite + Unpin, peer: &Arc<Peer>) 
     ended.map_err(io::Error::other)
 }
 
+fn is_grpc(headers: &HeaderMap) -> bool {
+    let kind = headers.get(header::CONTENT_TYPE);
+    kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
 async fn route(peer: Arc<Peer>, request: Request<Body>) -> Response<Body> {
-    let kind = request.headers().get(header::CONTENT_TYPE);
-    let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
     match gateway::call_of(request.uri().path()) {
-        _ if is_grpc => grpc::answer(peer, request).await,
+        _ if is_grpc(request.headers()) => grpc::answer(peer, request).await,
         Some(_) => Box::pin(gateway::answer(peer, request)).await,
         None => Box::pin(pages::answer(&peer.api, request.uri())).await,
     }

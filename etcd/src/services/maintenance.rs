@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_server::consensus::Role;
 use quorate_server::consensus::hand_over::HandOverError;
 use quorate_server::consensus::leadership::Leadership;
-use quorate_state::kv::Request;
+use quorate_state::kv::{Request, Store};
 use tonic::{Code, Status};
 
 use crate::VERSION;
@@ -174,7 +174,7 @@ pub(super) async fn check_health(
     call: Call,
     request: HealthCheckRequest,
 ) -> Result<HealthCheckResponse, Status> {
-    call.look(|_| Ok(()))?;
+    call.look(Store::check_served)?;
     match request.service.is_empty() {
         true => Ok(HealthCheckResponse { status: SERVING }),
         false => Err(Status::not_found("unknown service")),
@@ -186,7 +186,7 @@ pub(super) async fn watch_health(
     call: Call,
     mut streams: Streams<HealthCheckRequest, HealthCheckResponse>,
 ) -> Result<(), Status> {
-    call.look(|_| Ok(()))?;
+    call.look(Store::check_served)?;
     let status = if streams.only().await?.service.is_empty() {
         SERVING
     } else {

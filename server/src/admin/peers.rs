@@ -4,6 +4,9 @@
 //! `server.N`, `participant` or `observer`, how it is, and the last zxid that it has on its disk. Whoever leads says how
 //! they are, so all servers say the same. The leader adds a line if a membership change is stuck: `stuck`, the seconds
 //! without progress, and the reason.
+//!
+//! The last lines describe this server only. Each [condition](crate::serving::conditions) has a line with `condition`, its
+//! name and an explanation.
 
 use std::fmt::Write as _;
 
@@ -13,9 +16,16 @@ use crate::serving::services::Services;
 /// `states` are the leader and what it says, if it says anything.
 pub(super) fn peer(server: &Services, states: Option<(u64, Vec<MemberState>)>) -> String {
     let mut text = format!("server_id\t{}\n", server.config.server_id);
-    let Some((leader, members)) = states else {
-        return text;
-    };
+    if let Some((leader, members)) = states {
+        add_members(&mut text, server, leader, members);
+    }
+    for condition in server.conditions() {
+        let _ = writeln!(text, "condition\t{}\t{condition}", condition.name());
+    }
+    text
+}
+
+fn add_members(text: &mut String, server: &Services, leader: u64, members: Vec<MemberState>) {
     for member in members {
         let role = match member.is_observer {
             true => "observer",
@@ -27,7 +37,6 @@ pub(super) fn peer(server: &Services, states: Option<(u64, Vec<MemberState>)>) -
     if let Some((waited, reason)) = server.consensus.cluster.stuck_change() {
         let _ = writeln!(text, "stuck\t{}\t{reason}", waited.as_secs());
     }
-    text
 }
 
 fn how(member: &MemberState, leader: u64) -> &'static str {

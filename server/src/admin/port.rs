@@ -28,7 +28,7 @@ use crate::admin::http::{self, Peer};
 use crate::admin::metrics::prometheus;
 use crate::config::{AdminConfig, Config};
 use crate::consensus::leadership::Leadership;
-use crate::serving::health::{Facts, Question, Report};
+use crate::serving::health::{Check, Facts, Question, Report};
 use crate::serving::services::Services;
 use crate::system::log_limit::LogLimit;
 use crate::system::network::{Listener, Network, SystemNetwork, listen_everywhere};
@@ -279,7 +279,15 @@ async fn answer_probe(
 ) -> Response {
     let services = shared.services();
     let report = match services {
-        Ok(services) => Facts::of(&services).await.judge(question),
+        Ok(services) => {
+            let mut report = Facts::of(&services).await.judge(question);
+            // An import affects all servers alike. It must not stop a rollout, or make a Kubernetes Service
+            // unreachable for ZooKeeper clients and for the next attempt to import.
+            if question == Question::Ready && !asks(uri, "exclude=etcd") {
+                report.0.extend(Check::of_etcd(&services));
+            }
+            report
+        }
         Err(why) => Report::without_services(question, why),
     };
     let status = match report.is_good() {

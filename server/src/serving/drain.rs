@@ -6,7 +6,7 @@
 //! serves again once no other does.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -41,9 +41,27 @@ pub struct Drain {
     is_draining: watch::Sender<bool>,
     /// Even if nobody serves clients then.
     is_forced: AtomicBool,
+    /// Connections of clients that the replica does not know: those on the etcd port.
+    awaited: Arc<AtomicUsize>,
+}
+
+/// A client connection that a drain waits for, until this is dropped.
+#[derive(Debug)]
+pub struct AwaitedConnection(Arc<AtomicUsize>);
+
+impl Drop for AwaitedConnection {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
 }
 
 impl Drain {
+    /// Makes a drain wait for a client connection that has no ZooKeeper session.
+    pub fn await_connection(&self) -> AwaitedConnection {
+        self.awaited.fetch_add(1, Relaxed);
+        AwaitedConnection(Arc::clone(&self.awaited))
+    }
+
     pub fn is_draining(&self) -> bool {
         *self.is_draining.borrow()
     }
@@ -107,11 +125,10 @@ impl Services {
             };
         }
         let connections = self.replica.connections().into_values();
+        let sessions = connections.filter(|outbox| is_to_go(&outbox.lock()));
         Left {
             leads: self.consensus.role() == Role::Leader,
-            connections: connections
-                .filter(|outbox| is_to_go(&outbox.lock()))
-                .count(),
+            connections: sessions.count() + self.drain.awaited.load(Relaxed),
         }
     }
 

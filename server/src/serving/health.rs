@@ -71,6 +71,17 @@ pub struct Facts {
     pub awaits_vote: bool,
 }
 
+impl Check {
+    /// Checks that no import keeps etcd clients out. Returns `None` for a server without an etcd port.
+    #[cfg(feature = "http")]
+    pub(crate) fn of_etcd(server: &Services) -> Option<Self> {
+        let import = super::conditions::Condition::EtcdImport;
+        server.config.etcd.address?;
+        let is_importing = server.conditions().contains(&import);
+        Some(check("etcd", is_importing, || import.to_string()))
+    }
+}
+
 impl Report {
     /// Of a server that has none of the parts yet, or no longer.
     pub fn without_services(question: Question, why: &str) -> Self {

@@ -1,5 +1,7 @@
 //! Whether this server serves clients, how well, and how it stops doing so.
 
+pub mod admission;
+pub(crate) mod conditions;
 pub mod drain;
 pub mod health;
 pub mod inside;

@@ -159,8 +159,8 @@ fn a_lock_goes_to_the_next_when_its_lease_ends_under_a_new_leader_and_not_before
 }
 
 #[test]
-fn without_a_majority_only_serializable_reads_are_answered_and_watches_that_need_a_leader_end() {
-    let mut ensemble = started(ensemble(3));
+fn in_read_only_mode_only_serializable_reads_are_answered_and_watches_that_need_a_leader_end() {
+    let mut ensemble = started(ensemble(3).with("readonlymode.enabled", "true"));
     let one = Gateway::of(&ensemble, 1);
     one.put("a", "1");
     let needs_leader = one.with("Grpc-Metadata-hasleader", "true");

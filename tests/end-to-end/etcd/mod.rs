@@ -3,3 +3,4 @@
 mod ensemble;
 mod large;
 mod misuse;
+mod serving;

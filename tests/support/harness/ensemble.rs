@@ -421,7 +421,8 @@ impl Ensemble {
     /// without the leader until then. True where the leader does not know `peer`.
     fn all_vote(&self, leader: u64) -> bool {
         let text = self.peers(leader);
-        let heard = text.lines().skip(1).filter(|it| !it.contains("\tsilent\t"));
+        let members = text.lines().filter(|it| it.starts_with("server."));
+        let heard = members.filter(|it| !it.contains("\tsilent\t"));
         // All have the entry that gives it.
         let zxids: BTreeSet<_> = heard.map(|line| line.rsplit('\t').next()).collect();
         !text.starts_with("server_id") || (zxids.len() == 1 && !text.contains("\tjoins\t"))

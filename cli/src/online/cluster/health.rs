@@ -34,10 +34,11 @@ const DESCRIPTORS_SHARE_MAX: f64 = 0.9;
     failure.\n\n\
     Exit codes:\n  \
     0  healthy: reads and writes succeed, and the ensemble tolerates another failure\n  \
-    1  degraded: one more failure may lose the quorum, replicas differ, or --require-all is not met\n  \
+    1  degraded: one more failure may lose the quorum, replicas differ, etcd clients are rejected, or \
+       --require-all is not met\n  \
     8  unavailable: reads and writes fail")]
 pub(crate) struct Health {
-    /// Require every member to be up, including observers
+    /// Require every member to be up and not drained, including observers
     #[arg(long)]
     require_all: bool,
 }
@@ -101,6 +102,7 @@ pub(crate) async fn run(cli: &Cli, given: &Health) -> Result<Exit, Failure> {
             false => health.notes.push(why),
         }
     }
+    report_conditions(&survey, given, &mut health);
     let unknown = || vec![None; survey.servers.len()];
     let (behind, agree, probed) = tokio::join!(
         timeout_at(deadline, behind(&asker, &survey)),
@@ -157,6 +159,23 @@ pub(crate) async fn run(cli: &Cli, given: &Health) -> Result<Exit, Failure> {
         (false, true) => Exit::Other,
         (false, false) => Exit::Unavailable,
     })
+}
+
+/// Reports drained servers like servers that are down, and each condition of the whole ensemble once.
+fn report_conditions(survey: &Survey, given: &Health, health: &mut Verdict) {
+    for server in &survey.servers {
+        for condition in server.conditions() {
+            if condition.is_drain() {
+                let text = format!("{} is {}", name(server), condition.explanation);
+                match given.require_all {
+                    true => health.problems.push(text),
+                    false => health.notes.push(text),
+                }
+            } else if !health.problems.contains(&condition.explanation) {
+                health.problems.push(condition.explanation);
+            }
+        }
+    }
 }
 
 fn print(cli: &Cli, health: &Verdict) -> Result<(), Failure> {

@@ -21,7 +21,7 @@ pub(super) const WORDS: &[&str] = &["srvr", "conf", "hash", "mntr"];
     CONNS    client connections\n  \
     LATENCY  mean request latency since the server started\n  \
     DATA     whether the replicas' digests agree; requires hash\n  \
-    NOTE     why a server is not responding or not serving\n\n\
+    NOTE     why a server is not responding, is not serving, or rejects some clients\n\n\
     Enable mntr and hash in 4lw.commands.whitelist. ZooKeeper records a digest only every 128 changes.\n\n\
     Exit codes:\n  \
     0  at least one server is serving clients\n  \
@@ -46,6 +46,8 @@ struct Line {
     version: Option<String>,
     commit: Option<String>,
     note: Option<String>,
+    /// `draining`, `etcd-import`, `etcd-nospace`; the note explains them.
+    conditions: Vec<String>,
 }
 
 columns!(Line: |it|
@@ -73,10 +75,16 @@ pub(crate) async fn run(cli: &Cli) -> Result<Exit, Failure> {
         tell_of_members(&survey);
     }
     let serves = |server: &Server| server.said.as_ref().is_ok_and(|said| said.role().is_some());
-    Ok(match survey.servers.iter().any(serves) {
-        true => Exit::Graceful,
-        false => Exit::Unavailable,
-    })
+    let admits = |server: &Server| match survey.vouched(server) {
+        Some(state) => state.role() != "down",
+        None => serves(server) && !server.is_drained(),
+    };
+    Ok(
+        match survey.servers.iter().any(serves) && survey.servers.iter().any(admits) {
+            true => Exit::Graceful,
+            false => Exit::Unavailable,
+        },
+    )
 }
 
 /// Members may be missing from the table where it is unknown which server is which.
@@ -162,6 +170,10 @@ fn fill(line: &mut Line, said: &Said, leader: Option<i64>) {
     line.znodes = said.number("Node count");
     line.version = said.version();
     line.commit = said.commit().map(str::to_owned);
+    let conditions = said.conditions().into_iter();
+    let (names, notes): (_, Vec<_>) = conditions.map(|it| (it.name, it.explanation)).unzip();
+    line.conditions = names;
+    line.note = (!notes.is_empty()).then(|| notes.join("; "));
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::member::{self, Member};
-use super::words::{Answer, Said, State};
+use super::words::{Answer, Condition, Said, State};
 use crate::online::connection::Options;
 use crate::online::verb::*;
 
@@ -276,6 +276,11 @@ pub(super) async fn survey_within(
         server.id = server
             .id
             .or(id.filter(|id| *id != 0 || !members.is_empty()));
+        if let (Ok(all), Some(peer)) = (&mut server.said, said) {
+            // Not an excuse: the server was serving when it answered the other words.
+            let text = peer.text("peer").map(|text| Answer::Text(text.to_owned()));
+            all.0.extend(text.map(|text| ("peer", text)));
+        }
     }
     let states = match members.is_empty() {
         true => Vec::new(),
@@ -302,6 +307,15 @@ impl Server {
     /// Whether anything says where clients reach it.
     pub(super) fn is_askable(&self) -> bool {
         self.host.is_some()
+    }
+
+    /// Why it rejects clients or writes although it has a quorum.
+    pub(super) fn conditions(&self) -> Vec<Condition> {
+        self.said.as_ref().map(Said::conditions).unwrap_or_default()
+    }
+
+    pub(super) fn is_drained(&self) -> bool {
+        self.conditions().iter().any(Condition::is_drain)
     }
 
     fn named(host: Host) -> Self {

@@ -66,6 +66,20 @@ impl State {
     }
 }
 
+/// Why a server with a quorum rejects clients or writes, as its `peer` reports it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Condition {
+    pub(super) name: String,
+    pub(super) explanation: String,
+}
+
+impl Condition {
+    /// Returns true for a drain. Every other condition affects the whole ensemble.
+    pub(super) fn is_drain(&self) -> bool {
+        self.name == "draining"
+    }
+}
+
 /// What one server has said.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Said(pub(super) BTreeMap<&'static str, Answer>);
@@ -150,6 +164,19 @@ impl Said {
         let (seconds, reason) =
             lines.find_map(|line| line.strip_prefix("stuck\t")?.split_once('\t'))?;
         Some((seconds.parse().ok()?, reason.to_owned()))
+    }
+
+    /// The conditions in the response to `peer`.
+    pub(super) fn conditions(&self) -> Vec<Condition> {
+        let condition = |line: &str| {
+            let (name, explanation) = line.strip_prefix("condition\t")?.split_once('\t')?;
+            Some(Condition {
+                name: name.to_owned(),
+                explanation: explanation.to_owned(),
+            })
+        };
+        let lines = self.text("peer").unwrap_or_default().lines();
+        lines.filter_map(condition).collect()
     }
 
     /// By `peer`, of a member of an ensemble.

@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::clients::shared::Shared;
 use crate::replica::outbox::{Disconnect, OpenSession};
+use crate::serving::admission::Service;
 use crate::serving::room::Writes;
 
 /// The shortest time that a handshake waits for this replica to catch up with the leader, however short a tick is.
@@ -29,14 +30,8 @@ pub(super) enum Opening {
 /// behind what the client has seen.
 pub(super) async fn open(shared: &Shared, connect: &ConnectRequest) -> Result<Opening, Disconnect> {
     let server = &shared.server;
-    if let Some(why) = server.consensus.members().out_of_service() {
-        return Err(Disconnect::OutOfService(why));
-    }
-    if let Some(why) = server.sends_clients_away() {
-        return Err(why);
-    }
-    let may_serve = server.consensus.may_serve();
-    if !may_serve && !may_read_only(shared, connect) {
+    let may_serve = server.admission()? == Service::Full;
+    if !may_serve && !accepts_read_only(connect) {
         return Err(Disconnect::NoQuorum);
     }
     let is_new = connect.session_id.is_none();
@@ -108,6 +103,6 @@ async fn current_timeout_ms(
 
 /// Whether a client may look at what this server has, though it hears no majority. A session of
 /// the ensemble cannot be resumed here: nobody could tell whether it still lives.
-fn may_read_only(shared: &Shared, connect: &ConnectRequest) -> bool {
-    shared.server.is_read_only() && connect.read_only == Some(true) && connect.session_id.is_none()
+fn accepts_read_only(connect: &ConnectRequest) -> bool {
+    connect.read_only == Some(true) && connect.session_id.is_none()
 }

@@ -1,0 +1,40 @@
+//! Whether this server admits clients: one decision for the ZooKeeper port, the etcd port and the console.
+//!
+//! A server that does not admit clients also disconnects those that it has. Four-letter words, probes and metrics are
+//! not clients, and are always answered.
+
+use crate::replica::outbox::Disconnect;
+use crate::serving::services::Services;
+
+/// The service that admitted clients get.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Service {
+    /// Reads and writes.
+    Full,
+    /// Possibly stale reads without a quorum, because of `readonlymode.enabled`.
+    ReadOnly,
+}
+
+impl Services {
+    /// Returns the service that a client gets if it connects now.
+    ///
+    /// # Errors
+    ///
+    /// The reason why clients must use another server.
+    pub fn admission(&self) -> Result<Service, Disconnect> {
+        if let Some(why) = self.consensus.members().out_of_service() {
+            return Err(Disconnect::OutOfService(why));
+        }
+        if let Some(why) = self.sends_clients_away() {
+            return Err(why);
+        }
+        if self.consensus.may_serve() {
+            return Ok(Service::Full);
+        }
+        match self.is_read_only() {
+            true => Ok(Service::ReadOnly),
+            false => Err(Disconnect::NoQuorum),
+        }
+    }
+}
