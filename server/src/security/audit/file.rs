@@ -20,6 +20,8 @@ pub(super) struct LogFile {
     bytes: u64,
     pub(super) bytes_max: u64,
     kept: u32,
+    /// How many files have been begun since the log was opened.
+    number: u64,
     /// The last line was not written to its end.
     is_torn: bool,
 }
@@ -47,6 +49,7 @@ impl LogFile {
             bytes,
             bytes_max,
             kept,
+            number: 0,
             is_torn: tail.last().is_some_and(|last| *last != b'\n'),
         };
         let last = match last_zxid(&tail) {
@@ -61,6 +64,11 @@ impl LogFile {
 
     pub(super) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Changes whenever a new file begins.
+    pub(super) fn number(&self) -> u64 {
+        self.number
     }
 
     /// Appends whole lines.
@@ -103,6 +111,7 @@ impl LogFile {
 
     fn begin(&mut self) -> io::Result<()> {
         self.file = create(&self.path)?;
+        self.number += 1;
         self.bytes = self.file.metadata()?.len();
         self.is_torn = false;
         Ok(())

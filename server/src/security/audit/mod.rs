@@ -5,9 +5,12 @@
 //!
 //! Requests never wait for it: records go through a bounded queue to a thread of their own. What does not fit, or finds no
 //! room on the disk, is counted, and the next line says how many are missing.
+//!
+//! Failed requests get only a share of the queue and of the files, so they cannot displace the record of a change.
 
 mod commands;
 mod file;
+mod files;
 mod kv;
 mod record;
 
@@ -25,11 +28,13 @@ pub use record::{Outcome, Record};
 
 use crate::config::{AuditConfig, Config};
 use crate::system::clock::Clock;
-use file::LogFile;
+use files::{Batch, Files};
 
 /// What may wait to be written: a second of a busy server, and no more memory than this.
 const QUEUE_RECORDS: usize = 32_768;
 const QUEUE_BYTES: usize = 16 << 20;
+/// A failure is queued only up to here. That is fewer than `QUEUE_RECORDS` of the smallest records.
+const QUEUE_BYTES_FOR_FAILURES: usize = QUEUE_BYTES / 4;
 /// So much is written at once.
 const BATCH_BYTES: usize = 64 << 10;
 /// Disks stay full for long, and one line in so many milliseconds says it.
@@ -53,11 +58,27 @@ pub struct AuditLog(Option<Arc<Shared>>);
 struct Shared {
     queue: SyncSender<Message>,
     queued_bytes: Arc<AtomicUsize>,
-    lost: Arc<AtomicU64>,
+    lost: Arc<Lost>,
     clock: Arc<dyn Clock>,
     /// What was written before this server's start is not written again when its log is read.
     written: Written,
     writer: Mutex<Option<JoinHandle<()>>>,
+}
+
+/// Records that were dropped and have not been reported yet.
+#[derive(Default)]
+struct Lost {
+    failures: AtomicU64,
+    others: AtomicU64,
+}
+
+impl Lost {
+    fn of(&self, is_failure: bool) -> &AtomicU64 {
+        match is_failure {
+            true => &self.failures,
+            false => &self.others,
+        }
+    }
 }
 
 enum Message {
@@ -99,15 +120,15 @@ impl AuditLog {
     }
 
     fn start(path: &Path, config: &AuditConfig, clock: &Arc<dyn Clock>) -> std::io::Result<Self> {
-        let (file, last) = LogFile::open(path, config.file_bytes_max, config.files_kept)?;
+        let (files, last) = Files::open(path, config.file_bytes_max, config.files_kept)?;
         let (queue, records) = sync_channel(QUEUE_RECORDS);
-        let (queued_bytes, lost) = (Arc::<AtomicUsize>::default(), Arc::<AtomicU64>::default());
+        let (queued_bytes, lost) = (Arc::<AtomicUsize>::default(), Arc::<Lost>::default());
         let writer = Writer {
             records,
             queued_bytes: Arc::clone(&queued_bytes),
             lost: Arc::clone(&lost),
             clock: Arc::clone(clock),
-            file,
+            files,
             complained_ms: None,
         };
         let writer = std::thread::Builder::new()
@@ -141,11 +162,16 @@ impl AuditLog {
             record.time_ms = shared.clock.wall_ms();
         }
         let bytes = record.bytes();
+        let is_failure = record.result == Outcome::Failure;
+        let bytes_max = match is_failure {
+            true => QUEUE_BYTES_FOR_FAILURES,
+            false => QUEUE_BYTES,
+        };
         let queued = shared.queued_bytes.fetch_add(bytes, Relaxed);
         let message = Message::Record(Box::new(record), bytes);
-        if queued + bytes > QUEUE_BYTES || shared.queue.try_send(message).is_err() {
+        if queued + bytes > bytes_max || shared.queue.try_send(message).is_err() {
             shared.queued_bytes.fetch_sub(bytes, Relaxed);
-            shared.lost.fetch_add(1, Relaxed);
+            shared.lost.of(is_failure).fetch_add(1, Relaxed);
         }
     }
 
@@ -175,15 +201,15 @@ impl AuditLog {
 struct Writer {
     records: Receiver<Message>,
     queued_bytes: Arc<AtomicUsize>,
-    lost: Arc<AtomicU64>,
+    lost: Arc<Lost>,
     clock: Arc<dyn Clock>,
-    file: LogFile,
+    files: Files,
     complained_ms: Option<i64>,
 }
 
 impl Writer {
     fn run(mut self) {
-        let mut batch = Vec::new();
+        let mut batch = Batch::default();
         loop {
             // All have gone without a word: a server that was dropped.
             let Ok(first) = self.records.recv() else {
@@ -195,13 +221,15 @@ impl Writer {
             while let Some(message) = next {
                 match message {
                     Message::Record(record, bytes) => {
-                        record.write(&mut batch);
+                        let is_failure = record.result == Outcome::Failure;
+                        self.files
+                            .add(&mut batch, is_failure, |out| record.write(out));
                         self.queued_bytes.fetch_sub(bytes, Relaxed);
                         count += 1;
                     }
                     Message::End => is_over = true,
                 }
-                next = match is_over || batch.len() >= BATCH_BYTES {
+                next = match is_over || batch.bytes() >= BATCH_BYTES {
                     true => None,
                     false => self.records.try_recv().ok(),
                 };
@@ -213,24 +241,28 @@ impl Writer {
         }
     }
 
-    fn write(&mut self, batch: &mut Vec<u8>, count: u64) {
-        let lost = self.lost.swap(0, Relaxed);
-        if lost > 0 {
-            Record::of_lost(self.clock.wall_ms(), lost).write(batch);
+    fn write(&mut self, batch: &mut Batch, count: u64) {
+        let mut lost = 0;
+        for is_failure in [false, true] {
+            let dropped = self.lost.of(is_failure).swap(0, Relaxed);
+            if dropped > 0 {
+                let record = Record::of_lost(self.clock.wall_ms(), dropped);
+                self.files.add(batch, is_failure, |out| record.write(out));
+            }
+            lost += dropped;
         }
-        if let Err(error) = self.file.append(batch) {
-            self.lost.fetch_add(lost + count, Relaxed);
+        if let Err(error) = self.files.write(batch) {
+            self.lost.others.fetch_add(lost + count, Relaxed);
             let now_ms = self.clock.wall_ms();
             if self
                 .complained_ms
                 .is_none_or(|last| (now_ms - last).abs() >= COMPLAINT_MS)
             {
                 self.complained_ms = Some(now_ms);
-                let path = self.file.path().display();
+                let path = self.files.path().display();
                 tracing::error!(%error, lost = lost + count, "cannot write the audit log {path}: records are being lost");
             }
         }
-        batch.clear();
     }
 }
 

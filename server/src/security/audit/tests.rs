@@ -6,6 +6,7 @@ use quorate_protocol::multi::MultiOp;
 use quorate_protocol::{AclEntry, ErrorCode, Id, Password, Perms, SessionId, request};
 use quorate_state::{Action, Command, Connection, Origin, Rules, State, Write};
 
+use super::file::LogFile;
 use super::*;
 use crate::system::clock::SystemClock;
 
@@ -87,6 +88,77 @@ fn a_long_file_makes_room_and_the_oldest_goes() {
     assert_eq!(zxids(&aside(1)), ["0x3"]);
     assert_eq!(zxids(&aside(2)), ["0x2"]);
     assert!(!aside(3).exists());
+}
+
+fn failure(zxid: i64, bytes: usize) -> Record {
+    Record {
+        znode: Some("x".repeat(bytes)),
+        result: Outcome::Failure,
+        ..numbered(zxid)
+    }
+}
+
+#[test]
+fn failures_of_any_number_and_size_do_not_rotate_a_change_away() {
+    for (count, bytes) in [(2_000, 1), (100, 3_000), (12, 100_000)] {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("audit.log");
+        let log = start(&path, &config(10_000, 1));
+        log.add(numbered(1));
+        (0..count).for_each(|number| log.add(failure(2 + number, bytes)));
+        log.close();
+        assert_eq!(zxids(&path)[0], "0x1", "{count} of {bytes} bytes");
+        let overflow = zxids(&path.with_extension("log.failures"));
+        assert_eq!(overflow.last(), Some(&format!("{:#x}", count + 1)));
+        assert!(fs::read_dir(dir.path()).unwrap().count() <= 3);
+        // A restart does not record them again.
+        let log = start(&path, &config(10_000, 1));
+        assert!(log.has_written(Zxid(count + 1), 0));
+    }
+}
+
+#[test]
+fn failures_return_to_the_audit_log_with_its_next_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    let (mut files, _) = Files::open(&path, 1_000, 1).unwrap();
+    let mut write = |record: Record| {
+        let (mut batch, is_failure) = (Batch::default(), record.result == Outcome::Failure);
+        files.add(&mut batch, is_failure, |out| record.write(out));
+        files.write(&mut batch).unwrap();
+    };
+    write(failure(1, 300));
+    write(failure(2, 300));
+    assert_eq!(zxids(&path), ["0x1"]);
+    write(Record {
+        result: Outcome::Success,
+        ..failure(3, 600)
+    });
+    write(failure(4, 1));
+    write(failure(5, 1));
+    assert_eq!(zxids(&path), ["0x3", "0x4", "0x5"]);
+    assert_eq!(zxids(&path.with_extension("log.failures")), ["0x2"]);
+}
+
+#[test]
+fn failures_leave_queue_capacity_for_changes() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    let log = start(&path, &config(1 << 20, 1));
+    let shared = log.0.as_ref().unwrap();
+    // As if the writer were this far behind.
+    shared
+        .queued_bytes
+        .fetch_add(QUEUE_BYTES_FOR_FAILURES, Relaxed);
+    log.add(failure(1, 1));
+    log.add(numbered(2));
+    log.close();
+    let text = fs::read_to_string(&path).unwrap();
+    assert!(
+        text.contains("\"0x2\"") && !text.contains("\"0x1\""),
+        "{text}"
+    );
+    assert!(text.contains("\"lost\":1"), "{text}");
 }
 
 #[test]
