@@ -57,7 +57,7 @@ pub(crate) async fn answer(api: &Api, uri: &Uri) -> Response<Body> {
             let (server, wanted) = (Arc::clone(&api.server), prometheus::Wanted::by(uri.query()));
             match api
                 .scans
-                .run(move || prometheus::render(&server, &wanted))
+                .run(move || prometheus::render_without_paths(&server, &wanted))
                 .await
             {
                 Ok(page) => response(StatusCode::OK, prometheus::CONTENT_TYPE, page),

@@ -3,4 +3,5 @@
 mod ensemble;
 mod large;
 mod misuse;
+mod security;
 mod serving;

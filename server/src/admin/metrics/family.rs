@@ -13,6 +13,29 @@ pub(crate) struct Family {
     pub(crate) samples: Samples,
 }
 
+/// The only label whose value may be a znode path or an etcd key.
+pub(crate) const PATH_LABEL: &str = "directory";
+/// Its one sample applies to the whole tree, and the path is only a hint.
+pub(crate) const SEQUENCE_NUMBERS_LEFT: &str = "quorate_sequence_numbers_left";
+
+impl Family {
+    /// Removes the samples that describe a path.
+    pub(crate) fn hide_paths(&mut self) {
+        let has_no_path = |labels: &Labels| labels.iter().all(|(name, _)| *name != PATH_LABEL);
+        match &mut self.samples {
+            Samples::Gauges(all) if self.name == SEQUENCE_NUMBERS_LEFT => {
+                let labels = all.iter_mut().flat_map(|(labels, _)| labels);
+                labels.for_each(|(_, value)| value.clear());
+            }
+            Samples::Counters(all) | Samples::Gauges(all) => {
+                all.retain(|(labels, _)| has_no_path(labels))
+            }
+            Samples::Histograms(all) => all.retain(|(labels, _)| has_no_path(labels)),
+            Samples::Counter(_) | Samples::Gauge(_) | Samples::Times(_) | Samples::Numbers(_) => {}
+        }
+    }
+}
+
 /// The values of a metric, by its kind.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Samples {

@@ -49,7 +49,17 @@ fn decoded(text: &str) -> String {
 
 /// The metrics of a server. It looks at `/proc` and at the state, so it belongs on a thread that may block.
 pub fn render(server: &Services, wanted: &Wanted) -> String {
-    let families = families(server);
+    render_families(server, &families(server), wanted)
+}
+
+/// Like [`render`], but names no znode or key, for readers who may not be allowed to see them.
+pub fn render_without_paths(server: &Services, wanted: &Wanted) -> String {
+    let mut families = families(server);
+    families.iter_mut().for_each(Family::hide_paths);
+    render_families(server, &families, wanted)
+}
+
+fn render_families(server: &Services, families: &[Family], wanted: &Wanted) -> String {
     let counted = families.iter().filter_map(|family| match &family.samples {
         Samples::Times(times) => Some((family.name, times.buckets)),
         _ => None,
@@ -57,7 +67,7 @@ pub fn render(server: &Services, wanted: &Wanted) -> String {
     let counted: BTreeMap<&'static str, Buckets> = counted.collect();
     let now_ms = server.clock.monotonic_ms();
     let recent = server.metrics.recent.of(&counted, now_ms);
-    print(&families, &recent, wanted)
+    print(families, &recent, wanted)
 }
 
 fn print(families: &[Family], recent: &BTreeMap<&'static str, Buckets>, wanted: &Wanted) -> String {

@@ -1,6 +1,6 @@
 //! Metrics that ZooKeeper does not have: the stages of a write, locks and elections, and the process.
 
-use super::super::family::{Histogram, Labels};
+use super::super::family::{Histogram, Labels, PATH_LABEL, SEQUENCE_NUMBERS_LEFT};
 use super::{Number, Samples, Sheet, Times, process};
 use crate::consensus::leadership::Leadership;
 use crate::metrics::lock_directories::{Contention, WAIT_BOUNDS_MS};
@@ -185,7 +185,7 @@ fn locks(server: &Services, sheet: &mut Sheet) {
     let each = |value: fn(&Contention) -> Number| {
         let values = directories
             .iter()
-            .map(|(path, contention)| (labels("directory", path), value(contention)));
+            .map(|(path, contention)| (labels(PATH_LABEL, path), value(contention)));
         values.collect()
     };
     sheet.add(
@@ -206,7 +206,7 @@ fn locks(server: &Services, sheet: &mut Sheet) {
             beyond: *beyond,
             sum: as_f64(contention.waited_ms) / 1000.0,
         };
-        (labels("directory", path), histogram)
+        (labels(PATH_LABEL, path), histogram)
     });
     sheet.add(
         "quorate_lock_wait_seconds",
@@ -222,10 +222,10 @@ fn locks(server: &Services, sheet: &mut Sheet) {
     let left = locks.numbers().left();
     let directory = left.directory.unwrap_or_default();
     sheet.add(
-        "quorate_sequence_numbers_left",
+        SEQUENCE_NUMBERS_LEFT,
         "Sequence numbers left in the directory that has used the most; the directory label is set once half are \
          used.",
-        Samples::Gauges(vec![(labels("directory", &directory), left.numbers.into())]),
+        Samples::Gauges(vec![(labels(PATH_LABEL, &directory), left.numbers.into())]),
     );
 }
 
