@@ -6,7 +6,7 @@
 //! without progress, and the reason.
 //!
 //! The last lines describe this server only. Each [condition](crate::serving::conditions) has a line with `condition`, its
-//! name and an explanation.
+//! name and an explanation. A server that does not enforce hard quotas adds `setting`, `enforceQuota` and `false`.
 
 use std::fmt::Write as _;
 
@@ -21,6 +21,9 @@ pub(super) fn peer(server: &Services, states: Option<(u64, Vec<MemberState>)>) -
     }
     for condition in server.conditions() {
         let _ = writeln!(text, "condition\t{}\t{condition}", condition.name());
+    }
+    if !server.config.enforce_quota {
+        text.push_str("setting\tenforceQuota\tfalse\n");
     }
     text
 }

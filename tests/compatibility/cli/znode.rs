@@ -6,7 +6,7 @@ use std::process::Stdio;
 use quorate_tests::prerequisites::{ZOOKEEPER, require};
 use quorate_tests::process::{Signal, run};
 use quorate_tests::server::java;
-use quorate_tests::subjects::{Server, each_product_shared};
+use quorate_tests::subjects::{Server, Settings, each_product, each_product_shared};
 use quorate_tests::this_test::{assert_begins, assert_has, assert_names, numbers_in};
 use serde_json::Value;
 
@@ -350,7 +350,8 @@ fn zkcli(server: &Server, commands: &str) -> String {
 #[test]
 fn a_quota_is_the_same_for_zkcli() {
     require(&[ZOOKEEPER]);
-    each_product_shared(|server| {
+    let settings = Settings::default().with("enforceQuota", "true");
+    each_product(&settings, |server| {
         plant(&server, "/quota, /quota/a, /quota/a/b=12345, /quota/other");
         said(&server, "quota set /quota/a --count 5 --hard-bytes 100");
         let script = "setquota -n 7 /quota/other\nlistquota /quota/a\nquit\n";

@@ -20,6 +20,7 @@ pub(crate) mod members;
 pub(crate) mod operators;
 mod partitions;
 mod pauses;
+mod quotas;
 mod read_only;
 mod rejoining;
 mod rolling;

@@ -3,6 +3,7 @@
 mod clients;
 mod connections;
 mod digests;
+mod enforcement;
 pub(super) mod glance;
 pub(super) mod health;
 mod member;
@@ -16,4 +17,5 @@ pub(super) mod top;
 mod words;
 
 pub(super) use self::clients::clients;
+pub(super) use self::enforcement::warn_of_unenforced_quotas;
 pub(super) use self::words::hexadecimal;

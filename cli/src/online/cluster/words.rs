@@ -179,6 +179,12 @@ impl Said {
         lines.filter_map(condition).collect()
     }
 
+    /// Returns true if `peer` reports `enforceQuota=false`. ZooKeeper and earlier releases do not report it.
+    pub(super) fn ignores_hard_quotas(&self) -> bool {
+        let mut lines = self.text("peer").unwrap_or_default().lines();
+        lines.any(|line| line == "setting\tenforceQuota\tfalse")
+    }
+
     /// By `peer`, of a member of an ensemble.
     pub(super) fn knows_no_leader(&self) -> bool {
         self.server_id().is_some_and(|id| id != 0) && self.states().is_empty()

@@ -4,6 +4,7 @@ mod limits;
 
 use self::limits::{Limits, NONE};
 use super::records;
+use crate::online::cluster::warn_of_unenforced_quotas;
 use crate::online::is_system;
 use crate::online::verb::*;
 
@@ -87,18 +88,26 @@ pub(crate) struct Gone {
 pub(crate) async fn run(cli: &Cli, given: &Verb) -> Result<(), Failure> {
     // Quotas stand beside the part of the tree that the connect string may name.
     let client = &cli.client().await?.at_root();
-    match given {
-        Verb::Get { path: None } => list(cli, client).await?,
-        Verb::Get { path: Some(path) } => get(cli, client, path).await?,
+    let has_hard_limit = match given {
+        Verb::Get { path: None } => list(cli, client).await?.iter().any(Quota::is_hard),
+        Verb::Get { path: Some(path) } => get(cli, client, path).await?.is_hard(),
         Verb::Set { path, changes: it } => {
             let changes = [it.count, it.bytes, it.hard_count, it.hard_bytes];
             set(client, &quota_path(cli, path).await?, path, changes).await?;
+            [it.hard_count, it.hard_bytes]
+                .into_iter()
+                .flatten()
+                .any(|limit| limit != NONE)
         }
         Verb::Rm { path, gone: it } => {
             let gone = [it.count, it.bytes, it.hard_count, it.hard_bytes];
             let gone = gone.map(|is_gone| is_gone.then_some(NONE));
             remove(client, &quota_path(cli, path).await?, path, gone).await?;
+            false
         }
+    };
+    if has_hard_limit {
+        warn_of_unenforced_quotas(cli).await;
     }
     Ok(())
 }
@@ -108,6 +117,12 @@ struct Quota {
     path: String,
     count: Usage,
     bytes: Usage,
+}
+
+impl Quota {
+    fn is_hard(&self) -> bool {
+        self.count.hard_limit.or(self.bytes.hard_limit).is_some()
+    }
 }
 
 #[derive(Serialize)]
@@ -174,13 +189,15 @@ fn show(cli: &Cli, quotas: &[Quota]) -> Result<(), Failure> {
     cli.output.rows(&lines.collect::<Vec<_>>())
 }
 
-async fn get(cli: &Cli, client: &Client, path: &str) -> Result<(), Failure> {
+async fn get(cli: &Cli, client: &Client, path: &str) -> Result<Quota, Failure> {
     let top = quota_path(cli, path).await?;
     if let Some(quota) = read(client, &top, path).await? {
-        return match cli.output.format {
-            Format::Json | Format::Yaml => records(cli, &[quota]),
-            _ => show(cli, &[quota]),
-        };
+        let one = std::slice::from_ref(&quota);
+        match cli.output.format {
+            Format::Json | Format::Yaml => records(cli, one)?,
+            _ => show(cli, one)?,
+        }
+        return Ok(quota);
     }
     if cli.client().await?.exists(path).await?.is_none() {
         return Err(super::missing(cli.client().await?, "quota get", path).await);
@@ -193,7 +210,7 @@ async fn get(cli: &Cli, client: &Client, path: &str) -> Result<(), Failure> {
 }
 
 /// All of the part of the tree that can be seen.
-async fn list(cli: &Cli, client: &Client) -> Result<(), Failure> {
+async fn list(cli: &Cli, client: &Client) -> Result<Vec<Quota>, Failure> {
     let mut quotas = Vec::new();
     for top in tops_below(client, TOP).await? {
         let absolute = &top[TOP.len()..];
@@ -203,7 +220,8 @@ async fn list(cli: &Cli, client: &Client) -> Result<(), Failure> {
         }
     }
     quotas.sort_by(|a, b| a.path.cmp(&b.path));
-    show(cli, &quotas)
+    show(cli, &quotas)?;
+    Ok(quotas)
 }
 
 /// The znodes below this one that have limits.
