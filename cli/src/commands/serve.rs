@@ -157,7 +157,11 @@ async fn attend(server: &Server, stop: &mut Signals, patience: Duration) -> Resu
     loop {
         tokio::select! {
             () = ready(server, patience), if !is_ready => {
-                tracing::info!(address = %server.client_address(), "serving clients");
+                if server.services().extra_config().zookeeper_port_enabled {
+                    tracing::info!(address = %server.client_address(), "serving clients");
+                } else {
+                    tracing::info!("serving clients on the etcd port only");
+                }
                 supervisor::ready("serving clients");
                 is_ready = true;
             }

@@ -45,6 +45,10 @@ impl Relocation {
     /// Resolves to the listener at another address, once this server is to have one; and to itself, to
     /// go on with.
     pub(super) async fn next(mut self) -> (Self, Listener) {
+        // A reconfig must not open a port that the operator has turned off.
+        if !self.shared.server.extra_config().zookeeper_port_enabled {
+            return std::future::pending().await;
+        }
         // What is read from the log before may have been changed long ago.
         self.shared.server.consensus.settled().await;
         loop {

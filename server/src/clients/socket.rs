@@ -86,15 +86,23 @@ impl ClientSockets {
         })
     }
 
+    /// No sockets, for a server whose ZooKeeper port is off.
+    pub(crate) fn none() -> Self {
+        Self {
+            plain: None,
+            secure: None,
+            credentials: None,
+            is_unified: false,
+            failures: LogLimit::default(),
+        }
+    }
+
     /// One socket without TLS.
     #[cfg(test)]
     pub(super) fn plain(listener: Listener) -> Self {
         Self {
             plain: Some(listener),
-            secure: None,
-            credentials: None,
-            is_unified: false,
-            failures: LogLimit::default(),
+            ..Self::none()
         }
     }
 

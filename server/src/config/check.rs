@@ -7,7 +7,6 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
 use super::error::{ConfigError, ConfigWarning, Note, Place, quotable};
-use super::half_done;
 use super::member::{Member, Role};
 use super::my_id::read_my_id;
 use super::settings::Settings;
@@ -16,6 +15,7 @@ use super::{
     AdminConfig, AuthenticationConfig, Config, DEFAULT_CLIENT_PORT, DEFAULT_DATA_DIR,
     FourLetterWords, MonitoringConfig, Secret, ThrottlingConfig, TlsConfig,
 };
+use super::{exposure, half_done};
 use crate::storage::DataDir;
 
 const SUPER_DIGEST: &str = "DigestAuthenticationProvider.superDigest";
@@ -128,6 +128,7 @@ pub(super) fn check(
         throttling: ThrottlingConfig::new(&set),
     };
     set.warnings.extend(half_done::warnings(&config, &set));
+    set.warnings.extend(exposure::check(&config, &set)?);
     Ok((config, set.warnings))
 }
 
@@ -292,6 +293,8 @@ fn client_address(
         (Some(port), _, _) => port,
         (None, Some(listed), _) => listed.port,
         (None, None, None) => DEFAULT_CLIENT_PORT,
+        // It is never opened.
+        (None, None, _) if !set.is(exposure::ZOOKEEPER_PORT_ENABLED) => DEFAULT_CLIENT_PORT,
         (None, None, Some(path)) => {
             let remedy = "clients need a port to connect to; add clientPort=2181";
             return Err(missing(set, path, "clientPort", remedy));

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::error::{ConfigError, ConfigWarning};
 use super::settings::Settings;
-use super::{Config, Override, check};
+use super::{Config, Override, check, exposure};
 
 /// The settings that were added after [`Config`] was frozen. Later versions add fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +15,8 @@ use super::{Config, Override, check};
 pub struct ExtraConfig {
     /// `etcd.memoryBudgetBytes`. `None` derives the budget from the memory limit of the process.
     pub etcd_memory_budget_bytes: Option<u64>,
+    /// `quorate.zookeeperPortEnabled`, default true: whether the ports for ZooKeeper clients are opened.
+    pub zookeeper_port_enabled: bool,
 }
 
 impl ExtraConfig {
@@ -22,6 +24,7 @@ impl ExtraConfig {
     fn new(set: &Settings) -> Result<Self, ConfigError> {
         Ok(Self {
             etcd_memory_budget_bytes: set.bound("etcd.memoryBudgetBytes"),
+            zookeeper_port_enabled: set.is(exposure::ZOOKEEPER_PORT_ENABLED),
         })
     }
 }

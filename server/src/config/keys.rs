@@ -113,6 +113,9 @@ pub(super) const TABLES: &[&[Key]] = &[
         key("clientPortAddress --client-address QUORATE_CLIENT_ADDRESS", Host, "127.0.0.1; 0.0.0.0 with a file",
             "Address to listen on. 0.0.0.0 means all addresses, including IPv6. A host name is resolved once, \
              preferring IPv4."),
+        key("quorate.zookeeperPortEnabled", Switch, "true",
+            "`false` closes `clientPort` and `secureClientPort`, so that the server [serves only the etcd \
+             API](security.md#protecting-both-client-ports). Requires `etcdPort`."),
         key("clientPortListenBacklog", Number(I32_MIN, I32_MAX), "-1",
             "Length of the TCP accept queue. -1 means 1024."),
         key("nio.sessionlessCnxnTimeout", Number(1, I32_MAX), "10000",

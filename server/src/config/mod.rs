@@ -15,6 +15,7 @@ mod check;
 mod encoding;
 mod error;
 mod etcd;
+mod exposure;
 mod extra;
 mod half_done;
 pub mod jaas;

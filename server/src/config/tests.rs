@@ -3,6 +3,7 @@
 mod administration;
 mod anything;
 mod authentication;
+mod exposure;
 mod format;
 mod half_done;
 mod layers;

@@ -188,6 +188,7 @@ impl Server {
         let Origin {
             environment,
             config,
+            extra,
             member_record,
             ..
         } = &mut origin;
@@ -204,9 +205,14 @@ impl Server {
         environment.peer_tls.clone_from(&tls.peers);
         let network = &*environment.network;
         let cannot_bind = |(address, source)| StartError::Bind { address, source };
-        let sockets = ClientSockets::open(network, config, tls.clients.clone());
-        let sockets = sockets.map_err(cannot_bind)?;
-        let address = sockets.address();
+        let (sockets, address) = if extra.zookeeper_port_enabled {
+            let sockets = ClientSockets::open(network, config, tls.clients.clone());
+            let sockets = sockets.map_err(cannot_bind)?;
+            let address = sockets.address();
+            (sockets, address)
+        } else {
+            (ClientSockets::none(), Ok(config.client_address))
+        };
         let client_side = ClientSide {
             address: address.map_err(|error| cannot_bind((config.client_address, error)))?,
             secure_address: sockets.secure_address(),

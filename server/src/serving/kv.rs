@@ -231,7 +231,7 @@ impl Services {
         self.consensus.ready().await;
         loop {
             let request = match self.inspect_kv(|store| store.url_of(server) == Some(&url)) {
-                Ok(true) => return,
+                Ok(true) => return self.warn_of_open_zookeeper_port(),
                 _ if !self.has_leader_and_serves() => None,
                 Ok(false) => Some(Request::Announce {
                     server,
@@ -255,6 +255,18 @@ impl Services {
             if !is_done {
                 sleep(OPEN_LOOK).await;
             }
+        }
+    }
+
+    /// Complements the warnings about the configuration, which cannot know whether etcd authentication is enabled.
+    fn warn_of_open_zookeeper_port(&self) {
+        let is_open = self.extra_config().zookeeper_port_enabled
+            && !self.config.authenticates_zookeeper_clients();
+        if is_open && self.inspect_kv(|store| store.auth().is_enabled()) == Ok(true) {
+            tracing::warn!(
+                "etcd clients must authenticate, but the ZooKeeper port accepts anonymous clients: set \
+                 enforce.auth.enabled=true with enforce.auth.schemes, or set quorate.zookeeperPortEnabled=false"
+            );
         }
     }
 

@@ -42,10 +42,10 @@ pub fn check(file: &Path) -> Verdict {
         error: None,
         warnings: Vec::new(),
     };
-    let config = match FullConfig::load(Some(file), &[]) {
-        Ok((FullConfig { config, .. }, warnings)) => {
+    let (config, extra) = match FullConfig::load(Some(file), &[]) {
+        Ok((FullConfig { config, extra, .. }, warnings)) => {
             verdict.warnings = warnings.iter().map(ToString::to_string).collect();
-            config
+            (config, extra)
         }
         Err(error) => {
             verdict.error = Some(error.to_string());
@@ -54,7 +54,7 @@ pub fn check(file: &Path) -> Verdict {
     };
     let addresses = addresses_of_names(&config);
     verdict.warnings.extend(unknown_names(&config, &addresses));
-    let ports = ports(&config, &addresses);
+    let ports = ports(&config, extra.zookeeper_port_enabled, &addresses);
     let mut errors = Vec::new();
     if let Err(error) = ServerTls::load(&config, &known_addresses(&config)) {
         errors.push(error.to_string());
@@ -118,18 +118,28 @@ struct Port {
     is_needed: bool,
 }
 
-fn ports(config: &Config, names: &BTreeMap<String, Vec<IpAddr>>) -> Vec<Port> {
+fn ports(
+    config: &Config,
+    has_zookeeper_port: bool,
+    names: &BTreeMap<String, Vec<IpAddr>>,
+) -> Vec<Port> {
     let port = |key: &str, address, is_needed| Port {
         key: key.to_owned(),
         address,
         is_needed,
     };
     let mut ports = Vec::new();
-    if !config.tls.secure_clients_only {
+    if has_zookeeper_port && !config.tls.secure_clients_only {
         ports.push(port("clientPort", config.client_address, true));
     }
+    let secure = config.tls.secure_client_address;
     let others = [
-        ("secureClientPort", config.tls.secure_client_address, true),
+        (
+            "secureClientPort",
+            secure.filter(|_| has_zookeeper_port),
+            true,
+        ),
+        ("etcdPort", config.etcd.address, true),
         ("admin.serverPort", config.admin.address, false),
         ("metricsProvider.httpPort", config.monitoring.address, false),
     ];
