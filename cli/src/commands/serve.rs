@@ -92,7 +92,7 @@ async fn serve(full: FullConfig, given: &Serve) -> Result<Exit, Failure> {
         failure!(Bind: "cannot bind the etcd port {address} ({error}): stop the process that is using it, or choose \
             another port with etcdPort or --etcd-port")
     })?;
-    let admin = AdminPort::open_with(&config, |handle| {
+    let admin = AdminPort::open_full(&full, |handle| {
         let bootstrap = bootstrap::endpoint::routes(&config, given.bootstrap_token_file.clone());
         console::pages(handle, &config).merge(bootstrap)
     });

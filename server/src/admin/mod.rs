@@ -18,6 +18,8 @@ mod commands;
 #[cfg(feature = "http")]
 pub mod handle;
 #[cfg(feature = "http")]
+mod hosts;
+#[cfg(feature = "http")]
 pub mod http;
 #[cfg(feature = "http")]
 mod json;

@@ -13,6 +13,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Extension, Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use parking_lot::Mutex;
@@ -22,11 +23,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::access::{self, LocalKey};
 use super::handle::AdminHandle;
+use super::hosts::AllowedHosts;
 use super::json::Json;
 use super::status;
 use crate::admin::http::{self, Peer};
 use crate::admin::metrics::prometheus;
-use crate::config::{AdminConfig, Config};
+use crate::config::{AdminConfig, Config, FullConfig};
 use crate::consensus::leadership::Leadership;
 use crate::serving::health::{Check, Facts, Question, Report};
 use crate::serving::services::Services;
@@ -61,6 +63,7 @@ pub(super) struct Shared {
     /// When the last snapshot was taken; held while one is.
     pub(super) snapshot: tokio::sync::Mutex<Option<tokio::time::Instant>>,
     pub(super) refusals: LogLimit,
+    hosts: AllowedHosts,
     /// Held while a page of metrics is made: however many ask, one thread works for them.
     metrics: tokio::sync::Mutex<()>,
     phase: Mutex<Phase>,
@@ -81,12 +84,19 @@ impl AdminPort {
 
     /// The same, with further pages.
     pub fn open_with(config: &Config, pages: impl FnOnce(AdminHandle) -> Router) -> Self {
+        Self::open_full(&config.clone().into(), pages)
+    }
+
+    /// Like [`AdminPort::open_with`], and also applies `admin.allowedHosts`.
+    pub fn open_full(full: &FullConfig, pages: impl FnOnce(AdminHandle) -> Router) -> Self {
+        let config = &full.config;
         let shared = Arc::new(Shared {
             config: config.admin.clone(),
             data_dir: config.data_dir.clone(),
             key: LocalKey::new(),
             snapshot: tokio::sync::Mutex::default(),
             refusals: LogLimit::default(),
+            hosts: AllowedHosts::new(full),
             metrics: tokio::sync::Mutex::default(),
             phase: Mutex::new(Phase::Starting),
             address: Mutex::default(),
@@ -151,7 +161,28 @@ async fn serve(shared: Arc<Shared>, pages: Router, address: SocketAddr, stop: Ca
         shared.leave_key();
     }
     let idle = Duration::from_millis(shared.config.idle_timeout_ms.into());
-    http::serve(listener, router(shared).merge(pages), idle, stop).await;
+    let check = middleware::from_fn_with_state(Arc::clone(&shared), check_host);
+    http::serve(
+        listener,
+        router(shared).merge(pages).layer(check),
+        idle,
+        stop,
+    )
+    .await;
+}
+
+/// Rejects a request under an unknown name. Probes and scrapes are exempt: they change nothing and name no paths.
+async fn check_host(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
+    let is_exempt = matches!(
+        request.uri().path(),
+        "/livez" | "/ready" | "/readyz" | "/metrics"
+    );
+    if is_exempt || shared.hosts.allow(request.headers()) {
+        return next.run(request).await;
+    }
+    let text = "the name in the Host header is rejected to prevent DNS rebinding: use an IP address, or add the name \
+                to admin.allowedHosts\n";
+    (StatusCode::FORBIDDEN, text).into_response()
 }
 
 /// Waits for the port to be free, if it is not.
@@ -256,13 +287,17 @@ fn asks(uri: &Uri, word: &str) -> bool {
 }
 
 /// What Prometheus gets at its own port, for those who look now and then.
-async fn metrics(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {
+async fn metrics(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap) -> Response {
     let Ok(server) = shared.services() else {
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     };
     let wanted = prometheus::Wanted::by(uri.query());
+    let render = match shared.hosts.allow(&headers) {
+        true => prometheus::render,
+        false => prometheus::render_without_paths,
+    };
     let _turn = shared.metrics.lock().await;
-    match tasks::blocking(move || prometheus::render(&server, &wanted)).await {
+    match tasks::blocking(move || render(&server, &wanted)).await {
         Ok(page) => {
             let kind = [(header::CONTENT_TYPE, prometheus::CONTENT_TYPE)];
             (kind, page).into_response()

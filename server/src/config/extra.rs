@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::error::{ConfigError, ConfigWarning};
 use super::settings::Settings;
-use super::{Config, Override, check, exposure};
+use super::{Config, Override, check, exposure, value};
 
 /// The settings that were added after [`Config`] was frozen. Later versions add fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +17,8 @@ pub struct ExtraConfig {
     pub etcd_memory_budget_bytes: Option<u64>,
     /// `quorate.zookeeperPortEnabled`, default true: whether the ports for ZooKeeper clients are opened.
     pub zookeeper_port_enabled: bool,
+    /// `admin.allowedHosts`: further names for the `Host` header on the admin port, or `*`. Empty if it is not set.
+    pub admin_allowed_hosts: Vec<String>,
 }
 
 impl ExtraConfig {
@@ -25,6 +27,10 @@ impl ExtraConfig {
         Ok(Self {
             etcd_memory_budget_bytes: set.bound("etcd.memoryBudgetBytes"),
             zookeeper_port_enabled: set.is(exposure::ZOOKEEPER_PORT_ENABLED),
+            admin_allowed_hosts: value::list(
+                set.set_text("admin.allowedHosts").unwrap_or_default(),
+            )
+            .collect(),
         })
     }
 }

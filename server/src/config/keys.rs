@@ -248,6 +248,9 @@ pub(super) const TABLES: &[&[Key]] = &[
             "Address of the admin port. 0.0.0.0 means all addresses, including IPv6."),
         key("admin.serverPort --admin-port QUORATE_ADMIN_PORT_NUMBER", Number(0, 65_535), "8080",
             "Port number of the admin port. 0 selects any free port."),
+        key("admin.allowedHosts", Text, "",
+            "Comma-separated DNS names under which the admin port is used, or `*` for any. Other public names are \
+             [rejected](security.md#dns-rebinding) if this key is set or the port is on loopback."),
         key("admin.commandURL", Of(admin::command_url), "/commands", "URL path prefix of the admin commands."),
         key("admin.idleTimeout", Number(1, I32_MAX), "30000",
             "Milliseconds after which a connection that neither sends nor reads is closed."),

@@ -3,6 +3,7 @@
 //!
 //! Every test has its own server on its own loopback address.
 
+mod admin_hosts;
 mod clock;
 mod disk;
 mod durability;

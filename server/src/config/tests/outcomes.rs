@@ -24,6 +24,8 @@ metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetr
 /// A line, and what the outcome then says once more than without it.
 const OUTCOMES: &str = r#"
 dataDir=/d => data_dir: "/d"
+quorate.zookeeperPortEnabled=false => zookeeper_port_enabled: false
+admin.allowedHosts=a.example, b => admin_allowed_hosts: ["a.example", "b"]
 dataLogDir=/l => log_dir: "/l"
 datadir.autocreate=false => data_dir_autocreate: false
 db.autocreate=false => db_autocreate: false
