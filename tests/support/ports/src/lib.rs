@@ -51,8 +51,11 @@ pub fn reserve_address() -> Ipv4Addr {
         .address()
 }
 
+/// The blocks that were tried, by their first port or address. `None` if another process had the block.
+type Claims = BTreeMap<SocketAddrV4, Option<UdpSocket>>;
+
 struct Reservations {
-    claims: BTreeMap<SocketAddrV4, UdpSocket>,
+    claims: Claims,
     ports: BTreeSet<u16>,
     next_address: u32,
 }
@@ -100,13 +103,13 @@ impl Reservations {
     }
 }
 
-/// Returns true if the block that starts here is in `claims`, after trying to add it.
-fn claim(claims: &mut BTreeMap<SocketAddrV4, UdpSocket>, ip: Ipv4Addr, port: u16) -> bool {
+/// Returns true if the block that starts here belongs to this process. Claims it on first use.
+fn claim(claims: &mut Claims, ip: Ipv4Addr, port: u16) -> bool {
     let first = SocketAddrV4::new(ip, port);
-    claims.contains_key(&first)
-        || UdpSocket::bind(first)
-            .map(|socket| claims.insert(first, socket))
-            .is_ok()
+    let socket = claims
+        .entry(first)
+        .or_insert_with(|| UdpSocket::bind(first).ok());
+    socket.is_some()
 }
 
 /// Returns true if no unrelated program listens here.
