@@ -244,7 +244,7 @@ fn every_spoilt_field_of_every_request_is_answered_or_ends_its_connection_within
     let (took, case) = &provoker.slowest;
     let slowest = neighbour.slowest;
     let figure = Figure {
-        command: "cargo test -p quorate-tests --test integration hostile::cases".to_owned(),
+        command: "cargo test --workspace --test end_to_end hostile::cases".to_owned(),
         violations: violations.len() as u64,
         seconds: begun.elapsed().as_secs_f64(),
         note: format!("slowest {took:.0?} ({case}); a neighbour's slowest {slowest:.0?}"),
