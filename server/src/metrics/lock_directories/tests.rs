@@ -5,7 +5,7 @@ use quorate_protocol::{AclEntry, Password, SessionId, Zxid};
 use quorate_state::{Action, Command, Connection, Origin, Reply, Rules, State, Write};
 
 use super::*;
-use crate::metrics::sequential::makes_sequential;
+use crate::metrics::makes_sequential;
 
 /// A state with one session, and its lock directories.
 struct Scene {
