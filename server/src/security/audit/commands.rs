@@ -10,13 +10,16 @@ use quorate_state::{Action, Applied, ChangeKind, Command, Reply, Write};
 use super::AuditLog;
 use super::record::{self, Outcome, Record};
 
-/// ZooKeeper's names.
+/// ZooKeeper's names, and ClickHouse Keeper's for its extensions.
 const CREATE: &str = "create";
 const DELETE: &str = "delete";
 const SET_DATA: &str = "setData";
 const SET_ACL: &str = "setAcl";
 const MULTI: &str = "multiOperation";
 const RECONFIG: &str = "reconfig";
+const CREATE_IF_NOT_EXISTS: &str = "createIfNotExists";
+const REMOVE_RECURSIVE: &str = "removeRecursive";
+const TRY_REMOVE: &str = "tryRemove";
 const EPHEMERAL_GONE: &str = "ephemeralZNodeDeletionOnSessionCloseOrExpire";
 
 /// A command that is about to be applied.
@@ -74,6 +77,13 @@ impl Change {
         }
     }
 
+    /// Returns true if the operation succeeded without changing anything. Such an operation may need no permission,
+    /// so recording it would let any client rotate the log away.
+    fn had_no_effect(&self, applied: &Applied) -> bool {
+        [CREATE_IF_NOT_EXISTS, REMOVE_RECURSIVE, TRY_REMOVE].contains(&self.operation)
+            && applied.changes.is_empty()
+    }
+
     fn of(write: &Write) -> Asked {
         Asked::One(match write {
             Write::Create(r) | Write::Create2(r) | Write::CreateContainer(r) => {
@@ -110,11 +120,11 @@ impl Change {
     fn of_extended(write: &ExtendedWrite) -> Option<Self> {
         Some(match write {
             ExtendedWrite::CreateIfNotExists(r) => Self {
-                operation: "createIfNotExists",
+                operation: CREATE_IF_NOT_EXISTS,
                 ..Self::create(&r.path, r.flags)
             },
-            ExtendedWrite::RemoveRecursive(r) => Self::new("removeRecursive", &r.path),
-            ExtendedWrite::TryRemove(r) => Self::new("tryRemove", &r.path),
+            ExtendedWrite::RemoveRecursive(r) => Self::new(REMOVE_RECURSIVE, &r.path),
+            ExtendedWrite::TryRemove(r) => Self::new(TRY_REMOVE, &r.path),
             ExtendedWrite::CheckNotExists(_) | ExtendedWrite::CheckStat(_) => return None,
         })
     }
@@ -163,6 +173,7 @@ impl AuditLog {
             Reply::Void | Reply::Session(_) | Reply::Kv(_) => return,
         };
         match (draft.asked, result) {
+            (Asked::One(change), Ok(_)) if change.had_no_effect(applied) => {}
             (Asked::One(change), Ok(_)) => {
                 // With the number of a sequential one.
                 let created = applied
@@ -191,6 +202,9 @@ impl AuditLog {
                 ..common
             }),
             (Asked::Multi(changes), Ok(Response::Multi(results))) => {
+                let changes = changes
+                    .into_iter()
+                    .map(|change| change.filter(|change| !change.had_no_effect(applied)));
                 self.add_multi(&common, changes, results);
             }
             (Asked::Multi(_), result) => self.add(Record {
@@ -219,7 +233,7 @@ impl AuditLog {
     fn add_multi(
         &self,
         common: &Record,
-        changes: Vec<Option<Change>>,
+        changes: impl Iterator<Item = Option<Change>>,
         results: &[MultiResult<'_>],
     ) {
         let failed = results.iter().find_map(|result| match result {
@@ -234,7 +248,7 @@ impl AuditLog {
                 ..common.clone()
             });
         }
-        for (change, result) in changes.into_iter().zip(results) {
+        for (change, result) in changes.zip(results) {
             let Some(change) = change else {
                 continue;
             };

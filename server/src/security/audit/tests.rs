@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::{AclEntry, ErrorCode, Id, Password, Perms, SessionId, request};
 use quorate_state::{Action, Command, Connection, Origin, Rules, State, Write};
@@ -322,6 +323,14 @@ fn each_change_is_recorded_with_what_became_of_it() {
         MultiOp::Create(create("/c", 0)),
         MultiOp::Delete(delete("/missing")),
     ]));
+    // All of these succeed, but the first two change nothing.
+    let try_remove = |path: &str| ExtendedWrite::TryRemove(delete(path));
+    client.write(Write::Extended(try_remove("/missing/child")));
+    client.write(Write::Multi(vec![MultiOp::Extended(try_remove(
+        "/missing",
+    ))]));
+    client.write(Write::Create(create("/d", 0)));
+    client.write(Write::Extended(try_remove("/d")));
     let session = client.session();
     client.apply(1, Action::CloseSession { session });
     client.log.close();
@@ -353,6 +362,8 @@ fn each_change_is_recorded_with_what_became_of_it() {
             "::1,bob create /b container success -",
             "::1,bob delete /b - success -",
             "::1,bob multiOperation - - failure NoNode",
+            "::1,bob create /d persistent success -",
+            "::1,bob tryRemove /d - success -",
             "- ephemeralZNodeDeletionOnSessionCloseOrExpire /a/s-0000000000 - success -",
         ]
     );
