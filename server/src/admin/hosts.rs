@@ -9,8 +9,16 @@ use axum::http::{HeaderMap, header};
 
 use crate::config::FullConfig;
 
-/// Domains that public DNS does not delegate (RFC 6761, RFC 6762, RFC 8375, ICANN's `internal`), and Kubernetes' `svc`.
-const PRIVATE_SUFFIXES: [&str; 5] = [".localhost", ".local", ".home.arpa", ".internal", ".svc"];
+/// Domains that public DNS does not delegate (RFC 6761, RFC 6762, RFC 8375, ICANN's `internal`), the conventional
+/// `localdomain`, and Kubernetes' `svc`.
+const PRIVATE_SUFFIXES: [&str; 6] = [
+    ".localhost",
+    ".localdomain",
+    ".local",
+    ".home.arpa",
+    ".internal",
+    ".svc",
+];
 
 #[derive(Debug)]
 pub(super) enum AllowedHosts {
@@ -83,7 +91,7 @@ mod tests {
 
     #[test]
     fn only_names_that_no_outsider_controls_are_allowed_by_default() {
-        let private = "127.0.0.1:8080 10.0.0.1 [::1]:8080 [::ffff:10.0.0.1] localhost:8080 zk-0 zk.ns.svc \
+        let private = "127.0.0.1:8080 10.0.0.1 [::1]:8080 [::ffff:10.0.0.1] localhost:8080 localhost.localdomain zk-0 zk.ns.svc \
                        zk-0.zk.ns.svc.cluster.local.:8080 HOST.DOCKER.INTERNAL";
         for host in private.split(' ') {
             assert!(allows("", host, &[]), "{host}");

@@ -173,10 +173,10 @@ async fn serve(shared: Arc<Shared>, pages: Router, address: SocketAddr, stop: Ca
 
 /// Rejects a request under an unknown name. Probes and scrapes are exempt: they change nothing and name no paths.
 async fn check_host(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
-    let is_exempt = matches!(
-        request.uri().path(),
-        "/livez" | "/ready" | "/readyz" | "/metrics"
-    );
+    let path = request.uri().path();
+    let command = path.strip_prefix(shared.config.command_url.as_str());
+    let is_exempt = matches!(path, "/livez" | "/ready" | "/readyz" | "/metrics")
+        || matches!(command, Some("/ruok" | "/monitor" | "/mntr"));
     if is_exempt || shared.hosts.allow(request.headers()) {
         return next.run(request).await;
     }

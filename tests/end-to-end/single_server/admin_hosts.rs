@@ -49,7 +49,14 @@ fn an_unknown_host_name_gets_only_probes_and_metrics_without_paths() {
     ] {
         assert_eq!(get(admin, "unknown.example", path).0, 403, "{path}");
     }
-    for path in ["/livez", "/ready", "/readyz", "/metrics"] {
+    for path in [
+        "/livez",
+        "/ready",
+        "/readyz",
+        "/metrics",
+        "/commands/ruok",
+        "/commands/monitor",
+    ] {
         let (status, text) = get(admin, "unknown.example", path);
         assert_eq!((status, text.contains("/secret")), (200, false), "{path}");
     }
