@@ -75,16 +75,10 @@ pub(crate) async fn run(cli: &Cli) -> Result<Exit, Failure> {
         tell_of_members(&survey);
     }
     let serves = |server: &Server| server.said.as_ref().is_ok_and(|said| said.role().is_some());
-    let admits = |server: &Server| match survey.vouched(server) {
-        Some(state) => state.role() != "down",
-        None => serves(server) && !server.is_drained(),
-    };
-    Ok(
-        match survey.servers.iter().any(serves) && survey.servers.iter().any(admits) {
-            true => Exit::Graceful,
-            false => Exit::Unavailable,
-        },
-    )
+    Ok(match survey.servers.iter().any(serves) {
+        true => Exit::Graceful,
+        false => Exit::Unavailable,
+    })
 }
 
 /// Members may be missing from the table where it is unknown which server is which.

@@ -314,10 +314,6 @@ impl Server {
         self.said.as_ref().map(Said::conditions).unwrap_or_default()
     }
 
-    pub(super) fn is_drained(&self) -> bool {
-        self.conditions().iter().any(Condition::is_drain)
-    }
-
     fn named(host: Host) -> Self {
         let server = Self::at(host.to_string());
         Self {
