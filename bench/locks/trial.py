@@ -5,7 +5,8 @@
 
 Of each pair, one command holds the lock and one waits; then the holder's process is killed, or stopped until the
 other has begun, or its network is cut. The commands are the witnesses: each takes a file lock for as long as anything
-of it lives. `tests/compatibility/cli/lock_trials.rs` asks more of `quorate lock`. Needs flock, and kazoo and etcd for their part.
+of it lives. `tests/compatibility/cli/lock_trials.rs` asks more of `quorate lock`. Needs flock,
+and kazoo and etcd for their part.
 """
 
 import argparse

@@ -66,7 +66,12 @@ fn each_server_gives_the_same_verdict_and_a_dead_one_has_its_id() {
     // The last one does not know yet that it is alone.
     drop(servers.remove(0));
     let last = addresses[2].clone();
-    let checking = thread::spawn(move || health(&last, 8));
+    let checking = thread::spawn(move || {
+        said(
+            &quorate(&["health", "--server", &last, "--timeout", "1h"]),
+            8,
+        )
+    });
     until("health exits without a quorum", || checking.is_finished());
     let verdict = checking.join().expect("the exit code is 8");
     assert!(verdict.contains("not served"), "{verdict}");

@@ -138,25 +138,3 @@ impl<'de> Deserialize<'de> for Password {
         deserializer.deserialize_bytes(Bytes)
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Made by `java.util.Random`, as ZooKeeper does.
-    #[test]
-    fn the_password_is_the_one_that_zookeeper_gives() {
-        for (id, password) in [
-            (0x1000_0000_0000_0001, "054cc74a37327db215e702e20c73f005"),
-            (-0x0100_0000_0000_0000, "f22acd4a97e69d6d20a49bb638eadb38"),
-        ] {
-            let id = SessionId::new(id).expect("it is not 0");
-            let bytes: String = Password::of_zookeeper(id)
-                .as_bytes()
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect();
-            assert_eq!(bytes, password);
-        }
-    }
-}

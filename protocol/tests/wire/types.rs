@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use quorate_protocol::types::{
     ACL_ENTRIES_MAX, BadFlags, InvalidAcl, PathError, TTL_MAX_MS, digest_id, ip_matches,
 };
-use quorate_protocol::{Acl, AclEntry, CreateMode, Id, Perms, ZnodePath};
+use quorate_protocol::{Acl, AclEntry, CreateMode, Id, Password, Perms, SessionId, ZnodePath};
 
 use super::strategies::text;
 
@@ -476,5 +476,22 @@ fn flags_stand_for_the_modes_of_zookeeper() {
                 Err(BadFlags::Unknown(flags))
             );
         }
+    }
+}
+
+/// Made by `java.util.Random`, as ZooKeeper does.
+#[test]
+fn the_password_is_the_one_that_zookeeper_gives() {
+    for (id, password) in [
+        (0x1000_0000_0000_0001, "054cc74a37327db215e702e20c73f005"),
+        (-0x0100_0000_0000_0000, "f22acd4a97e69d6d20a49bb638eadb38"),
+    ] {
+        let id = SessionId::new(id).expect("it is not 0");
+        let bytes: String = Password::of_zookeeper(id)
+            .as_bytes()
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
+        assert_eq!(bytes, password);
     }
 }
