@@ -2,21 +2,14 @@
 //!
 //! The server that receives a write decides whether its quota is enforced, so every server of the ensemble is queried.
 
-use std::time::Duration;
-
-use tokio::time::timeout;
-
 use super::health::name;
 use super::survey::survey;
 use super::words::Said;
 use crate::online::verb::*;
 
-/// The warning is advice, so an unresponsive server must not delay the command for long.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// Warns on standard error if any server reports that it does not enforce hard quotas.
 pub(crate) async fn warn_of_unenforced_quotas(cli: &Cli) {
-    let Ok(Ok(survey)) = timeout(SURVEY_TIMEOUT, survey(cli, &["srvr", "conf"])).await else {
+    let Ok(survey) = survey(cli, &["srvr", "conf"]).await else {
         return;
     };
     let servers = survey.servers.iter();
