@@ -28,7 +28,7 @@ impl Family {
                 labels.for_each(|(_, value)| value.clear());
             }
             Samples::Counters(all) | Samples::Gauges(all) => {
-                all.retain(|(labels, _)| has_no_path(labels))
+                all.retain(|(labels, _)| has_no_path(labels));
             }
             Samples::Histograms(all) => all.retain(|(labels, _)| has_no_path(labels)),
             Samples::Counter(_) | Samples::Gauge(_) | Samples::Times(_) | Samples::Numbers(_) => {}
