@@ -10,9 +10,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 
 /// What an account may hold however full the budget is, so that other connections cannot lock a client out.
-const ALLOWANCE_BYTES: usize = 256 << 10;
-/// Charges up to this size, such as those of keep-alives and locks, may use the last of the budget.
-const SMALL_BYTES: usize = 4 << 10;
+pub(crate) const ALLOWANCE_BYTES: usize = 256 << 10;
+/// Charges up to this size, such as those of locks, still fit after larger ones are refused.
+pub(crate) const SMALL_BYTES: usize = 4 << 10;
 
 #[derive(Debug)]
 pub(crate) struct Budget {
@@ -40,9 +40,9 @@ pub(crate) struct Exhausted;
 /// Whether a charge is allowed. `held` is the account's total and `used` the budget's, both including the charge.
 ///
 /// With large charges, an account may hold only as much as it leaves free. So one connection takes at most half of the budget,
-/// and the next one half of the rest.
+/// and the next one half of the rest. With small charges, an account may hold twice as much as it leaves free.
 fn fits(is_small: bool, held: usize, used: usize, bytes_max: usize) -> bool {
-    let kept_free = if is_small { 0 } else { held };
+    let kept_free = if is_small { held / 2 } else { held };
     held <= ALLOWANCE_BYTES || used.saturating_add(kept_free) <= bytes_max
 }
 
@@ -99,6 +99,19 @@ impl Account {
         }
         let _charge = self.force(buffer.capacity() + FRAME_BYTES);
         Bytes::from_owner(Charged { buffer, _charge })
+    }
+
+    /// How many items of this size a stream should take for its next response: an eighth of what the account could still
+    /// be charged, and at least one. The rest is for the response's buffers and for other calls.
+    pub(crate) fn batch(&self, item_bytes: usize) -> usize {
+        let (held, used) = (self.held_bytes(), self.budget.used_bytes.load(Relaxed));
+        let share = self
+            .budget
+            .bytes_max
+            .saturating_sub(used)
+            .saturating_sub(held)
+            / 2;
+        (share.max(ALLOWANCE_BYTES.saturating_sub(held)) / 8 / item_bytes).max(1)
     }
 
     pub(crate) fn held_bytes(&self) -> usize {
@@ -173,10 +186,23 @@ mod tests {
     }
 
     #[test]
-    fn small_charges_pass_after_large_ones_are_refused_but_stay_within_the_budget() {
-        let account = Budget::new(8 * MIB).account();
+    fn small_charges_pass_after_large_ones_are_refused_but_leave_a_share_for_others() {
+        let budget = Budget::new(12 * MIB);
+        let account = budget.account();
         let _held = (fill(&account, MIB), fill(&account, SMALL_BYTES));
         assert_eq!(account.held_bytes(), 8 * MIB);
+        assert_eq!(fill(&budget.account(), MIB).len(), 2);
+    }
+
+    #[test]
+    fn a_batch_fits_whatever_the_budget() {
+        for bytes_max in [1, MIB, 128 * MIB] {
+            let account = Budget::new(bytes_max).account();
+            let _buffers = account.force(ALLOWANCE_BYTES / 2);
+            let bytes = account.batch(200) * 200;
+            assert!(bytes > 200);
+            assert_eq!(account.force(0).resize(4 * bytes), Ok(()));
+        }
     }
 
     #[test]

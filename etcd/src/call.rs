@@ -17,12 +17,12 @@ use quorate_server::serving::kv::KvError;
 use quorate_server::system::log_limit::LogLimit;
 use quorate_server::tasks;
 use quorate_state::kv::{self, Answer, Caller, Request, Store};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status};
 
-use crate::budget::{Account, Budget, Charge};
+use crate::budget::{Account, Budget, Charge, SMALL_BYTES};
 use crate::errors::{self, failed, refused};
 use crate::outgoing::{BUFFERED_BYTES_MAX, Outgoing, Responses};
 use crate::tokens::Tokens;
@@ -40,6 +40,10 @@ const DECODED_BYTES_MAX: usize = 16 << 20;
 const CALL_BYTES: usize = 2 << 10;
 /// Large reads that run concurrently, each on its own thread. With two, one long read does not delay all others.
 const LARGE_READS_MAX: usize = 2;
+/// The keep-alive calls of one connection that the budget never refuses. A client normally has one for all its leases. The
+/// number is limited because each call can hold unread responses.
+pub(crate) const KEEP_ALIVE_CALLS_MAX: usize = 8;
+const KEEP_ALIVE_PATH: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 /// How often it is looked whether there is a leader, and how many looks without one end streams that ask for one:
 /// about three election timeouts.
@@ -72,6 +76,10 @@ pub(crate) struct Peer {
     pub(crate) account: Arc<Account>,
     /// Separate, so that a connection with all the watches it may have can still receive their events.
     pub(crate) watch_account: Arc<Account>,
+    /// One turn, taken before one of [`Api::large_reads`].
+    pub(crate) large_reads: Turns,
+    /// Has [`KEEP_ALIVE_CALLS_MAX`] permits.
+    pub(crate) keep_alives: Arc<Semaphore>,
 }
 
 #[derive(Clone)]
@@ -81,6 +89,8 @@ pub(crate) struct Call {
     pub(crate) format: Format,
     needs_leader: bool,
     streams: bool,
+    /// With this permit, small charges are never refused.
+    keep_alive: Option<Arc<OwnedSemaphorePermit>>,
     _charge: Arc<Charge>,
 }
 
@@ -100,7 +110,8 @@ type Streaming = dyn Fn(Call, Messages, mpsc::Sender<Outgoing>) -> BoxFuture<'st
     + Send
     + Sync;
 
-type Charging = fn(&Call, usize) -> Result<Charge, Status>;
+/// Charges a response, given the bytes of its lists and of its buffers.
+type Charging = fn(&Call, usize, usize) -> Result<Charge, Status>;
 
 pub(crate) enum Handler {
     Unary(Box<Unary>),
@@ -124,7 +135,9 @@ impl Handler {
     where
         F: Future<Output = Result<A, Status>> + Send + 'static,
     {
-        Self::with_one_response(answer, |call, bytes| Ok(call.peer.account.force(bytes)))
+        Self::with_one_response(answer, |call, lists, buffers| {
+            Ok(call.peer.account.force(lists + buffers))
+        })
     }
 
     /// For a unary call that changes nothing, and so can still be refused when its response is ready.
@@ -132,7 +145,7 @@ impl Handler {
     where
         F: Future<Output = Result<A, Status>> + Send + 'static,
     {
-        Self::with_one_response(answer, Call::charge)
+        Self::with_one_response(answer, |call, lists, buffers| call.charge(lists + buffers))
     }
 
     fn with_one_response<Q: Shape, A: Shape, F>(answer: fn(Call, Q) -> F, charge: Charging) -> Self
@@ -185,14 +198,31 @@ impl<Q: Shape, A: Shape> Streams<Q, A> {
         self.next().await?.ok_or_else(no_request)
     }
 
-    /// Waits while the client does not read.
-    pub(crate) async fn send(&mut self, response: A) -> Result<(), Status> {
-        let sent = self
-            .responses
-            .send(self.call.outgoing(response, Call::charge)?)
-            .await;
-        sent.map_err(|_| Status::cancelled("the client disconnected"))
+    /// Waits until the previous response has been taken, and so is no longer charged.
+    pub(crate) async fn ready(&mut self) -> Result<(), Status> {
+        self.responses
+            .reserve()
+            .await
+            .map(drop)
+            .map_err(disconnected)
     }
+
+    /// Waits while the client does not read. Only the response's lists have to fit the budget: a stream cannot shrink the
+    /// buffers that one large value needs.
+    pub(crate) async fn send(&mut self, response: A) -> Result<(), Status> {
+        let permit = self.responses.reserve().await.map_err(disconnected)?;
+        permit.send(self.call.outgoing(response, |call, lists, buffers| {
+            // A charge of nothing would always fit.
+            let mut charge = call.charge(lists.max(1))?;
+            charge.force(lists + buffers);
+            Ok(charge)
+        })?);
+        Ok(())
+    }
+}
+
+fn disconnected(_: mpsc::error::SendError<()>) -> Status {
+    Status::cancelled("the client disconnected")
 }
 
 fn no_request() -> Status {
@@ -327,7 +357,12 @@ impl Call {
         format: Format,
         headers: &HeaderMap,
     ) -> Result<Self, Status> {
-        let mut charge = peer.account.force(0);
+        let keep_alive = (method.path == KEEP_ALIVE_PATH)
+            .then(|| Arc::clone(&peer.keep_alives).try_acquire_owned().ok())
+            .flatten();
+        let mut charge = peer
+            .account
+            .force(if keep_alive.is_some() { CALL_BYTES } else { 0 });
         charge
             .resize(CALL_BYTES)
             .map_err(|_| peer.over_budget(method.streams()))?;
@@ -354,6 +389,7 @@ impl Call {
             format,
             needs_leader,
             streams: method.streams(),
+            keep_alive: keep_alive.map(Arc::new),
             _charge: Arc::new(charge),
         })
     }
@@ -366,6 +402,9 @@ impl Call {
     }
 
     pub(crate) fn resize(&self, charge: &mut Charge, bytes: usize) -> Result<(), Status> {
+        if self.keep_alive.is_some() && bytes <= SMALL_BYTES {
+            charge.force(bytes);
+        }
         charge
             .resize(bytes)
             .map_err(|_| self.peer.over_budget(self.streams))
@@ -392,7 +431,7 @@ impl Call {
                     "quorate: the response exceeds 4 GiB: request fewer keys",
                 )
             })?,
-            _charge: charge(self, response.list_bytes() + length.min(BUFFERED_BYTES_MAX))?,
+            _charge: charge(self, response.list_bytes(), length.min(BUFFERED_BYTES_MAX))?,
             encoding: Encoding::new(self.format, response, length),
         })
     }

@@ -33,6 +33,7 @@ use tonic::body::Body;
 
 use crate::authority::{AnyAuthority, PREFACE};
 use crate::call::{Api, Peer};
+use crate::turns::Turns;
 use crate::{gateway, grpc, http2, pages};
 
 /// How long a connection with HTTP/1.1 may be without a request.
@@ -204,6 +205,10 @@ async fn converse(
     let peer = Arc::new(Peer {
         account: api.budget.account(),
         watch_account: api.budget.lasting_account(),
+        large_reads: Turns::new(1),
+        keep_alives: Arc::new(tokio::sync::Semaphore::new(
+            crate::call::KEEP_ALIVE_CALLS_MAX,
+        )),
         api,
         address: address.ip(),
         name: certificate.and_then(|shown| quorate_certificates::common_name_of(&shown)),

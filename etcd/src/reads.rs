@@ -3,7 +3,7 @@
 //! A small read runs under the read lock. A large one takes the lock only to freeze the keys, and reads that revision on a
 //! thread of its own, while writes and compactions continue.
 
-use quorate_state::kv::{Answer, Cost, Op, Request, Store};
+use quorate_state::kv::{Answer, Cost, Op, Request};
 use tonic::Status;
 
 use crate::budget::Charge;
@@ -14,26 +14,27 @@ use crate::outgoing::BUFFERED_BYTES_MAX;
 /// The most [steps](Cost::steps) of a small read: well under a millisecond.
 const SMALL_STEPS_MAX: usize = 4_096;
 /// What a response holds for each key while it is being built.
-const PAIR_BYTES: usize = 128;
+pub(crate) const PAIR_BYTES: usize = 128;
 
 impl Call {
     /// Reads this server's store. The charge covers the answer until it has become a response.
     pub(crate) async fn read(&self, op: &Op) -> Result<(Answer, Charge), Status> {
         let small = self.look(|store| {
-            let cost = store.cost(&self.caller, op)?;
-            let is_small = cost.steps <= SMALL_STEPS_MAX && !cost.sorts_values;
-            let answer = is_small.then(|| store.read(&self.caller, op));
-            Ok(answer.transpose()?.map(|answer| (answer, cost)))
+            let cost = store.cost_within(&self.caller, op, SMALL_STEPS_MAX)?;
+            let cost = cost.filter(|cost| !cost.sorts_values);
+            cost.map(|cost| Ok((store.read(&self.caller, op)?, cost)))
+                .transpose()
         })?;
         if let Some((answer, cost)) = small {
-            return Ok((answer, self.reserve(cost)?));
+            return Ok((answer, self.reserve(cost.pairs, 0)?));
         }
+        // The estimate has checked that the store is served and that the caller has permission.
         let (call, op) = (self.clone(), op.clone());
         let reading = self.detached(async move {
             let peer = call.peer.clone();
             peer.api
                 .large_reads
-                .run(move || call.read_frozen(&op))
+                .run_after(&peer.large_reads, move || call.read_frozen(&op))
                 .await
         });
         let read = reading.await.and_then(Result::ok);
@@ -42,9 +43,9 @@ impl Call {
 
     /// The keys are frozen only now, so reads that wait for their turn keep nothing alive.
     fn read_frozen(&self, op: &Op) -> Result<(Answer, Charge), Status> {
-        let freeze = |store: &Store| Ok((store.cost(&self.caller, op)?, store.freeze()));
-        let (cost, frozen) = self.look(freeze)?;
-        let charge = self.reserve(cost)?;
+        let frozen = self.look(|store| Ok(store.freeze()))?;
+        let cost = frozen.cost(&self.caller, op).map_err(refused)?;
+        let charge = self.reserve(cost.pairs, 0)?;
         Ok((frozen.read(&self.caller, op).map_err(refused)?, charge))
     }
 
@@ -55,15 +56,16 @@ impl Call {
             Op::Put(put) if !put.wants_previous => Cost::default(),
             op => self.look(|store| store.cost(&self.caller, op))?,
         };
-        let charge = self.reserve(cost)?;
+        let charge = self.reserve(cost.pairs, cost.bytes)?;
         Ok((self.write(Request::Op(op)).await?, charge))
     }
 
-    fn reserve(&self, cost: Cost) -> Result<Charge, Status> {
+    /// A read reserves no `bytes`: its response follows immediately, and is charged at its real size.
+    fn reserve(&self, pairs: usize, bytes: usize) -> Result<Charge, Status> {
         self.charge(
-            cost.pairs
+            pairs
                 .saturating_mul(PAIR_BYTES)
-                .saturating_add(cost.bytes.min(BUFFERED_BYTES_MAX)),
+                .saturating_add(bytes.min(BUFFERED_BYTES_MAX)),
         )
     }
 }

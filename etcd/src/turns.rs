@@ -26,6 +26,20 @@ impl Turns {
         });
         working.await
     }
+
+    /// Like [`Self::run`], but first waits for one of the caller's `own` turns, so that one caller cannot fill the queue.
+    pub(crate) async fn run_after<T: Send + 'static>(
+        &self,
+        own: &Self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let turn = Arc::clone(&own.0).acquire_owned().await;
+        let working = self.run(move || {
+            let _turn = turn;
+            work()
+        });
+        working.await
+    }
 }
 
 #[cfg(test)]
@@ -33,6 +47,22 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_caller_with_a_queue_of_work_takes_only_one_shared_turn() {
+        let (shared, busy, other) = (Turns::new(2), Turns::new(1), Turns::new(1));
+        let (_end, ended) = std::sync::mpsc::channel::<()>();
+        assert!(
+            shared
+                .run_after(&busy, move || ended.recv())
+                .now_or_never()
+                .is_none()
+        );
+        let mut queued = Box::pin(shared.run_after(&busy, || ()));
+        assert!(queued.as_mut().now_or_never().is_none());
+        assert_eq!(shared.0.available_permits(), 1);
+        assert_eq!(shared.run_after(&other, || 7).await.unwrap(), 7);
+    }
 
     #[tokio::test]
     async fn work_that_nobody_waits_for_keeps_its_turn_until_it_ends() {

@@ -9,9 +9,10 @@ use super::kv::{key_value, range_of};
 use crate::budget::Charge;
 use crate::call::{Call, Streams};
 use crate::errors::refused;
+use crate::reads::PAIR_BYTES;
 use crate::wire::{RangeRequest, RangeResponse, RangeStreamResponse};
 
-/// The keys of one slice, and the most in one response.
+/// The most keys in one slice or response. There are fewer if the memory budget is short.
 const CHUNK_KEYS: usize = 1_000;
 /// A response ends after this many bytes.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -21,6 +22,7 @@ struct Chunks {
     /// The response that is being filled.
     next: RangeResponse,
     next_bytes: usize,
+    keys_max: usize,
 }
 
 pub(super) async fn range_stream(
@@ -58,14 +60,17 @@ pub(super) async fn range_stream(
         streams,
         next: RangeResponse::default(),
         next_bytes: 0,
+        keys_max: CHUNK_KEYS,
     };
     let (mut rest, mut count) = (Some(range.keys.clone()), 0);
     while let Some(mut keys) = rest.take() {
+        chunks.streams.ready().await?;
+        chunks.keys_max = call.peer.account.batch(PAIR_BYTES).min(CHUNK_KEYS);
         // Beyond the limit, keys are only counted.
         let left = limit.map(|limit| limit - count);
         let count_only = range.count_only || left.is_some_and(|left| left <= 0);
         if !count_only && !is_sorted {
-            (keys, rest) = call.look(|store| Ok(store.split(&keys, CHUNK_KEYS)))?;
+            (keys, rest) = call.look(|store| Ok(store.split(&keys, chunks.keys_max)))?;
         }
         let slice = Range {
             keys,
@@ -102,7 +107,7 @@ async fn find(call: &Call, range: Range) -> Result<(Found, Charge), Status> {
 
 impl Chunks {
     async fn add(&mut self, pair: Pair) -> Result<(), Status> {
-        if self.next.kvs.len() >= CHUNK_KEYS || self.next_bytes >= CHUNK_BYTES {
+        if self.next.kvs.len() >= self.keys_max || self.next_bytes >= CHUNK_BYTES {
             self.send().await?;
         }
         self.next_bytes += pair.key.len() + pair.value.len();

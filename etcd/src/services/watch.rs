@@ -13,7 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::Status;
 
 use super::kv::{key_value, keys};
-use crate::budget::Charge;
+use crate::budget::{ALLOWANCE_BYTES, Charge};
 use crate::call::{Call, MESSAGE_BYTES_MAX, Streams};
 use crate::errors::{name_of, refused};
 use crate::watches::{Turn, Watcher};
@@ -22,6 +22,8 @@ use crate::wire::*;
 /// A response takes no further revision beyond so many events or bytes.
 const EVENTS_MAX: usize = 1_000;
 const BYTES_MAX: usize = 1 << 20;
+/// Events of this size fit a connection's allowance, so only its other calls and responses can be in their way.
+const RETRIED_BYTES_MAX: usize = ALLOWANCE_BYTES / 4 * 3;
 /// What a watch takes in this stream and in the table of watches, apart from its keys.
 const WATCH_BYTES: usize = 700;
 
@@ -84,6 +86,10 @@ pub(super) async fn watch(
         // A long history may have nothing to send, and so nothing to wait for.
         tokio::task::consume_budget().await;
     }
+}
+
+fn revision_of(event: &Event) -> i64 {
+    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 
 impl Stream<'_> {
@@ -225,12 +231,15 @@ impl Stream<'_> {
             .await
     }
 
-    /// Those of one watch.
+    /// Sends events of one watch: as many revisions as fit the memory budget, and at least one.
     async fn send_events(&mut self) -> Result<(), Status> {
         let (mut events, mut bytes) = (Vec::new(), 0);
         let mut charge = self.call.charge(0)?;
-        let (id, revision) = loop {
-            let turn = self.watcher.turn(|id, event| {
+        let mut has_sent_fragment = false;
+        loop {
+            self.streams.ready().await?;
+            let batch = self.call.peer.account.batch(size_of::<Event>());
+            let turn = self.watcher.turn_within(batch, |id, event| {
                 let options = self.watches.get(&id);
                 if let Some(options) =
                     options.filter(|it| if event.is_put() { it.puts } else { it.deletes })
@@ -249,54 +258,112 @@ impl Stream<'_> {
                 }
                 events.len() < EVENTS_MAX && bytes < BYTES_MAX
             });
-            self.call
-                .resize(&mut charge, size_of_val(events.as_slice()))?;
-            match turn {
-                Some((_, Turn::Unfinished)) => tokio::task::yield_now().await,
+            let (id, end) = match turn {
+                Some((id, Turn::Unfinished)) => (id, None),
+                Some((id, Turn::UpTo(revision))) => (id, Some(revision)),
                 Some((id, Turn::Compacted(revision))) => {
                     return self.end_compacted(id, revision).await;
                 }
-                Some((id, Turn::UpTo(revision))) => break (id, revision),
                 None => return Ok(()),
+            };
+            if let Err(refusal) = self
+                .call
+                .resize(&mut charge, size_of_val(events.as_slice()))
+            {
+                drop(charge);
+                return self.end_over_budget(id, events, refusal).await;
             }
-        };
-        if events.is_empty() {
-            return Ok(());
+            let may_split = self.watches.get_mut(&id).is_some_and(|options| {
+                options.had_events |= !events.is_empty();
+                options.fragment
+            });
+            let is_long = may_split && bytes >= MESSAGE_BYTES_MAX;
+            let is_due = match end {
+                Some(_) => has_sent_fragment || !events.is_empty(),
+                None => is_long || may_split && events.len() >= batch,
+            };
+            if is_due {
+                let revision = end.unwrap_or_else(|| events.last().map_or(0, revision_of));
+                let response = WatchResponse {
+                    events: std::mem::take(&mut events),
+                    fragment: end.is_none(),
+                    ..self.response(id, revision)
+                };
+                self.send_parts(response, is_long, &mut charge).await?;
+                (has_sent_fragment, bytes) = (true, 0);
+            }
+            if end.is_some() {
+                return Ok(());
+            }
+            tokio::task::yield_now().await;
         }
-        let may_split = self.watches.get_mut(&id).is_some_and(|options| {
-            options.had_events = true;
-            options.fragment
-        });
-        let mut response = self.response(id, revision);
-        if !may_split || bytes < MESSAGE_BYTES_MAX {
-            // The response is charged in its turn.
-            drop(charge);
-            return self
-                .streams
-                .send(WatchResponse { events, ..response })
-                .await;
-        }
-        (response.fragment, bytes) = (true, 0);
-        for event in events {
-            if bytes > 0 && bytes + event.encoded_len() > BYTES_MAX {
-                let events = std::mem::take(&mut response.events);
-                self.streams
-                    .send(WatchResponse {
+    }
+
+    /// Sends a response, in fragments if it `is_long`. Each part moves from `charge` to the response that carries it.
+    async fn send_parts(
+        &mut self,
+        mut response: WatchResponse,
+        is_long: bool,
+        charge: &mut Charge,
+    ) -> Result<(), Status> {
+        if is_long {
+            let mut bytes = 0;
+            for event in std::mem::take(&mut response.events) {
+                if bytes > 0 && bytes + event.encoded_len() > BYTES_MAX {
+                    let events = std::mem::take(&mut response.events);
+                    self.streams.ready().await?;
+                    charge.force(charge.bytes() - size_of_val(events.as_slice()));
+                    let part = WatchResponse {
                         events,
+                        fragment: true,
                         ..response.clone()
-                    })
-                    .await?;
-                bytes = 0;
+                    };
+                    self.streams.send(part).await?;
+                    bytes = 0;
+                }
+                bytes += event.encoded_len();
+                response.events.push(event);
             }
-            bytes += event.encoded_len();
-            response.events.push(event);
+            self.streams.ready().await?;
         }
-        self.streams
-            .send(WatchResponse {
-                fragment: false,
-                ..response
-            })
-            .await
+        charge.force(0);
+        self.streams.send(response).await
+    }
+
+    /// Sends the revisions before the last one of `events`, which did not fit. Then ends the stream if resuming it can help,
+    /// and otherwise cancels only this watch.
+    async fn end_over_budget(
+        &mut self,
+        id: i64,
+        mut events: Vec<Event>,
+        refusal: Status,
+    ) -> Result<(), Status> {
+        let revision = events.last().map_or(0, revision_of);
+        let earlier = events.partition_point(|event| revision_of(event) < revision);
+        let may_resume = size_of_val(&events[earlier..]) <= RETRIED_BYTES_MAX
+            || self.watches.get(&id).is_some_and(|it| it.fragment);
+        events.truncate(earlier);
+        events.shrink_to_fit();
+        if earlier > 0 {
+            let response = self.response(id, revision - 1);
+            self.streams
+                .send(WatchResponse { events, ..response })
+                .await?;
+        }
+        if may_resume {
+            return Err(refusal);
+        }
+        self.watches.remove(&id);
+        self.watcher.remove(id);
+        let response = WatchResponse {
+            canceled: true,
+            cancel_reason: format!(
+                "quorate: the events of revision {revision} do not fit the server's memory budget: watch with fragment=true, \
+                 or raise etcd.memoryBudgetBytes"
+            ),
+            ..self.response(id, self.revision()?)
+        };
+        self.streams.send(response).await
     }
 
     async fn answer_progress(&mut self) -> Result<(), Status> {

@@ -114,8 +114,17 @@ impl Watcher<'_> {
 
     /// Passes events of the first due watch to `take`, which returns whether it has capacity for another revision.
     pub(crate) fn turn(&self, take: impl FnMut(i64, Event<'_>) -> bool) -> Option<(i64, Turn)> {
+        self.turn_within(usize::MAX, take)
+    }
+
+    /// A [turn](Self::turn) that passes at most `events_max` events, which must be positive.
+    pub(crate) fn turn_within(
+        &self,
+        events_max: usize,
+        take: impl FnMut(i64, Event<'_>) -> bool,
+    ) -> Option<(i64, Turn)> {
         self.all
-            .with_store(|table, store| table.turn(store, self.number, take))
+            .with_store(|table, store| table.turn(store, self.number, events_max, take))
             .flatten()
     }
 

@@ -261,10 +261,12 @@ impl Table {
     }
 
     /// Passes events of the watcher's first due watch to `take`, which returns whether it has capacity for another revision.
+    /// Visits at most `events_max` events, which must be positive.
     pub(super) fn turn(
         &mut self,
         store: &Store,
         watcher: u64,
+        events_max: usize,
         mut take: impl FnMut(i64, Event<'_>) -> bool,
     ) -> Option<(i64, Turn)> {
         let owned = self.watchers.get_mut(&watcher)?;
@@ -277,7 +279,7 @@ impl Table {
         };
         let (mut last, mut has_room, mut rest) = (noted.from.0, noted.from.1 == 0, None);
         for (steps, event) in events.enumerate() {
-            let is_spent = steps >= SLICE_STEPS;
+            let is_spent = steps >= events_max.min(SLICE_STEPS);
             if event.revision() > last && (is_spent || !has_room) {
                 rest = Some(event.revision()..=noted.last);
                 break;

@@ -91,10 +91,12 @@ impl Scene {
     /// The next turn of a watch that has room for one revision, with the revisions of its events.
     fn turn(&mut self) -> Option<(i64, Turn, Vec<i64>)> {
         let mut taken = Vec::new();
-        let (id, turn) = self.table.turn(self.state.kv().unwrap(), 1, |_, event| {
-            taken.push(event.revision());
-            false
-        })?;
+        let (id, turn) = self
+            .table
+            .turn(self.state.kv().unwrap(), 1, usize::MAX, |_, event| {
+                taken.push(event.revision());
+                false
+            })?;
         Some((id, turn, taken))
     }
 

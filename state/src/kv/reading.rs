@@ -11,7 +11,7 @@ use super::{Answer, Caller, Error, Keys, Op, Range, Sort, SortBy, Store};
 pub(super) const KEYS_PER_STEP: usize = 16;
 /// How many more steps than the store has keys one operation may take. A single range never reaches this limit.
 const REPEATED_STEPS_MAX: usize = 1 << 20;
-/// The sizes of up to this many keys are looked up; a longer range is assumed to be large.
+/// The sizes of up to this many keys of a range are looked up.
 const MEASURED_KEYS_MAX: usize = 8;
 
 /// An upper estimate of what an operation takes, with both branches of each transaction counted.
@@ -22,7 +22,7 @@ pub struct Cost {
     pub steps: usize,
     /// The keys in its response.
     pub pairs: usize,
-    /// The size of those keys and their values, or `usize::MAX` if there are too many to measure.
+    /// The size of the first few keys and values of each range. The others are not measured.
     pub bytes: usize,
     /// Whether it sorts by value, where one comparison may take much longer than a step.
     pub sorts_values: bool,
@@ -30,7 +30,10 @@ pub struct Cost {
 
 /// The keys of a store at one moment, readable without the store. Later writes and compactions do not affect it.
 #[derive(Debug)]
-pub struct Frozen(Store);
+pub struct Frozen {
+    store: Store,
+    steps_max: usize,
+}
 
 impl Frozen {
     /// Returns what [`Store::read`] would have returned when the store was frozen.
@@ -39,20 +42,34 @@ impl Frozen {
     ///
     /// [`Error`].
     pub fn read(&self, caller: &Caller, op: &Op) -> Result<Answer, Error> {
-        self.0.read(caller, op)
+        self.store.read(caller, op)
+    }
+
+    /// Returns what [`Store::cost`] would have returned when the store was frozen.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::cost`].
+    pub fn cost(&self, caller: &Caller, op: &Op) -> Result<Cost, Error> {
+        let cost = self.store.cost_within(caller, op, self.steps_max)?;
+        cost.ok_or(Error::AnswerTooLarge)
     }
 }
 
 impl Store {
     /// Freezes the keys. This costs one reference count per page of versions and per run of the index.
     pub fn freeze(&self) -> Frozen {
-        Frozen(Self {
+        let store = Self {
             versions: self.versions.without_history(),
             leases: Default::default(),
             lease_keys: Default::default(),
             settings: self.settings.clone(),
             ..*self
-        })
+        };
+        Frozen {
+            store,
+            steps_max: self.steps_max(),
+        }
     }
 
     /// Estimates an operation without running it.
@@ -62,18 +79,39 @@ impl Store {
     /// [`Error::AnswerTooLarge`] if a transaction visits the same keys too many times, unless the operation fails for an
     /// earlier reason, such as a missing permission.
     pub fn cost(&self, caller: &Caller, op: &Op) -> Result<Cost, Error> {
+        let cost = self.cost_within(caller, op, self.steps_max())?;
+        cost.ok_or(Error::AnswerTooLarge)
+    }
+
+    /// Estimates an operation in about `steps_max` steps. Returns `None` if the operation takes more.
+    ///
+    /// # Errors
+    ///
+    /// The operation takes more steps, or is a read that sorts by value, and the store would refuse it anyway, for example
+    /// for a missing permission.
+    pub fn cost_within(
+        &self,
+        caller: &Caller,
+        op: &Op,
+        steps_max: usize,
+    ) -> Result<Option<Cost>, Error> {
         let mut estimate = Estimate {
             store: self,
             puts: puts_of(op),
-            steps_max: self.versions.indexed() + REPEATED_STEPS_MAX,
+            steps_max,
             cost: Cost::default(),
         };
-        if let Err(error) = estimate.add(op) {
+        let is_within = estimate.add(op).is_ok();
+        // A write is checked when it is applied: this replica may not have a new permission yet.
+        if !is_within || estimate.cost.sorts_values && op.is_read() {
             self.check_served()?;
             self.check(caller, op)?;
-            return Err(error);
         }
-        Ok(estimate.cost)
+        Ok(is_within.then_some(estimate.cost))
+    }
+
+    fn steps_max(&self) -> usize {
+        self.versions.indexed() + REPEATED_STEPS_MAX
     }
 
     /// Splits a range after at most `count` keys, at any revision. The second part is `None` if no keys follow.
@@ -110,19 +148,21 @@ impl Estimate<'_> {
             Op::Range(range) => self.add_range(range),
             Op::Put(put) => {
                 if put.wants_previous {
-                    self.add_pairs(&Keys::one(put.key.clone()), 1, 1);
+                    self.add_pairs(&Keys::one(put.key.clone()), self.store.revision(), 1);
                 }
                 self.add_steps(1)
             }
             // Only the first delete of a key looks up its version.
             Op::Delete(delete) => {
                 let span = self.span(&delete.keys);
+                self.add_steps(span.div_ceil(KEYS_PER_STEP))?;
                 if delete.wants_previous {
-                    self.add_pairs(&delete.keys, span, span);
+                    self.add_pairs(&delete.keys, self.store.revision(), span);
                 }
-                self.add_steps(span.div_ceil(KEYS_PER_STEP))
+                Ok(())
             }
             Op::Txn(txn) => {
+                self.add_steps(1)?;
                 for compare in &txn.compare {
                     self.add_steps(self.span(&compare.keys))?;
                 }
@@ -138,12 +178,23 @@ impl Estimate<'_> {
             Ok(limit @ 1..) => span.min(limit),
             _ => span,
         };
-        self.add_pairs(&range.keys, span, pairs);
         self.cost.sorts_values |= range.sort.by == SortBy::Value && span > 1;
         let stops_at_limit = range.sort == Sort::default()
             && (range.mod_revisions, range.create_revisions) == ((0, 0), (0, 0));
         let looked_up = if stops_at_limit { pairs } else { span };
-        self.add_steps(looked_up + (span - looked_up).div_ceil(KEYS_PER_STEP))
+        self.add_steps(looked_up + (span - looked_up).div_ceil(KEYS_PER_STEP))?;
+        // A range at a compacted or future revision fails without reading.
+        let mut revision = self.store.revision();
+        if (self.store.compacted().max(1)..revision).contains(&range.revision) {
+            revision = range.revision;
+            let links_max = (self.steps_max - self.cost.steps).saturating_add(1);
+            let links = self.store.versions.links(&range.keys, revision, links_max);
+            if links > 0 {
+                self.add_steps(links)?;
+            }
+        }
+        self.add_pairs(&range.keys, revision, pairs);
+        Ok(())
     }
 
     /// The most keys that a range can have, at any revision.
@@ -154,22 +205,21 @@ impl Estimate<'_> {
         }
     }
 
-    fn add_pairs(&mut self, keys: &Keys, span: usize, pairs: usize) {
-        let bytes = match span {
-            _ if pairs == 0 => 0,
-            ..=MEASURED_KEYS_MAX => {
-                let found = self.store.versions.at(keys, self.store.revision());
-                let bytes = found.map(|version| version().bytes()).sum::<u64>();
-                usize::try_from(bytes).unwrap_or(usize::MAX)
-            }
-            _ => usize::MAX,
-        };
-        self.cost.pairs += pairs;
-        self.cost.bytes = self.cost.bytes.saturating_add(bytes);
+    /// Counts the live keys of a range. This visits the range, so its steps must have been added before.
+    fn add_pairs(&mut self, keys: &Keys, revision: i64, pairs_max: usize) {
+        let mut found = self.store.versions.at(keys, revision).take(pairs_max);
+        let mut pairs = self.puts;
+        for version in found.by_ref().take(MEASURED_KEYS_MAX) {
+            let bytes = usize::try_from(version().bytes()).unwrap_or(usize::MAX);
+            self.cost.bytes = self.cost.bytes.saturating_add(bytes);
+            pairs += 1;
+        }
+        self.cost.pairs += pairs_max.min(pairs + found.count());
     }
 
+    /// Even an empty range takes a step.
     fn add_steps(&mut self, steps: usize) -> Result<(), Error> {
-        self.cost.steps += steps;
+        self.cost.steps += steps.max(1);
         match self.cost.steps > self.steps_max {
             true => Err(Error::AnswerTooLarge),
             false => Ok(()),

@@ -852,3 +852,49 @@ fn the_cost_of_a_range_counts_every_key_that_it_sorts() {
     assert!(cost(&nested(SortBy::Key)).is_ok());
     assert_eq!(cost(&nested(SortBy::Value)), Err(Error::AnswerTooLarge));
 }
+
+#[test]
+fn the_cost_of_an_old_revision_counts_the_versions_since() {
+    let mut state = open();
+    let revisions: Vec<i64> = (0..1_000)
+        .map(|_| {
+            run(&mut state, Request::Op(put("a", "", 0)))
+                .unwrap()
+                .revision
+        })
+        .collect();
+    let (store, caller) = (store(&state), &Caller::Nobody);
+    let old = get(keys("a", ""), revisions[0]);
+    assert_eq!(store.cost(caller, &old).unwrap().steps, 1_000);
+    assert_eq!(store.freeze().cost(caller, &old), store.cost(caller, &old));
+    assert_eq!(store.cost_within(caller, &old, 999), Ok(None));
+    assert_eq!(store.cost(caller, &get(keys("a", ""), 0)).unwrap().steps, 1);
+    let nested = txn(vec![txn(vec![old; 64], vec![]); 63], vec![]);
+    assert_eq!(store.cost(caller, &nested), Err(Error::AnswerTooLarge));
+    let empty = txn(vec![get(keys("x", "y"), 0); 100], vec![]);
+    assert!(store.cost(caller, &empty).unwrap().steps >= 100);
+}
+
+#[test]
+fn the_cost_of_a_response_counts_only_live_keys_within_the_limit() {
+    let mut state = with_keys(100);
+    let before = store(&state).revision();
+    run(&mut state, Request::Op(delete(keys("k", "k0080")))).unwrap();
+    let cost = |op| store(&state).cost(&Caller::Nobody, &op).unwrap();
+    assert_eq!(cost(get(keys("k", "l"), 0)).pairs, 20);
+    assert_eq!(cost(get(keys("k", "l"), before)).pairs, 100);
+    let with_previous = Delete {
+        keys: keys("k", "l"),
+        wants_previous: true,
+    };
+    assert_eq!(cost(Op::Delete(with_previous)).pairs, 20);
+    let first = Range {
+        keys: keys("k", "l"),
+        limit: 1,
+        ..Range::default()
+    };
+    assert_eq!(
+        cost(Op::Range(first)).bytes,
+        cost(get(keys("k0080", ""), 0)).bytes
+    );
+}

@@ -294,6 +294,21 @@ impl Versions {
         Some(self.slot(newest.slot).key())
     }
 
+    /// Counts the links to older versions that [`Self::at`] follows, up to `links_max`.
+    pub(super) fn links(&self, keys: &Keys, revision: i64, links_max: usize) -> usize {
+        let (from, to) = self.places(keys);
+        let older = |slot: &u32| {
+            let version = self.slot(*slot);
+            version.previous.filter(|_| version.mod_revision > revision)
+        };
+        let changed = self
+            .index
+            .between(from, to)
+            .filter(|newest| newest.revision > revision);
+        let links = changed.flat_map(|newest| std::iter::successors(older(&newest.slot), older));
+        links.take(links_max).count()
+    }
+
     /// The keys as they were at a revision that is not compacted, in order. Each is looked up when it is called for.
     pub(super) fn at<'a>(
         &'a self,

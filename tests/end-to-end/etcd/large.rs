@@ -111,7 +111,8 @@ impl Scene {
         request: &[u8],
     ) -> Result<RecvStream, Code> {
         let (response, mut requests) = self.begin(calls, path);
-        requests.send_data(framed(request), true).unwrap();
+        // The server may refuse the call before the request is sent. The response reports that.
+        requests.send_data(framed(request), true).ok();
         let response = self.runtime.block_on(response).unwrap();
         match response.headers().get("grpc-status") {
             Some(code) => Err(Code::from_bytes(code.as_bytes())),
@@ -361,4 +362,81 @@ fn a_range_stream_reads_its_revision_as_the_client_proceeds() {
         .gateway
         .succeed("kv/compaction", &json!({ "revision": revision }));
     assert_eq!(finish(&mut late), Err(Code::OutOfRange));
+}
+
+#[test]
+fn streams_shrink_their_responses_to_the_smallest_budget() {
+    const KEYS: usize = 3_000;
+    let scene = Scene::new(1);
+    scene.fill(KEYS, 100);
+    let deleted = json!({ "key": base64("k"), "range_end": base64("l") });
+    scene.runtime.block_on(async {
+        let chunks = scene
+            .client
+            .stream::<RangeStreamResponse>(RANGE_STREAM, &all_keys())
+            .await;
+        let (mut chunks, mut keys) = (chunks.unwrap(), 0);
+        while keys < KEYS {
+            keys += chunks
+                .next()
+                .await
+                .unwrap()
+                .range_response
+                .unwrap()
+                .kvs
+                .len();
+        }
+    });
+    scene.gateway.succeed("kv/deleterange", &deleted);
+    // The delete is one revision that does not fit: only fragments can carry it.
+    for (fragment, expected) in [(true, (2 * KEYS, false)), (false, (KEYS, true))] {
+        let request = WatchRequest {
+            create_request: Some(WatchCreateRequest {
+                key: "k".into(),
+                range_end: "l".into(),
+                start_revision: 1,
+                fragment,
+                ..WatchCreateRequest::default()
+            }),
+            ..WatchRequest::default()
+        };
+        let seen = scene.runtime.block_on(async {
+            let watch = scene
+                .client
+                .stream::<WatchResponse>("/etcdserverpb.Watch/Watch", &request);
+            let (mut watch, mut events) = (watch.await.unwrap(), 0);
+            loop {
+                let response = watch.next().await.unwrap();
+                events += response.events.len();
+                if response.canceled || events >= 2 * KEYS && !response.fragment {
+                    break (events, response.canceled);
+                }
+            }
+        });
+        assert_eq!(seen, expected);
+    }
+}
+
+#[test]
+fn a_keep_alive_passes_when_its_connection_has_used_its_share() {
+    let scene = Scene::new(1);
+    scene
+        .gateway
+        .succeed("lease/grant", &json!({ "ID": 1, "TTL": 600 }));
+    let mut calls = scene.connect(1 << 20);
+    let range = all_keys().encode_to_vec();
+    // Each of these calls waits for its request, and holds 2 KiB meanwhile.
+    let _waiting: Vec<_> = (0..200).map(|_| scene.begin(&mut calls, RANGE)).collect();
+    until(|| match scene.ask(&mut calls, RANGE, &range) {
+        Err(Code::ResourceExhausted) => Ok(()),
+        _ => Err("the connection is within its share".to_owned()),
+    });
+    let keep_alive = LeaseId { id: 1 }.encode_to_vec();
+    let response = scene.ask(
+        &mut calls,
+        "/etcdserverpb.Lease/LeaseKeepAlive",
+        &keep_alive,
+    );
+    let response = scene.runtime.block_on(response.unwrap().data());
+    assert!(response.is_some_and(|data| data.is_ok()));
 }
