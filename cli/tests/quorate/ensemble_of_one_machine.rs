@@ -20,11 +20,6 @@ fn address(server: &mut Server) -> String {
         .to_owned()
 }
 
-fn health(address: &str, code: i32) -> String {
-    let text = said(&quorate(&["health", "--server", address]), code);
-    text.split(';').next().expect("a line").to_owned()
-}
-
 #[test]
 fn each_server_gives_the_same_verdict_and_a_dead_one_has_its_id() {
     let folder = TempDir::new().expect("a temporary directory");
