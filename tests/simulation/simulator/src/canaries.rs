@@ -75,8 +75,6 @@ enum Weather {
     CutOffClients,
     /// There are no faults at all.
     Calm,
-    /// Disks are lost.
-    LostDisks,
     /// Services hold locks, and are cut off from all servers or stand still.
     Services,
     /// As before, and so do servers.
@@ -124,7 +122,6 @@ impl Weather {
             Self::Drawn | Self::Far | Self::Services | Self::Calm | Self::Operators(..) => {
                 (&[], drawn)
             }
-            Self::LostDisks => (&[(F::DiskLost, 6_000), (F::Partition, 6_000)], drawn),
             Self::Partitions | Self::ServicesAndPartitions => {
                 (&[(F::Partition, 8_000), (F::Kill, 20_000)], drawn)
             }
@@ -188,7 +185,6 @@ const PLANTED: &[(Canary, Weather)] = {
         (C::ConflictNotTruncated, W::Partitions),
         (C::ExpiryByOldLeader, W::Slow),
         (C::NoPardonAfterElection, W::Partitions),
-        (C::EmptyDiskVotes, W::LostDisks),
         (C::FollowerReadsDoNotTouch, W::Calm),
         (C::SilentNewSession, W::CutOffClients),
         (C::WrongPasswordClosesSession, W::Drawn),
@@ -238,6 +234,7 @@ const PLANTED: &[(Canary, Weather)] = {
         ),
         (C::UsedDataGiveWay, life(ThreeAlone, &[Act::RollingRestart])),
         (C::GivenUpGoOn, life(Three, &[Act::Shrink])),
+        (C::EmptyDiskVotes, life(Three, &Act::MEMBERSHIP)),
         (C::VotesCountById, life(Three, &Act::MEMBERSHIP)),
         (C::StandaloneFencesMajority, life(Three, &Act::MEMBERSHIP)),
         (C::DeletesAreNoUse, life(Three, &Act::MEMBERSHIP)),
