@@ -296,7 +296,13 @@ fn client_address(
         // It is never opened.
         (None, None, _) if !set.is(exposure::ZOOKEEPER_PORT_ENABLED) => DEFAULT_CLIENT_PORT,
         (None, None, Some(path)) => {
-            let remedy = "clients need a port to connect to; add clientPort=2181";
+            let remedy = match set.last("clientPortAddress") {
+                Some(_) => {
+                    "clientPortAddress needs it; add clientPort=2181, or remove clientPortAddress if clients \
+                            use only secureClientPort"
+                }
+                None => "clients need a port to connect to; add clientPort=2181",
+            };
             return Err(missing(set, path, "clientPort", remedy));
         }
     };

@@ -27,11 +27,21 @@ impl ExtraConfig {
         Ok(Self {
             etcd_memory_budget_bytes: set.bound("etcd.memoryBudgetBytes"),
             zookeeper_port_enabled: set.is(exposure::ZOOKEEPER_PORT_ENABLED),
-            admin_allowed_hosts: value::list(
-                set.set_text("admin.allowedHosts").unwrap_or_default(),
-            )
-            .collect(),
+            admin_allowed_hosts: allowed_hosts(set)?,
         })
+    }
+}
+
+/// Rejects entries that could never match a `Host` header, such as a URL or a wildcard pattern.
+fn allowed_hosts(set: &Settings) -> Result<Vec<String>, ConfigError> {
+    const KEY: &str = "admin.allowedHosts";
+    let names: Vec<String> = value::list(set.set_text(KEY).unwrap_or_default()).collect();
+    let is_invalid = |name: &&String| *name != "*" && name.contains(['*', '/', ' ', '\t']);
+    match names.iter().find(is_invalid) {
+        Some(name) => Err(set.place(KEY).invalid(format!(
+            "{name:?} is not a host name: list whole names separated by commas, or * for any name"
+        ))),
+        None => Ok(names),
     }
 }
 

@@ -14,6 +14,8 @@ fn bad_values_stop_the_server_with_file_line_and_key() {
         "tickTime=99999999999999999999999 => whole number",
         "tickTime=\u{0662}\u{0660} => whole number",
         "clientPort=0 => 1 to 65535",
+        "admin.allowedHosts=https://a.example => \"https://a.example\"",
+        "admin.allowedHosts=a.example, *.b.example => \"*.b.example\"",
         "clientPort=65536 => from 1 to 65535",
         "clientPortAddress=not a host => IP address",
         // This fails without asking a name server, as a label has at most 63 letters.
@@ -81,7 +83,9 @@ fn a_client_port_must_be_given_by_someone() {
     );
     // ZooKeeper: "clientPortAddress is set but clientPort is not set".
     let address_only = Files::raw(b"dataDir=/d\nclientPortAddress=127.0.0.1\n");
-    assert_eq!(address_only.error(), format!("zoo.cfg: {remedy}"));
+    let error = address_only.error();
+    has(&error, "clientPortAddress");
+    has(&error, "clientPort=2181");
 }
 
 #[test]
