@@ -73,6 +73,24 @@ fn a_drain_keeps_sessions_and_can_be_taken_back() {
 }
 
 #[test]
+fn a_drained_leader_does_not_hand_over_to_another_drained_server() {
+    let Some(mut ensemble) = with_admin_ports(3) else {
+        return;
+    };
+    ensemble.start().unwrap();
+    // Among equally long logs, the highest id is the first choice as successor.
+    until(
+        || match ensemble.quorate(2, "move-leader", &["--to", "2"]).unwrap() {
+            moved if moved.success => Ok(()),
+            refused => Err(refused.stderr),
+        },
+    );
+    drain(&ensemble, 3);
+    drain(&ensemble, 2);
+    assert_eq!(ensemble.wait_for_leader(&[1, 2, 3]).unwrap(), 1);
+}
+
+#[test]
 fn any_server_can_be_asked_to_have_any_other_lead() {
     let Some(mut ensemble) = with_admin_ports(3) else {
         return;

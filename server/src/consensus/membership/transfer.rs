@@ -43,7 +43,8 @@ impl Members {
             Some(to) => self.fit(to)?,
             None if self.quorum_size() < 2 => return Err(HandOverError::Alone),
             None => self
-                .successor(&BTreeSet::new())
+                .lasting_successor()
+                .await
                 .ok_or(HandOverError::NobodyFit)?,
         };
         let now @ Leadership::Mine { .. } = self.raft.leadership() else {
@@ -119,6 +120,20 @@ impl Members {
             .filter(|id| *id != self.server && !tried.contains(id))
             .filter(|id| self.hears(*id, &now) && logs.caught_up(*id))
             .max_by_key(|id| logs.matched(*id))
+    }
+
+    /// The best successor that is neither drained nor out of disk space, because such a server would pass leadership
+    /// on again. If there is none, the best of all.
+    async fn lasting_successor(&self) -> Option<u64> {
+        let mut rejected = BTreeSet::new();
+        while let Some(id) = self.successor(&rejected) {
+            let status = ask_status(&self.peers, id, self.cluster.status_request()).await;
+            if status.is_ok_and(|status| !status.draining && !status.full) {
+                return Some(id);
+            }
+            rejected.insert(id);
+        }
+        self.successor(&BTreeSet::new())
     }
 
     /// Stops the heartbeats for a while, so that the others elect a leader.
