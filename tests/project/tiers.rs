@@ -6,7 +6,12 @@ const SUITES: &str = include_str!("../../.ci/suite");
 const CHECK: &str = include_str!("../../.ci/check");
 const CI: &str = include_str!("../../.ci/run");
 const FULL: &str = include_str!("../../.ci/full");
-const MANIFEST: &str = include_str!("../Cargo.toml");
+const MANIFESTS: [&str; 4] = [
+    include_str!("../Cargo.toml"),
+    include_str!("../crash/storage/Cargo.toml"),
+    include_str!("../fuzz/targets/Cargo.toml"),
+    include_str!("../simulation/simulator/Cargo.toml"),
+];
 
 /// The names of the suites that `.ci/suite` defines.
 fn suites() -> impl Iterator<Item = String> {
@@ -48,9 +53,9 @@ fn every_suite_belongs_to_a_tier() {
 
 #[test]
 fn every_test_binary_that_cargo_omits_is_run_by_a_suite() {
-    let omitted: Vec<&str> = MANIFEST
-        .split("[[test]]")
-        .skip(1)
+    let omitted: Vec<&str> = MANIFESTS
+        .iter()
+        .flat_map(|manifest| manifest.split("[[test]]").skip(1))
         .filter(|target| target.contains("\ntest = false"))
         .filter_map(|target| target.split('"').nth(1))
         .collect();
