@@ -1,4 +1,4 @@
-//! What only each member knows, for whoever asks any of them: see [`member_states`](super::member_states) for why.
+//! What only each member knows, for whoever asks any of them: see `member_states.rs` for why.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
