@@ -1,5 +1,6 @@
 //! `quorate kv`, and `quorate import --from-etcd`.
 
+use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
@@ -38,7 +39,10 @@ fn until_said(process: &Process, words: &str) {
 
 #[test]
 fn keys_are_put_read_watched_and_deleted_and_holders_shown() {
-    let ensemble = started(ensemble(1));
+    let mut ensemble = ensemble(1).with("admin.enableServer", "true");
+    let admin = SocketAddr::new(ensemble.address(1).ip(), 8080);
+    ensemble.set("admin.serverAddress", &admin.ip().to_string());
+    let ensemble = started(ensemble);
     let one = Gateway::of(&ensemble, 1);
     let watching = command(&one, "kv watch app/ --prefix --since 1");
     let watching =
@@ -85,7 +89,7 @@ fn keys_are_put_read_watched_and_deleted_and_holders_shown() {
             ["waits", "bob", null, 300.0, "1b"]
         ])
     );
-    let metrics = || http::get(one.address, "/metrics").unwrap().body;
+    let metrics = || http::get(admin, "/metrics").unwrap().body;
     assert_has(
         &metrics(),
         "quorate_lock_contenders{directory=\"etcd:door\"} 2",
