@@ -62,6 +62,9 @@ impl Version {
     }
 }
 
+/// The timeout of the tests' sessions, which send no pings: it outlasts every test, also on a slow machine.
+pub(crate) const SESSION_MS: i32 = 600_000;
+
 /// A server's folders, and the server while it runs.
 pub(crate) struct Apache {
     pub(crate) version: Version,
@@ -95,7 +98,7 @@ impl Apache {
         let text = format!(
             "tickTime=2000\ndataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\n\
              maxClientCnxns=0\nadmin.enableServer=false\n4lw.commands.whitelist=*\n\
-             extendedTypesEnabled=true\npreAllocSize=1024\n{}",
+             extendedTypesEnabled=true\npreAllocSize=1024\nmaxSessionTimeout={SESSION_MS}\n{}",
             self.data().display(),
             self.settings
         );

@@ -18,7 +18,7 @@ use quorate_tests::this_test::{say, until};
 use quorate_tests::tree::{Tree, Znode, assert_alike, of_server};
 use quorate_zookeeper_files::{Folders, Restored, export, load, newest_file, summarize};
 
-use apache::{Apache, Version};
+use apache::{Apache, SESSION_MS, Version};
 use writes::some_of_everything;
 
 /// A tree that was loaded, as a server would show it.
@@ -75,7 +75,7 @@ fn a_stopped_server_is_loaded_as_it_last_was() {
             let settings = format!("snapshot.compression.method={method}\n");
             let mut server = Apache::new(&version, &settings);
             server.start();
-            let mut connection = Connection::open(server.address(), 30_000).unwrap();
+            let mut connection = Connection::open(server.address(), SESSION_MS).unwrap();
             let large = connection.ask(&create("/large", &[7; 700_000], PERSISTENT));
             assert!(large.result.is_ok());
             let found = loaded_as_it_was(&mut server, "/first");
@@ -107,8 +107,7 @@ fn loaded_as_it_was(server: &mut Apache, top: &str) -> Restored {
 fn a_server_that_was_killed_during_a_snapshot_is_loaded_as_it_would_go_on() {
     for version in Version::all() {
         say(&format!("{:?}", version.release));
-        // No session ends while its ephemerals are compared, however slow the machine is.
-        let mut server = Apache::new(&version, "snapCount=600\nmaxSessionTimeout=600000\n");
+        let mut server = Apache::new(&version, "snapCount=600\n");
         server.start();
         fill(&server);
         let mut passed_over = 0;
@@ -144,7 +143,7 @@ fn a_server_that_was_killed_during_a_snapshot_is_loaded_as_it_would_go_on() {
 
 /// So much that a snapshot takes a while.
 fn fill(server: &Apache) {
-    let mut connection = Connection::open(server.address(), 30_000).unwrap();
+    let mut connection = Connection::open(server.address(), SESSION_MS).unwrap();
     connection.ask(&create("/busy", b"", PERSISTENT));
     for hundred in 0..120 {
         let requests = (0..100).map(|n| create(&format!("/{hundred}-{n}"), &[0; 1000], PERSISTENT));
@@ -155,7 +154,7 @@ fn fill(server: &Apache) {
 
 /// Creates, sets and deletes the same few znodes until the server is gone.
 fn write_to_the_end(rounds: &AtomicU32, address: SocketAddr, writer: u32, round: u32) {
-    let mut connection = Connection::open(address, 600_000).unwrap();
+    let mut connection = Connection::open(address, SESSION_MS).unwrap();
     for n in 0.. {
         let parent = format!("/busy/{}", n % 7);
         let child = format!("{parent}/{writer}");
@@ -179,7 +178,7 @@ fn write_to_the_end(rounds: &AtomicU32, address: SocketAddr, writer: u32, round:
         // Sessions come and go as well.
         if n % 50 == 49 {
             let _ = connection.call(&Request::CloseSession);
-            match Connection::open(address, 600_000) {
+            match Connection::open(address, SESSION_MS) {
                 Ok(next) => connection = next,
                 Err(_) => return,
             }

@@ -10,6 +10,8 @@ use quorate_tests::client::{
     delete, delete_record, set_acl, set_data, set_record,
 };
 
+use super::apache::SESSION_MS;
+
 /// Modes that version 3.5 has added.
 const CONTAINER: i32 = 4;
 const WITH_TTL: i32 = 5;
@@ -21,7 +23,7 @@ pub(crate) fn some_of_everything(
     top: &str,
     release: (u32, u32),
 ) -> Vec<Connection> {
-    let mut sessions: Vec<Connection> = [10_000, 25_000, 40_000]
+    let mut sessions: Vec<Connection> = [SESSION_MS - 2000, SESSION_MS - 1000, SESSION_MS]
         .into_iter()
         .map(|timeout_ms| Connection::open(address, timeout_ms).unwrap())
         .collect();
@@ -103,7 +105,7 @@ pub(crate) fn some_of_everything(
     }
 
     // Sessions that end take their ephemerals along.
-    let mut ends = Connection::open(address, 10_000).unwrap();
+    let mut ends = Connection::open(address, SESSION_MS).unwrap();
     all(
         &mut ends,
         &[
