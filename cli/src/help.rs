@@ -11,7 +11,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Subtrees", &["tree", "find", "grep", "du", "cp", "diff", "watch"]),
     ("Locks and elections", &["lock", "elect", "who", "step-down", "transfer", "revoke"]),
     ("etcd API", &["kv"]),
-    ("The ensemble", &["status", "health", "members", "sessions", "top", "move-leader", "drain", "undrain"]),
+    ("The ensemble", &["status", "health", "members", "sessions", "top", "limits", "move-leader", "drain", "undrain"]),
     ("Servers", &["serve", "bootstrap", "dev", "container", "certs"]),
     ("Data on disk", &["check", "snapshot", "export", "import", "log", "recover"]),
     ("Shell and setup", &["shell", "contexts", "completions"]),

@@ -14,16 +14,17 @@ use http::HeaderMap;
 use quorate_server::consensus::leadership::Leadership;
 use quorate_server::services::Services;
 use quorate_server::serving::kv::KvError;
+use quorate_server::serving::kv_client::{AdmittedWrite, KvClient};
 use quorate_server::system::log_limit::LogLimit;
 use quorate_server::tasks;
-use quorate_state::kv::{self, Answer, Caller, Request, Store};
+use quorate_state::kv::{self, Answer, Caller, Op, Request, Store};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status};
 
 use crate::budget::{Account, Budget, Charge, SMALL_BYTES};
-use crate::errors::{self, failed, refused};
+use crate::errors::{self, failed, limited, refused};
 use crate::outgoing::{BUFFERED_BYTES_MAX, Outgoing, Responses};
 use crate::tokens::Tokens;
 use crate::turns::Turns;
@@ -68,6 +69,8 @@ pub(crate) struct Api {
 pub(crate) struct Peer {
     pub(crate) api: Arc<Api>,
     pub(crate) address: IpAddr,
+    /// Its way to the store, within the limits that operators have set.
+    pub(crate) client: KvClient,
     /// The common name of its certificate.
     pub(crate) name: Option<String>,
     /// It is to go to another server.
@@ -343,7 +346,7 @@ impl Peer {
                 budget_bytes = self.api.budget.bytes_max,
                 left_out,
                 "rejected an etcd request: its connection has used its share of the memory budget; check the client, or raise \
-                 etcd.memoryBudgetBytes"
+                 quorate.memoryBudgetBytes"
             );
         }
         errors::over_budget(is_stream)
@@ -381,6 +384,7 @@ impl Call {
             }
             (None, _) => Caller::Nobody,
         };
+        peer.client.on_call(&caller);
         let needs_leader =
             header("hasleader").or(header("grpc-metadata-hasleader")) == Some("true");
         Ok(Self {
@@ -478,32 +482,46 @@ impl Call {
         }
     }
 
-    async fn ask<T: Send + 'static, F>(
-        &self,
-        ask: impl FnOnce(Arc<Services>) -> F,
-    ) -> Result<T, KvError>
-    where
-        F: Future<Output = Result<T, KvError>> + Send + 'static,
-    {
-        let asking = self.detached(ask(Arc::clone(&self.api().server)));
-        asking.await.unwrap_or(Err(KvError::Unknown))
+    pub(crate) async fn write(&self, request: Request) -> Result<Answer, Status> {
+        let admitted = self.admit_write(request).await?;
+        self.try_write(admitted).await.map_err(failed)
     }
 
-    pub(crate) async fn write(&self, request: Request) -> Result<Answer, Status> {
-        self.try_write(request).await.map_err(failed)
+    pub(crate) async fn admit_write(&self, request: Request) -> Result<AdmittedWrite, Status> {
+        let admitted = self.peer.client.admit_write(self.caller.clone(), request);
+        admitted.await.map_err(|exceeded| limited(&exceeded))
     }
 
     /// With the error as the server has it.
-    pub(crate) async fn try_write(&self, request: Request) -> Result<Answer, KvError> {
-        let caller = self.caller.clone();
-        self.ask(|server| async move { server.write_kv(caller, request).await })
+    pub(crate) async fn try_write(&self, write: AdmittedWrite) -> Result<Answer, KvError> {
+        let (peer, waits) = (Arc::clone(&self.peer), Arc::new(()));
+        let writing = async move { peer.client.write(Arc::downgrade(&waits), write).await };
+        self.detached(writing)
             .await
+            .unwrap_or(Err(KvError::Unknown))
+    }
+
+    /// Waits until the limits admit a read, which is `op` or is about no key.
+    pub(crate) async fn admit_read(&self, op: Option<&Op>) -> Result<(), Status> {
+        let admitted = self.peer.client.admit_read(&self.caller, op);
+        admitted.await.map_err(|exceeded| limited(&exceeded))
+    }
+
+    /// Like [`Self::admit_read`], and counts the read without the size of its response.
+    pub(crate) async fn begin_read(&self, op: Option<&Op>) -> Result<(), Status> {
+        self.admit_read(op).await?;
+        self.peer.client.count_read(op, 0);
+        Ok(())
     }
 
     /// Waits until this server has all that was acknowledged before, anywhere.
     pub(crate) async fn catch_up(&self) -> Result<(), Status> {
-        let caught_up = self.ask(|server| async move { server.catch_up_kv().await });
-        caught_up.await.map_err(failed)
+        let server = Arc::clone(&self.api().server);
+        let caught_up = self.detached(async move { server.catch_up_kv().await });
+        caught_up
+            .await
+            .unwrap_or(Err(KvError::Unknown))
+            .map_err(failed)
     }
 
     /// Looks at this server's store, which stands still for as long.

@@ -1,5 +1,6 @@
 //! Refusals as etcd's clients know them: they compare the code and the text.
 
+use quorate_server::LimitExceeded;
 use quorate_server::serving::kv::KvError;
 use quorate_state::kv::Error;
 use tonic::{Code, Status};
@@ -29,9 +30,17 @@ pub(crate) fn over_budget(is_stream: bool) -> Status {
     };
     Status::new(
         code,
-        "quorate: this connection has used its share of the server's memory budget (etcd.memoryBudgetBytes): read pending \
+        "quorate: this connection has used its share of the server's memory budget (quorate.memoryBudgetBytes): read pending \
          responses, reduce concurrency or request fewer keys, and retry",
     )
+}
+
+pub(crate) fn limited(exceeded: &LimitExceeded) -> Status {
+    let advice = match exceeded.is_rate() {
+        true => "slow down and retry",
+        false => "free some, or ask an operator to raise the limit",
+    };
+    Status::resource_exhausted(format!("quorate: {exceeded}: {advice}"))
 }
 
 pub(crate) fn refused(error: Error) -> Status {

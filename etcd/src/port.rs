@@ -21,6 +21,7 @@ use quorate_server::config::Config;
 use quorate_server::network::tls::PlainClients;
 use quorate_server::network::{Listener, Network, ReadHalf, Stream};
 use quorate_server::services::Services;
+use quorate_server::serving::kv_client::KvClient;
 use quorate_server::system::log_limit::LogLimit;
 use quorate_server::tasks::{self, on_this_host};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
@@ -209,6 +210,7 @@ async fn converse(
         keep_alives: Arc::new(tokio::sync::Semaphore::new(
             crate::call::KEEP_ALIVE_CALLS_MAX,
         )),
+        client: KvClient::new(Arc::clone(server), address.ip()),
         api,
         address: address.ip(),
         name: certificate.and_then(|shown| quorate_certificates::common_name_of(&shown)),

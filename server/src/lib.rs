@@ -23,6 +23,7 @@ mod server;
 pub mod serving;
 pub mod storage;
 pub mod system;
+mod traffic;
 
 /// Counters and histograms of a server.
 // Assembled here, because its deprecated names depend on layers that `metrics/` must not use.
@@ -34,6 +35,7 @@ pub mod metrics {
 pub use self::repair::takeover::TakeoverError;
 pub use self::server::Server;
 pub use self::server::start_up::StartError;
+pub use self::traffic::{ClientUsage, LimitExceeded, NamespaceUsage, Rates, Usage};
 
 // The names that version 0.1.0 had.
 #[cfg(feature = "http")]

@@ -158,6 +158,8 @@ impl AdminPort {
                 failure!(Denied: "{name}: {error}: pass --auth digest:user:password for the superuser, or for a user \
                     to whom the ACL of / grants all permissions"),
             ),
+            Some(error) if status == "400" => Err(Failure::new(Exit::Usage, error)),
+            Some(error) if status == "503" => Err(Failure::new(Exit::Unavailable, error)),
             Some(error) if status == "404" => Err(Failure::new(Exit::NotFound, error)),
             Some(error) => Err(Failure::new(Exit::Other, error)),
         }

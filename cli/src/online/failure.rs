@@ -66,6 +66,12 @@ fn words(error: &Error) -> String {
                 "{target}: not permitted by its ACL: authenticate with --auth, or see 'quorate acl'"
             )
         }
+        Some(Reason::QuotaExceeded) => {
+            format!(
+                "{error}: see 'quorate quota get' and 'quorate limits' for the limits that apply"
+            )
+        }
+        Some(Reason::Throttled) => format!("{error}: retry later, or see 'quorate limits'"),
         Some(Reason::NotEmpty) => {
             format!("{target}: it has children: add --recursive to delete them, too")
         }

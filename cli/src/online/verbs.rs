@@ -4,7 +4,7 @@ use std::pin::Pin;
 
 use super::Cli;
 use super::browse::{cp, diff, du, edit, find, grep, tree, watch};
-use super::cluster::{health, membership, sessions, status, top};
+use super::cluster::{health, limits, membership, sessions, status, top};
 use super::etcd::kv;
 use super::lock::{ask, elect, hold, who};
 use super::znode::{acl, create, get, ls, quota, rm, set, stat, sync, txn};
@@ -44,6 +44,7 @@ pub(crate) enum Verb {
     Members(membership::Members),
     Sessions(sessions::Sessions),
     Top(top::Top),
+    Limits(limits::Limits),
 }
 
 impl Verb {
@@ -85,6 +86,7 @@ impl Verb {
                 Self::Members(given) => membership::run(cli, given).await?.into(),
                 Self::Sessions(given) => sessions::run(cli, given).await?.into(),
                 Self::Top(given) => top::run(cli, given).await?.into(),
+                Self::Limits(given) => limits::run(cli, given).await?.into(),
             })
         })
     }

@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 
 use super::kv::key_value;
 use crate::call::{Call, Streams};
-use crate::errors::{failed, refused};
+use crate::errors::{failed, limited, refused};
 use crate::watches::{Turn, Watcher};
 use crate::wire::{
     Acknowledgement, CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse,
@@ -89,6 +89,8 @@ pub(super) async fn resign(
 }
 
 pub(super) async fn leader(call: Call, request: LeaderRequest) -> Result<LeaderResponse, Status> {
+    call.begin_read(Some(&Op::Range(oldest(&request.name, 0))))
+        .await?;
     call.catch_up().await?;
     let (revision, leader) = first(&call, oldest(&request.name, 0))
         .await
@@ -105,6 +107,12 @@ pub(super) async fn observe(
     mut streams: Streams<LeaderRequest, LeaderResponse>,
 ) -> Result<(), Status> {
     let name = streams.only().await?.name;
+    call.begin_read(Some(&Op::Range(oldest(&name, 0)))).await?;
+    let _admitted = call
+        .peer
+        .client
+        .admit_watch(&call.caller)
+        .map_err(|it| limited(&it))?;
     call.catch_up().await?;
     let watcher = call.api().watches.watcher();
     let mut at = watch(&watcher, 0, &line(&name), 0)?;
@@ -239,9 +247,7 @@ impl Place {
         lease: i64,
     ) -> Result<Self, Status> {
         let put = Request::Op(put(key.clone(), value, lease));
-        let written = call
-            .server()
-            .write_kv_while(waits, call.caller.clone(), put);
+        let written = call.peer.client.write(waits, call.admit_write(put).await?);
         let answer = written.await.map_err(failed)?;
         let (created_at, is_left) = match answer.done {
             Done::Put {

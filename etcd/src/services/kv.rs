@@ -75,14 +75,30 @@ async fn run(
 ) -> Result<(Option<ResponseHeader>, ResponseOp), Status> {
     op.validate().map_err(refused)?;
     let (answer, _charge) = if op.is_read() {
+        call.admit_read(Some(&op)).await?;
         if !is_serializable {
             call.catch_up().await?;
         }
-        call.read(&op).await?
+        let read = call.read(&op).await?;
+        call.peer.client.count_read(Some(&op), bytes_of(&read.0));
+        read
     } else {
         call.write_op(op).await?
     };
     Ok((call.header(answer.revision), response_of(answer)))
+}
+
+/// The size of the keys and values that a read has found.
+fn bytes_of(answer: &Answer) -> usize {
+    match &answer.done {
+        Done::Range(found) => found
+            .pairs
+            .iter()
+            .map(|pair| pair.key.len() + pair.value.len())
+            .sum(),
+        Done::Txn { answers, .. } => answers.iter().map(bytes_of).sum(),
+        _ => 0,
+    }
 }
 
 fn invalid(text: &str) -> Status {

@@ -45,7 +45,10 @@ pub(super) async fn keep_alive(
 }
 
 async fn renew(call: &Call, id: i64) -> Result<LeaseResponse, Status> {
-    match call.try_write(Request::Renew { id }).await {
+    match call
+        .try_write(call.admit_write(Request::Renew { id }).await?)
+        .await
+    {
         Ok(answer) => Ok(renewed(call, &answer)),
         Err(KvError::Refused(Error::LeaseNotFound)) => {
             let header = call.header(call.look(|store| Ok(store.revision()))?);
@@ -72,6 +75,7 @@ pub(super) async fn time_to_live(
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Status> {
     let id = request.id;
+    call.begin_read(None).await?;
     call.catch_up().await?;
     let (revision, granted, keys) = call.look(|store| {
         store.check_served()?;
@@ -101,6 +105,7 @@ pub(super) async fn time_to_live(
 }
 
 pub(super) async fn leases(call: Call, _: Empty) -> Result<LeaseLeasesResponse, Status> {
+    call.begin_read(None).await?;
     call.catch_up().await?;
     let (revision, leases) = call.look(|store| {
         store.check_served()?;

@@ -38,7 +38,9 @@ pub(super) async fn range_stream(
             "RangeStream does not support sorting or revision filters: use Range",
         ));
     }
-    Op::Range(range.clone()).validate().map_err(refused)?;
+    let whole = Op::Range(range.clone());
+    whole.validate().map_err(refused)?;
+    call.begin_read(Some(&whole)).await?;
     if !is_serializable {
         call.catch_up().await?;
     }

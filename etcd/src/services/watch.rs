@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_server::serving::kv_client::AdmittedWatch;
 use quorate_state::kv::{Access, Error, Keys, Store};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::Status;
@@ -15,7 +16,7 @@ use tonic::Status;
 use super::kv::{key_value, keys};
 use crate::budget::{ALLOWANCE_BYTES, Charge};
 use crate::call::{Call, MESSAGE_BYTES_MAX, Streams};
-use crate::errors::{name_of, refused};
+use crate::errors::{limited, name_of, refused};
 use crate::watches::{Turn, Watcher};
 use crate::wire::*;
 
@@ -51,6 +52,7 @@ struct Options {
     /// Since progress was last due.
     had_events: bool,
     _charge: Charge,
+    _admitted: AdmittedWatch,
 }
 
 pub(super) async fn watch(
@@ -203,6 +205,11 @@ impl Stream<'_> {
         charge
             .resize(WATCH_BYTES + keys.key.len() + keys.end.len())
             .map_err(|_| self.call.peer.over_budget(true).message().to_owned())?;
+        let client = &self.call.peer.client;
+        let admitted = client
+            .admit_watch(&self.call.caller)
+            .map_err(|it| limited(&it).message().to_owned())?;
+        client.count_read(None, 0);
         let revision = self.watcher.add(id, keys, request.start_revision);
         let revision = revision.ok_or("quorate: this server has reached its watch limit")?;
         let options = Options {
@@ -213,6 +220,7 @@ impl Stream<'_> {
             progress: request.progress_notify,
             had_events: false,
             _charge: charge,
+            _admitted: admitted,
         };
         self.watches.insert(id, options);
         Ok((id, revision))
@@ -359,7 +367,7 @@ impl Stream<'_> {
             canceled: true,
             cancel_reason: format!(
                 "quorate: the events of revision {revision} do not fit the server's memory budget: watch with fragment=true, \
-                 or raise etcd.memoryBudgetBytes"
+                 or raise quorate.memoryBudgetBytes"
             ),
             ..self.response(id, self.revision()?)
         };

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::answers::{self, Data};
 use super::json::Json;
-use super::sessions;
+use super::{limits, sessions};
 use crate::serving::services::Services;
 
 /// How a command is asked for.
@@ -18,7 +18,7 @@ pub(super) enum Method {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Anybody,
-    /// Whoever is on this machine, and others by authorisation: it changes figures, and no data.
+    /// Whoever is on this machine, and others by authorisation: it changes figures or names users, and changes no data.
     Nearby,
     Authorized,
 }
@@ -38,6 +38,8 @@ pub(super) enum Act {
     Drain,
     Undrain,
     EndSession,
+    ChangeLimits(limits::Edit),
+    Usage,
 }
 
 /// A command.
@@ -87,6 +89,11 @@ pub(super) static COMMANDS: &[Command] = &[
     act(Method::Post, &["drain"], Act::Drain),
     look(&["dump"], answers::dump),
     act(Method::Post, &["end_session"], Act::EndSession),
+    act(
+        Method::Post,
+        &["enforce_quotas"],
+        Act::ChangeLimits(limits::enforce_quotas),
+    ),
     open(
         &["environment", "env", "envi"],
         Act::OfTheProcess(answers::environment),
@@ -108,6 +115,7 @@ pub(super) static COMMANDS: &[Command] = &[
             answers::leader(server).ok_or_else(|| "server is not initialized".to_owned())
         }),
     ),
+    look(&["limits"], limits::list),
     look(&["monitor", "mntr"], answers::monitor),
     act(
         Method::Post,
@@ -117,10 +125,20 @@ pub(super) static COMMANDS: &[Command] = &[
     // No counters of single observers are kept.
     reset(&["observer_connection_stat_reset", "orst"], |_| Data::new()),
     look(&["observers", "obsr"], answers::observers),
+    act(
+        Method::Post,
+        &["remove_limits"],
+        Act::ChangeLimits(limits::remove),
+    ),
     act(Method::Post, &["restore", "rest"], Act::Restore),
     look(&["ruok"], |_| Data::new()),
     look(&["server_stats", "srvr"], answers::server_stats),
     look(&["sessions"], sessions::list),
+    act(
+        Method::Post,
+        &["set_limits"],
+        Act::ChangeLimits(limits::set),
+    ),
     Command {
         access: Access::Nearby,
         ..open(&["set_trace_mask", "stmk"], Act::Ask(set_trace_mask))
@@ -133,6 +151,10 @@ pub(super) static COMMANDS: &[Command] = &[
         Act::OfTheProcess(answers::system_properties),
     ),
     act(Method::Post, &["undrain"], Act::Undrain),
+    Command {
+        access: Access::Nearby,
+        ..open(&["usage"], Act::Usage)
+    },
     look(&["voting_view"], answers::voting_view),
     look(&["watch_summary", "wchs"], answers::watch_summary),
     look(&["watches", "wchc"], answers::watches),
@@ -177,6 +199,11 @@ pub(super) struct Query(String);
 impl Query {
     pub(super) fn new(text: Option<&str>) -> Self {
         Self(text.unwrap_or_default().to_owned())
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        let pairs = self.0.split('&').filter(|pair| !pair.is_empty());
+        pairs.filter_map(|pair| pair.split('=').next())
     }
 
     pub(super) fn value(&self, name: &str) -> Option<&str> {

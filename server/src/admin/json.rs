@@ -93,6 +93,20 @@ impl From<String> for Json {
     }
 }
 
+impl From<serde_json::Value> for Json {
+    fn from(value: serde_json::Value) -> Self {
+        use serde_json::Value;
+        match value {
+            Value::String(text) => Self::Text(text),
+            Value::Array(values) => Self::list(values),
+            Value::Object(entries) => {
+                Self::object(entries.into_iter().map(|(key, it)| (key, it.into())))
+            }
+            bare => Self::Bare(bare.to_string()),
+        }
+    }
+}
+
 macro_rules! bare {
     ($($type:ty),*) => {$(
         impl From<$type> for Json {

@@ -24,6 +24,8 @@ pub mod http;
 #[cfg(feature = "http")]
 mod json;
 #[cfg(feature = "http")]
+mod limits;
+#[cfg(feature = "http")]
 pub mod port;
 #[cfg(feature = "http")]
 mod run;

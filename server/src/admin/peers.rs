@@ -6,7 +6,8 @@
 //! without progress, and the reason.
 //!
 //! The last lines describe this server only. Each [condition](crate::serving::conditions) has a line with `condition`, its
-//! name and an explanation. A server that does not enforce hard quotas adds `setting`, `enforceQuota` and `false`.
+//! name and an explanation, and a line with `warning` has the same form. A server that does not enforce hard quotas adds
+//! `setting`, `enforceQuota` and `false`.
 
 use std::fmt::Write as _;
 
@@ -22,7 +23,10 @@ pub(super) fn peer(server: &Services, states: Option<(u64, Vec<MemberState>)>) -
     for condition in server.conditions() {
         let _ = writeln!(text, "condition\t{}\t{condition}", condition.name());
     }
-    if !server.config.enforce_quota {
+    if let Some(shortage) = server.memory_shortage() {
+        let _ = writeln!(text, "warning\tmemory\t{shortage}");
+    }
+    if !server.config.enforce_quota && !server.traffic().limits.enforces_quotas() {
         text.push_str("setting\tenforceQuota\tfalse\n");
     }
     text

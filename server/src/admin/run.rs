@@ -17,6 +17,7 @@ use super::access::{Refusal, Verdict, authorize};
 use super::answers::Data;
 use super::commands::{self, Access, Act, Command, Method, Query};
 use super::json::Json;
+use super::limits;
 use super::port::Shared;
 use super::sessions;
 use super::snapshot::{self, Snapshot};
@@ -178,6 +179,8 @@ pub(super) async fn run(
             Outcome::Said(Data::new())
         }
         Act::EndSession => end_session(&server, &query).await,
+        Act::ChangeLimits(edit) => limits::change(&server, edit, &query).await,
+        Act::Usage => Outcome::Said(limits::usage(&server).await),
     }
 }
 

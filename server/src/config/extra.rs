@@ -13,8 +13,10 @@ use super::{Config, Override, check, exposure, value};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ExtraConfig {
-    /// `etcd.memoryBudgetBytes`. `None` derives the budget from the memory limit of the process.
-    pub etcd_memory_budget_bytes: Option<u64>,
+    /// `quorate.memoryBudgetBytes`. `None` derives the budget from the memory limit of the process.
+    pub memory_budget_bytes: Option<u64>,
+    /// `quorate.bulkWritesMin`: the smallest window for bulk writers while an interactive writer is active.
+    pub bulk_writes_min: u32,
     /// `quorate.zookeeperPortEnabled`, default true: whether the ports for ZooKeeper clients are opened.
     pub zookeeper_port_enabled: bool,
     /// `admin.allowedHosts`: further names for the `Host` header on the admin port, or `*`. Empty if it is not set.
@@ -25,7 +27,8 @@ impl ExtraConfig {
     /// Must succeed if nothing is set. A default that depends on another setting is an `Option` field.
     fn new(set: &Settings) -> Result<Self, ConfigError> {
         Ok(Self {
-            etcd_memory_budget_bytes: set.bound("etcd.memoryBudgetBytes"),
+            memory_budget_bytes: set.bound("quorate.memoryBudgetBytes"),
+            bulk_writes_min: set.number("quorate.bulkWritesMin"),
             zookeeper_port_enabled: set.is(exposure::ZOOKEEPER_PORT_ENABLED),
             admin_allowed_hosts: allowed_hosts(set)?,
         })

@@ -15,6 +15,7 @@ mod embedding;
 mod ensemble_view;
 mod explain;
 mod extended_writes;
+mod extra;
 pub mod forwarding;
 pub mod hand_over;
 mod health;
@@ -80,6 +81,7 @@ use crate::storage::StorageError;
 use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotStore;
 use crate::system::clock::Clock;
+use crate::traffic::fairness::Ticket;
 
 /// One run of one server. Connections of different runs are told apart by it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,6 +190,7 @@ pub struct Consensus {
     /// One snapshot is received at a time.
     snapshot_room: Arc<Semaphore>,
     knowing: extended_writes::Knowing,
+    extra: std::sync::OnceLock<extra::Handler>,
     /// These three for reports.
     log: Arc<Log>,
     sessions: Arc<SessionTracker>,
@@ -232,11 +235,30 @@ impl Consensus {
     }
 
     /// The same for a command of the key-value store, which is not sent, or sent again, once `caller` is dropped.
-    pub(crate) fn propose_for(&self, caller: std::sync::Weak<()>, sequence: u64, command: Bytes) {
+    pub(crate) fn propose_for(
+        &self,
+        caller: std::sync::Weak<()>,
+        sequence: u64,
+        command: Bytes,
+        ticket: Option<Ticket>,
+    ) {
         self.metrics.proposals.fetch_add(1, Relaxed);
         let connection = self.run().kv_connection();
         self.proposals
-            .push_for(Some(caller), connection, sequence, command);
+            .push_for(Some(caller), connection, sequence, command, ticket);
+    }
+
+    /// Like [`Consensus::propose`], and keeps the ticket until the command is applied or given up.
+    pub(crate) fn propose_with(
+        &self,
+        connection: u64,
+        sequence: u64,
+        command: Bytes,
+        ticket: Option<Ticket>,
+    ) {
+        self.metrics.proposals.fetch_add(1, Relaxed);
+        self.proposals
+            .push_for(None, connection, sequence, command, ticket);
     }
 
     /// Proposes a decision that this server made as the leader of `term`. It gets into the log in

@@ -29,6 +29,7 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
 use crate::replica::budget::ProposalBudget;
+use crate::traffic::fairness::Ticket;
 
 /// Most bytes to send at once, unless one command is larger.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
@@ -64,6 +65,8 @@ struct Pending {
     command: Bytes,
     /// Lives while the caller waits, if the write is for no longer.
     caller: Option<Weak<()>>,
+    /// Its connection's share of the write path.
+    ticket: Option<Ticket>,
 }
 
 /// The next step of the forwarding task.
@@ -88,7 +91,7 @@ impl Proposals {
 
     /// Adds a command that has been admitted. Those of one connection must come in their order.
     pub fn push(&self, connection: u64, sequence: u64, command: Bytes) {
-        self.push_for(None, connection, sequence, command);
+        self.push_for(None, connection, sequence, command, None);
     }
 
     /// The same, of one that is not to be sent once its `caller` is gone.
@@ -98,6 +101,7 @@ impl Proposals {
         connection: u64,
         sequence: u64,
         command: Bytes,
+        ticket: Option<Ticket>,
     ) {
         let mut inner = self.inner.lock();
         inner.pending.push_back(Pending {
@@ -105,6 +109,7 @@ impl Proposals {
             sequence,
             command,
             caller,
+            ticket,
         });
         // If others wait before it, the task knows already.
         let is_first = inner.pending.len() == inner.sent + 1;
@@ -178,6 +183,8 @@ impl Proposals {
             .filter_map(|origin| inner.take(origin.connection.number, origin.sequence));
         let freed: Vec<Pending> = pending.collect();
         drop(inner);
+        let tickets = freed.iter().filter_map(|pending| pending.ticket.as_ref());
+        tickets.for_each(Ticket::on_applied);
         self.release(freed);
     }
 
@@ -385,6 +392,7 @@ mod tests {
                 1,
                 sequence,
                 command(1, sequence),
+                None,
             );
             caller
         });

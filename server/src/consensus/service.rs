@@ -20,7 +20,10 @@ use crate::peers::wire::{
     Append, Appended, Ballot, LogPosition, Rejoin, SnapshotTaken, Transfer, Transferred, VoteAsked,
     Voted,
 };
-use crate::peers::{Forwarded, Incoming, PeerRequest, PeerResponse, Service, ServiceError};
+use crate::peers::{
+    ExtraRequest, ExtraResponse, Forwarded, Incoming, PeerRequest, PeerResponse, Service,
+    ServiceError,
+};
 use crate::storage::StorageError;
 use crate::storage::snapshots::SnapshotReceiver;
 use crate::system::tasks;
@@ -81,6 +84,17 @@ impl Service for Consensus {
 
     fn time_ms(&self) -> i64 {
         self.clock.wall_ms()
+    }
+
+    async fn answer_extra(
+        &self,
+        _from: u64,
+        request: ExtraRequest,
+    ) -> Result<ExtraResponse, ServiceError> {
+        match self.extra.get() {
+            Some(handler) => handler(request).await,
+            None => Err(request.unknown()),
+        }
     }
 
     async fn append(&self, _from: u64, append: Append) -> Result<Appended, ServiceError> {

@@ -168,6 +168,7 @@ impl Consensus {
             snapshots: parts.snapshots,
             snapshot_room: Arc::new(Semaphore::new(1)),
             knowing: Knowing::default(),
+            extra: std::sync::OnceLock::new(),
             backstop: Backstop::new(Arc::clone(&log)),
             log,
             sessions,

@@ -451,6 +451,14 @@ impl Replica {
         let mut tally = Tally::default();
         let mut propagation = Times::default();
         let mut commits = 0;
+        let entries: Vec<Committed> = entries.into_iter().collect();
+        // Before the lock: these copy and format what the commands contain.
+        let audited = entries.iter().filter(|_| self.audit.is_on()).map(|entry| {
+            let (zxid, command) = (entry.zxid, entry.command.as_ref()?);
+            let draft = self.audit.draft(self.server, zxid, command);
+            Some((draft, self.audit.draft_kv(self.server, zxid, command)))
+        });
+        let mut drafts = audited.collect::<Vec<_>>().into_iter();
         let mut state = self.state.write();
         let mut watches = self.watches.lock();
         let soft_quotas_exceeded = state.soft_quota_exceeded_count();
@@ -462,6 +470,7 @@ impl Replica {
         } in entries
         {
             commits += 1;
+            let (draft, kv_draft) = drafts.next().flatten().unwrap_or_default();
             let before = state.last_zxid();
             if Checkpoints::is_one(before) {
                 self.checkpoints.lock().note(before, state.digest());
@@ -490,8 +499,6 @@ impl Replica {
                 .witness
                 .as_ref()
                 .map(|witness| (witness, command.clone()));
-            let draft = self.audit.draft(self.server, zxid, &command);
-            let kv_draft = self.audit.draft_kv(self.server, zxid, &command);
             let age_ms = u64::try_from(now_ms.saturating_sub(command.time_ms)).unwrap_or(0);
             let now = Moment {
                 time_ms: command.time_ms,

@@ -19,6 +19,7 @@ use crate::metrics::Tally;
 use crate::replica::outbox::{
     Disconnect, End, Inner, LocalReply, LocalRequest, OpenSession, PendingReply,
 };
+use crate::traffic::targets::paths_of_query;
 
 /// Paths one connection may watch. At some 300 bytes each that is a third of a gigabyte; a client
 /// that wants more is disconnected rather than told a lie about what it watches.
@@ -163,7 +164,11 @@ impl Responder<'_> {
                     Some(OpCode::Auth | OpCode::Sasl) => Zxid::ZERO,
                     _ => zxid,
                 };
-                inner.push_reply(xid, zxid, Ok(&response))
+                let bytes = inner.push_reply(xid, zxid, Ok(&response));
+                match local.op {
+                    Some(OpCode::Sync) => inner.count_read(None, bytes, self.now_us),
+                    _ => bytes,
+                }
             }
             LocalRequest::Closed => {
                 let bytes = inner.push_reply(xid, zxid, Ok(&Response::Empty));
@@ -191,7 +196,8 @@ impl Responder<'_> {
                 }
                 let stat = matches!(query, Query::GetChildren2 { .. }).then_some(stat);
                 let header = ReplyHeader { xid, zxid, err: 0 };
-                inner.push_with_header(header, |out| listing.encode(stat, out))
+                let bytes = inner.push_with_header(header, |out| listing.encode(stat, out));
+                inner.count_read(paths_of_query(&query).next(), bytes, self.now_us)
             }
             LocalRequest::Read { query, watch } => {
                 let Some(session) = inner.session() else {
@@ -219,13 +225,18 @@ impl Responder<'_> {
                 {
                     as_keeper_answers(&query, answer);
                 }
-                inner.push_reply(xid, zxid, result.as_ref().map_err(|code| *code))
+                let bytes = inner.push_reply(xid, zxid, result.as_ref().map_err(|code| *code));
+                let path = paths_of_query(&query).next().filter(|_| result.is_ok());
+                inner.count_read(path, bytes, self.now_us)
             }
             LocalRequest::SetWatchesPart(request) => {
                 self.rearm(&request);
                 return;
             }
-            request => self.change_watches(xid, request),
+            request => {
+                let bytes = self.change_watches(xid, request);
+                self.inner.count_read(None, bytes, self.now_us)
+            }
         };
         let latency_us = self.inner.count_answered(local.since_us, self.now_us);
         self.tally.on_read(local.op, latency_us, bytes);

@@ -11,7 +11,7 @@ use crate::admin::metrics;
 use crate::consensus::{Consensus, timers};
 use crate::repair::backup::schedule::Schedule;
 use crate::serving::services::Services;
-use crate::serving::{drain, room};
+use crate::serving::{drain, limits, memory, peer_traffic, room};
 use crate::storage::{DataDir, Joining};
 use crate::system::tasks::{self, on_this_host};
 
@@ -111,6 +111,14 @@ pub(super) fn spawn(
         Arc::clone(services),
         stop.clone(),
     )));
+    let (server, stop) = (Arc::clone(services), stop.clone());
+    tracker.spawn(on_this_host(stop.run_until_cancelled_owned(async move {
+        tokio::join!(
+            limits::follow(Arc::clone(&server)),
+            memory::watch(Arc::clone(&server)),
+            peer_traffic::run(server),
+        );
+    })));
     tracker
 }
 

@@ -42,6 +42,7 @@ use crate::security::tls::{ServerTls, TlsError};
 use crate::serving::drain::Drain;
 use crate::serving::inside::Inside;
 use crate::serving::kv::KvRequests;
+use crate::serving::memory::MemoryBudget;
 use crate::serving::room::Others;
 use crate::serving::services::{Services, TRACE_MASK_DEFAULT};
 use crate::serving::session_throttle::SessionThrottle;
@@ -302,6 +303,7 @@ impl Server {
             &peer_side,
             environment,
             config,
+            MemoryBudget::of(config, &origin.extra),
             member_record.clone(),
         )
         .await;

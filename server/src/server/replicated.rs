@@ -21,6 +21,7 @@ use crate::replica::budget::ProposalBudget;
 use crate::replica::extensions::Extensions;
 use crate::replica::session_tracker::SessionTracker;
 use crate::security::audit::AuditLog;
+use crate::serving::memory::{MemoryBudget, in_memory};
 
 pub(super) struct Replicated {
     pub(super) replica: Arc<Replica>,
@@ -38,6 +39,7 @@ impl Replicated {
         peer_side: &PeerSide,
         environment: &Environment,
         config: &Config,
+        memory: MemoryBudget,
         member_record: Option<MemberRecord>,
     ) -> Result<Result<Self, Misfit>, StartError> {
         let Environment {
@@ -75,7 +77,7 @@ impl Replicated {
         let replica = Arc::new(replica.with_audit(audit.clone()));
         let proposal_budget = Arc::new(ProposalBudget::new(
             config.requests_outstanding_max as usize,
-            usize::try_from(config.request_bytes_outstanding_max).unwrap_or(usize::MAX),
+            in_memory(memory.proposals),
         ));
         let started = Consensus::start(Parts {
             server,

@@ -7,12 +7,15 @@ use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
+use std::sync::{Arc, OnceLock};
 
-use quorate_protocol::Id;
+use quorate_protocol::{Id, Zxid};
 use tokio::sync::{Mutex, mpsc};
 
+use super::memory::MemoryBudget;
 use crate::config::ExtraConfig;
 use crate::system::network::Stream;
+use crate::traffic::Traffic;
 
 /// Connections that wait to be served.
 const WAITING_MAX: usize = 64;
@@ -25,6 +28,10 @@ pub struct Inside {
     sender: mpsc::Sender<Arrival>,
     receiver: Mutex<mpsc::Receiver<Arrival>>,
     pub(super) extra_config: ExtraConfig,
+    pub(super) traffic: Arc<Traffic>,
+    /// The last change of the limits that are in force.
+    pub(super) limits_zxid: parking_lot::Mutex<Option<Zxid>>,
+    pub(super) memory_budget: OnceLock<MemoryBudget>,
 }
 
 impl Default for Inside {
@@ -40,6 +47,9 @@ impl Inside {
         Self {
             sender,
             receiver,
+            traffic: Traffic::new(extra_config.bulk_writes_min),
+            limits_zxid: parking_lot::Mutex::default(),
+            memory_budget: OnceLock::new(),
             extra_config,
         }
     }

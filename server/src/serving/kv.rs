@@ -14,13 +14,14 @@ use quorate_state::kv::{self, Answer, Caller, Request, Secret, Store};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
+use super::memory::in_memory;
 use super::room::Writes;
 use super::services::Services;
 use crate::consensus::leadership::Leadership;
-use crate::metrics::process;
 use crate::replica::budget::Admission;
 use crate::system::random::Randomness;
-use crate::system::tasks;
+use crate::traffic::Client;
+use crate::traffic::fairness::Load;
 
 /// How long a request may wait for a majority, as in etcd.
 const PATIENCE: Duration = Duration::from_secs(7);
@@ -30,8 +31,6 @@ const OPEN_LOOK: Duration = Duration::from_millis(200);
 /// Writes that are under way or wait for their turn: so many small ones, or fewer of 256 MiB together.
 const UNITS_MAX: usize = 65_536;
 const UNIT_BYTES: usize = 4_096;
-/// Stands in for the memory limit where that is unknown, and in a simulation.
-const ASSUMED_MEMORY_BYTES: u64 = 4 << 30;
 
 /// Why a request has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,16 +79,9 @@ impl KvRequests {
 }
 
 impl Services {
-    /// The memory that the etcd API may hold for its clients: `etcd.memoryBudgetBytes`, or a quarter of the memory limit.
+    /// The etcd API's share of `quorate.memoryBudgetBytes`.
     pub fn kv_memory_budget_bytes(&self) -> usize {
-        let bytes = self
-            .extra_config()
-            .etcd_memory_budget_bytes
-            .unwrap_or_else(|| {
-                let limit = (!tasks::is_simulated()).then(process::heap_limit_bytes);
-                limit.flatten().unwrap_or(ASSUMED_MEMORY_BYTES) / 4
-            });
-        usize::try_from(bytes).unwrap_or(usize::MAX)
+        in_memory(self.memory_budget().etcd)
     }
 
     /// Looks at this server's store, which stands still for as long.
@@ -127,9 +119,20 @@ impl Services {
         caller: Caller,
         request: Request,
     ) -> Result<Answer, KvError> {
+        self.write_kv_as(None, waits, caller, request).await
+    }
+
+    /// `writer` is the connection whose turn the write waits for, and the number of its operations.
+    pub(super) async fn write_kv_as(
+        &self,
+        writer: Option<(&Client, usize)>,
+        waits: Weak<()>,
+        caller: Caller,
+        request: Request,
+    ) -> Result<Answer, KvError> {
         let write = async {
             self.inspect_kv(|_| ())?;
-            self.propose_kv(waits, caller, request).await
+            self.propose_kv(writer, waits, caller, request).await
         };
         let written = timeout(PATIENCE, write)
             .await
@@ -183,6 +186,7 @@ impl Services {
 
     async fn propose_kv(
         &self,
+        writer: Option<(&Client, usize)>,
         waits: Weak<()>,
         caller: Caller,
         request: Request,
@@ -210,6 +214,16 @@ impl Services {
             .try_acquire_many(units)
             .map_err(|_| KvError::Busy)?;
         self.until_it_serves().await;
+        let mut ticket = None;
+        if let Some((client, operations)) = writer {
+            let load = Load {
+                bytes: encoded.len(),
+                operations,
+                has_backlog: false,
+            };
+            let turn = client.write_turn(load, self.clock.monotonic_us());
+            ticket = Some(turn.ticket().await);
+        }
         let mut admission = Admission::default();
         while !admission.take(&self.proposal_budget, encoded.len()) {
             admission.turn().await;
@@ -217,7 +231,7 @@ impl Services {
         admission.pass();
         // Not before: a snapshot that comes meanwhile ends the wait of all.
         let waiter = self.replica.kv_waiter(sequence);
-        self.consensus.propose_for(waits, sequence, encoded);
+        self.consensus.propose_for(waits, sequence, encoded, ticket);
         waiter
             .outcome()
             .await
@@ -245,7 +259,7 @@ impl Services {
                 Some(request) => matches!(
                     timeout(
                         PATIENCE,
-                        self.propose_kv(Arc::downgrade(&waits), Caller::Server, request)
+                        self.propose_kv(None, Arc::downgrade(&waits), Caller::Server, request)
                     )
                     .await,
                     Ok(Ok(_))

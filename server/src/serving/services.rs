@@ -25,6 +25,7 @@ use crate::serving::session_throttle::SessionThrottle;
 use crate::serving::slots::ConnectionSlots;
 use crate::storage::log::Log;
 use crate::system::clock::Clock;
+use crate::traffic::Traffic;
 
 /// ZooKeeper's default trace mask (decimal 306): it is kept and shown, and traces nothing here.
 pub const TRACE_MASK_DEFAULT: i64 = 0o462;
@@ -68,6 +69,10 @@ impl Services {
     /// The settings that [`Services::config`] has no field for.
     pub fn extra_config(&self) -> &ExtraConfig {
         &self.inside.extra_config
+    }
+
+    pub(crate) fn traffic(&self) -> &Arc<Traffic> {
+        &self.inside.traffic
     }
 
     /// By its configuration, or since a `reconfig`.

@@ -27,8 +27,9 @@ struct Scene {
 
 impl Scene {
     fn new(budget_bytes: usize) -> Self {
-        let ensemble =
-            started(ensemble(1).with("etcd.memoryBudgetBytes", &budget_bytes.to_string()));
+        // The etcd API gets half of the server's budget.
+        let total = (2 * budget_bytes).to_string();
+        let ensemble = started(ensemble(1).with("quorate.memoryBudgetBytes", &total));
         let (gateway, runtime) = (Gateway::of(&ensemble, 1), Runtime::new().unwrap());
         let client = runtime
             .block_on(Client::connect(&gateway.address.to_string(), None))

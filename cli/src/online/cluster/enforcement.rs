@@ -16,7 +16,7 @@ pub(crate) async fn warn_of_unenforced_quotas(cli: &Cli) {
     let lax = servers.filter(|server| server.said.as_ref().is_ok_and(Said::ignores_hard_quotas));
     let names: Vec<String> = lax.map(name).collect();
     if !names.is_empty() {
-        say!(err: "warning: hard limits are not enforced for clients of {}: set enforceQuota=true on every server, \
-            and restart them", escaped(&names.join(", ")));
+        say!(err: "warning: hard limits are not enforced for clients of {}: run 'quorate limits enforce-quotas on', \
+            or set enforceQuota=true on every server", escaped(&names.join(", ")));
     }
 }

@@ -18,6 +18,7 @@ const PROBE: &str = "/quorate-health-";
 const CATCH_UP_ROUNDS: u32 = 8;
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(250);
 const NOBODY_SERVES: &str = "no server is serving clients";
+const ONLY_DRAINED: &str = "every server that responded is drained: add the other servers to --server, or run `quorate undrain`";
 const CERTIFICATE_DAYS_MIN: i64 = 14;
 const DAY_SECONDS: i64 = 24 * 60 * 60;
 /// Of the descriptors that a server may have open.
@@ -390,6 +391,11 @@ fn look_closer(server: &Server, health: &mut Verdict) {
     let Ok(said) = &server.said else {
         return;
     };
+    for warning in said.warnings() {
+        health
+            .notes
+            .push(format!("{}: {}", name(server), warning.explanation));
+    }
     if let Some(expires_at) = said.figure::<i64>("quorate_certificate_expires_seconds") {
         let now = SystemClock::new().wall_ms() / 1000;
         let left = expires_at - now;
@@ -427,7 +433,15 @@ async fn probe(
     let unserved = |why: String| Err(Failure::new(Exit::Unavailable, why));
     // Those that are silent would keep a session waiting.
     let serving = survey.servers.iter().filter(|server| serves(server));
-    let serving: Vec<&str> = serving.map(|server| server.address.as_str()).collect();
+    let (drained, serving): (Vec<_>, Vec<_>) =
+        serving.partition(|server| server.said.as_ref().is_ok_and(Said::is_drained));
+    let serving: Vec<&str> = serving
+        .iter()
+        .map(|server| server.address.as_str())
+        .collect();
+    if serving.is_empty() && !drained.is_empty() {
+        return unserved(ONLY_DRAINED.to_owned());
+    }
     if serving.is_empty() {
         return unserved(NOBODY_SERVES.to_owned());
     }

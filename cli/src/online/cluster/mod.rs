@@ -1,11 +1,13 @@
 //! The servers, their sessions, and how well they do.
 
+mod admin;
 mod clients;
 mod connections;
 mod digests;
 mod enforcement;
 pub(super) mod glance;
 pub(super) mod health;
+pub(super) mod limits;
 mod member;
 pub(super) mod membership;
 pub(super) mod perf;
@@ -14,6 +16,7 @@ pub(super) mod sessions;
 pub(super) mod status;
 mod survey;
 pub(super) mod top;
+mod usage;
 mod words;
 
 pub(super) use self::clients::clients;

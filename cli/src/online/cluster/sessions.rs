@@ -1,7 +1,7 @@
 //! `quorate sessions`: who has a session, and the end of one.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_server::clock::{Clock as _, SystemClock};
@@ -9,10 +9,10 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::super::contexts::unless_empty;
+use super::admin::ask;
 use super::connections;
 use super::survey::{Survey, survey};
 use super::words::hexadecimal;
-use crate::commands::admin_port::{AdminPort, DEFAULT_LIMIT};
 use crate::commands::lines::Hex;
 use crate::online::verb::*;
 
@@ -175,24 +175,6 @@ fn listed(answer: &Value) -> Result<Vec<Line>, Failure> {
         requests: listed.requests,
     };
     Ok(sessions.into_iter().map(line).collect())
-}
-
-async fn ask(
-    cli: &Cli,
-    place: &Path,
-    method: &'static str,
-    command: String,
-) -> Result<Value, Failure> {
-    let (place, identities) = (place.to_owned(), cli.options.auth.clone());
-    let asked = tokio::task::spawn_blocking(move || {
-        AdminPort::find(&place, || Ok(identities))?.ask(method, &command, DEFAULT_LIMIT)
-    });
-    let answer = asked.await.or_fail(Exit::Other)?;
-    answer.map_err(|failure| match failure.message.starts_with("Unknown command") {
-        true => failure!(Other: "this server's version cannot list or end sessions: use another server, or upgrade \
-            this one"),
-        false => failure,
-    })
 }
 
 async fn end(cli: &Cli, given: &Sessions, id: &str) -> Result<(), Failure> {

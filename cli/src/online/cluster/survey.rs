@@ -223,6 +223,13 @@ pub(super) async fn survey_within(
         if members.is_some() {
             continue;
         }
+        // A drained server would keep the session waiting that reads the members.
+        if said.text("conf").is_none() && said.role() != Some("standalone") {
+            let peers = asker.peers(std::slice::from_ref(server)).await;
+            if peers.iter().flatten().any(Said::is_drained) {
+                continue;
+            }
+        }
         let known = tokio::select! {
             known = members_by(cli, &server.address, said) => known,
             // It may have lost its majority just now, and would keep the session waiting.
@@ -282,10 +289,10 @@ pub(super) async fn survey_within(
             all.0.extend(text.map(|text| ("peer", text)));
         }
     }
-    let states = match members.is_empty() {
-        true => Vec::new(),
-        false => states_of(&peers),
-    };
+    let mut states = states_of(&peers);
+    if members.is_empty() && states.len() < 2 {
+        states.clear();
+    }
     attribute(&mut servers, &members, asker.with_tls).await;
     add_unasked(&mut servers, &members, asker.with_tls);
     servers.sort_by_key(|server| server.id.unwrap_or(u64::MAX));

@@ -1,13 +1,17 @@
 //! `quorate top`
 
 use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use quorate_server::Usage;
 use quorate_server::clock::{Clock as _, SystemClock};
 
+use super::super::contexts::unless_empty;
 use super::connections::{self, Connection};
 use super::screen::Screen;
 use super::survey::{Survey, survey_within};
+use super::usage;
 use crate::online::verb::*;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -17,20 +21,26 @@ const ONE_ROUND: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Busiest clients, and most watched paths.
 const LISTED: usize = 15;
+const DOWN: &str = "down";
 const WORDS: &[&str] = &["srvr", "conf", "mntr", "cons", "wchp"];
 
-/// Monitor requests, connections and watches by server, client and path
+/// Monitor requests, connections and watches by server, client, user and path
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate top\n  \
+    quorate top --admin /etc/quorate/zoo.cfg\n  \
     quorate top --once -o json\n\n\
-    Press q or Ctrl-C to quit. Request rates per server are always available. Clients, watches and paths require \
+    Press q or Ctrl-C to quit. Request rates per server are always available. With --admin, it shows the rates \
+    of every address, user and namespace on both ports of all servers. Without it, clients, watches and paths require \
     mntr, cons and wchp in 4lw.commands.whitelist. wchp lists every watch, which is expensive on a server with \
     hundreds of thousands of them.")]
 pub(crate) struct Top {
     /// Print one sample and exit; implied without a terminal
     #[arg(long)]
     once: bool,
+    /// Get usage from a Quorate server's admin port: give a local data directory or zoo.cfg, or http://HOST:8080
+    #[arg(long, value_name = "WHERE", env = unless_empty("QUORATE_ADMIN"), hide_env_values = true)]
+    admin: Option<PathBuf>,
 }
 
 #[derive(Debug, Serialize)]
@@ -68,6 +78,9 @@ struct Load {
     watched_paths: Vec<PathLine>,
     /// Words that the servers' whitelist lacks.
     words_not_allowed: Vec<&'static str>,
+    /// With `--admin`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    usage: Option<Usage>,
 }
 
 fn rate(rate: Option<f64>) -> String {
@@ -166,7 +179,7 @@ impl Look {
                 address: server.address.clone(),
                 role: match said {
                     Some(said) => said.role().unwrap_or("not serving").to_owned(),
-                    None => "down".to_owned(),
+                    None => DOWN.to_owned(),
                 },
                 requests_per_second: received.map(|(now, before)| per_second(*now, *before)),
                 latency_ms: said.and_then(|said| Some(said.latency_ms()?[1])),
@@ -215,23 +228,46 @@ impl Look {
             clients,
             watched_paths,
             words_not_allowed,
+            usage: None,
         }
     }
 }
 
 impl Load {
+    /// Adds the usage if there is an admin port. A failure only causes a warning while the servers respond: a
+    /// `QUORATE_ADMIN` that is set for other commands must not break this one.
+    async fn with_usage(
+        mut self,
+        cli: &Cli,
+        admin: Option<&Path>,
+    ) -> Result<(Self, String), Failure> {
+        let Some(admin) = admin else {
+            return Ok((self, String::new()));
+        };
+        match usage::usage(cli, admin).await {
+            Ok(usage) => self.usage = Some(usage),
+            Err(failure) if self.servers.iter().all(|it| it.role == DOWN) => return Err(failure),
+            Err(failure) => {
+                return Ok((self, format!("cannot get the usage: {}", failure.message)));
+            }
+        }
+        Ok((self, String::new()))
+    }
+
     /// For people: the busiest first, and no more than they can take in.
     fn text(mut self, output: &Output) -> String {
         self.clients.truncate(LISTED);
         self.watched_paths.truncate(LISTED);
-        let mut parts = vec![
-            output.table(&self.servers),
-            output.table(&self.clients),
-            output.table(&self.watched_paths),
-        ];
-        if !self.words_not_allowed.is_empty() {
+        let mut parts = vec![output.table(&self.servers)];
+        let has_usage = self.usage.is_some();
+        match self.usage {
+            Some(usage) => parts.extend(usage::tables(usage, LISTED, output)),
+            None => parts.push(output.table(&self.clients)),
+        }
+        parts.push(output.table(&self.watched_paths));
+        if !self.words_not_allowed.is_empty() && !has_usage {
             parts.push(format!(
-                "4lw.commands.whitelist lacks {}: enable them to see more\n",
+                "4lw.commands.whitelist lacks {}: enable them to see more, or add --admin for Quorate servers\n",
                 self.words_not_allowed.join(", ")
             ));
         }
@@ -246,18 +282,22 @@ pub(crate) async fn run(cli: &Cli, given: &Top) -> Result<(), Failure> {
         && !given.once
         && std::io::IsTerminal::is_terminal(&std::io::stdin());
     match is_live {
-        true => live(cli).await,
-        false => once(cli).await,
+        true => live(cli, given.admin.as_deref()).await,
+        false => once(cli, given.admin.as_deref()).await,
     }
 }
 
-async fn once(cli: &Cli) -> Result<(), Failure> {
+async fn once(cli: &Cli, admin: Option<&Path>) -> Result<(), Failure> {
     let before = Look::take(cli, 0).await?;
-    if before.servers.is_empty() {
+    if before.servers.is_empty() && admin.is_none() {
         return Err(nobody(&before.survey));
     }
     tokio::time::sleep(ONE_ROUND).await;
     let load = Look::take(cli, 1).await?.since(&before);
+    let (load, warning) = load.with_usage(cli, admin).await?;
+    if !warning.is_empty() {
+        say!(err: "{warning}");
+    }
     match cli.output.format {
         Format::Json | Format::Yaml => cli.output.value(&load)?,
         Format::Table => print::text(&load.text(&cli.output))?,
@@ -276,10 +316,10 @@ fn nobody(survey: &Survey) -> Failure {
     Failure::new(Exit::Unavailable, why)
 }
 
-async fn live(cli: &Cli) -> Result<(), Failure> {
+async fn live(cli: &Cli, admin: Option<&Path>) -> Result<(), Failure> {
     let failed = |error: std::io::Error| failure!(Other: "cannot use the terminal: {error}");
     let mut before = Look::take(cli, 0).await?;
-    if before.servers.is_empty() {
+    if before.servers.is_empty() && admin.is_none() {
         return Err(nobody(&before.survey));
     }
     let screen = Screen::enter().map_err(failed)?;
@@ -288,9 +328,9 @@ async fn live(cli: &Cli) -> Result<(), Failure> {
         tokio::time::sleep(ONE_ROUND).await;
         for looks in 1.. {
             let now = Look::take(cli, looks).await?;
-            let load = now.since(&before);
+            let (load, warning) = now.since(&before).with_usage(cli, admin).await?;
             let heading = format!(
-                "{}  {}  press q to quit\n\n",
+                "{}  {}  press q to quit\n{warning}\n",
                 escaped(&cli.options.server),
                 load.time
             );

@@ -168,8 +168,20 @@ impl Said {
 
     /// The conditions in the response to `peer`.
     pub(super) fn conditions(&self) -> Vec<Condition> {
+        self.explained("condition")
+    }
+
+    /// The warnings in the response to `peer`: the server still serves everything, but needs attention.
+    pub(super) fn warnings(&self) -> Vec<Condition> {
+        self.explained("warning")
+    }
+
+    fn explained(&self, kind: &str) -> Vec<Condition> {
         let condition = |line: &str| {
-            let (name, explanation) = line.strip_prefix("condition\t")?.split_once('\t')?;
+            let (name, explanation) = line
+                .strip_prefix(kind)?
+                .strip_prefix('\t')?
+                .split_once('\t')?;
             Some(Condition {
                 name: name.to_owned(),
                 explanation: explanation.to_owned(),
@@ -177,6 +189,10 @@ impl Said {
         };
         let lines = self.text("peer").unwrap_or_default().lines();
         lines.filter_map(condition).collect()
+    }
+
+    pub(super) fn is_drained(&self) -> bool {
+        self.conditions().iter().any(Condition::is_drain)
     }
 
     /// Returns true if `peer` reports `enforceQuota=false`. ZooKeeper and earlier releases do not report it.

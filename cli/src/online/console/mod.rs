@@ -18,6 +18,7 @@ mod past;
 mod search;
 mod sessions;
 mod tree;
+mod usage;
 mod visit;
 
 use std::convert::Infallible;
@@ -107,6 +108,7 @@ static VIEWS: &[View] = views! {
     "search", "Search", "tree", search::head, search::found, false;
     "sessions", "Sessions", "sessions", page::no_head, sessions::all, true;
     "session", "Session", "sessions", page::no_head, sessions::one, true;
+    "usage", "Usage", "usage", page::no_head, usage::all, true;
     "live", "Live", "live", page::no_head, charts::all, true;
     "changes", "Changes", "changes", changes::head, changes::last, true;
     "ensembles", "Contexts", "ensembles", page::no_head, ensemble::of_contexts, true;

@@ -9,6 +9,7 @@
 mod absent;
 mod etcd;
 mod own;
+mod traffic;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -32,6 +33,7 @@ pub(crate) fn families(server: &Services) -> Vec<Family> {
     summaries(server, &mut sheet);
     absent::add(&mut sheet);
     own::add(server, &mut sheet);
+    traffic::add(server, &mut sheet);
     etcd::add(server, &mut sheet);
     sheet.0
 }

@@ -13,10 +13,12 @@ pub(crate) struct Family {
     pub(crate) samples: Samples,
 }
 
-/// The only label whose value may be a znode path or an etcd key.
+/// Except in [`Samples::ByKey`], the only label whose value may be a znode path or an etcd key.
 pub(crate) const PATH_LABEL: &str = "directory";
 /// Its one sample applies to the whole tree, and the path is only a hint.
 pub(crate) const SEQUENCE_NUMBERS_LEFT: &str = "quorate_sequence_numbers_left";
+/// Its labels name users, addresses and paths.
+pub(crate) const LIMIT_EXCEEDED: &str = "quorate_limit_exceeded_total";
 
 impl Family {
     /// Removes the samples that describe a path.
@@ -27,9 +29,11 @@ impl Family {
                 let labels = all.iter_mut().flat_map(|(labels, _)| labels);
                 labels.for_each(|(_, value)| value.clear());
             }
+            Samples::Counters(all) if self.name == LIMIT_EXCEEDED => all.clear(),
             Samples::Counters(all) | Samples::Gauges(all) => {
                 all.retain(|(labels, _)| has_no_path(labels));
             }
+            Samples::ByKey(all) => all.clear(),
             Samples::Histograms(all) => all.retain(|(labels, _)| has_no_path(labels)),
             Samples::Counter(_) | Samples::Gauge(_) | Samples::Times(_) | Samples::Numbers(_) => {}
         }
@@ -46,6 +50,8 @@ pub(crate) enum Samples {
     Times(Box<Times>),
     /// One of its summaries of anything else.
     Numbers(Summary),
+    /// One of those for each key. `mntr` puts the key in the name, and Prometheus in the label `key`.
+    ByKey(Vec<(String, Summary)>),
     /// Labels and what they stand for. Not in `mntr`, whose readers know no labels; nor are those below.
     Counters(Vec<(Labels, Number)>),
     Gauges(Vec<(Labels, Number)>),
@@ -110,6 +116,17 @@ pub(crate) fn lines_of_mntr(family: &Family) -> Vec<(String, Number)> {
         Samples::Counter(number) => vec![(name.to_owned(), (*number).into())],
         Samples::Gauge(number) => vec![(name.to_owned(), *number)],
         Samples::Numbers(summary) => lines_of_summary(name, summary, 1),
+        Samples::ByKey(all) => {
+            // Exporters turn these names into Prometheus names, and some fail on other characters.
+            let is_plain = |key: &str| {
+                key.bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte))
+            };
+            let plain = all.iter().filter(|(key, _)| is_plain(key));
+            let lines = plain
+                .flat_map(|(key, summary)| lines_of_summary(&format!("{key}_{name}"), summary, 1));
+            lines.collect()
+        }
         Samples::Times(times) => {
             let mut lines = lines_of_summary(name, &times.summary, 1000);
             for (prefix, share) in [("p50", 0.5), ("p95", 0.95), ("p99", 0.99), ("p999", 0.999)] {

@@ -33,7 +33,7 @@ impl Wanted {
 }
 
 /// A part of a query, with its characters for `%5B` and the like.
-fn decoded(text: &str) -> String {
+pub(in crate::admin) fn decoded(text: &str) -> String {
     let mut parts = text.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {
@@ -78,7 +78,7 @@ fn print(families: &[Family], recent: &BTreeMap<&'static str, Buckets>, wanted: 
         let kind = match &family.samples {
             Samples::Counter(_) | Samples::Counters(_) => "counter",
             Samples::Gauge(_) | Samples::Gauges(_) => "gauge",
-            Samples::Times(_) | Samples::Numbers(_) => "summary",
+            Samples::Times(_) | Samples::Numbers(_) | Samples::ByKey(_) => "summary",
             Samples::Histograms(_) => "histogram",
         };
         let before = page.text.len();
@@ -109,6 +109,13 @@ fn print(families: &[Family], recent: &BTreeMap<&'static str, Buckets>, wanted: 
             Samples::Numbers(summary) => {
                 page.sample(&format!("{name}_sum"), &[], &summary.sum);
                 page.sample(&format!("{name}_count"), &[], &summary.count);
+            }
+            Samples::ByKey(all) => {
+                for (key, summary) in all {
+                    let labels = [("key", key.clone())];
+                    page.sample(&format!("{name}_sum"), &labels, &summary.sum);
+                    page.sample(&format!("{name}_count"), &labels, &summary.count);
+                }
             }
             Samples::Histograms(all) => {
                 for (labels, histogram) in all {

@@ -15,6 +15,7 @@ use quorate_protocol::{
 };
 use quorate_state::{Action, Write};
 
+use super::gate;
 use crate::admin::four_letter::Word;
 use crate::clients::dispatch::{Route, route};
 use crate::clients::greeting::{self, Greeting, HANDSHAKE_BYTES_MAX};
@@ -43,6 +44,8 @@ pub(super) enum Step {
     Word(Word, Option<i64>),
     /// Open or resume a session. The request had so many bytes.
     Connect(ConnectRequest, usize),
+    /// Check a request against the limits, and then pass it to [`Core::dispatch`] or [`Core::refuse`].
+    Check(Box<Routed>),
     /// Put a command into the log.
     Propose {
         received: Received,
@@ -67,6 +70,15 @@ pub(super) enum Step {
     Sasl { received: Received, token: Bytes },
     /// The client has tried to prove who it is: judge events by what it has proved by now.
     Judged(Attempt),
+}
+
+/// A request that has been decoded, and not yet acted on.
+#[derive(Debug)]
+pub(super) struct Routed {
+    session: SessionId,
+    pub(super) received: Received,
+    pub(super) op: OpCode,
+    pub(super) route: Route,
 }
 
 /// What came of a client's attempt to prove who it is. The answer is among the replies.
@@ -131,6 +143,8 @@ pub(super) struct Core {
     is_read_only: bool,
     /// Requests that this server answers by itself, in their order, to be answered together.
     pub(super) replies: Vec<LocalReply>,
+    /// Operators have set limits, so requests need a [`Step::Check`].
+    pub(super) has_limits: bool,
 }
 
 impl Core {
@@ -144,6 +158,7 @@ impl Core {
             stays_as_nobody: false,
             is_read_only: false,
             replies: Vec::new(),
+            has_limits: false,
         }
     }
 
@@ -334,9 +349,29 @@ impl Core {
                 return Ok(None);
             }
         };
+        let routed = Routed {
+            session,
+            received,
+            op,
+            route: route(request),
+        };
+        match self.has_limits && gate::is_limited(&routed.route) {
+            true => Ok(Some(Step::Check(Box::new(routed)))),
+            false => self.dispatch(routed),
+        }
+    }
+
+    /// Answers a request, or returns the step that leads to its answer.
+    pub(super) fn dispatch(&mut self, routed: Routed) -> Result<Option<Step>, Disconnect> {
+        let Routed {
+            session,
+            received,
+            op,
+            route,
+        } = routed;
         match self.is_read_only {
-            true => self.without_majority(received, op, route(request)),
-            false => self.with_majority(session, received, op, route(request)),
+            true => self.without_majority(received, op, route),
+            false => self.with_majority(session, received, op, route),
         }
     }
 
@@ -370,6 +405,9 @@ impl Core {
             }
             Route::Log(write) if self.names_digest_in_vain(&write) => {
                 self.refuse(received, op, ErrorCode::InvalidAcl);
+            }
+            Route::Log(write) if gate::tampers_with_limits(&write, &self.identities) => {
+                self.refuse(received, op, ErrorCode::NoAuth);
             }
             Route::Log(mut write) => {
                 write.limit_deletes(self.settings.recursive_delete_max);

@@ -6,6 +6,7 @@
 
 mod attempts;
 mod core;
+mod gate;
 mod handshake;
 mod patience;
 mod task;

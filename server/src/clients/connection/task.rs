@@ -4,7 +4,7 @@
 //! connection does not end its session; only expiry or a close request does.
 //!
 //! Whenever the connection has capacity for another request, the task takes it from the input buffer if it is there, and
-//! reads the socket only if it is not. So no request waits for more input, and the buffer holds at most one read.
+//! reads the socket only if it is not. So no request waits for more input, and the buffer holds at most two reads.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use futures_util::FutureExt as _;
 use quorate_protocol::handshake::{ConnectRequest, ConnectResponse};
 use quorate_protocol::{ErrorCode, Password, SessionId, request};
 use quorate_state::Action;
@@ -20,7 +21,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::attempts;
-use super::core::{Attempt, Core, Room, Step};
+use super::core::{Attempt, Core, Room, Routed, Step};
+use super::gate::{self, Gate};
 use super::handshake::{self, Opening};
 use super::patience::Patience;
 use crate::admin::four_letter::{self, Word};
@@ -36,6 +38,9 @@ use crate::replica::session_tracker::SessionHeartbeat;
 use crate::serving::room::Writes;
 use crate::system::network::{ReadHalf, WriteHalf, tls};
 use crate::system::threads;
+use crate::traffic::fairness::{Load, Turn};
+use crate::traffic::namespaces::Target;
+use crate::traffic::{Protocol, targets};
 
 /// Room made for input when there is some: little for a connection that says little, and four times as much
 /// whenever it was used up.
@@ -66,12 +71,24 @@ pub(in crate::clients) struct Connection {
     reads: usize,
     /// A command that waits for room in the log's queue.
     held: Option<Held>,
+    gate: Gate,
+    /// A request that waits for a rate limit, and until when.
+    delayed: Option<(Instant, Box<Routed>)>,
     admission: Admission,
     /// When the command that opens or resumes the session was created, until it is applied.
     opening_since: Option<Instant>,
     /// Notes that the session shows life.
     heartbeat: Option<Arc<SessionHeartbeat>>,
     end: Option<End>,
+}
+
+/// What the task does next about its input.
+enum Next {
+    Step(Step),
+    /// The request needs no step: take the next one.
+    Continue,
+    /// No further request is complete, or there is no capacity for it.
+    Wait,
 }
 
 /// A command on its way to the log.
@@ -81,6 +98,10 @@ struct Held {
     proposal: Bytes,
     /// When the client's write came in; `None` for a session's command.
     since_us: Option<u64>,
+    /// The operations of a client's write. A session's command does not wait for other connections' writes.
+    operations: Option<usize>,
+    /// Its place among those writes, once nothing on this connection holds it back.
+    turn: Option<Turn>,
 }
 
 impl Connection {
@@ -91,7 +112,15 @@ impl Connection {
         input: BytesMut,
     ) -> Self {
         let identities = Arc::clone(outbox.lock().identities());
+        let protocol = Protocol::ZooKeeper(outbox.number());
+        let client = shared
+            .server
+            .traffic()
+            .connect(outbox.peer().ip(), protocol);
+        outbox.lock().account = Some(Arc::clone(client.account()));
         Self {
+            gate: Gate::new(client),
+            delayed: None,
             core: Core::new(Arc::clone(&shared.settings), identities),
             patience: Patience::new(Instant::now(), shared.settings.handshake_timeout),
             shared,
@@ -128,6 +157,7 @@ impl Connection {
         self.reservation = Reservation::default();
         // Others would wait for it behind a client that is only to read on for a moment.
         self.admission = Admission::default();
+        self.held = None;
         if matches!(self.end, Some(End::AfterFlush(_) | End::AfterAnswers(_))) {
             linger(reader, writer).await;
         }
@@ -146,6 +176,8 @@ impl Connection {
         tokio::pin!(stopped);
         loop {
             if self.patience.is_draining() {
+                // Like the rest of the input, it gets no response, and the client retries elsewhere.
+                self.delayed = None;
                 self.answer_locally();
             } else if let Err(reason) = self.take_requests().await {
                 self.outbox.lock().end_with(End::AfterFlush(reason));
@@ -182,12 +214,15 @@ impl Connection {
             // Whatever it waits for now, others have their turn meanwhile.
             self.admission.pass();
             let overdue = self.follow_long_request();
+            let due = self.delayed.as_ref().map(|(due, _)| *due);
             let deadline = [overdue, self.patience.deadline()]
                 .into_iter()
                 .flatten()
                 .min();
             let may_take = !self.patience.is_draining() && self.may_take();
             let has_request = self.core.has_request(&self.input);
+            let turn = self.held.as_ref().and_then(|held| held.turn.as_ref());
+            let waits_for_turn = matches!(turn, Some(Turn::Later(_)));
             tokio::select! {
                 biased;
                 sent = writer.write_buf(&mut self.output), if !self.output.is_empty() => match sent {
@@ -204,6 +239,7 @@ impl Connection {
                             self.announce_identities();
                         }
                         self.on_read(bytes);
+                        self.note_backlog(reader);
                     }
                     Err(error) if tls::is_refusal(&error) => {
                         if let Some(left_out) = shared.tls_refusals.next() {
@@ -216,6 +252,8 @@ impl Connection {
                     Err(_) => return Disconnect::Socket,
                 },
                 () = self.admission.turn(), if self.admission.waits() => {}
+                () = wait_for_turn(&mut self.held), if waits_for_turn => {}
+                () = sleep_until(due), if due.is_some() => {}
                 () = self.reservation.room(), if self.reservation.waits() => {}
                 () = &mut send_room, if was_put_back => {}
                 () = sleep_until(deadline), if deadline.is_some() => {
@@ -247,7 +285,7 @@ impl Connection {
             self.core.on_open(session);
             self.patience.on_session();
         }
-        let result = match self.input.is_empty() {
+        let result = match self.input.is_empty() && self.delayed.is_none() {
             true => Ok(()),
             false => self.take_steps().await,
         };
@@ -260,19 +298,26 @@ impl Connection {
         let mut room = self.room();
         let requests_max = room.requests;
         let result = loop {
-            if self.input.is_empty() || self.held.is_some() || self.end.is_some() {
+            if self.held.is_some() || self.end.is_some() {
+                self.delayed = None;
                 break Ok(());
             }
-            room.is_short = self.shared.send_budget.is_short();
-            let now_us = self.shared.server.clock.monotonic_us();
-            let step = match self.core.next(&mut self.input, &mut room, now_us) {
-                Ok(Some(step)) => step,
-                Ok(None) => break Ok(()),
+            let next = match self.delayed.take_if(|(due, _)| *due <= Instant::now()) {
+                Some((_, routed)) => self.dispatch(*routed),
+                None if self.delayed.is_some() || self.input.is_empty() => break Ok(()),
+                None => self.next_step(&mut room),
+            };
+            let step = match next {
+                Ok(Next::Step(step)) => step,
+                Ok(Next::Continue) => continue,
+                Ok(Next::Wait) => break Ok(()),
                 Err(reason) => break Err(reason),
             };
             let taken = match step {
                 // Nothing is read after it.
                 Step::Word(word, number) => break self.answer_word(word, number).await,
+                // A request is checked once, in `next_step`.
+                Step::Check(_) => Err(Disconnect::Malformed),
                 Step::Connect(connect, bytes) => self.open_session(&connect, bytes).await,
                 Step::Propose {
                     received,
@@ -339,6 +384,67 @@ impl Connection {
         result
     }
 
+    fn next_step(&mut self, room: &mut Room) -> Result<Next, Disconnect> {
+        room.is_short = self.shared.send_budget.is_short();
+        let server = &self.shared.server;
+        self.core.has_limits = server.traffic().limits.has_rules();
+        match self
+            .core
+            .next(&mut self.input, room, server.clock.monotonic_us())?
+        {
+            Some(Step::Check(routed)) => self.check(routed),
+            step => Ok(step.map_or(Next::Wait, Next::Step)),
+        }
+    }
+
+    /// Dispatches, delays or rejects a request, as the limits require.
+    fn check(&mut self, routed: Box<Routed>) -> Result<Next, Disconnect> {
+        if gate::sets_watch(&routed.route) {
+            // So that the watches of the requests before it are counted.
+            self.answer_locally();
+        }
+        let session = self
+            .outbox
+            .lock()
+            .session()
+            .ok_or(Disconnect::SessionClosed)?;
+        let checked = self.gate.check(
+            &self.shared.server,
+            (self.outbox.number(), session),
+            self.core.identities(),
+            (&routed.route, routed.received.bytes),
+        );
+        match checked {
+            Ok(Duration::ZERO) => return self.dispatch(*routed),
+            Ok(delay) => self.delayed = Some((Instant::now() + delay, routed)),
+            Err(error) => self.core.refuse(routed.received, routed.op, error),
+        }
+        Ok(Next::Continue)
+    }
+
+    fn dispatch(&mut self, routed: Routed) -> Result<Next, Disconnect> {
+        Ok(self
+            .core
+            .dispatch(routed)?
+            .map_or(Next::Continue, Next::Step))
+    }
+
+    /// Tells the gate whether more input was waiting behind the last read. A failed read fails again later.
+    fn note_backlog(&mut self, reader: &mut ReadHalf) {
+        let may_read = self.core.has_limits && self.core.has_request(&self.input);
+        let more = may_read.then(|| {
+            reader
+                .receive(&mut self.input, self.read_bytes)
+                .now_or_never()
+        });
+        let more = more.flatten().and_then(Result::ok);
+        if let Some(bytes) = more {
+            self.on_read(bytes);
+        }
+        let now_us = self.shared.server.clock.monotonic_us();
+        self.gate.on_read(more.is_none(), now_us);
+    }
+
     /// The client has tried to prove who it is. Its answer has been made, and not been given.
     async fn on_attempt(&mut self, attempt: Attempt) {
         // The answer may be held back for long.
@@ -360,6 +466,13 @@ impl Connection {
         let identities = Arc::clone(self.core.identities());
         let replica = &self.shared.server.replica;
         replica.set_identities(&self.outbox, identities);
+        if let Some(session) = self.core.session() {
+            // Without a place, the connection's requests are rejected one by one.
+            let (server, identities) = (&self.shared.server, self.core.identities());
+            self.gate
+                .open_session(server, Some(session), identities)
+                .ok();
+        }
     }
 
     /// How many requests may be under way besides those that are.
@@ -409,7 +522,16 @@ impl Connection {
     ) -> Result<(), Disconnect> {
         // On the heap, as it is done once.
         let opening = Box::pin(handshake::open(&self.shared, connect)).await?;
-        let metrics = &self.shared.server.metrics;
+        let (server, identities) = (&self.shared.server, self.core.identities());
+        let metrics = &server.metrics;
+        if self
+            .gate
+            .open_session(server, connect.session_id, identities)
+            .is_err()
+        {
+            metrics.connections_rejected.fetch_add(1, Relaxed);
+            return Err(Disconnect::Throttled);
+        }
         metrics.connections_accepted.fetch_add(1, Relaxed);
         if connect.session_id.is_some() {
             metrics.sessions_resumed.fetch_add(1, Relaxed);
@@ -489,8 +611,22 @@ impl Connection {
         // Requests before this one are answered, or wait, before it.
         self.answer_locally();
         let sequence = self.sequence;
-        let consensus = &self.shared.server.consensus;
-        let command = consensus.command(self.outbox.number(), sequence, action);
+        let server = &self.shared.server;
+        let mut operations = None;
+        if let (Action::Write { write, .. }, PendingReply::Write { since_us, .. }) =
+            (&action, &pending)
+        {
+            let first = targets::paths_of_write(write).next().map(Target::Path);
+            self.gate
+                .client
+                .account()
+                .count_write(first, payload_bytes, *since_us);
+            operations = Some(targets::paths_of_write(write).count());
+        }
+        let mut command = server
+            .consensus
+            .command(self.outbox.number(), sequence, action);
+        command.rules.enforce_quota |= server.traffic().limits.enforces_quotas();
         let proposal = command.encode(payload_bytes);
         let proposal = proposal.map_err(|_| Disconnect::Malformed)?;
         self.sequence += 1;
@@ -508,6 +644,8 @@ impl Connection {
             sequence,
             proposal,
             since_us: since,
+            operations,
+            turn: None,
         });
         self.propose_held();
         Ok(())
@@ -516,14 +654,32 @@ impl Connection {
     /// Proposes the command that waits for room, in the log's queue or for the answers before it.
     /// Returns whether there was any.
     fn propose_held(&mut self) -> bool {
-        let Some(held) = self.held.take() else {
+        let Some(mut held) = self.held.take() else {
             return true;
         };
         let server = &self.shared.server;
-        if self.outbox.lock().pending.holds_writes()
-            || !self
-                .admission
-                .take(&server.proposal_budget, held.proposal.len())
+        let (bytes, is_blocked) = (
+            held.proposal.len(),
+            self.outbox.lock().pending.holds_writes(),
+        );
+        if is_blocked {
+            // This wait depends on the client, and must not take up the window that others share.
+            held.turn = None;
+        } else if let (Some(operations), None) = (held.operations, &held.turn) {
+            let load = Load {
+                bytes,
+                operations,
+                has_backlog: !self.input.is_empty(),
+            };
+            held.turn = Some(
+                self.gate
+                    .client
+                    .write_turn(load, server.clock.monotonic_us()),
+            );
+        }
+        if is_blocked
+            || matches!(held.turn, Some(Turn::Later(_)))
+            || !self.admission.take(&server.proposal_budget, bytes)
         {
             self.held = Some(held);
             return false;
@@ -534,9 +690,13 @@ impl Connection {
             server.metrics.proposed.record(took_us);
         }
         let number = self.outbox.number();
+        let ticket = match held.turn {
+            Some(Turn::Now(ticket)) => Some(ticket),
+            _ => None,
+        };
         server
             .consensus
-            .propose(number, held.sequence, held.proposal);
+            .propose_with(number, held.sequence, held.proposal, ticket);
         true
     }
 
@@ -620,9 +780,13 @@ impl Connection {
         }
     }
 
+    fn holds_request(&self) -> bool {
+        self.held.is_some() || self.delayed.is_some()
+    }
+
     /// Whether there is room for what more requests would bring with them.
     fn may_take(&self) -> bool {
-        let must_wait = self.held.is_some() || self.reservation.waits();
+        let must_wait = self.holds_request() || self.reservation.waits();
         if self.end.is_some() || must_wait || self.core.is_opening() {
             return false;
         }
@@ -636,7 +800,7 @@ impl Connection {
     /// Gets in line for room if a long request has begun to come in, or gives it back when one is on its
     /// way. Returns when the client will have taken too long over it.
     fn follow_long_request(&mut self) -> Option<Instant> {
-        if self.held.is_none() {
+        if !self.holds_request() {
             self.reservation.on_sent_on();
         }
         let is_partial = match self.core.long_request(&self.input) {
@@ -647,7 +811,7 @@ impl Connection {
             _ => false,
         };
         // What is there in full waits for the log, or for the client to read what comes before.
-        let sends = is_partial && self.held.is_none();
+        let sends = is_partial && !self.holds_request();
         self.reservation
             .overdue(sends || self.outbox.lock().is_congested())
     }
@@ -667,6 +831,13 @@ impl Connection {
             metrics.sessionless_expired.fetch_add(1, Relaxed);
         }
         reason
+    }
+}
+
+/// Cancel safe.
+async fn wait_for_turn(held: &mut Option<Held>) {
+    if let Some(turn) = held.as_mut().and_then(|held| held.turn.as_mut()) {
+        turn.wait().await;
     }
 }
 

@@ -53,7 +53,8 @@ etcdPortAddress=127.0.0.2 => address: Some(127.0.0.2:2379)
 etcd.url=https://zk1:2379/ => url: Some("https://zk1:2379")
 etcd.tls=true => tls: true
 etcd.quotaBytes=77 => quota_bytes: 77
-etcd.memoryBudgetBytes=77 => etcd_memory_budget_bytes: Some(77)
+quorate.memoryBudgetBytes=77 => memory_budget_bytes: Some(77)
+quorate.bulkWritesMin=77 => bulk_writes_min: 77
 etcd.revisionsKept=77 => revisions_kept: Some(77)
 etcd.progressIntervalMs=777 => progress_interval_ms: 777
 leaderServes=no => leader_serves: false

@@ -28,6 +28,8 @@ use tokio::sync::Notify;
 
 use super::listing::Listing;
 use crate::replica::budget::SendBudget;
+use crate::traffic::Account;
+use crate::traffic::namespaces::Target;
 
 pub use self::pending::{LocalReply, PendingReplies, PendingReply};
 pub use self::request::LocalRequest;
@@ -67,6 +69,8 @@ pub struct Inner {
     pub(super) listing: Option<Box<Listing>>,
     /// Whether its first read was below `/keeper`, as that of ClickHouse is; `None` before it.
     pub(super) has_asked_for_flags: Option<bool>,
+    /// Where its reads are counted.
+    pub(crate) account: Option<Arc<Account>>,
     identities: Arc<[Id]>,
     session: Option<OpenSession>,
     /// The session is this server's own, for reading without a majority.
@@ -144,6 +148,7 @@ impl Outbox {
                 pending: PendingReplies::default(),
                 listing: None,
                 has_asked_for_flags: None,
+                account: None,
                 identities,
                 session: None,
                 is_read_only: false,
@@ -306,6 +311,14 @@ impl Inner {
             true => None,
             false => self.pending.pop_ready(),
         }
+    }
+
+    /// Counts a read that was answered with this many bytes, for the usage reports. Returns `bytes`.
+    pub(super) fn count_read(&self, path: Option<&str>, bytes: usize, now_us: u64) -> usize {
+        if let Some(account) = &self.account {
+            account.count_read(path.map(Target::Path), bytes, now_us);
+        }
+        bytes
     }
 
     pub fn count_received(&mut self, op: Option<OpCode>, xid: Xid) {

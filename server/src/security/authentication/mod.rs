@@ -158,6 +158,12 @@ impl Authentication {
                 .any(|id| self.required_schemes.contains(&id.scheme))
     }
 
+    /// The schemes of `enforce.auth.schemes`.
+    #[cfg(feature = "http")]
+    pub(crate) fn required_schemes(&self) -> impl Iterator<Item = &String> {
+        self.required_schemes.iter()
+    }
+
     /// Whether a client has to log in by SASL.
     pub fn requires_sasl(&self) -> bool {
         self.required_schemes.contains("sasl")

@@ -18,8 +18,8 @@ const USED: &str = "zookeeper_stats";
 #[derive(clap::Subcommand)]
 #[command(
     disable_help_subcommand = true,
-    after_help = "Servers enforce hard limits only with enforceQuota=true. These are the same quotas that zkCli's \
-        listquota shows.\n\n\
+    after_help = "Servers enforce hard limits only with enforceQuota=true, or after 'quorate limits enforce-quotas \
+        on'. These are the same quotas that zkCli's listquota shows.\n\n\
         Examples:\n  \
         quorate quota set /app --count 1000 --hard-bytes 10000000\n  \
         quorate quota get /app\n  \
@@ -60,10 +60,10 @@ pub(crate) struct Changes {
     /// Soft limit on data bytes; servers log a warning when it is exceeded
     #[arg(long, value_name = "N", value_parser = limits::parse_limit)]
     bytes: Option<i64>,
-    /// Hard limit on znodes; servers with enforceQuota=true reject writes that exceed it
+    /// Hard limit on znodes; servers that enforce quotas reject writes that exceed it
     #[arg(long, value_name = "N", value_parser = limits::parse_limit)]
     hard_count: Option<i64>,
-    /// Hard limit on data bytes; servers with enforceQuota=true reject writes that exceed it
+    /// Hard limit on data bytes; servers that enforce quotas reject writes that exceed it
     #[arg(long, value_name = "N", value_parser = limits::parse_limit)]
     hard_bytes: Option<i64>,
 }

@@ -1,0 +1,161 @@
+//! Checks a connection's requests against the limits that operators have set.
+//!
+//! A connection's requests are served in order, so a request that waits for a rate limit also delays the pings behind it.
+//! To keep the session alive, a request may wait only until the connection's oldest unserved input is
+//! [`Gate::delay_max_us`] old. After that, requests beyond the rate are rejected until the backlog is gone.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_protocol::{ErrorCode, Id, SessionId};
+use quorate_state::{WatcherType, Write};
+
+use crate::clients::dispatch::Route;
+use crate::replica::outbox::{LocalRequest, OpenSession};
+use crate::serving::services::Services;
+use crate::traffic::limits::{self, Demand};
+use crate::traffic::namespaces::Target;
+use crate::traffic::{Client, LimitExceeded, targets};
+
+const DELAY_MAX_US: u64 = 1_000_000;
+/// A ping can be behind two delays, and clients reconnect when it has taken a third of the session timeout.
+const DELAYS_PER_TIMEOUT: u64 = 8;
+
+#[derive(Debug)]
+pub(super) struct Gate {
+    pub(super) client: Client,
+    /// When the oldest input that is still unserved was read.
+    backlog_since_us: u64,
+    /// Whether the last read emptied the socket.
+    was_drained: bool,
+}
+
+/// Returns true if limits apply to a request. They never apply to what keeps or restores a session, or frees something.
+pub(super) fn is_limited(route: &Route) -> bool {
+    match route {
+        Route::Log(_) | Route::Barrier(_) => true,
+        Route::Local(request) => matches!(
+            request,
+            LocalRequest::Read { .. }
+                | LocalRequest::AddWatch { .. }
+                | LocalRequest::CheckWatches { .. }
+        ),
+        Route::CloseSession | Route::Touch(_) | Route::Auth(_) | Route::Sasl(_) | Route::WhoAmI => {
+            false
+        }
+    }
+}
+
+/// Returns true if a write would change the limits without the right to. No ACL can prevent that: by default, every
+/// client may create and delete children of `/zookeeper`.
+pub(super) fn tampers_with_limits(write: &Write, identities: &[Id]) -> bool {
+    targets::paths_of_write(write).any(|path| path == limits::PATH)
+        && !identities.iter().any(Id::is_superuser)
+}
+
+pub(super) fn sets_watch(route: &Route) -> bool {
+    matches!(
+        route,
+        Route::Local(LocalRequest::Read { watch: true, .. } | LocalRequest::AddWatch { .. })
+    )
+}
+
+fn paths_of(route: &Route) -> Vec<&str> {
+    match route {
+        Route::Log(write) => targets::paths_of_write(write).collect(),
+        Route::Local(LocalRequest::Read { query, .. }) => targets::paths_of_query(query).collect(),
+        Route::Local(
+            LocalRequest::AddWatch { path, .. } | LocalRequest::CheckWatches { path, .. },
+        ) => vec![path],
+        _ => Vec::new(),
+    }
+}
+
+impl Gate {
+    pub(super) fn new(client: Client) -> Self {
+        Self {
+            client,
+            backlog_since_us: 0,
+            was_drained: true,
+        }
+    }
+
+    pub(super) fn on_read(&mut self, is_drained: bool, now_us: u64) {
+        if std::mem::replace(&mut self.was_drained, is_drained) {
+            self.backlog_since_us = now_us;
+        }
+    }
+
+    /// Takes places under the session limits. A session with ephemeral znodes may hold a lock, and always gets them.
+    pub(super) fn open_session(
+        &self,
+        server: &Services,
+        session: Option<SessionId>,
+        identities: &Arc<[Id]>,
+    ) -> Result<(), LimitExceeded> {
+        let has_ephemerals = |id| server.replica.inspect(|it| it.ephemeral_count_of(id) > 0);
+        let (exempt, now_us) = (
+            session.is_some_and(has_ephemerals),
+            server.clock.monotonic_us(),
+        );
+        let opened = self
+            .client
+            .open_session(Arc::clone(identities), exempt, now_us);
+        opened.inspect_err(|_| self.client.account().count_limited(now_us))
+    }
+
+    /// Returns how long a request of this size must wait, or the error to reject it with.
+    pub(super) fn check(
+        &self,
+        server: &Services,
+        (number, session): (u64, OpenSession),
+        identities: &[Id],
+        (route, bytes): (&Route, usize),
+    ) -> Result<Duration, ErrorCode> {
+        let (paths, now_us) = (paths_of(route), server.clock.monotonic_us());
+        let is_write = matches!(route, Route::Log(_));
+        let mut admitted = Ok(());
+        if sets_watch(route) && self.client.has_watch_limit(identities) {
+            admitted = server.replica.inspect_watches(|table| {
+                let is_new = |path: &&&str| !table.contains(number, path, WatcherType::Any);
+                let mut new = paths.iter().filter(is_new);
+                new.try_for_each(|_| self.client.admit_watch(identities, table, now_us))
+            });
+        }
+        let demand = Demand {
+            targets: paths.into_iter().map(Target::Path).collect(),
+            write_bytes: if is_write { bytes as u64 } else { 0 },
+        };
+        let delay_max_us = self.delay_max_us(session, now_us);
+        let delay_us =
+            admitted.and_then(|()| self.client.admit(identities, &demand, delay_max_us, now_us));
+        if matches!(delay_us, Ok(0)) || is_release(server, session.id, route) {
+            return Ok(Duration::ZERO);
+        }
+        self.client.account().count_limited(now_us);
+        delay_us
+            .map(Duration::from_micros)
+            .map_err(|exceeded| match exceeded.is_rate() {
+                true => ErrorCode::ThrottledOp,
+                false => ErrorCode::QuotaExceeded,
+            })
+    }
+
+    fn delay_max_us(&self, session: OpenSession, now_us: u64) -> u64 {
+        let timeout_us = u64::from(session.timeout_ms.unsigned_abs()) * 1000;
+        let waited_us = now_us.saturating_sub(self.backlog_since_us);
+        (timeout_us / DELAYS_PER_TIMEOUT)
+            .min(DELAY_MAX_US)
+            .saturating_sub(waited_us)
+    }
+}
+
+fn is_release(server: &Services, session: SessionId, route: &Route) -> bool {
+    let Route::Log(write) = route else {
+        return false;
+    };
+    server.replica.inspect(|state| {
+        let owner = |path: &str| state.stat(path).map(|stat| stat.ephemeral_owner);
+        targets::is_release(write, |path| owner(path) == Some(session.get()))
+    })
+}

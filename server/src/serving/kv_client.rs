@@ -1,0 +1,190 @@
+//! The way in for a connection of the etcd API: the same limits, fairness and usage reports as for ZooKeeper clients.
+
+use std::net::IpAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use quorate_protocol::Id;
+use quorate_state::kv::{Answer, Caller, Op, Request};
+
+use super::kv::KvError;
+use super::services::Services;
+use crate::traffic::limits::{Demand, Reservation};
+use crate::traffic::namespaces::Target;
+use crate::traffic::{Account, Client, LimitExceeded, Protocol, targets};
+
+/// Calls are independent, so one that waits for a rate limit delays no keep-alive.
+const DELAY_MAX_US: u64 = 1_000_000;
+const SCHEME: &str = "etcd";
+
+/// One connection to the key-value store. It counts as a session from its first call until it is dropped.
+#[derive(Debug)]
+pub struct KvClient {
+    server: Arc<Services>,
+    client: Client,
+}
+
+/// A write that the limits have admitted, for [`KvClient::write`].
+#[derive(Debug)]
+pub struct AdmittedWrite {
+    caller: Caller,
+    request: Request,
+    _reservation: Reservation,
+}
+
+/// Counts one watch against the limits until it is dropped.
+#[derive(Debug)]
+pub struct AdmittedWatch(Arc<Account>);
+
+impl Drop for AdmittedWatch {
+    fn drop(&mut self) {
+        self.0.etcd_watches.fetch_sub(1, Relaxed);
+    }
+}
+
+fn identities_of(caller: &Caller) -> Vec<Id> {
+    Vec::from_iter(caller.user().map(|user| Id::new(SCHEME, user)))
+}
+
+fn keys_of(request: &Request) -> Vec<Target<'_>> {
+    let mut keys = Vec::new();
+    if let Request::Op(op) = request {
+        targets::add_keys(op, &mut keys);
+    }
+    keys
+}
+
+impl KvClient {
+    pub fn new(server: Arc<Services>, address: IpAddr) -> Self {
+        let client = server.traffic().connect(address, Protocol::Etcd);
+        Self { server, client }
+    }
+
+    /// Notes who makes a call. The connection counts for the last user that it has named.
+    pub fn on_call(&self, caller: &Caller) {
+        if !self.client.has_session_of(caller.user()) {
+            let (identities, now_us) = (identities_of(caller).into(), self.now_us());
+            // Without a place, the connection's requests are rejected one by one.
+            self.client.open_session(identities, false, now_us).ok();
+        }
+    }
+
+    /// Waits until the limits admit a read, which is `op` or is about no key.
+    ///
+    /// # Errors
+    ///
+    /// [`LimitExceeded`].
+    pub async fn admit_read(&self, caller: &Caller, op: Option<&Op>) -> Result<(), LimitExceeded> {
+        if !self.server.traffic().limits.has_rules() {
+            return Ok(());
+        }
+        let mut demand = Demand::default();
+        if let Some(op) = op {
+            targets::add_keys(op, &mut demand.targets);
+        }
+        self.pace(caller, &demand).await
+    }
+
+    /// Counts a read that has returned this many bytes.
+    pub fn count_read(&self, op: Option<&Op>, bytes: usize) {
+        let mut keys = Vec::new();
+        if let Some(op) = op {
+            targets::add_keys(op, &mut keys);
+        }
+        let account = self.client.account();
+        account.count_read(keys.first().copied(), bytes, self.now_us());
+    }
+
+    /// Admits one more watch.
+    ///
+    /// # Errors
+    ///
+    /// [`LimitExceeded`].
+    pub fn admit_watch(&self, caller: &Caller) -> Result<AdmittedWatch, LimitExceeded> {
+        let (identities, account) = (identities_of(caller), self.client.account());
+        let admitted = || {
+            account.etcd_watches.fetch_add(1, Relaxed);
+            AdmittedWatch(Arc::clone(account))
+        };
+        if !self.client.has_watch_limit(&identities) {
+            return Ok(admitted());
+        }
+        self.server.replica.inspect_watches(|table| {
+            let checked = self.client.admit_watch(&identities, table, self.now_us());
+            checked.inspect_err(|_| account.count_limited(self.now_us()))?;
+            Ok(admitted())
+        })
+    }
+
+    /// Waits until the limits admit a write. Keep-alives and releases of locks always pass.
+    ///
+    /// # Errors
+    ///
+    /// [`LimitExceeded`].
+    pub async fn admit_write(
+        &self,
+        caller: Caller,
+        request: Request,
+    ) -> Result<AdmittedWrite, LimitExceeded> {
+        let (server, mut reservation) = (&self.server, Reservation::default());
+        let limits = &server.traffic().limits;
+        let is_exempt = || server.inspect_kv(|it| targets::is_heartbeat_or_release(&request, it));
+        if limits.has_rules() && is_exempt() != Ok(true) {
+            let demand = Demand {
+                targets: keys_of(&request),
+                write_bytes: request.bytes_put(),
+            };
+            self.pace(&caller, &demand).await?;
+            let address = self.client.who(&[]).address;
+            if let Request::Op(op) = &request
+                && let Ok(reserved) = server.inspect_kv(|store| limits.reserve(store, op, address))
+            {
+                let account = self.client.account();
+                reservation = reserved.inspect_err(|_| account.count_limited(self.now_us()))?;
+            }
+        }
+        Ok(AdmittedWrite {
+            caller,
+            request,
+            _reservation: reservation,
+        })
+    }
+
+    /// Like [`Services::write_kv_while`], but shares the write path fairly with other connections.
+    ///
+    /// # Errors
+    ///
+    /// [`KvError`].
+    pub async fn write(&self, waits: Weak<()>, write: AdmittedWrite) -> Result<Answer, KvError> {
+        let AdmittedWrite {
+            caller,
+            request,
+            _reservation,
+        } = write;
+        let (keys, bytes) = (keys_of(&request), request.bytes_put());
+        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        let account = self.client.account();
+        account.count_write(keys.first().copied(), bytes, self.now_us());
+        // Keep-alives must be on time, however many a connection has.
+        let is_queued = !matches!(request, Request::Renew { .. });
+        let writer = is_queued.then_some((&self.client, keys.len()));
+        self.server
+            .write_kv_as(writer, waits, caller, request)
+            .await
+    }
+
+    async fn pace(&self, caller: &Caller, demand: &Demand<'_>) -> Result<(), LimitExceeded> {
+        let (identities, now_us) = (identities_of(caller), self.now_us());
+        let delay_us = self.client.admit(&identities, demand, DELAY_MAX_US, now_us);
+        if !matches!(delay_us, Ok(0)) {
+            self.client.account().count_limited(now_us);
+            tokio::time::sleep(Duration::from_micros(delay_us?)).await;
+        }
+        Ok(())
+    }
+
+    fn now_us(&self) -> u64 {
+        self.server.clock.monotonic_us()
+    }
+}

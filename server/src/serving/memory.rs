@@ -1,0 +1,190 @@
+//! The memory budget: how much a server holds for its clients, and what that leaves for the stored data.
+//!
+//! The budget is divided into fixed pools, so that no kind of load and neither port can starve another.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_state::State;
+
+use super::services::Services;
+use crate::config::{Config, ExtraConfig};
+use crate::metrics::process;
+use crate::system::log_limit::LogLimit;
+use crate::system::tasks;
+
+/// Stands in for the memory limit where that is unknown, and in a simulation.
+const ASSUMED_LIMIT_BYTES: u64 = 4 << 30;
+/// The pool for responses to ZooKeeper clients needs no more than this, or than twice one connection's limit.
+const RESPONSES_BYTES: u64 = 32 << 20;
+/// What a znode takes beside its path and data.
+const ZNODE_BYTES: u64 = 100;
+/// The share of the memory for data, in percent, beyond which the server warns.
+const WARNING_PERCENT: u64 = 80;
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+
+/// All sizes are in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MemoryBudget {
+    /// The memory that the process may use.
+    pub(crate) limit: u64,
+    /// Writes of both ports on their way through the log.
+    pub(crate) proposals: u64,
+    /// Long ZooKeeper requests that are being received.
+    pub(crate) requests: u64,
+    /// Unsent responses and events of ZooKeeper clients.
+    pub(crate) responses: u64,
+    /// Calls, requests, watches and unsent responses of etcd clients.
+    pub(crate) etcd: u64,
+}
+
+/// The stored data is close to the memory that is left for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the stored data takes about {} MiB of the {} MiB that the memory limit leaves for it: add memory, delete data, or \
+     compact etcd's history",
+    .stored >> 20, .capacity >> 20
+)]
+pub(crate) struct MemoryShortage {
+    stored: u64,
+    capacity: u64,
+}
+
+impl MemoryBudget {
+    /// Reads the memory limit from the operating system.
+    pub(crate) fn of(config: &Config, extra: &ExtraConfig) -> Self {
+        let limit = (!tasks::is_simulated()).then(process::heap_limit_bytes);
+        Self::within(
+            limit.flatten().unwrap_or(ASSUMED_LIMIT_BYTES),
+            config,
+            extra,
+        )
+    }
+
+    fn within(limit: u64, config: &Config, extra: &ExtraConfig) -> Self {
+        let total = extra.memory_budget_bytes.unwrap_or(limit / 2);
+        let proposals = config.request_bytes_outstanding_max.min(total / 4).max(1);
+        let responses = RESPONSES_BYTES.max(config.outbox_bytes_max.saturating_mul(2));
+        Self {
+            limit,
+            proposals,
+            requests: (proposals / 4).max(2 * u64::from(config.frame_bytes_max)),
+            responses: responses.min(total / 8).max(1),
+            etcd: config.etcd.address.map_or(0, |_| (total / 2).max(1)),
+        }
+    }
+
+    pub(crate) fn pools(self) -> [(&'static str, u64); 4] {
+        [
+            ("proposals", self.proposals),
+            ("requests", self.requests),
+            ("responses", self.responses),
+            ("etcd", self.etcd),
+        ]
+    }
+
+    fn total(self) -> u64 {
+        let sizes = self.pools().into_iter().map(|(_, bytes)| bytes);
+        sizes.fold(0, u64::saturating_add)
+    }
+
+    /// What the limit leaves for stored data when all pools are full.
+    pub(crate) fn data_capacity(self) -> u64 {
+        self.limit.saturating_sub(self.total())
+    }
+
+    fn shortage(self, stored: u64) -> Option<MemoryShortage> {
+        let capacity = self.data_capacity();
+        (stored > capacity / 100 * WARNING_PERCENT).then_some(MemoryShortage { stored, capacity })
+    }
+}
+
+/// Converts a pool's size for use in this process.
+pub(crate) fn in_memory(bytes: u64) -> usize {
+    usize::try_from(bytes).unwrap_or(usize::MAX)
+}
+
+/// An estimate of the memory that znodes, keys and their history take.
+pub(crate) fn stored_bytes(state: &State) -> u64 {
+    let keys = state.kv().map_or(0, |store| store.bytes());
+    state.approximate_data_size() + state.node_count() * ZNODE_BYTES + keys
+}
+
+impl Services {
+    pub(crate) fn memory_budget(&self) -> MemoryBudget {
+        let of = || MemoryBudget::of(&self.config, self.extra_config());
+        *self.inside.memory_budget.get_or_init(of)
+    }
+
+    pub(crate) fn memory_shortage(&self) -> Option<MemoryShortage> {
+        let stored = self.replica.inspect(stored_bytes);
+        self.memory_budget().shortage(stored)
+    }
+}
+
+/// Logs the budget, and warns while the stored data is close to the limit. Runs until it is dropped.
+pub(crate) async fn watch(server: Arc<Services>) {
+    let budget = server.memory_budget();
+    let data_mib = budget.data_capacity() >> 20;
+    tracing::info!(
+        limit_mib = budget.limit >> 20,
+        clients_mib = budget.total() >> 20,
+        data_mib,
+        "memory budget"
+    );
+    if budget.etcd > 0 && server.config.etcd.quota_bytes > budget.data_capacity() {
+        tracing::warn!(
+            "etcd.quotaBytes allows more keys than fit the {data_mib} MiB that the memory limit leaves for data: lower it, \
+             or add memory"
+        );
+    }
+    let warnings = LogLimit::new(1, WARNING_INTERVAL);
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        if let Some(shortage) = server.memory_shortage()
+            && warnings.next().is_some()
+        {
+            tracing::warn!("{shortage}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn budget(limit: u64, setting: Option<u64>) -> MemoryBudget {
+        let mut config = Config::load(None, &[]).unwrap().0;
+        config.etcd.address = Some("127.0.0.1:2379".parse().unwrap());
+        let extra = ExtraConfig {
+            memory_budget_bytes: setting,
+            ..ExtraConfig::default()
+        };
+        MemoryBudget::within(limit, &config, &extra)
+    }
+
+    #[test]
+    fn the_pools_together_stay_within_the_budget() {
+        for limit in [128 * MIB, 512 * MIB, 64 << 30] {
+            assert!(budget(limit, None).total() <= limit / 2);
+            assert!(budget(limit, Some(40 * MIB)).total() <= 40 * MIB);
+        }
+    }
+
+    #[test]
+    fn the_smallest_budget_leaves_no_pool_empty() {
+        let pools = budget(MIB, Some(1)).pools();
+        assert!(pools.iter().all(|(_, bytes)| *bytes > 0), "{pools:?}");
+    }
+
+    #[test]
+    fn the_warning_comes_before_the_data_and_full_pools_reach_the_limit() {
+        let budget = budget(512 * MIB, None);
+        assert_eq!(budget.shortage(200 * MIB), None);
+        assert!(budget.shortage(220 * MIB).is_some());
+        assert!(220 * MIB + budget.total() < budget.limit);
+    }
+}
