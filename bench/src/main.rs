@@ -10,6 +10,7 @@ mod error;
 mod etcd;
 mod failover;
 mod floor;
+mod isolation;
 mod load;
 mod lock;
 mod machine;
@@ -77,6 +78,8 @@ enum Command {
     CompareEnsemble(compare::CompareArgs),
     /// Kill the leader again and again, and report how long writes pause
     Failover(failover::FailoverArgs),
+    /// Measure what one disruptive client does to a well-behaved one, on Quorate, ZooKeeper and etcd
+    Isolation(isolation::IsolationArgs),
     /// Break down read and write latency by stage, on one server and on three
     Stages(stages::StagesArgs),
     /// Overload servers, and report their resource use and the effect on other clients
@@ -131,6 +134,7 @@ async fn obey(command: Command) -> Result<()> {
         Command::CompareEnsemble(args) => print(&compare::compare(&args, 3).await?),
         Command::Strain(args) => strain::strain(&args).await,
         Command::Subtrees(args) => subtrees::subtrees(&args).await,
+        Command::Isolation(args) => print(&isolation::isolation(&args).await?),
         Command::Stages(args) => print(&stages::stages(&args).await?),
         Command::Failover(args) => print(&failover::failover(&args).await?),
     }

@@ -287,7 +287,7 @@ impl Servers {
     }
 
     /// All that were not ended on purpose still run.
-    fn check_running(&mut self) -> Result<()> {
+    pub(crate) fn check_running(&mut self) -> Result<()> {
         for index in 0..self.processes.len() {
             if let Some(process) = &mut self.processes[index]
                 && let Some(status) = process.try_wait()?

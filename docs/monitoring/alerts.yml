@@ -145,6 +145,15 @@ groups:
           summary: "A certificate of {{ $labels.instance }} was due for renewal {{ $value | humanizeDuration }} ago"
           description: "Less than a quarter of its lifetime remains, and less than three weeks. Replace the certificate file; the server reloads it without a restart."
 
+      - alert: QuorateDataNearMemoryLimit
+        expr: quorate_stored_bytes{job="zookeeper"} / quorate_stored_capacity_bytes{job="zookeeper"} > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The data on {{ $labels.instance }} takes {{ $value | humanizePercentage }} of the memory that is left for it"
+          description: "The server may be killed when it reaches its memory limit. Add memory, delete data, or compact etcd's history."
+
       - alert: QuorateSequenceNumbers
         expr: quorate_sequence_numbers_left{job="zookeeper"} < 200000000
         labels:

@@ -156,3 +156,22 @@ tests:
             exp_annotations:
               summary: "a has diverged from the majority's state"
               description: "Its state digest differs from the majority's. Keep a copy of its dataDir, then restart it with an empty dataDir."
+
+  - name: data that nears the memory limit is noticed
+    interval: 1m
+    input_series:
+      - series: 'quorate_stored_bytes{job="zookeeper",instance="a"}'
+        values: "700x10 900x10"
+      - series: 'quorate_stored_capacity_bytes{job="zookeeper",instance="a"}'
+        values: "1000x21"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: QuorateDataNearMemoryLimit
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: QuorateDataNearMemoryLimit
+        exp_alerts:
+          - exp_labels: { severity: warning, job: zookeeper, instance: a }
+            exp_annotations:
+              summary: "The data on a takes 90% of the memory that is left for it"
+              description: "The server may be killed when it reaches its memory limit. Add memory, delete data, or compact etcd's history."

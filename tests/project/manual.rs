@@ -162,6 +162,7 @@ const LAYERS: &[&[&str]] = &[
     // One layer, because `consensus` re-exports parts of `cluster` under their released names.
     &["consensus", "cluster"],
     &["replica"],
+    &["traffic"],
     &["peers"],
     &["metrics"],
     &["security"],

@@ -83,6 +83,24 @@ impl Channel {
         Ok(reply)
     }
 
+    /// Makes a call that must succeed, and drops its response as it arrives.
+    pub(crate) async fn discard(&self, method: &'static str, request: &impl Message) -> Result<()> {
+        let (head, mut body) = self.begin(method, request).await?.await?.into_parts();
+        while let Some(part) = body.data().await {
+            body.flow_control().release_capacity(part?.len())?;
+        }
+        check_status(&body.trailers().await?.unwrap_or(head.headers))
+    }
+
+    /// Sends a call's only request, and leaves its response to the caller.
+    pub(crate) async fn begin(
+        &self,
+        method: &'static str,
+        request: &impl Message,
+    ) -> Result<ResponseFuture> {
+        Ok(self.send(method, framed(request), true).await?.0)
+    }
+
     /// Sends the first request of a stream, such as a [`super::message::Watch`], which stays open.
     pub(crate) async fn stream(
         &self,
@@ -93,7 +111,7 @@ impl Channel {
         Ok(Messages {
             body: response.await?.into_body(),
             input: BytesMut::new(),
-            _requests: requests,
+            requests,
         })
     }
 
@@ -124,10 +142,15 @@ pub(crate) struct Messages {
     body: RecvStream,
     input: BytesMut,
     /// The server ends the stream when we do.
-    _requests: SendStream<Bytes>,
+    requests: SendStream<Bytes>,
 }
 
 impl Messages {
+    /// Queues a further request, whether or not the server has read the earlier ones.
+    pub(crate) fn send(&mut self, request: &impl Message) -> Result<()> {
+        Ok(self.requests.send_data(framed(request), false)?)
+    }
+
     pub(crate) async fn next<T: Message + Default>(&mut self) -> Result<T> {
         loop {
             if let Some([0, length @ ..]) = self.input.first_chunk::<PREFIX_BYTES>() {
@@ -149,7 +172,7 @@ fn framed(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
     let mut out = BytesMut::with_capacity(PREFIX_BYTES + length);
     out.put_u8(0);
-    out.put_u32(u32::try_from(length).expect("requests are a few KiB long"));
+    out.put_u32(u32::try_from(length).expect("requests are far below 4 GiB"));
     message.encode(&mut out).expect("there is room for it");
     out.freeze()
 }

@@ -55,5 +55,21 @@ messages! {
     StatusReply {
         header: Option<Header> = [message, optional, tag = "1"],
         leader: u64 = [uint64, tag = "4"],
+        term: u64 = [uint64, tag = "6"],
+    }
+    /// A linearizable read of all keys from `key` up to `end`.
+    Span {
+        key: Bytes = [bytes = "bytes", tag = "1"],
+        end: Bytes = [bytes = "bytes", tag = "2"],
+    }
+    Txn { success: Vec<Operation> = [message, repeated, tag = "2"], }
+    Operation { put: Option<Put> = [message, optional, tag = "2"], }
+    KeepAlive { lease: i64 = [int64, tag = "1"], }
+    /// With 0 seconds if the lease has expired.
+    KeepAliveReply { seconds: i64 = [int64, tag = "3"], }
+    RangeWatch { create: Option<Span> = [message, optional, tag = "1"], }
+    WatchReply {
+        canceled: bool = [bool, tag = "4"],
+        events: Vec<Bytes> = [bytes = "bytes", repeated, tag = "11"],
     }
 }

@@ -25,8 +25,8 @@ use crate::tree::Tree;
 use crate::workload::{Op, Workload};
 
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
-const RANGE: &str = "/etcdserverpb.KV/Range";
-const DELETE_RANGE: &str = "/etcdserverpb.KV/DeleteRange";
+pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
+pub(crate) const DELETE_RANGE: &str = "/etcdserverpb.KV/DeleteRange";
 const LEASE_GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 const LEASE_REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
@@ -54,6 +54,12 @@ pub(crate) async fn leads(server: SocketAddr) -> Result<bool> {
     let channel = Channel::connect(server).await?;
     let status: StatusReply = channel.call(STATUS, &Reply::default()).await?;
     Ok(status.header.unwrap_or_default().member == status.leader)
+}
+
+pub(crate) async fn term(server: SocketAddr) -> Result<u64> {
+    let channel = Channel::connect(server).await?;
+    let status: StatusReply = channel.call(STATUS, &Reply::default()).await?;
+    Ok(status.term)
 }
 
 /// A lease of so many seconds.

@@ -44,7 +44,7 @@ pub(crate) enum Verb {
     Members(membership::Members),
     Sessions(sessions::Sessions),
     Top(top::Top),
-    Limits(limits::Limits),
+    Limits(Box<limits::Limits>),
 }
 
 impl Verb {

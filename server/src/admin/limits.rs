@@ -4,7 +4,6 @@
 //! replicated, audited and backed up like any other write, and servers of earlier releases can apply it.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -25,6 +24,7 @@ use super::commands::Query;
 use super::json::Json;
 use super::metrics::prometheus::decoded;
 use super::run::Outcome;
+use crate::serving::inside::OWN_ADDRESS;
 use crate::serving::services::Services;
 use crate::traffic::limits::{PATH, Policy, PolicyError, Resource, Scope};
 
@@ -105,7 +105,7 @@ pub(super) fn set(policy: &mut Policy, query: &Query) -> Result<(), ChangeError>
     Ok(())
 }
 
-/// `user=batch`.
+/// `user=sasl:batch`.
 pub(super) fn remove(policy: &mut Policy, query: &Query) -> Result<(), ChangeError> {
     Ok(policy.remove(&scope_of(query)?)?)
 }
@@ -196,12 +196,10 @@ struct Session(UnixStream);
 
 impl Session {
     async fn open(server: &Services) -> io::Result<Self> {
-        // No client has this address, so none can have used up its connections.
-        let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         let required = server.authentication.required_schemes();
         let identities = required.map(|scheme| Id::new(scheme, "admin"));
         let identities = identities.chain([Id::superuser()]).collect();
-        let mut session = Self(server.inside.connect(address, identities)?);
+        let mut session = Self(server.inside.connect(OWN_ADDRESS, identities)?);
         let connect = ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: Zxid::ZERO,

@@ -15,6 +15,7 @@ use super::shared::Shared;
 use super::socket::NewConnection;
 use super::startup_port::Handover;
 use crate::replica::outbox::{Disconnect, Outbox};
+use crate::serving::inside::OWN_ADDRESS;
 use crate::serving::services::Services;
 use crate::system::log_limit::LogLimit;
 use crate::system::network::Network;
@@ -103,10 +104,11 @@ impl ClientPort {
         } = new;
         let shared = Arc::clone(&self.shared);
         let server = &self.shared.server;
-        let Some(slot) = server.connections.take(peer) else {
+        let slot = (peer != OWN_ADDRESS).then(|| server.connections.take(peer));
+        if matches!(slot, Some(None)) {
             server.metrics.connections_rejected.fetch_add(1, Relaxed);
             return;
-        };
+        }
         let outbox = Arc::new(Outbox::new(
             self.connection_numbers.fetch_add(1, Relaxed),
             peer,

@@ -1,7 +1,7 @@
 //! What the operating system says of this process. On a system without `/proc` some of it is missing.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
@@ -64,16 +64,27 @@ pub(crate) fn memory_limit_bytes() -> Option<u64> {
     let total = machine.lines().next()?.split_whitespace().nth(1)?;
     let total = total.parse::<u64>().ok()? * 1024;
     let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let own = own.lines().find_map(|line| line.strip_prefix("0::"));
-    let limits = [
-        format!("/sys/fs/cgroup{}/memory.max", own.unwrap_or_default()),
-        "/sys/fs/cgroup/memory.max".to_owned(),
-        "/sys/fs/cgroup/memory/memory.limit_in_bytes".to_owned(),
-    ];
-    let allowed = limits
-        .iter()
-        .find_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok());
-    Some(allowed.unwrap_or(u64::MAX).min(total))
+    let allowed =
+        limit_files(&own).filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok());
+    Some(allowed.fold(total, u64::min))
+}
+
+/// Returns the files that may hold a memory limit for the groups in `/proc/self/cgroup` and their ancestors. In a
+/// container, often only the topmost exists.
+fn limit_files(groups: &str) -> impl Iterator<Item = PathBuf> {
+    let groups = groups.lines().filter_map(|line| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        let (root, file) = match controllers {
+            "" => ("/sys/fs/cgroup", "memory.max"),
+            _ if controllers.split(',').any(|it| it == "memory") => {
+                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+            }
+            _ => return None,
+        };
+        let ancestors = Path::new(group.trim_start_matches('/')).ancestors();
+        Some(ancestors.map(move |group| Path::new(root).join(group).join(file)))
+    });
+    groups.flatten()
 }
 
 /// The lowest of [`memory_limit_bytes`] and the resource limit on the heap (`ulimit -d`).
@@ -84,7 +95,20 @@ pub(crate) fn heap_limit_bytes() -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Status, parse_status};
+    use super::{Path, Status, limit_files, parse_status};
+
+    #[test]
+    fn a_memory_limit_is_looked_for_in_the_own_group_and_above_it() {
+        let expected = [
+            "/sys/fs/cgroup/memory/a/memory.limit_in_bytes",
+            "/sys/fs/cgroup/memory/memory.limit_in_bytes",
+            "/sys/fs/cgroup/b.slice/c/memory.max",
+            "/sys/fs/cgroup/b.slice/memory.max",
+            "/sys/fs/cgroup/memory.max",
+        ];
+        let files: Vec<_> = limit_files("5:cpu:/x\n4:memory:/a\n0::/b.slice/c\n").collect();
+        assert_eq!(files, expected.map(Path::new));
+    }
 
     #[test]
     fn the_kernels_page_is_read_by_name() {

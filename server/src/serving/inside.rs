@@ -4,7 +4,7 @@
 //! [`Inside`] is opaque, so it also stores the parts that the frozen `Services` struct has no field for.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, OnceLock};
@@ -19,6 +19,10 @@ use crate::traffic::Traffic;
 
 /// Connections that wait to be served.
 const WAITING_MAX: usize = 64;
+
+/// The peer of a session that the server opens for an operator's command. No client has this address, and no limit on
+/// connections applies to it.
+pub(crate) const OWN_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// A connection, whom it is for, and who that is.
 type Arrival = (Stream, SocketAddr, Vec<Id>);

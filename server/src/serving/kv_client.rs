@@ -16,6 +16,8 @@ use crate::traffic::{Account, Client, LimitExceeded, Protocol, targets};
 
 /// Calls are independent, so one that waits for a rate limit delays no keep-alive.
 const DELAY_MAX_US: u64 = 1_000_000;
+/// Releases of locks that bypass the limits, for each connection. Further ones are checked like other writes.
+const RELEASES_PER_SECOND: usize = 1_000;
 const SCHEME: &str = "etcd";
 
 /// One connection to the key-value store. It counts as a session from its first call until it is dropped.
@@ -111,7 +113,9 @@ impl KvClient {
             return Ok(admitted());
         }
         self.server.replica.inspect_watches(|table| {
-            let checked = self.client.admit_watch(&identities, table, self.now_us());
+            let checked = self
+                .client
+                .admit_watches(1, &identities, table, self.now_us());
             checked.inspect_err(|_| account.count_limited(self.now_us()))?;
             Ok(admitted())
         })
@@ -129,8 +133,14 @@ impl KvClient {
     ) -> Result<AdmittedWrite, LimitExceeded> {
         let (server, mut reservation) = (&self.server, Reservation::default());
         let limits = &server.traffic().limits;
-        let is_exempt = || server.inspect_kv(|it| targets::is_heartbeat_or_release(&request, it));
-        if limits.has_rules() && is_exempt() != Ok(true) {
+        let is_exempt = || {
+            matches!(request, Request::Renew { .. })
+                || server.inspect_kv(|store| targets::is_kv_release(&request, store)) == Ok(true)
+                    && self
+                        .client
+                        .admit_release(RELEASES_PER_SECOND, self.now_us())
+        };
+        if limits.has_rules() && !is_exempt() {
             let demand = Demand {
                 targets: keys_of(&request),
                 write_bytes: request.bytes_put(),

@@ -100,9 +100,18 @@ impl Services {
 
 /// Runs until it is dropped.
 pub(crate) async fn follow(server: Arc<Services>) {
-    loop {
-        server.load_limits();
-        server.count_stored().await;
-        tokio::time::sleep(POLL).await;
-    }
+    let load = async {
+        loop {
+            server.load_limits();
+            tokio::time::sleep(POLL).await;
+        }
+    };
+    // Separately, because counting a large prefix takes a while.
+    let count = async {
+        loop {
+            server.count_stored().await;
+            tokio::time::sleep(POLL).await;
+        }
+    };
+    tokio::join!(load, count);
 }

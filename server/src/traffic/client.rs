@@ -46,6 +46,8 @@ struct State {
     identities: Arc<[Id]>,
     address_place: Place,
     user_place: Place,
+    /// The end of the current second, and how many releases may still bypass the limits in it.
+    releases: (u64, usize),
     meter: Meter,
     namespace: Option<Arc<Namespace>>,
 }
@@ -205,7 +207,7 @@ impl Client {
                 let holds = |account: &Account| {
                     u64::from(account.standing_in(&rule.scope) == Some(Place::Held))
                 };
-                rule.admit_one(self.account.address, now_us, || self.traffic.sum(holds))?;
+                rule.admit(1, self.account.address, now_us, || self.traffic.sum(holds))?;
             }
             let mut state = self.account.state.lock();
             match is_user {
@@ -234,9 +236,10 @@ impl Client {
         self.traffic.limits.rules().iter().any(applies)
     }
 
-    /// Checks one more watch against the watch limits.
-    pub(crate) fn admit_watch(
+    /// Checks `more` watches against the watch limits.
+    pub(crate) fn admit_watches(
         &self,
+        more: u64,
         identities: &[Id],
         table: &WatchTable,
         now_us: u64,
@@ -247,10 +250,25 @@ impl Client {
                     Some(_) => account.watches(table),
                     None => 0,
                 };
-                rule.admit_one(self.account.address, now_us, || self.traffic.sum(watches))?;
+                rule.admit(more, self.account.address, now_us, || {
+                    self.traffic.sum(watches)
+                })?;
             }
         }
         Ok(())
+    }
+
+    /// Returns true if a release of a lock may bypass the limits. `per_second` bounds how many may, because a release that
+    /// fails can be repeated for ever.
+    pub(crate) fn admit_release(&self, per_second: usize, now_us: u64) -> bool {
+        let mut state = self.account.state.lock();
+        let (until_us, left) = &mut state.releases;
+        if now_us >= *until_us {
+            (*until_us, *left) = (now_us + 1_000_000, per_second);
+        }
+        let is_admitted = *left > 0;
+        *left = left.saturating_sub(1);
+        is_admitted
     }
 
     /// Queues a write behind those that it has to share the write path with.

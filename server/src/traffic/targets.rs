@@ -2,10 +2,12 @@
 
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::{MultiOp, ReadOp};
-use quorate_state::kv::{Keys, Op, Request, Store};
+use quorate_state::kv::{self, Keys, Op, Request, Store};
 use quorate_state::{Query, Write};
 
 use super::namespaces::Target;
+
+const RELEASE_OPERATIONS_MAX: usize = 8;
 
 /// Returns the path of each operation.
 pub(crate) fn paths_of_write(write: &Write) -> impl Iterator<Item = &str> {
@@ -53,51 +55,54 @@ pub(crate) fn paths_of_query(query: &Query) -> impl Iterator<Item = &str> {
     }))
 }
 
-/// Returns true if a write releases a lock: all that it changes is to delete znodes for which `is_own_ephemeral` holds.
+/// Returns true if a write releases a lock: it deletes a znode for which `is_own_ephemeral` holds. A small transaction may
+/// also check znodes, and write to the lock's directory, as Quorate's recipes do to record the release.
 pub(crate) fn is_release(write: &Write, is_own_ephemeral: impl Fn(&str) -> bool) -> bool {
     match write {
         Write::Delete(it) | Write::Extended(ExtendedWrite::TryRemove(it)) => {
             is_own_ephemeral(&it.path)
         }
-        Write::Multi(ops) => {
-            let changes = ops.iter().filter(|op| !matches!(op, MultiOp::Check(_)));
-            let mut changes = changes.peekable();
-            changes.peek().is_some()
-                && changes.all(|op| matches!(op, MultiOp::Delete(it) if is_own_ephemeral(&it.path)))
+        Write::Multi(ops) if ops.len() <= RELEASE_OPERATIONS_MAX => {
+            let directory = ops.iter().find_map(|op| match op {
+                MultiOp::Delete(it) => Some(it.path.rsplit_once('/')?.0),
+                _ => None,
+            });
+            let is_part = |op: &MultiOp| match op {
+                MultiOp::Check(_) => true,
+                MultiOp::Delete(it) => is_own_ephemeral(&it.path),
+                MultiOp::SetData(it) => directory == Some(&it.path),
+                _ => false,
+            };
+            directory.is_some() && ops.iter().all(is_part)
         }
         _ => false,
     }
 }
 
-/// Adds the first key of each operation. Of a transaction's two branches, the one with more operations counts.
+/// Adds the first key of each operation, in both branches of a transaction.
 pub(crate) fn add_keys<'a>(op: &'a Op, targets: &mut Vec<Target<'a>>) {
     match op {
         Op::Range(it) => targets.push(Target::Key(&it.keys.key)),
         Op::Put(it) => targets.push(Target::Key(&it.key)),
         Op::Delete(it) => targets.push(Target::Key(&it.keys.key)),
         Op::Txn(txn) => {
-            let mut branches = [&txn.success, &txn.failure].map(|ops| {
-                let mut keys = Vec::new();
-                ops.iter().for_each(|op| add_keys(op, &mut keys));
-                keys
-            });
-            let longer = usize::from(branches[1].len() > branches[0].len());
-            targets.append(&mut branches[longer]);
+            let ops = txn.success.iter().chain(&txn.failure);
+            ops.for_each(|op| add_keys(op, targets));
         }
     }
 }
 
-/// Returns true if a request renews a lease, revokes one, or releases a lock by deleting a key that has a lease.
-pub(crate) fn is_heartbeat_or_release(request: &Request, store: &Store) -> bool {
+/// Returns true if a request revokes a lease, or releases a lock by deleting a key that has a lease.
+pub(crate) fn is_kv_release(request: &Request, store: &Store) -> bool {
     let is_leased = |keys: &Keys| {
         keys.end.is_empty() && store.pairs(keys).next().is_some_and(|pair| pair.lease != 0)
     };
     match request {
-        Request::Renew { .. } => true,
         Request::Revoke { id } => store.leases().contains_key(id),
         Request::Op(Op::Delete(delete)) => is_leased(&delete.keys),
         Request::Op(Op::Txn(txn)) => {
             txn.failure.is_empty()
+                && matches!(&txn.compare[..], [compare] if compare.keys.end.is_empty() && !matches!(compare.target, kv::Target::Value(_)))
                 && matches!(&txn.success[..], [Op::Delete(delete)] if is_leased(&delete.keys))
         }
         _ => false,

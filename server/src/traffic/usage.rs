@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorate_state::WatchTable;
 use serde::{Deserialize, Serialize};
 
-use super::limits::user_name;
+use super::limits::user_of;
 use super::{Account, Protocol, Rates, Traffic};
 
 /// Lines of each kind in one server's report, which has to fit a peer frame.
@@ -33,7 +33,7 @@ pub struct Usage {
 #[non_exhaustive]
 pub struct ClientUsage {
     pub address: String,
-    /// Empty for anonymous clients.
+    /// `scheme:name`, or empty for anonymous clients.
     pub user: String,
     /// `zookeeper` or `etcd`.
     pub protocol: String,
@@ -137,7 +137,10 @@ fn line_of(account: &Account, watches: u64, now_us: u64) -> Option<ClientUsage> 
         return None;
     }
     let identities = account.identities();
-    let users: Vec<&str> = identities.iter().filter_map(user_name).collect();
+    let users = identities.iter().filter_map(user_of);
+    let users: Vec<String> = users
+        .map(|(scheme, name)| format!("{scheme}:{name}"))
+        .collect();
     Some(ClientUsage {
         address: account.address.to_string(),
         user: users.join(", ").chars().take(USER_CHARS_MAX).collect(),

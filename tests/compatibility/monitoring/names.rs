@@ -8,8 +8,8 @@ use quorate_tests::this_test::until;
 
 use crate::monitoring::{file, servers};
 
-/// Parts of names that have a key in them as well, a server or the first part of a path: `docs/monitoring` says why
-/// these are left out.
+/// Parts of names that have a key in them as well, a server or the first part of a path. They appear only
+/// with traffic in that namespace, or are left out, as `docs/monitoring` explains.
 const WITH_KEY: [&str; 2] = ["_learner_handler_qp_", "_per_namespace"];
 
 /// The names in an answer to `mntr`.

@@ -146,9 +146,7 @@ fn stock_dashboards(prometheus: &Prometheus) {
         "jvm_threads_peak",
         "jvm_threads_state",
         "learner_handler_qp_size_sum",
-        "read_per_namespace_sum",
         "startup_txns_loaded",
-        "write_per_namespace_sum",
     ];
     let text =
         fs::read_to_string(file("tests/compatibility/monitoring/stock-dashboards.txt")).unwrap();

@@ -134,6 +134,20 @@ fn a_drain_waits_for_etcd_clients_and_shows_in_status_and_health() {
     assert_eq!(conditions(&ensemble), expected.collect::<Vec<_>>());
     assert_eq!(quorate(&ensemble, "health").0, Some(0));
     assert_eq!(quorate(&ensemble, "health --require-all").0, Some(1));
+    let mut command = Command::new(quorate_binary().unwrap());
+    command.args([
+        "health",
+        "-o",
+        "json",
+        "--server",
+        &ensemble.address(id).to_string(),
+    ]);
+    let drained_only = run(command, "", Duration::from_secs(60)).unwrap();
+    let verdict: Value = serde_json::from_str(&drained_only.stdout).unwrap();
+    assert_eq!(
+        (&verdict["voters"], &verdict["serves"]),
+        (&json!(3), &json!(false))
+    );
 
     assert!(ensemble.quorate(id, "undrain", &[]).unwrap().success);
     gateway.put("a", "1");

@@ -73,10 +73,15 @@ fn pipelined_requests_are_all_answered_under_any_limits() {
             ("jute.maxbuffer", FRAME_BYTES),
             ("quorate.requestBytesMax", draw(rng, FRAME_BYTES, 1 << 40)),
             ("quorate.outboxBytesMax", draw(rng, FRAME_BYTES, 1 << 40)),
+            ("quorate.bulkWritesMin", draw(rng, 1, COUNT_MAX)),
+            ("quorate.memoryBudgetBytes", draw(rng, 1, 1 << 40)),
         ];
         println!("{limits:?}");
         let with = |node: Node, (key, value): (&str, u64)| node.with(key, &value.to_string());
         let node = limits.into_iter().fold(Node::new(), with).started();
+        // While it is active, the others share the window for bulk writers.
+        let mut interactive = node.connect();
+        assert_eq!(interactive.ask(&set_data("/", b"", -1)).code(), 0);
         thread::scope(|scope| {
             for number in 0..CLIENTS {
                 let (mut client, path) = (node.connect(), format!("/{number}"));

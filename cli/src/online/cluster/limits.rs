@@ -39,7 +39,7 @@ enum Verb {
     Ls,
     /// Set the given limits and keep the others; the value 'none' removes a limit
     #[command(after_help = "Examples:\n  \
-        quorate limits set --user batch --requests 500 --write-bytes 1000000\n  \
+        quorate limits set --user sasl:batch --requests 500 --write-bytes 1000000\n  \
         quorate limits set --address 10.1.0.0/16 --sessions 200 --watches 50000\n  \
         quorate limits set --path /kafka --requests 2000 --soft\n  \
         quorate limits set --prefix /registry/events/ --keys 100000\n\n\
@@ -55,7 +55,7 @@ enum Verb {
         soft: bool,
     },
     /// Remove all limits of a user, an address, a subtree or a prefix
-    #[command(after_help = "Examples:\n  quorate limits rm --user batch")]
+    #[command(after_help = "Examples:\n  quorate limits rm --user sasl:batch")]
     Rm {
         #[command(flatten)]
         scope: Scope,
@@ -72,8 +72,8 @@ enum Verb {
 #[derive(clap::Args)]
 #[group(id = "scope", required = true, multiple = false)]
 struct Scope {
-    /// Clients that authenticated under this name, as 'quorate top' shows it
-    #[arg(long, value_name = "NAME")]
+    /// Clients that authenticated as digest:NAME, sasl:NAME, x509:NAME or etcd:NAME, as 'quorate top' shows it
+    #[arg(long, value_name = "SCHEME:NAME")]
     user: Option<String>,
     /// Clients at this IP address, or together in a network such as 10.1.0.0/16
     #[arg(long, value_name = "IP")]

@@ -148,8 +148,11 @@ async fn every_command_that_only_looks_answers_anybody() {
     let needs_more = [
         "drain",
         "end_session",
+        "enforce_quotas",
         "move_leader",
+        "remove_limits",
         "restore",
+        "set_limits",
         "snapshot",
         "undrain",
     ];

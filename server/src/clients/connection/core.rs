@@ -665,6 +665,17 @@ impl Core {
     }
 }
 
+/// Returns true if the input consists of complete requests only.
+pub(super) fn ends_between_requests(mut input: &[u8]) -> bool {
+    while let Some((prefix, rest)) = input.split_first_chunk() {
+        match rest.get(u32::from_be_bytes(*prefix) as usize..) {
+            Some(after) => input = after,
+            None => return false,
+        }
+    }
+    input.is_empty()
+}
+
 /// What a client sends may be anything.
 fn known_scheme(scheme: Option<&str>) -> &'static str {
     match scheme {

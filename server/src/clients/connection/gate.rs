@@ -7,8 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::extension::ExtendedWrite;
+use quorate_protocol::multi::MultiOp;
 use quorate_protocol::{ErrorCode, Id, SessionId};
-use quorate_state::{WatcherType, Write};
+use quorate_state::{Query, WatcherType, Write};
 
 use crate::clients::dispatch::Route;
 use crate::replica::outbox::{LocalRequest, OpenSession};
@@ -20,14 +22,18 @@ use crate::traffic::{Client, LimitExceeded, targets};
 const DELAY_MAX_US: u64 = 1_000_000;
 /// A ping can be behind two delays, and clients reconnect when it has taken a third of the session timeout.
 const DELAYS_PER_TIMEOUT: u64 = 8;
+/// Releases of locks bypass the limits: each second this many, and several more for each ephemeral znode of the session.
+const RELEASES_PER_SECOND: usize = 100;
+const RELEASE_ATTEMPTS: usize = 2;
+const RELEASE_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Debug)]
 pub(super) struct Gate {
     pub(super) client: Client,
     /// When the oldest input that is still unserved was read.
     backlog_since_us: u64,
-    /// Whether the last read emptied the socket.
-    was_drained: bool,
+    /// The client has sent nothing beyond what was read, so whatever is read next is new.
+    pub(super) is_drained: bool,
 }
 
 /// Returns true if limits apply to a request. They never apply to what keeps or restores a session, or frees something.
@@ -76,12 +82,12 @@ impl Gate {
         Self {
             client,
             backlog_since_us: 0,
-            was_drained: true,
+            is_drained: true,
         }
     }
 
-    pub(super) fn on_read(&mut self, is_drained: bool, now_us: u64) {
-        if std::mem::replace(&mut self.was_drained, is_drained) {
+    pub(super) fn on_read(&mut self, now_us: u64) {
+        if std::mem::take(&mut self.is_drained) {
             self.backlog_since_us = now_us;
         }
     }
@@ -111,25 +117,35 @@ impl Gate {
         (number, session): (u64, OpenSession),
         identities: &[Id],
         (route, bytes): (&Route, usize),
+        may_wait: bool,
     ) -> Result<Duration, ErrorCode> {
         let (paths, now_us) = (paths_of(route), server.clock.monotonic_us());
-        let is_write = matches!(route, Route::Log(_));
+        let adds_data = matches!(route, Route::Log(write) if !is_delete(write));
         let mut admitted = Ok(());
         if sets_watch(route) && self.client.has_watch_limit(identities) {
             admitted = server.replica.inspect_watches(|table| {
-                let is_new = |path: &&&str| !table.contains(number, path, WatcherType::Any);
-                let mut new = paths.iter().filter(is_new);
-                new.try_for_each(|_| self.client.admit_watch(identities, table, now_us))
+                let mut watched = watched_paths(route);
+                watched.retain(|path| !table.contains(number, path, WatcherType::Any));
+                match watched.len() as u64 {
+                    0 => Ok(()),
+                    more => self.client.admit_watches(more, identities, table, now_us),
+                }
             });
         }
         let demand = Demand {
             targets: paths.into_iter().map(Target::Path).collect(),
-            write_bytes: if is_write { bytes as u64 } else { 0 },
+            write_bytes: if adds_data { bytes as u64 } else { 0 },
         };
-        let delay_max_us = self.delay_max_us(session, now_us);
+        let delay_max_us = if may_wait {
+            self.delay_max_us(session, now_us)
+        } else {
+            0
+        };
         let delay_us =
             admitted.and_then(|()| self.client.admit(identities, &demand, delay_max_us, now_us));
-        if matches!(delay_us, Ok(0)) || is_release(server, session.id, route) {
+        if matches!(delay_us, Ok(0))
+            || (bytes <= RELEASE_BYTES_MAX && self.admits_release(server, session.id, route))
+        {
             return Ok(Duration::ZERO);
         }
         self.client.account().count_limited(now_us);
@@ -148,14 +164,44 @@ impl Gate {
             .min(DELAY_MAX_US)
             .saturating_sub(waited_us)
     }
+
+    fn admits_release(&self, server: &Services, session: SessionId, route: &Route) -> bool {
+        let Route::Log(write) = route else {
+            return false;
+        };
+        let owned = server.replica.inspect(|state| {
+            let owner = |path: &str| state.stat(path).map(|stat| stat.ephemeral_owner);
+            let is_release = targets::is_release(write, |path| owner(path) == Some(session.get()));
+            is_release.then(|| state.ephemeral_count_of(session))
+        });
+        owned.is_some_and(|owned| {
+            let per_second = RELEASES_PER_SECOND + RELEASE_ATTEMPTS * owned;
+            self.client
+                .admit_release(per_second, server.clock.monotonic_us())
+        })
+    }
 }
 
-fn is_release(server: &Services, session: SessionId, route: &Route) -> bool {
-    let Route::Log(write) = route else {
-        return false;
+fn is_delete(write: &Write) -> bool {
+    use ExtendedWrite::{RemoveRecursive, TryRemove};
+    match write {
+        Write::Delete(_) | Write::Extended(RemoveRecursive(_) | TryRemove(_)) => true,
+        Write::Multi(ops) => ops.iter().all(|op| matches!(op, MultiOp::Delete(_))),
+        _ => false,
+    }
+}
+
+fn watched_paths(route: &Route) -> Vec<&str> {
+    let Route::Local(LocalRequest::Read {
+        query: Query::MultiRead(ops),
+        ..
+    }) = route
+    else {
+        return paths_of(route);
     };
-    server.replica.inspect(|state| {
-        let owner = |path: &str| state.stat(path).map(|stat| stat.ephemeral_owner);
-        targets::is_release(write, |path| owner(path) == Some(session.get()))
-    })
+    let watched = paths_of(route)
+        .into_iter()
+        .zip(ops)
+        .filter(|(_, op)| op.wants_watch());
+    watched.map(|(path, _)| path).collect()
 }

@@ -27,8 +27,12 @@ pub(super) enum Opening {
 }
 
 /// Opens or resumes the session that a client asks for, or turns it away. Waits a moment for a server that is
-/// behind what the client has seen.
-pub(super) async fn open(shared: &Shared, connect: &ConnectRequest) -> Result<Opening, Disconnect> {
+/// behind what the client has seen. The server's own sessions are not throttled.
+pub(super) async fn open(
+    shared: &Shared,
+    connect: &ConnectRequest,
+    is_own: bool,
+) -> Result<Opening, Disconnect> {
     let server = &shared.server;
     let may_serve = server.admission()? == Service::Full;
     if !may_serve && !accepts_read_only(connect) {
@@ -37,7 +41,7 @@ pub(super) async fn open(shared: &Shared, connect: &ConnectRequest) -> Result<Op
     let is_new = connect.session_id.is_none();
     let chance = || u32::from_le_bytes(shared.random_bytes());
     let now_ms = server.clock.monotonic_ms();
-    if !server.session_throttle.admits(is_new, now_ms, chance) {
+    if !is_own && !server.session_throttle.admits(is_new, now_ms, chance) {
         server.metrics.connections_rejected.fetch_add(1, Relaxed);
         return Err(Disconnect::Throttled);
     }

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::attempts;
-use super::core::{Attempt, Core, Room, Routed, Step};
+use super::core::{Attempt, Core, Room, Routed, Step, ends_between_requests};
 use super::gate::{self, Gate};
 use super::handshake::{self, Opening};
 use super::patience::Patience;
@@ -32,15 +32,16 @@ use crate::consensus::membership::change::Requester;
 use crate::consensus::membership::client_reconfig::PendingReconfig;
 use crate::consensus::membership::plan::ReconfigRequest;
 use crate::consensus::read_index::ReadIndexWaiter;
-use crate::replica::budget::{Admission, Reservation};
+use crate::replica::budget::{Admission, LONG_REQUEST_BYTES, Reservation};
 use crate::replica::outbox::{Disconnect, End, LocalReply, Outbox, PendingReply, ReplyHandle};
 use crate::replica::session_tracker::SessionHeartbeat;
+use crate::serving::inside::OWN_ADDRESS;
 use crate::serving::room::Writes;
 use crate::system::network::{ReadHalf, WriteHalf, tls};
 use crate::system::threads;
 use crate::traffic::fairness::{Load, Turn};
 use crate::traffic::namespaces::Target;
-use crate::traffic::{Protocol, targets};
+use crate::traffic::{Protocol, limits, targets};
 
 /// Room made for input when there is some: little for a connection that says little, and four times as much
 /// whenever it was used up.
@@ -83,6 +84,10 @@ pub(in crate::clients) struct Connection {
 }
 
 /// What the task does next about its input.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "it is only returned, and a box would cost every write an allocation"
+)]
 enum Next {
     Step(Step),
     /// The request needs no step: take the next one.
@@ -220,53 +225,64 @@ impl Connection {
                 .flatten()
                 .min();
             let may_take = !self.patience.is_draining() && self.may_take();
+            if may_take
+                && self.input.is_empty()
+                && !self.gate.is_drained
+                && self.probe_backlog(reader)
+                && !self.core.has_request(&self.input)
+            {
+                // A long request must get its reservation before more of it is read.
+                continue;
+            }
             let has_request = self.core.has_request(&self.input);
             let turn = self.held.as_ref().and_then(|held| held.turn.as_ref());
             let waits_for_turn = matches!(turn, Some(Turn::Later(_)));
             tokio::select! {
-                biased;
-                sent = writer.write_buf(&mut self.output), if !self.output.is_empty() => match sent {
-                    Ok(bytes) => self.on_sent(bytes),
-                    Err(_) => return Disconnect::Socket,
-                },
-                () = self.outbox.ready() => {}
-                read = reader.receive(&mut self.input, self.read_bytes), if may_take && !has_request => match read {
-                    Ok(0) => return Disconnect::ByClient,
-                    Ok(bytes) => {
-                        if self.core.is_greeting()
-                            && self.core.on_certificate(reader.peer_certificate())
-                        {
-                            self.announce_identities();
-                        }
-                        self.on_read(bytes);
-                        self.note_backlog(reader);
-                    }
-                    Err(error) if tls::is_refusal(&error) => {
-                        if let Some(left_out) = shared.tls_refusals.next() {
-                            let peer = self.outbox.peer();
-                            tracing::info!(%peer, %error, left_out, "TLS handshake failed");
-                        }
-                        shared.server.metrics.on_auth_failed("x509");
-                        return Disconnect::NoTls;
-                    }
-                    Err(_) => return Disconnect::Socket,
-                },
-                () = self.admission.turn(), if self.admission.waits() => {}
-                () = wait_for_turn(&mut self.held), if waits_for_turn => {}
-                () = sleep_until(due), if due.is_some() => {}
-                () = self.reservation.room(), if self.reservation.waits() => {}
-                () = &mut send_room, if was_put_back => {}
-                () = sleep_until(deadline), if deadline.is_some() => {
-                    if let Some(reason) = self.on_deadline(overdue) {
-                        return reason;
-                    }
-                }
-                () = &mut stopped, if !self.patience.is_draining() => {
-                    self.patience.on_stop(Instant::now());
-                }
-                // Last, so that a long backlog delays neither a deadline nor a shutdown.
-                () = tokio::task::yield_now(), if may_take && has_request => {}
+                            biased;
+                            sent = writer.write_buf(&mut self.output), if !self.output.is_empty() => match sent {
+                                Ok(bytes) => self.on_sent(bytes),
+                                Err(_) => return Disconnect::Socket,
+                            },
+                            () = self.outbox.ready() => {}
+                            read = reader.receive(&mut self.input, self.read_bytes), if may_take && !has_request => match read {
+                                Ok(0) => return Disconnect::ByClient,
+                                Ok(bytes) => {
+                                    if self.core.is_greeting()
+                                        && self.core.on_certificate(reader.peer_certificate())
+                                    {
+                                        self.announce_identities();
+                                    }
+                                    self.on_read(bytes);
+                                    if !self.gate.is_drained && self.core.has_request(&self.input) {
+             self.probe_backlog(reader);
             }
+                                }
+                                Err(error) if tls::is_refusal(&error) => {
+                                    if let Some(left_out) = shared.tls_refusals.next() {
+                                        let peer = self.outbox.peer();
+                                        tracing::info!(%peer, %error, left_out, "TLS handshake failed");
+                                    }
+                                    shared.server.metrics.on_auth_failed("x509");
+                                    return Disconnect::NoTls;
+                                }
+                                Err(_) => return Disconnect::Socket,
+                            },
+                            () = self.admission.turn(), if self.admission.waits() => {}
+                            () = wait_for_turn(&mut self.held), if waits_for_turn => {}
+                            () = sleep_until(due), if due.is_some() => {}
+                            () = self.reservation.room(), if self.reservation.waits() => {}
+                            () = &mut send_room, if was_put_back => {}
+                            () = sleep_until(deadline), if deadline.is_some() => {
+                                if let Some(reason) = self.on_deadline(overdue) {
+                                    return reason;
+                                }
+                            }
+                            () = &mut stopped, if !self.patience.is_draining() => {
+                                self.patience.on_stop(Instant::now());
+                            }
+                            // Last, so that a long backlog delays neither a deadline nor a shutdown.
+                            () = tokio::task::yield_now(), if may_take && has_request => {}
+                        }
         }
     }
 
@@ -413,6 +429,9 @@ impl Connection {
             (self.outbox.number(), session),
             self.core.identities(),
             (&routed.route, routed.received.bytes),
+            // A long request would keep its share of the receive budget while it waits.
+            routed.received.bytes <= LONG_REQUEST_BYTES
+                || !self.shared.receive_budget.is_half_used(),
         );
         match checked {
             Ok(Duration::ZERO) => return self.dispatch(*routed),
@@ -429,20 +448,22 @@ impl Connection {
             .map_or(Next::Continue, Next::Step))
     }
 
-    /// Tells the gate whether more input was waiting behind the last read. A failed read fails again later.
-    fn note_backlog(&mut self, reader: &mut ReadHalf) {
-        let may_read = self.core.has_limits && self.core.has_request(&self.input);
-        let more = may_read.then(|| {
-            reader
-                .receive(&mut self.input, self.read_bytes)
-                .now_or_never()
-        });
-        let more = more.flatten().and_then(Result::ok);
-        if let Some(bytes) = more {
-            self.on_read(bytes);
+    /// Finds out whether more input waits in the socket, by reading it. Returns true if there was some. The end of the
+    /// input or an error is met again by the next read.
+    fn probe_backlog(&mut self, reader: &mut ReadHalf) -> bool {
+        match reader
+            .receive(&mut self.input, self.read_bytes)
+            .now_or_never()
+        {
+            Some(Ok(bytes @ 1..)) => self.on_read(bytes),
+            Some(_) => return false,
+            None => {
+                // In the middle of a request, the rest of a backlog may only be late.
+                self.gate.is_drained = ends_between_requests(&self.input);
+                return false;
+            }
         }
-        let now_us = self.shared.server.clock.monotonic_us();
-        self.gate.on_read(more.is_none(), now_us);
+        true
     }
 
     /// The client has tried to prove who it is. Its answer has been made, and not been given.
@@ -520,8 +541,9 @@ impl Connection {
         connect: &ConnectRequest,
         bytes: usize,
     ) -> Result<(), Disconnect> {
+        let is_own = self.outbox.peer() == OWN_ADDRESS;
         // On the heap, as it is done once.
-        let opening = Box::pin(handshake::open(&self.shared, connect)).await?;
+        let opening = Box::pin(handshake::open(&self.shared, connect, is_own)).await?;
         let (server, identities) = (&self.shared.server, self.core.identities());
         let metrics = &server.metrics;
         if self
@@ -612,7 +634,7 @@ impl Connection {
         self.answer_locally();
         let sequence = self.sequence;
         let server = &self.shared.server;
-        let mut operations = None;
+        let (mut operations, mut sets_limits) = (None, false);
         if let (Action::Write { write, .. }, PendingReply::Write { since_us, .. }) =
             (&action, &pending)
         {
@@ -621,12 +643,15 @@ impl Connection {
                 .client
                 .account()
                 .count_write(first, payload_bytes, *since_us);
+            sets_limits = first == Some(Target::Path(limits::PATH));
             operations = Some(targets::paths_of_write(write).count());
         }
         let mut command = server
             .consensus
             .command(self.outbox.number(), sequence, action);
         command.rules.enforce_quota |= server.traffic().limits.enforces_quotas();
+        // Any client can set a quota, and must not be able to freeze the limits with it.
+        command.rules.enforce_quota &= !sets_limits;
         let proposal = command.encode(payload_bytes);
         let proposal = proposal.map_err(|_| Disconnect::Malformed)?;
         self.sequence += 1;
@@ -767,6 +792,10 @@ impl Connection {
         let metrics = &self.shared.server.metrics;
         metrics.bytes_received.fetch_add(bytes as u64, Relaxed);
         self.is_input_fresh = true;
+        match self.shared.server.traffic().limits.has_rules() && self.core.session().is_some() {
+            true => self.gate.on_read(self.shared.server.clock.monotonic_us()),
+            false => self.gate.is_drained = true,
+        }
         self.touch_session();
     }
 

@@ -56,6 +56,10 @@ impl ReceiveBudget {
             pieces_max,
         }
     }
+
+    pub(crate) fn is_half_used(&self) -> bool {
+        self.pieces.available_permits() < self.pieces_max / 2
+    }
 }
 
 impl fmt::Debug for Reservation {

@@ -19,7 +19,7 @@ use quorate_protocol::Id;
 
 #[cfg(feature = "http")]
 pub(crate) use self::policy::PolicyError;
-pub(crate) use self::policy::{PATH, Policy, Resource, Scope, Who, user_name};
+pub(crate) use self::policy::{PATH, Policy, Resource, Scope, Who, user_of};
 pub(crate) use self::stored::{Reservation, Stored};
 use super::namespaces::Target;
 use crate::system::log_limit::LogLimit;
@@ -27,6 +27,8 @@ use crate::system::log_limit::LogLimit;
 const SECOND_NS: u64 = 1_000_000_000;
 /// After a pause, a scope may use one second's worth of its rate without waiting.
 const BURST_NS: u64 = SECOND_NS;
+/// A request that needs more than this many seconds of a rate is rejected, or it could block its scope for hours.
+const REQUEST_SECONDS_MAX: u64 = 10;
 /// A count of sessions or watches is refreshed at least this often while it is used.
 const RECOUNT_US: u64 = 1_000_000;
 /// A recount visits every connection. The next one waits 1 ms for every this many of them.
@@ -133,8 +135,11 @@ impl Limits {
         let (rules, now_ns) = (self.rules.read(), now_us.saturating_mul(1000));
         let charges = rules.iter().map(|rule| (rule, rule.amount(who, demand)));
         let charges: Vec<_> = charges.filter(|(_, amount)| *amount > 0).collect();
-        let is_too_late = |rule: &Rule| !rule.is_soft && rule.delay_us(now_ns) > delay_max_us;
-        if let Some((rule, _)) = charges.iter().find(|(rule, _)| is_too_late(rule)) {
+        let is_rejected = |(rule, amount): &&(&Arc<Rule>, u64)| {
+            let is_too_large = *amount > rule.value.saturating_mul(REQUEST_SECONDS_MAX);
+            !rule.is_soft && (is_too_large || rule.delay_us(now_ns) > delay_max_us)
+        };
+        if let Some((rule, _)) = charges.iter().find(is_rejected) {
             return rule.on_exceeded(who.address).map(|()| 0);
         }
         let mut delay_us = 0;
@@ -199,19 +204,21 @@ impl Rule {
 
     fn charge(&self, amount: u64, now_ns: u64) {
         let cost_ns = amount.saturating_mul(SECOND_NS) / self.value.max(1);
+        let cost_ns = cost_ns.min(REQUEST_SECONDS_MAX * SECOND_NS);
         let later = |until_ns: u64| until_ns.max(now_ns).saturating_add(cost_ns);
         self.used_until_ns.update(Relaxed, Relaxed, later);
     }
 
-    /// Admits one more session or watch. `recount` returns how many there are, and how many connections it has visited.
-    pub(super) fn admit_one(
+    /// Admits `more` sessions or watches. `recount` returns how many there are, and how many connections it has visited.
+    pub(super) fn admit(
         self: &Arc<Self>,
+        more: u64,
         address: IpAddr,
         now_us: u64,
         recount: impl FnOnce() -> (u64, usize),
     ) -> Result<(), LimitExceeded> {
         let mut count = self.count.lock();
-        let may_be_full = count.counted + count.admitted_since >= self.value;
+        let may_be_full = count.counted + count.admitted_since + more > self.value;
         if now_us >= count.must_recount_us || may_be_full && now_us >= count.may_recount_us {
             let (counted, visited) = recount();
             *count = Count {
@@ -221,10 +228,10 @@ impl Rule {
                 must_recount_us: now_us + RECOUNT_US,
             };
         }
-        if count.counted >= self.value {
+        if count.counted + more > self.value {
             self.on_exceeded(address)?;
         }
-        count.admitted_since += 1;
+        count.admitted_since += more;
         Ok(())
     }
 

@@ -13,6 +13,8 @@ use crate::traffic::namespaces::Target;
 pub(crate) const PATH: &str = "/zookeeper/limits";
 /// Each request is compared with every limit.
 pub(crate) const ENTRIES_MAX: usize = 256;
+/// Users of different schemes are different, or a client could claim the name of a verified user as a digest user.
+const SCHEMES: [&str; 4] = ["digest", "sasl", "x509", "etcd"];
 const NAME_BYTES_MAX: usize = 512;
 const VALUE_MAX: u64 = i64::MAX as u64;
 
@@ -36,6 +38,7 @@ pub(crate) struct Entry {
 /// The clients or the data that share a limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
+    /// `scheme:name`.
     User(String),
     /// A network, and the length of its prefix in bits.
     Address(IpAddr, u32),
@@ -66,6 +69,10 @@ pub(crate) enum PolicyError {
     Scope(String),
     #[error("the name of a scope must have 1 to {NAME_BYTES_MAX} bytes")]
     NameLength,
+    #[error(
+        "give the user as `quorate top` shows it, without a password or hash: digest:NAME, sasl:NAME, x509:NAME or etcd:NAME"
+    )]
+    User,
     #[error("{0:?} is not an IP address or a network such as 10.1.0.0/16")]
     Address(String),
     #[error(
@@ -88,13 +95,13 @@ pub(crate) enum PolicyError {
     NotSet(Scope),
 }
 
-/// Returns the name by which limits and reports know an authenticated user.
-pub(crate) fn user_name(id: &Id) -> Option<&str> {
-    match id.scheme.as_str() {
-        "ip" | "world" | "super" => None,
-        "digest" => id.id.split(':').next(),
-        _ => Some(&id.id),
-    }
+/// Returns the scheme and the name by which limits and reports know an authenticated user. It has no password hash.
+pub(crate) fn user_of(id: &Id) -> Option<(&str, &str)> {
+    let name = match id.scheme.as_str() {
+        "digest" => id.id.split(':').next()?,
+        _ => &id.id,
+    };
+    SCHEMES.contains(&&*id.scheme).then_some((&id.scheme, name))
 }
 
 impl Resource {
@@ -154,7 +161,13 @@ impl Scope {
             return Err(PolicyError::NameLength);
         }
         match kind {
-            "user" => Ok(Self::User(name.to_owned())),
+            "user" => match name.split_once(':') {
+                Some(("digest", user)) if user.contains(':') => Err(PolicyError::User),
+                Some((scheme, user)) if SCHEMES.contains(&scheme) && !user.is_empty() => {
+                    Ok(Self::User(name.to_owned()))
+                }
+                _ => Err(PolicyError::User),
+            },
             "prefix" => Ok(Self::Prefix(name.to_owned())),
             "address" => network(name).ok_or_else(|| PolicyError::Address(name.to_owned())),
             "path" if name.starts_with('/') && !name.contains("//") => {
@@ -186,10 +199,10 @@ impl Scope {
     /// Returns true if this is a scope of clients, and includes this one.
     pub(crate) fn covers(&self, who: Who<'_>) -> bool {
         match self {
-            Self::User(name) => who
-                .identities
-                .iter()
-                .any(|id| user_name(id).is_some_and(|user| user == name || id.id == *name)),
+            Self::User(name) => {
+                let user = name.split_once(':');
+                user.is_some() && who.identities.iter().any(|id| user_of(id) == user)
+            }
             Self::Address(network, bits) => {
                 network.is_ipv4() == who.address.is_ipv4() && masked(who.address, *bits) == *network
             }

@@ -52,10 +52,10 @@ fn the_stored_sample_of_format_1_is_read_and_written_unchanged() {
 #[test]
 fn an_entry_of_a_later_release_is_ignored_and_kept() {
     let stored =
-        br#"{"limits":[{"scope":"user","name":"a","resource":"leases","soft":false,"value":0}]}"#;
+        br#"{"limits":[{"scope":"user","name":"sasl:a","resource":"leases","soft":false,"value":0}]}"#;
     let mut policy = Policy::decode(stored).unwrap();
     policy
-        .set(&scope("user b"), Resource::Watches, false, Some(1))
+        .set(&scope("user sasl:b"), Resource::Watches, false, Some(1))
         .unwrap();
     assert_eq!(policy.limits.len(), 2);
     assert_eq!(Limits::default().replace(&policy), 1);
@@ -80,6 +80,8 @@ fn spellings_of_one_scope_are_equal_and_invalid_ones_are_rejected() {
         ("path", "a"),
         ("path", "/a//b"),
         ("user", ""),
+        ("user", "ann"),
+        ("user", "digest:ann:hash"),
         ("group", "a"),
     ] {
         assert!(Scope::parse(kind, name).is_err(), "{kind} {name}");
@@ -90,7 +92,7 @@ fn spellings_of_one_scope_are_equal_and_invalid_ones_are_rejected() {
 fn the_number_of_limits_is_bounded_but_an_existing_one_can_still_change() {
     let mut policy = Policy::default();
     let mut set = |number: usize| {
-        let scope = Scope::User(number.to_string());
+        let scope = Scope::User(format!("sasl:{number}"));
         policy.set(&scope, Resource::Requests, false, Some(1))
     };
     (0..ENTRIES_MAX).try_for_each(&mut set).unwrap();
@@ -130,9 +132,10 @@ fn a_subtree_counts_only_the_operations_inside_it() {
 }
 
 #[test]
-fn a_byte_rate_spares_reads_and_lets_one_large_write_pass() {
+fn a_byte_rate_spares_reads_and_admits_a_write_of_up_to_ten_seconds_worth() {
     let traffic = traffic(&[("path /", Resource::WriteBytes, false, 1_000)]);
     let client = connect(&traffic, "10.0.0.1");
+    assert_eq!(burst(&client, &[], &demand(&["/a"], 10_001), 0), 0);
     let large = demand(&["/a"], 10_000);
     let passed = [0, 8, 9].map(|second| burst(&client, &[], &large, second * SECOND_US));
     assert_eq!(passed, [1, 0, 1]);
@@ -143,13 +146,13 @@ fn a_byte_rate_spares_reads_and_lets_one_large_write_pass() {
 }
 
 #[test]
-fn zero_rejects_a_user_under_any_scheme_but_never_the_superuser() {
-    let traffic = traffic(&[("user ann", Resource::Requests, false, 0)]);
+fn zero_rejects_one_user_of_one_scheme_and_never_the_superuser() {
+    let traffic = traffic(&[("user sasl:ann", Resource::Requests, false, 0)]);
     let client = connect(&traffic, "10.0.0.1");
     for (identities, expected) in [
-        (vec![Id::digest(b"ann:secret")], 0),
+        (vec![Id::digest(b"ann:secret")], 1_000),
         (vec![Id::new("sasl", "ann")], 0),
-        (vec![Id::digest(b"anne:secret")], 1_000),
+        (vec![Id::new("sasl", "anne")], 1_000),
         (vec![Id::new("sasl", "ann"), Id::superuser()], 1_000),
     ] {
         assert_eq!(burst(&client, &identities, &Demand::default(), 0), expected);
@@ -183,17 +186,25 @@ fn a_session_beyond_the_limit_is_served_once_another_has_closed() {
 
 #[test]
 fn watches_are_counted_over_a_users_connections_on_both_ports() {
-    let traffic = traffic(&[("user ann", Resource::Watches, false, 2)]);
+    let traffic = traffic(&[("user sasl:ann", Resource::Watches, false, 2)]);
     let (ann, mut table): (Arc<[Id]>, _) = ([Id::new("sasl", "ann")].into(), WatchTable::new());
     let etcd = connect(&traffic, "10.0.0.1");
     let zookeeper = traffic.connect("10.0.0.2".parse().unwrap(), Protocol::ZooKeeper(7));
     for client in [&etcd, &zookeeper] {
         client.open_session(Arc::clone(&ann), false, 0).unwrap();
-        client.admit_watch(&ann, &table, 0).unwrap();
+        client.admit_watches(1, &ann, &table, 0).unwrap();
     }
     etcd.account().etcd_watches.store(1, Relaxed);
     table.add(7, "/a", quorate_state::WatchKind::Data);
-    assert!(etcd.admit_watch(&ann, &table, 0).is_err());
+    assert!(etcd.admit_watches(1, &ann, &table, 0).is_err());
     table.remove_connection(7);
-    assert!(etcd.admit_watch(&ann, &table, 0).is_ok());
+    assert!(etcd.admit_watches(2, &ann, &table, 0).is_err());
+    assert!(etcd.admit_watches(1, &ann, &table, 0).is_ok());
+}
+
+#[test]
+fn only_a_bounded_number_of_releases_bypass_the_limits_each_second() {
+    let client = connect(&traffic(&[]), "10.0.0.1");
+    let admitted = [0, 1, 2, SECOND_US].map(|now_us| client.admit_release(2, now_us));
+    assert_eq!(admitted, [true, true, false, true]);
 }

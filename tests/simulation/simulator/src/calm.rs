@@ -26,6 +26,7 @@ pub fn settings(servers: u64) -> Settings {
         heartbeat_ms: 50,
         sync_ms: (1, 1),
         has_etcd: false,
+        limits: Vec::new(),
     }
 }
 

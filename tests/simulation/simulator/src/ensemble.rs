@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use quorate_protocol::Zxid;
 use quorate_server::Server;
-use quorate_server::config::Config;
+use quorate_server::config::FullConfig;
 use quorate_server::consensus::Role;
 use quorate_state::State;
 use rand::rngs::SmallRng;
@@ -220,7 +220,7 @@ impl Ensemble {
         self.ids().into_iter().filter_map(last).collect()
     }
 
-    fn config(&self, id: u64) -> Config {
+    fn config(&self, id: u64) -> FullConfig {
         let settings = &self.settings;
         let mut overrides: Vec<(&'static str, String)> = vec![
             ("quorate.serverId", id.to_string()),
@@ -239,7 +239,14 @@ impl Ensemble {
         if settings.has_etcd {
             overrides.extend(crate::etcd::settings(CLIENT_PORT));
         }
-        let mut config = configure(overrides);
+        overrides.extend(
+            settings
+                .limits
+                .iter()
+                .map(|(key, value)| (*key, value.to_string())),
+        );
+        let mut full = configure(overrides);
+        let config = &mut full.config;
         // Smaller than a file may ask for, so that segments come and go.
         config.log_segment_bytes = settings.log_segment_bytes;
         config.snapshot_log_bytes = Some(settings.log_segment_bytes * 4);
@@ -247,7 +254,7 @@ impl Ensemble {
         config.heartbeat_ms = settings.heartbeat_ms;
         config.container_check_interval_ms = settings.tick_ms;
         config.rejoin = self.places[&id].rejoins;
-        config
+        full
     }
 }
 

@@ -21,6 +21,8 @@ pub struct Settings {
     pub sync_ms: (u64, u64),
     /// Whether the servers have etcd's API, and clients of it.
     pub has_etcd: bool,
+    /// Settings that bound what is in flight. Empty for the defaults.
+    pub limits: Vec<(&'static str, u64)>,
 }
 
 quorate_checker::listed! {
@@ -111,6 +113,7 @@ impl Plan {
             },
             sync_ms: one_of(&mut random, &[(0, 0), (0, 2), (1, 10)]),
             has_etcd: has_etcd(seed),
+            limits: draw_limits(seed),
         };
         let weather = Weather {
             latency_ms: one_of(&mut random, &[(0, 0), (0, 1), (0, 3), (1, 20)]),
@@ -146,6 +149,33 @@ impl Plan {
             },
         }
     }
+}
+
+/// In one run of five, draws each limit from its whole range, with small orders of magnitude as the most likely. It has a
+/// generator of its own, so that the rest of a seed's plan does not depend on it.
+fn draw_limits(seed: u64) -> Vec<(&'static str, u64)> {
+    const COUNT_MAX: u64 = i32::MAX as u64;
+    const BYTES_MAX: u64 = 1 << 40;
+    /// The default of `jute.maxbuffer`, which these two must not be below.
+    const FRAME_BYTES: u64 = 0xf_ffff;
+    if !seed.is_multiple_of(5) {
+        return Vec::new();
+    }
+    let mut random = SmallRng::seed_from_u64(seed);
+    let ranges = [
+        ("globalOutstandingLimit", 1, COUNT_MAX),
+        ("quorate.requestsPerConnectionMax", 1, COUNT_MAX),
+        ("quorate.bulkWritesMin", 1, COUNT_MAX),
+        ("quorate.memoryBudgetBytes", 1, BYTES_MAX),
+        ("quorate.requestBytesMax", FRAME_BYTES, BYTES_MAX),
+        ("quorate.outboxBytesMax", FRAME_BYTES, BYTES_MAX),
+    ];
+    let draw = |(key, min, max): (&'static str, u64, u64)| {
+        let bits = random.random_range(0..=max.ilog2() + 1);
+        let bits = random.random_range(0..=bits);
+        (key, max.min(min + random.random_range(0..1 << bits)))
+    };
+    ranges.map(draw).into()
 }
 
 /// One run in four has.

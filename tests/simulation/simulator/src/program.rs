@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_etcd::EtcdPort;
-use quorate_server::config::{Config, Override};
+use quorate_server::config::{FullConfig, Override};
 use quorate_server::environment::Environment;
 use quorate_server::network::Network;
 use quorate_server::peer_port::Links;
@@ -83,7 +83,7 @@ impl Program {
     /// Starts a server on a host made of `seed`, with what a machine has for it.
     pub fn start(
         seed: u64,
-        config: Config,
+        config: FullConfig,
         clock: &SimClock,
         network: Arc<dyn Network>,
         disk: &SimDisk,
@@ -153,7 +153,7 @@ pub const DATA_DIR: &str = "/data";
 pub const LOG_DIR: &str = "/log";
 
 /// A configuration with these settings, and those that all simulated servers share.
-pub fn configure(settings: Vec<(&'static str, String)>) -> Config {
+pub fn configure(settings: Vec<(&'static str, String)>) -> FullConfig {
     let shared = [
         ("dataDir", DATA_DIR),
         ("syncLimit", "5"),
@@ -171,20 +171,20 @@ pub fn configure(settings: Vec<(&'static str, String)>) -> Config {
             name: key.to_owned(),
         })
         .collect();
-    let mut config = match Config::load(None, &overrides) {
+    let mut full = match FullConfig::load(None, &overrides) {
         Ok((config, _)) => config,
         Err(error) => panic!("the simulation's own configuration is refused: {error}"),
     };
-    config.data_dir = DATA_DIR.into();
-    config.log_dir = LOG_DIR.into();
-    config
+    full.config.data_dir = DATA_DIR.into();
+    full.config.log_dir = LOG_DIR.into();
+    full
 }
 
 /// The program: starts, serves, stops, and starts again where its data give way to another's. What it
 /// returns is what it would exit with.
 async fn run(
     environment: Environment,
-    config: Config,
+    config: FullConfig,
     status: &Mutex<Status>,
     stopped: oneshot::Receiver<()>,
 ) -> Result<(), Exit> {
@@ -195,9 +195,9 @@ async fn run(
         }
     };
     tokio::pin!(stopped);
-    let etcd = EtcdPort::open(&*environment.network, &config);
+    let etcd = EtcdPort::open(&*environment.network, &config.config);
     let etcd = etcd.map_err(|(_, error)| Exit::failed(&error))?;
-    let mut server = Server::start_in(environment, config, Links::default()).await?;
+    let mut server = Server::start_with(environment, config, Links::default()).await?;
     loop {
         etcd.serves(Some(server.services()));
         let running = Arc::new(server);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use quorate_server::Server;
 use quorate_server::admin::four_letter::{Word, answer};
-use quorate_server::config::Config;
+use quorate_server::config::FullConfig;
 use quorate_server::founding::{self, Terms};
 use quorate_server::storage::DataDir;
 use quorate_server::storage::file::Disk;
@@ -281,7 +281,7 @@ impl Machine {
         ));
     }
 
-    fn config(&self, habits: &Habits) -> Config {
+    fn config(&self, habits: &Habits) -> FullConfig {
         let mut overrides: Vec<(&'static str, String)> = vec![
             ("quorate.serverId", self.file.id.to_string()),
             ("clientPortAddress", "0.0.0.0".to_owned()),
@@ -297,10 +297,11 @@ impl Machine {
         if habits.has_etcd {
             overrides.extend(crate::etcd::settings(self.client_port));
         }
-        let mut config = configure(overrides);
+        let mut full = configure(overrides);
+        let config = &mut full.config;
         config.log_segment_bytes = SEGMENT_BYTES;
         config.snapshot_log_bytes = None;
         config.heartbeat_ms = habits.heartbeat_ms;
-        config
+        full
     }
 }

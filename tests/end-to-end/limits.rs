@@ -1,0 +1,436 @@
+//! Limits that operators set at run time, fair writes and usage reports, on both ports.
+
+use std::net::SocketAddr;
+use std::process::Command;
+use std::time::Duration;
+
+use quorate_protocol::multi::MultiOp;
+use quorate_protocol::{ErrorCode, Request};
+use quorate_tests::client::{
+    Connection, EPHEMERAL, PERSISTENT, Reply, authenticate, create, delete, delete_record, exists,
+    get_data, set_data, set_record,
+};
+use quorate_tests::ensemble::Ensemble;
+use quorate_tests::etcd::{Gateway, base64, ensemble, number, revision, started};
+use quorate_tests::http;
+use quorate_tests::process::{Finished, run};
+use quorate_tests::server::quorate_binary;
+use quorate_tests::this_test::{assert_names, until};
+use serde_json::{Value, json};
+
+const SESSION_MS: i32 = 600_000;
+const THROTTLED: i32 = ErrorCode::ThrottledOp as i32;
+const OVER_QUOTA: i32 = ErrorCode::QuotaExceeded as i32;
+const RESOURCE_EXHAUSTED: i32 = 8;
+const LIMITS: &str = "/zookeeper/limits";
+const LOOPBACK: &str = "--address 127.0.0.0/8";
+
+fn servers(count: u64, settings: &[(&str, &str)]) -> Ensemble {
+    let mut ensemble = ensemble(count).with("admin.enableServer", "true");
+    ensemble.set("maxSessionTimeout", &SESSION_MS.to_string());
+    settings
+        .iter()
+        .for_each(|(key, value)| ensemble.set(key, value));
+    for id in ensemble.ids() {
+        let ip = ensemble.address(id).ip().to_string();
+        ensemble.launch(id).flags = vec!["--admin-address".to_owned(), ip];
+    }
+    started(ensemble)
+}
+
+fn connect(ensemble: &Ensemble, id: u64) -> Connection {
+    until(|| Connection::open(ensemble.address(id), SESSION_MS))
+}
+
+/// Runs a command against server 1.
+fn quorate(ensemble: &Ensemble, words: &str) -> Finished {
+    let mut command = Command::new(quorate_binary().unwrap());
+    command.args(words.split(' ')).args(["-o", "json"]);
+    command.arg(format!("--server={}", ensemble.address(1)));
+    command.env("QUORATE_ADMIN", ensemble.data_dir(1));
+    run(command, "", Duration::from_secs(60)).unwrap()
+}
+
+#[track_caller]
+fn limits(ensemble: &Ensemble, words: &str) -> Value {
+    let done = quorate(ensemble, &format!("limits {words}"));
+    assert!(done.success, "{done:?}");
+    serde_json::from_str(&done.stdout).unwrap()
+}
+
+fn page(ensemble: &Ensemble, id: u64, path: &str) -> String {
+    let address = SocketAddr::new(ensemble.address(id).ip(), 8080);
+    http::get(address, path).unwrap().body
+}
+
+fn metric(ensemble: &Ensemble, id: u64, name: &str) -> u64 {
+    let metrics = page(ensemble, id, "/metrics");
+    let value = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value
+        .unwrap_or_else(|| panic!("no {name} in {metrics}"))
+        .parse()
+        .unwrap()
+}
+
+fn codes(client: &mut Connection, requests: &[Request]) -> Vec<i32> {
+    client.ask_all(requests).iter().map(Reply::code).collect()
+}
+
+fn put(key: &str, value: &str) -> Value {
+    json!({ "key": base64(key), "value": base64(value) })
+}
+
+#[track_caller]
+fn until_code(client: &mut Connection, request: &Request, expected: i32) {
+    until(|| match client.ask(request).code() {
+        code if code == expected => Ok(()),
+        code => Err(code),
+    });
+}
+
+#[test]
+fn a_limit_reaches_every_server_and_both_ports_survives_a_restart_and_can_be_removed() {
+    let mut ensemble = servers(3, &[]);
+    let read = exists("/", false);
+    let listed = limits(&ensemble, &format!("set {LOOPBACK} --requests 0"));
+    assert_eq!(
+        (&listed[0]["name"], &listed[0]["value"]),
+        (&json!("127.0.0.0/8"), &json!(0))
+    );
+    ensemble.kill(3);
+    ensemble.start().unwrap();
+    for id in ensemble.ids() {
+        until_code(&mut connect(&ensemble, id), &read, THROTTLED);
+        let gateway = Gateway::of(&ensemble, id);
+        for (call, request) in [
+            ("kv/put", put("a", "1")),
+            ("kv/range", json!({ "key": "YQ==" })),
+        ] {
+            let response = until(|| gateway.try_call(call, &request));
+            assert_eq!(response["code"], RESOURCE_EXHAUSTED, "{response}");
+            assert_names(&response["message"].to_string(), &["127.0.0.0/8"]);
+        }
+    }
+    assert_eq!(limits(&ensemble, &format!("rm {LOOPBACK}")), json!([]));
+    for id in ensemble.ids() {
+        until_code(&mut connect(&ensemble, id), &read, 0);
+    }
+    assert_eq!(Gateway::of(&ensemble, 1).get("a"), None);
+}
+
+#[test]
+fn a_lock_holder_keeps_and_releases_its_lock_under_limits_of_zero() {
+    let ensemble = servers(1, &[]);
+    let (mut holder, mut other) = (connect(&ensemble, 1), connect(&ensemble, 1));
+    let locks = ["/lock1", "/locks/2"].map(|path| create(path, b"", EPHEMERAL));
+    assert_eq!(
+        codes(&mut holder, &[create("/locks", b"", PERSISTENT)]),
+        [0]
+    );
+    assert_eq!(codes(&mut holder, &locks), [0, 0]);
+    let gateway = Gateway::of(&ensemble, 1);
+    let lease = gateway.succeed("lease/grant", &json!({ "TTL": 600 }))["ID"].clone();
+    let lock = gateway.succeed("lock/lock", &json!({ "name": base64("l"), "lease": lease }));
+    gateway.put("plain", "1");
+    limits(
+        &ensemble,
+        &format!("set {LOOPBACK} --requests 0 --write-bytes 0 --sessions 0 --watches 0"),
+    );
+
+    assert_eq!(
+        codes(&mut other, &[delete("/lock1", -1), Request::Ping]),
+        [THROTTLED, 0]
+    );
+    assert!(Connection::open(ensemble.address(1), SESSION_MS).is_err());
+    let resumed = Connection::resume(ensemble.address(1), &holder.session(), holder.last_zxid);
+    let mut holder = resumed.unwrap().unwrap();
+    let requests = [
+        set_data("/lock1", b"", -1),
+        Request::Ping,
+        delete("/lock1", -1),
+        Request::Multi(vec![
+            MultiOp::Delete(delete_record("/locks/2", -1)),
+            MultiOp::SetData(set_record("/locks", b"released", -1)),
+        ]),
+        Request::CloseSession,
+    ];
+    assert_eq!(codes(&mut holder, &requests), [THROTTLED, 0, 0, 0, 0]);
+
+    let rejected = gateway.call("kv/deleterange", &json!({ "key": base64("plain") }));
+    assert_eq!(rejected["code"], RESOURCE_EXHAUSTED);
+    let renewed = gateway.call("lease/keepalive", &json!({ "ID": lease }));
+    assert_eq!(number(&renewed["result"]["TTL"]), 600);
+    gateway.succeed("lock/unlock", &json!({ "key": lock["key"] }));
+    gateway.succeed("lease/revoke", &json!({ "ID": lease }));
+}
+
+#[test]
+fn a_rate_delays_a_sequential_client_and_rejects_the_excess_of_a_pipeline_in_order() {
+    let ensemble = servers(1, &[]);
+    let mut client = connect(&ensemble, 1);
+    assert_eq!(codes(&mut client, &[create("/a", b"", PERSISTENT)]), [0]);
+    limits(&ensemble, "set --path /a --requests 3");
+    let write = set_data("/a", b"", -1);
+    let mut applied = 0;
+    until(|| {
+        // A delayed request is counted as beyond the limit, and still succeeds.
+        for _ in 0..8 {
+            assert_eq!(client.ask(&write).code(), 0);
+            applied += 1;
+        }
+        let exceeded = number(&limits(&ensemble, "ls")[0]["exceeded"]);
+        (exceeded > 0).then_some(()).ok_or("no request was delayed")
+    });
+    let mut flood = vec![write; 2_000];
+    flood.extend([Request::Ping, exists("/", false)]);
+    let codes = codes(&mut client, &flood);
+    let count = |wanted| {
+        codes[..2_000]
+            .iter()
+            .filter(|code| **code == wanted)
+            .count()
+    };
+    assert!(count(THROTTLED) > 1_000 && count(0) + count(THROTTLED) == 2_000);
+    assert_eq!(codes[2_000..], [0, 0]);
+    // Requests that are longer than one read are rejected too, instead of each waiting for its turn.
+    let long = client.ask_all(&vec![set_data("/a", &vec![0; 100_000], 1 << 30); 60]);
+    assert!(long.iter().any(|reply| reply.code() == THROTTLED));
+    limits(&ensemble, "set --path /a --requests none");
+    let version = client.ask(&get_data("/a", false)).stat().unwrap().version;
+    assert_eq!(usize::try_from(version).unwrap(), applied + count(0));
+}
+
+#[test]
+fn a_users_sessions_and_watches_are_limited_and_other_users_are_not() {
+    let ensemble = servers(1, &[]);
+    limits(&ensemble, "set --user digest:ann --sessions 1 --watches 2");
+    let [mut first, mut second, mut bob] = ["ann:a", "ann:a", "bob:b"].map(|proof| {
+        let mut client = connect(&ensemble, 1);
+        assert_eq!(client.ask(&authenticate(proof)).code(), 0);
+        client
+    });
+    let watches = ["/", "/zookeeper", "/", "/zookeeper/quota"].map(|path| exists(path, true));
+    assert_eq!(codes(&mut first, &watches), [0, 0, 0, OVER_QUOTA]);
+    assert_eq!(codes(&mut bob, &watches), [0; 4]);
+    assert_eq!(codes(&mut second, &[exists("/", false)]), [OVER_QUOTA]);
+    drop(first);
+    until_code(&mut second, &watches[3], 0);
+}
+
+#[test]
+fn etcd_users_and_watches_are_limited() {
+    let ensemble = servers(1, &[]);
+    let anonymous = Gateway::of(&ensemble, 1);
+    anonymous.enable_auth();
+    let root = anonymous.with("Authorization", &anonymous.log_in());
+    limits(
+        &ensemble,
+        "set --user etcd:root --watches 1 --write-bytes 0",
+    );
+    assert_eq!(
+        root.call("kv/put", &put("a", "1"))["code"],
+        RESOURCE_EXHAUSTED
+    );
+    let request = json!({ "create_request": { "key": base64("a") } });
+    let watch = || {
+        let mut responses = root.begin("watch", &request).unwrap();
+        let is_rejected = responses.next()["result"]["canceled"] == true;
+        (!is_rejected)
+            .then_some(responses)
+            .ok_or("the watch was rejected")
+    };
+    let first = watch().unwrap();
+    assert!(watch().is_err());
+    drop(first);
+    until(watch);
+}
+
+#[test]
+fn keys_and_bytes_under_a_prefix_are_limited_through_deletes_and_compactions() {
+    let ensemble = servers(1, &[]);
+    let gateway = Gateway::of(&ensemble, 1);
+    gateway.put("a b/1", "x");
+    let is_accepted = |key, value| gateway.call("kv/put", &put(key, value))["code"].is_null();
+    // The prefix has a space, and so cannot go through `limits`.
+    let mut command = Command::new(quorate_binary().unwrap());
+    command.args([
+        "limits",
+        "set",
+        "--prefix",
+        "a b/",
+        "--keys=2",
+        "--bytes=20",
+        "--admin",
+    ]);
+    command.arg(ensemble.data_dir(1));
+    assert!(run(command, "", Duration::from_secs(60)).unwrap().success);
+    assert!(is_accepted("a b/2", "x") && is_accepted("a b/2", "y") && is_accepted("b", "x"));
+    assert!(!is_accepted("a b/3", "x"), "a third key");
+    assert!(!is_accepted("a b/2", "0123456789"), "21 bytes");
+    assert!(is_accepted("a b/2", "012345678"), "20 bytes");
+    let deleted = gateway.succeed("kv/deleterange", &json!({ "key": base64("a b/2") }));
+    gateway.succeed("kv/compaction", &json!({ "revision": revision(&deleted) }));
+    until(|| {
+        is_accepted("a b/3", "x")
+            .then_some(())
+            .ok_or("the deleted key still counts")
+    });
+    until(|| {
+        let listed = limits(&ensemble, "ls");
+        let is_exact = (&listed[0]["stored"], &listed[1]["stored"]) == (&json!(12), &json!(2));
+        is_exact.then_some(()).ok_or(listed)
+    });
+}
+
+#[test]
+fn hard_quotas_can_be_enforced_without_a_restart() {
+    let ensemble = servers(1, &[]);
+    let mut client = connect(&ensemble, 1);
+    assert_eq!(codes(&mut client, &[create("/q", b"", PERSISTENT)]), [0]);
+    for (state, expected) in [("on", OVER_QUOTA), ("off", 0)] {
+        limits(&ensemble, &format!("enforce-quotas {state}"));
+        let warning = quorate(&ensemble, "quota set /q --hard-count 1").stderr;
+        assert_eq!(warning.is_empty(), state == "on", "{warning}");
+        assert_eq!(
+            client.ask(&create("/q/a", b"", PERSISTENT)).code(),
+            expected
+        );
+    }
+}
+
+#[test]
+fn only_an_administrator_changes_limits_even_where_acls_are_not_checked() {
+    let ensemble = servers(
+        1,
+        &[
+            ("skipACL", "yes"),
+            ("enforce.auth.enabled", "true"),
+            ("enforce.auth.schemes", "digest"),
+        ],
+    );
+    let mut client = connect(&ensemble, 1);
+    assert_eq!(client.ask(&authenticate("ann:a")).code(), 0);
+    let no_auth = ErrorCode::NoAuth.code();
+    assert_eq!(
+        client.ask(&create(LIMITS, b"{}", PERSISTENT)).code(),
+        no_auth
+    );
+    limits(&ensemble, "set --user digest:bob --requests 1 --soft");
+    let attempts = [
+        delete(LIMITS, -1),
+        set_data(LIMITS, b"{}", -1),
+        Request::Multi(vec![MultiOp::Delete(delete_record(LIMITS, -1))]),
+    ];
+    assert_eq!(codes(&mut client, &attempts), [no_auth; 3]);
+    let admin = SocketAddr::new(ensemble.address(1).ip(), 8080);
+    let anonymous = http::ask(
+        admin,
+        "/commands/remove_limits?user=digest:bob",
+        "",
+        Some(""),
+    );
+    assert_eq!(anonymous.unwrap().status, 401);
+    for (words, code) in [
+        ("set --address nowhere --requests 1", 2),
+        ("set --user bob --requests 1", 2),
+        ("set --path relative --requests 1", 2),
+        ("set --path /a --keys 1", 2),
+        ("rm --user digest:ann", 6),
+    ] {
+        assert_eq!(
+            quorate(&ensemble, &format!("limits {words}")).code,
+            Some(code),
+            "{words}"
+        );
+    }
+    assert_eq!(limits(&ensemble, "ls").as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn a_bulk_writer_yields_only_while_another_client_writes_on_any_server() {
+    let ensemble = servers(3, &[("quorate.bulkWritesMin", "1")]);
+    let deferred = || metric(&ensemble, 1, "quorate_bulk_writes_deferred_total");
+    let (mut bulk, mut other) = (connect(&ensemble, 1), connect(&ensemble, 2));
+    // Each is larger than the window, which therefore holds one at a time.
+    let writes = vec![set_data("/", &vec![0; 500_000], -1); 8];
+    let mut flood = || assert_eq!(codes(&mut bulk, &writes), [0; 8]);
+    flood();
+    assert_eq!(deferred(), 0);
+    until(|| {
+        assert_eq!(other.ask(&set_data("/", b"", -1)).code(), 0);
+        flood();
+        (deferred() > 0)
+            .then_some(())
+            .ok_or("no write was deferred")
+    });
+}
+
+#[test]
+fn top_and_the_metrics_show_the_users_and_namespaces_of_all_servers() {
+    let ensemble = servers(3, &[]);
+    let (mut client, gateway) = (connect(&ensemble, 2), Gateway::of(&ensemble, 3));
+    let setup = [
+        authenticate("ann:a"),
+        create("/jobs", b"", PERSISTENT),
+        get_data("/jobs", false),
+    ];
+    assert_eq!(codes(&mut client, &setup), [0; 3]);
+    for name in ["read", "write"] {
+        let count = format!("{name}_per_namespace_count{{key=\"jobs\"}}");
+        assert_eq!(metric(&ensemble, 2, &count), 1);
+    }
+    let public = http::get(Gateway::of(&ensemble, 2).address, "/metrics").unwrap();
+    assert!(!public.body.contains("jobs"));
+    let has = |lines: &Value, field: &str, name: &str| {
+        let mut lines = lines.as_array().unwrap().iter();
+        lines.any(|line| line[field] == name && line["writes_per_second"] != 0)
+    };
+    until(|| {
+        let top = std::thread::scope(|scope| {
+            let top = scope.spawn(|| quorate(&ensemble, "top --once"));
+            while !top.is_finished() {
+                client.ask(&set_data("/jobs", b"", -1));
+                gateway.put("/registry/pods/a", "1");
+            }
+            top.join().unwrap()
+        });
+        let usage = &serde_json::from_str::<Value>(&top.stdout).unwrap()["usage"];
+        let is_complete = has(&usage["clients"], "user", "digest:ann")
+            && has(&usage["clients"], "protocol", "etcd")
+            && has(&usage["namespaces"], "namespace", "jobs")
+            && has(&usage["namespaces"], "namespace", "etcd:/registry/pods");
+        is_complete.then_some(()).ok_or(top.stdout)
+    });
+    until(|| {
+        let console = page(&ensemble, 1, "/console/usage");
+        console.contains("ann").then_some(()).ok_or(console)
+    });
+}
+
+#[test]
+fn health_notes_data_that_the_memory_limit_has_no_room_for() {
+    let unlimited = (1_u64 << 50).to_string();
+    let ensemble = servers(1, &[("quorate.memoryBudgetBytes", &unlimited)]);
+    assert_eq!(metric(&ensemble, 1, "quorate_stored_capacity_bytes"), 0);
+    let health = quorate(&ensemble, "health");
+    assert!(health.success, "{health:?}");
+    assert_names(&health.stdout, &["memory"]);
+}
+
+#[test]
+fn limits_can_be_changed_when_clients_have_taken_all_connections_and_set_a_quota_on_them() {
+    let ensemble = servers(1, &[("maxCnxns", "4"), ("enforceQuota", "true")]);
+    limits(&ensemble, "set --path /a --requests 1");
+    until(|| {
+        let done = quorate(
+            &ensemble,
+            "create -p /zookeeper/quota/zookeeper/limits/zookeeper_limits byteHardLimit=1",
+        );
+        done.success.then_some(()).ok_or(done.stderr)
+    });
+    let _all = [(); 4].map(|()| connect(&ensemble, 1));
+    let listed = limits(&ensemble, "set --path /b --requests 1");
+    assert_eq!(listed.as_array().unwrap().len(), 2);
+}
