@@ -180,7 +180,7 @@ fn a_rate_delays_a_sequential_client_and_rejects_the_excess_of_a_pipeline_in_ord
             assert_eq!(client.ask(&write).code(), 0);
             applied += 1;
         }
-        let exceeded = number(&limits(&ensemble, "ls")[0]["exceeded"]);
+        let exceeded = limits(&ensemble, "ls")[0]["exceeded"].as_u64().unwrap();
         (exceeded > 0).then_some(()).ok_or("no request was delayed")
     });
     let mut flood = vec![write; 2_000];
@@ -236,7 +236,7 @@ fn etcd_users_and_watches_are_limited() {
     let request = json!({ "create_request": { "key": base64("a") } });
     let watch = || {
         let mut responses = root.begin("watch", &request).unwrap();
-        let is_rejected = responses.next()["result"]["canceled"] == true;
+        let is_rejected = responses.next()["canceled"] == true;
         (!is_rejected)
             .then_some(responses)
             .ok_or("the watch was rejected")

@@ -5,7 +5,7 @@
 //! active on any server of the ensemble, all bulk writers of a server together may have only a small window in flight, and
 //! take turns in it. Otherwise nothing here restricts them.
 //!
-//! The window grows with the lowest write latency that this server has seen, so a distant quorum or a slow disk does not
+//! The window grows with the lowest latency that this server has seen for a small write, so a distant quorum or a slow disk does not
 //! starve bulk writers. Load cannot raise that minimum, so the window cannot feed on the delay that it causes.
 
 use std::collections::BTreeMap;
@@ -77,7 +77,7 @@ pub(crate) struct Ticket {
     writer: Arc<Writer>,
     units: u64,
     permit: Option<OwnedSemaphorePermit>,
-    /// Set for a write whose latency is measured.
+    /// Set for a small write with nothing before it on its connection. Its latency is measured.
     sample: Option<(Arc<Fairness>, Instant)>,
 }
 
@@ -118,7 +118,7 @@ impl Fairness {
             writer: Arc::clone(writer),
             units,
             permit: None,
-            sample: (before == 0).then(|| (Arc::clone(self), Instant::now())),
+            sample: (before + units == 1).then(|| (Arc::clone(self), Instant::now())),
         };
         let was_bulk = now_us < writer.bulk_until_us.load(Relaxed);
         // The window keeps a bulk writer's writes in flight low, so its backlog has to show that it still is one.

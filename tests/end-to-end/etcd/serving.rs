@@ -111,7 +111,9 @@ fn the_first_response_of_a_restarted_follower_is_a_success() {
 
 #[test]
 fn a_drain_waits_for_etcd_clients_and_shows_in_status_and_health() {
-    let mut ensemble = started(with_admin_ports(ensemble(3)));
+    // Without `conf`, as by default, the members are known only through a session.
+    let ensemble = ensemble(3).with("4lw.commands.whitelist", "srvr,mntr");
+    let mut ensemble = started(with_admin_ports(ensemble));
     let id = ensemble.follower().unwrap();
     let gateway = Gateway::of(&ensemble, id);
     let mut watch = gateway.watch(&json!({ "key": base64("a") }));

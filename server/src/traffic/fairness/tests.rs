@@ -124,6 +124,18 @@ fn a_backlog_keeps_a_writer_bulk_although_little_is_in_flight() {
 #[tokio::test(start_paused = true)]
 async fn the_window_follows_the_lowest_latency_and_load_cannot_raise_it() {
     let scene = Scene::new();
+    let large = Load {
+        bytes: 1 << 20,
+        ..SMALL
+    };
+    let ticket = scene.write(1, large, 1).ticket().await;
+    tokio::time::advance(Duration::from_secs(1)).await;
+    ticket.on_applied();
+    assert_eq!(
+        scene.fairness.window_units(),
+        WINDOW as u64,
+        "a large write tells nothing"
+    );
     for (latency_ms, window) in [(50, 2_000), (10, 400), (900, 400), (0, WINDOW as u64)] {
         let ticket = scene.write(0, SMALL, 1).ticket().await;
         tokio::time::advance(Duration::from_millis(latency_ms)).await;
