@@ -37,8 +37,8 @@ pub(crate) fn over_budget(is_stream: bool) -> Status {
 
 pub(crate) fn limited(exceeded: &LimitExceeded) -> Status {
     let advice = match exceeded.is_rate() {
-        true => "slow down and retry",
-        false => "free some, or ask an operator to raise the limit",
+        true => "send fewer or smaller requests, or ask an operator to raise the limit",
+        false => "use less, or ask an operator to raise the limit",
     };
     Status::resource_exhausted(format!("quorate: {exceeded}: {advice}"))
 }

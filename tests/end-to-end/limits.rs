@@ -113,6 +113,8 @@ fn a_limit_reaches_every_server_and_both_ports_survives_a_restart_and_can_be_rem
             assert_names(&response["message"].to_string(), &["127.0.0.0/8"]);
         }
     }
+    let health: Value = serde_json::from_str(&quorate(&ensemble, "health").stdout).unwrap();
+    assert_eq!(health["serves"], true, "{health}");
     assert_eq!(limits(&ensemble, &format!("rm {LOOPBACK}")), json!([]));
     for id in ensemble.ids() {
         until_code(&mut connect(&ensemble, id), &read, 0);
@@ -405,7 +407,7 @@ fn top_and_the_metrics_show_the_users_and_namespaces_of_all_servers() {
     });
     until(|| {
         let console = page(&ensemble, 1, "/console/usage");
-        console.contains("ann").then_some(()).ok_or(console)
+        console.contains("digest:ann").then_some(()).ok_or(console)
     });
 }
 

@@ -44,6 +44,9 @@ impl AdminPort {
             Some((scheme, rest)) if !place.exists() => {
                 Self::elsewhere(scheme, rest, &identities()?)
             }
+            None if !place.exists() && is_host_and_port(place) => {
+                bail!(Usage: "{0}: no such file or directory: for an admin port, write http://{0}", place.display())
+            }
             _ => Self::here(&Places::find(place, None)?),
         }
     }
@@ -139,8 +142,8 @@ impl AdminPort {
         })?;
         let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
         let answer: Value = serde_json::from_str(body).map_err(|_| {
-            failure!((unavailable): "{name} is not a Quorate server: the server may have stopped, and another process \
-                may be using its port")
+            failure!((unavailable): "{name} is not a Quorate server's admin port: check the port, and that the server \
+                has not stopped")
         })?;
         let status = head.split(' ').nth(1).unwrap_or_default();
         match answer["error"].as_str() {
@@ -185,6 +188,11 @@ impl AdminPort {
         }
         Err(failure)
     }
+}
+
+fn is_host_and_port(place: &Path) -> bool {
+    let parts = place.to_str().and_then(|text| text.rsplit_once(':'));
+    parts.is_some_and(|(host, port)| !host.contains('/') && port.parse::<u16>().is_ok())
 }
 
 /// Where the server's port is, and the key for it.

@@ -68,10 +68,12 @@ fn words(error: &Error) -> String {
         }
         Some(Reason::QuotaExceeded) => {
             format!(
-                "{error}: see 'quorate quota get' and 'quorate limits' for the limits that apply"
+                "{target}: a quota or a limit would be exceeded: see 'quorate quota get' and 'quorate limits'"
             )
         }
-        Some(Reason::Throttled) => format!("{error}: retry later, or see 'quorate limits'"),
+        Some(Reason::Throttled) => format!(
+            "{target}: the server is limiting the request rate: retry later, or see 'quorate limits'"
+        ),
         Some(Reason::NotEmpty) => {
             format!("{target}: it has children: add --recursive to delete them, too")
         }

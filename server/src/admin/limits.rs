@@ -24,6 +24,7 @@ use super::commands::Query;
 use super::json::Json;
 use super::metrics::prometheus::decoded;
 use super::run::Outcome;
+use crate::replica::outbox::Disconnect;
 use crate::serving::inside::OWN_ADDRESS;
 use crate::serving::services::Services;
 use crate::traffic::limits::{PATH, Policy, PolicyError, Resource, Scope};
@@ -43,9 +44,10 @@ pub(super) enum ChangeError {
     Stored(#[from] serde_json::Error),
     #[error("cannot write {PATH}: error code {0}")]
     Refused(i32),
+    #[error("this server does not serve clients ({0}): use another server")]
+    NotServing(Disconnect),
     #[error(
-        "the change may or may not have been applied, because this server is drained or has no quorum ({0}): retry on \
-         another server"
+        "no quorum confirmed the change ({0}), so it may or may not have been applied: check, and retry if needed"
     )]
     Unknown(#[from] io::Error),
 }
@@ -144,12 +146,13 @@ pub(super) async fn change(server: &Services, edit: Edit, query: &Query) -> Outc
         ChangeError::Policy(PolicyError::NotSet(_)) => StatusCode::NOT_FOUND,
         ChangeError::Query(_) | ChangeError::Policy(_) => StatusCode::BAD_REQUEST,
         ChangeError::Stored(_) | ChangeError::Refused(_) => StatusCode::CONFLICT,
-        ChangeError::Unknown(_) => StatusCode::SERVICE_UNAVAILABLE,
+        ChangeError::NotServing(_) | ChangeError::Unknown(_) => StatusCode::SERVICE_UNAVAILABLE,
     };
     Outcome::Failed(status, error.to_string())
 }
 
 async fn store(server: &Services, edit: Edit, query: &Query) -> Result<(), ChangeError> {
+    server.admission().map_err(ChangeError::NotServing)?;
     // Opening the session goes through the log, so this replica then has every earlier change.
     let mut session = Session::open(server).await?;
     let stored = loop {

@@ -133,7 +133,8 @@ impl Traffic {
 
 fn line_of(account: &Account, watches: u64, now_us: u64) -> Option<ClientUsage> {
     let (rates, has_session) = account.activity(now_us);
-    if !has_session && rates == Rates::default() {
+    // An unspecified address is the server's own session, which stores the limits.
+    if !has_session && rates == Rates::default() || account.address.is_unspecified() {
         return None;
     }
     let identities = account.identities();

@@ -462,7 +462,7 @@ async fn probe(
             });
         }
         () = sleep_until(deadline) => {
-            return unserved(format!("no quorum committed a write within {:?}", cli.options.timeout));
+            return unserved(format!("no quorum committed a write within {:?}, or a limit on sessions rejected this check", cli.options.timeout));
         }
     };
     // What is left of the session ends by itself.
@@ -471,21 +471,28 @@ async fn probe(
 }
 
 async fn read_and_write(client: &Client) -> Result<Duration, Failure> {
-    client.sync("/").await?;
+    // Like missing credentials, a limit on this client says nothing about the ensemble.
+    let limited = |error: Error| match error.reason() {
+        Some(Reason::Throttled | Reason::QuotaExceeded) => {
+            Failure::new(Exit::Denied, Failure::from(error).message)
+        }
+        _ => error.into(),
+    };
+    client.sync("/").await.map_err(limited)?;
     let session = client.session().map_or(0, quorate_client::SessionId::get);
     let begun = Instant::now();
     match client.delete(&format!("{PROBE}{session:x}")).await {
         Ok(()) => {}
-        Err(error) => unless_taken(error)?,
+        Err(error) => unless_taken(error).map_err(limited)?,
     }
     Ok(begun.elapsed())
 }
 
 /// That there is no such znode, or that it may not be deleted, is what a majority has agreed on.
-fn unless_taken(error: Error) -> Result<(), Failure> {
+fn unless_taken(error: Error) -> Result<(), Error> {
     match error.reason() {
         Some(Reason::NoNode | Reason::NoAuth) => Ok(()),
-        _ => Err(error.into()),
+        _ => Err(error),
     }
 }
 

@@ -242,7 +242,8 @@ impl Rule {
         if let Some(left_out) = self.warnings.next() {
             let effect = match self.is_soft {
                 true => "it is a soft limit, so requests are still served",
-                false => "requests are delayed or rejected",
+                false if exceeded.is_rate() => "requests are delayed or rejected",
+                false => "requests are rejected",
             };
             tracing::warn!(%client, left_out, "{exceeded}: {effect}; see `quorate limits`");
         }

@@ -67,12 +67,16 @@ pub(crate) struct Who<'a> {
 pub(crate) enum PolicyError {
     #[error("unknown scope {0:?}: use user, address, path or prefix")]
     Scope(String),
-    #[error("the name of a scope must have 1 to {NAME_BYTES_MAX} bytes")]
+    #[error("a user, address, path or prefix must have 1 to {NAME_BYTES_MAX} bytes")]
     NameLength,
     #[error(
         "give the user as `quorate top` shows it, without a password or hash: digest:NAME, sasl:NAME, x509:NAME or etcd:NAME"
     )]
     User,
+    #[error("etcd: only marks a namespace of keys in reports: give the prefix without it")]
+    Namespace,
+    #[error("a path has no wildcards, and always includes its descendants: give it without the *")]
+    Wildcard,
     #[error("{0:?} is not an IP address or a network such as 10.1.0.0/16")]
     Address(String),
     #[error(
@@ -168,6 +172,8 @@ impl Scope {
                 }
                 _ => Err(PolicyError::User),
             },
+            "prefix" if name.starts_with("etcd:") => Err(PolicyError::Namespace),
+            "path" if name.ends_with('*') => Err(PolicyError::Wildcard),
             "prefix" => Ok(Self::Prefix(name.to_owned())),
             "address" => network(name).ok_or_else(|| PolicyError::Address(name.to_owned())),
             "path" if name.starts_with('/') && !name.contains("//") => {

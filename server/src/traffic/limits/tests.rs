@@ -79,6 +79,8 @@ fn spellings_of_one_scope_are_equal_and_invalid_ones_are_rejected() {
         ("address", "10.0.0.1:2181"),
         ("path", "a"),
         ("path", "/a//b"),
+        ("path", "/a/*"),
+        ("prefix", "etcd:/a"),
         ("user", ""),
         ("user", "ann"),
         ("user", "digest:ann:hash"),
