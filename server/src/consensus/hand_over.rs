@@ -68,7 +68,12 @@ impl Consensus {
             }
         };
         let leader = tokio::time::timeout(NEWS_PATIENCE, news).await;
-        leader.ok().flatten().ok_or(HandOverError::NoLeader)
+        let leader = leader.ok().flatten().ok_or(HandOverError::NoLeader)?;
+        match to {
+            // It took over, and lost an election before this server heard of it.
+            Some(to) if to != leader => Err(HandOverError::Missed(to)),
+            _ => Ok(leader),
+        }
     }
 
     /// Has another server lead, if this one does.

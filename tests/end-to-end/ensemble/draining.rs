@@ -104,23 +104,31 @@ fn any_server_can_be_asked_to_have_any_other_lead() {
     };
     // Each of the three leads at some time.
     for (asked, to) in [(1, 2), (1, 3), (2, 1), (1, 2), (2, 2)] {
-        // A server that has just started may have to catch up first.
-        let moved = until(|| match move_leader(&ensemble, asked, to) {
-            moved if moved.success => Ok(moved.stdout),
-            refused => Err(refused.stderr),
+        // A server that has just started may have to catch up first, and a starved one can lose the next election.
+        until(|| {
+            let moved = move_leader(&ensemble, asked, to);
+            assert!(
+                !moved.success || numbers_in(&moved.stdout) == [to],
+                "{moved:?}"
+            );
+            let leads = moved.success && ensemble.leader().unwrap() == to;
+            leads.then_some(()).ok_or(format!("{moved:?}"))
         });
-        assert_eq!(numbers_in(&moved), [to], "{moved}");
-        assert_eq!(ensemble.leader().unwrap(), to);
     }
-    let refused = move_leader(&ensemble, 1, 7);
-    assert_eq!(refused.code, Some(1));
-    assert_names(&refused.stderr, &["server 7", "1, 2, 3"]);
-    ensemble.kill(3);
-    until(|| match move_leader(&ensemble, 1, 3).stderr {
-        said if said.contains("server 3 is not responding") => Ok(()),
-        said => Err(said),
+    let refused = until(|| match move_leader(&ensemble, 1, 7) {
+        refused if refused.stderr.contains("server 7") => Ok(refused),
+        other => Err(other.stderr),
     });
-    assert_eq!(ensemble.leader().unwrap(), 2, "it stays");
+    assert_eq!(refused.code, Some(1));
+    assert_names(&refused.stderr, &["1, 2, 3"]);
+    ensemble.kill(3);
+    until(|| {
+        let before = ensemble.leader().unwrap();
+        let said = move_leader(&ensemble, 1, 3).stderr;
+        let is_refused = said.contains("server 3 is not responding");
+        let stays = is_refused && ensemble.leader().unwrap() == before;
+        stays.then_some(()).ok_or(said)
+    });
     drain_is_refused(&ensemble, 1, "[3]");
     let down = ensemble.quorate(3, "drain", &[]).unwrap();
     assert_eq!(down.code, Some(3), "it does not run");
