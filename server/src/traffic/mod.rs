@@ -14,6 +14,7 @@ mod usage;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -44,6 +45,11 @@ struct Accounts {
     /// Oldest first.
     closed: VecDeque<Arc<Account>>,
 }
+
+// Released types that contain these are unwind safe, and must stay so. A panic can leave only a count inexact here.
+impl RefUnwindSafe for Traffic {}
+impl RefUnwindSafe for Account {}
+impl UnwindSafe for fairness::Ticket {}
 
 impl Traffic {
     pub(crate) fn new(bulk_writes_min: u32) -> Arc<Self> {
