@@ -238,51 +238,51 @@ impl Connection {
             let turn = self.held.as_ref().and_then(|held| held.turn.as_ref());
             let waits_for_turn = matches!(turn, Some(Turn::Later(_)));
             tokio::select! {
-                            biased;
-                            sent = writer.write_buf(&mut self.output), if !self.output.is_empty() => match sent {
-                                Ok(bytes) => self.on_sent(bytes),
-                                Err(_) => return Disconnect::Socket,
-                            },
-                            () = self.outbox.ready() => {}
-                            read = reader.receive(&mut self.input, self.read_bytes), if may_take && !has_request => match read {
-                                Ok(0) => return Disconnect::ByClient,
-                                Ok(bytes) => {
-                                    if self.core.is_greeting()
-                                        && self.core.on_certificate(reader.peer_certificate())
-                                    {
-                                        self.announce_identities();
-                                    }
-                                    self.on_read(bytes);
-                                    if !self.gate.is_drained && self.core.has_request(&self.input) {
-             self.probe_backlog(reader);
-            }
-                                }
-                                Err(error) if tls::is_refusal(&error) => {
-                                    if let Some(left_out) = shared.tls_refusals.next() {
-                                        let peer = self.outbox.peer();
-                                        tracing::info!(%peer, %error, left_out, "TLS handshake failed");
-                                    }
-                                    shared.server.metrics.on_auth_failed("x509");
-                                    return Disconnect::NoTls;
-                                }
-                                Err(_) => return Disconnect::Socket,
-                            },
-                            () = self.admission.turn(), if self.admission.waits() => {}
-                            () = wait_for_turn(&mut self.held), if waits_for_turn => {}
-                            () = sleep_until(due), if due.is_some() => {}
-                            () = self.reservation.room(), if self.reservation.waits() => {}
-                            () = &mut send_room, if was_put_back => {}
-                            () = sleep_until(deadline), if deadline.is_some() => {
-                                if let Some(reason) = self.on_deadline(overdue) {
-                                    return reason;
-                                }
-                            }
-                            () = &mut stopped, if !self.patience.is_draining() => {
-                                self.patience.on_stop(Instant::now());
-                            }
-                            // Last, so that a long backlog delays neither a deadline nor a shutdown.
-                            () = tokio::task::yield_now(), if may_take && has_request => {}
+                biased;
+                sent = writer.write_buf(&mut self.output), if !self.output.is_empty() => match sent {
+                    Ok(bytes) => self.on_sent(bytes),
+                    Err(_) => return Disconnect::Socket,
+                },
+                () = self.outbox.ready() => {}
+                read = reader.receive(&mut self.input, self.read_bytes), if may_take && !has_request => match read {
+                    Ok(0) => return Disconnect::ByClient,
+                    Ok(bytes) => {
+                        if self.core.is_greeting()
+                            && self.core.on_certificate(reader.peer_certificate())
+                        {
+                            self.announce_identities();
                         }
+                        self.on_read(bytes);
+                        if !self.gate.is_drained && self.core.has_request(&self.input) {
+                            self.probe_backlog(reader);
+                        }
+                    }
+                    Err(error) if tls::is_refusal(&error) => {
+                        if let Some(left_out) = shared.tls_refusals.next() {
+                            let peer = self.outbox.peer();
+                            tracing::info!(%peer, %error, left_out, "TLS handshake failed");
+                        }
+                        shared.server.metrics.on_auth_failed("x509");
+                        return Disconnect::NoTls;
+                    }
+                    Err(_) => return Disconnect::Socket,
+                },
+                () = self.admission.turn(), if self.admission.waits() => {}
+                () = wait_for_turn(&mut self.held), if waits_for_turn => {}
+                () = sleep_until(due), if due.is_some() => {}
+                () = self.reservation.room(), if self.reservation.waits() => {}
+                () = &mut send_room, if was_put_back => {}
+                () = sleep_until(deadline), if deadline.is_some() => {
+                    if let Some(reason) = self.on_deadline(overdue) {
+                        return reason;
+                    }
+                }
+                () = &mut stopped, if !self.patience.is_draining() => {
+                    self.patience.on_stop(Instant::now());
+                }
+                // Last, so that a long backlog delays neither a deadline nor a shutdown.
+                () = tokio::task::yield_now(), if may_take && has_request => {}
+            }
         }
     }
 
