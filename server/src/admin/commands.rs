@@ -18,7 +18,7 @@ pub(super) enum Method {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Anybody,
-    /// Whoever is on this machine, and others by authorisation: it changes figures or names users, and changes no data.
+    /// Local clients, and authorized remote clients. The command resets statistics or names users, and changes no data.
     Nearby,
     Authorized,
 }

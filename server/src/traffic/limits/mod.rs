@@ -82,7 +82,7 @@ struct Count {
 }
 
 impl LimitExceeded {
-    /// Returns true if the limit is a rate, so that the same request can succeed later.
+    /// Returns true if the limit is on requests or written bytes per second.
     pub fn is_rate(&self) -> bool {
         matches!(self.0.resource, Resource::Requests | Resource::WriteBytes)
     }
