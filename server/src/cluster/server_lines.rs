@@ -104,22 +104,21 @@ impl ServerLines {
         addresses
     }
 
-    /// Whether the server `own`, which has these lines, is at the address that the membership has
-    /// for it, as far as the lines tell.
+    /// Returns true unless the lines show that server `own` runs apart from the ensemble of this membership, as a copy of
+    /// its data does.
+    ///
+    /// One line with its member's agreed address is enough. A server may call itself by another name than its peers do, and
+    /// one that lists a peer's agreed address reaches the ensemble anyway.
     pub fn is_at_agreed_address(&self, now: &Membership, own: u64) -> bool {
-        let is_listed_there = |id: u64, member: &Member| {
-            let node = now.get_node(&id);
+        let Some(own_line) = self.get(own) else {
+            return false;
+        };
+        let is_anonymous = says_this_machine(own_line);
+        let is_agreed = |(id, member): (&u64, &Member)| {
+            let node = now.get_node(id).filter(|_| *id != own || !is_anonymous);
             node.is_some_and(|node| addresses_of(member).contains(&node.peer_address()))
         };
-        match self.get(own) {
-            None => false,
-            Some(member) if says_this_machine(member) => {
-                // Its own line says "this machine", so the others' addresses decide.
-                let mut others = self.0.iter().filter(|(id, _)| **id != own);
-                self.0.len() == 1 || others.any(|(id, member)| is_listed_there(*id, member))
-            }
-            Some(member) => is_listed_there(own, member),
-        }
+        (is_anonymous && self.0.len() == 1) || self.0.iter().any(is_agreed)
     }
 
     /// Whether both have the same servers with the same roles and ports.

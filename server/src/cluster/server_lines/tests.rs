@@ -74,3 +74,26 @@ fn others_look_for_a_server_where_more_is_said_than_this_machine() {
     let found = alone.known_to_others(vec!["zk1:2888".to_owned()]);
     assert_eq!(found, Vec::<String>::new());
 }
+
+#[test]
+fn a_server_with_another_name_for_itself_is_not_taken_for_a_copy() {
+    let agreed = lines(&[
+        "server.1=a.example:2888:3888",
+        "server.2=b.example:2888:3888",
+    ]);
+    let membership = Membership::new(vec![agreed.voters()], agreed.nodes()).unwrap();
+    for (own, peer, is_there) in [
+        ("a.example", "b.example", true),
+        ("a.example", "b", true),
+        ("a", "b.example", true),
+        ("0.0.0.0", "b.example", true),
+        ("a.test", "b.test", false),
+        ("0.0.0.0", "b.test", false),
+    ] {
+        let own = format!("server.1={own}:2888:3888");
+        let peer = format!("server.2={peer}:2888:3888");
+        let found = lines(&[&own, &peer]).is_at_agreed_address(&membership, 1);
+        assert_eq!(found, is_there, "{own}, {peer}");
+    }
+    assert!(!lines(&["server.1=a.test:2888:3888"]).is_at_agreed_address(&membership, 1));
+}
