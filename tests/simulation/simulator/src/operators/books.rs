@@ -233,12 +233,17 @@ impl Books {
         let inner = self.inner.lock();
         let is_owed = |write: &&Acknowledged| {
             sites.contains(&write.site)
-                && (write.change == Change::Delete || !inner.doomed.contains(&write.path))
+                && !inner.is_superseded(write)
                 && inner
                     .entry_of(write)
                     .is_none_or(|it| !inner.given_up.contains(&it))
         };
         inner.acknowledged.iter().filter(is_owed).cloned().collect()
+    }
+
+    /// Returns true if a client has since sent a delete of the znode, so that the write need not be visible.
+    pub fn is_superseded(&self, write: &Acknowledged) -> bool {
+        self.inner.lock().is_superseded(write)
     }
 
     /// Clients that were told of a success since.
@@ -283,6 +288,10 @@ type Span = Option<(usize, usize)>;
 impl Inner {
     fn held(&self, disk: DiskId) -> usize {
         self.held.get(&disk).copied().unwrap_or(NOTHING)
+    }
+
+    fn is_superseded(&self, write: &Acknowledged) -> bool {
+        write.change != Change::Delete && self.doomed.contains(&write.path)
     }
 
     fn entry_of(&self, write: &Acknowledged) -> Option<usize> {

@@ -382,7 +382,7 @@ impl Operator {
                 continue;
             };
             let missing: Vec<&books::Acknowledged> = server.inspect(|state| {
-                let owed = owed.iter();
+                let owed = owed.iter().filter(|write| !self.books.is_superseded(write));
                 owed.filter(|write| !write.is_in(state)).collect()
             });
             if let (Some(first), Some(last)) = (missing.first(), missing.last()) {
