@@ -173,6 +173,16 @@ pub enum Error {
         /// The item's path.
         path: String,
     },
+    /// The holder uses a library that does not read requests to release or step down. Nothing was written, because a
+    /// request replaces the holder's identity.
+    #[error(
+        "the holder of {znode} uses a library that ignores requests to release or step down: stop its process, or end \
+         its session"
+    )]
+    NotRevocable {
+        /// The path of the holder's znode.
+        znode: String,
+    },
     /// An argument or option is invalid.
     #[error("{0}")]
     InvalidArgument(String),

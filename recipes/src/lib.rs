@@ -114,6 +114,8 @@
 //!   It defaults to the session id.
 //! - **Timing.** [`Timing`] sets when work is signalled to stop and when it is dropped. Work that
 //!   never awaits cannot be dropped; see [`Overrun::Abort`].
+//! - **Hung work** keeps its lock, because the client still pings, unless you set a
+//!   [progress deadline](Mutex::progress_deadline).
 //! - **Spawned tasks** are tied to the lock only if started with [`Lease::spawn`]. Other tasks keep
 //!   running after the lock is lost.
 //! - **Cancellation.** Dropping a future is always safe: no waiter's znode is left behind and no

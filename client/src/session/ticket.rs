@@ -1,7 +1,9 @@
 //! Session tickets: all that is needed to go on with a session elsewhere.
 
-use std::fmt;
+use std::io::{self, Write as _};
+use std::path::Path;
 use std::str::FromStr;
+use std::{fmt, fs};
 
 use quorate_protocol::{Password, SessionId, Zxid};
 
@@ -35,6 +37,27 @@ impl SessionTicket {
             text.push_str(&format!("{byte:02x}"));
         }
         text
+    }
+
+    /// Writes the ticket to a file that only its owner can read, replacing the file atomically.
+    ///
+    /// After this process has died, its supervisor can run `quorate sessions close --ticket-file FILE`, which releases the
+    /// session's locks without waiting for its timeout. Save the ticket again when the client has a new session.
+    ///
+    /// # Errors
+    ///
+    /// The file or its directory cannot be written.
+    pub fn save(&self, path: impl AsRef<Path>) -> io::Result<()> {
+        let mut unfinished = path.as_ref().as_os_str().to_owned();
+        unfinished.push(".new");
+        // It exists only after a crash, and may have other permissions.
+        fs::remove_file(&unfinished).ok();
+        let mut options = fs::File::options();
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        let mut file = options.write(true).create_new(true).open(&unfinished)?;
+        writeln!(file, "{}", self.export())?;
+        fs::rename(&unfinished, path)
     }
 }
 

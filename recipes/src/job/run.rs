@@ -117,14 +117,18 @@ impl JobRun {
         self.write(|status| status.progress = Some(progress)).await
     }
 
-    /// Runs one step of the work, dropping it if the run is signalled to stop.
+    /// Runs one step of the work, dropping it if the run is signalled to stop. A completed step counts as
+    /// [progress](Lease::report_progress).
     ///
     /// # Errors
     ///
     /// [`Error::Stopped`] if the run must stop. Return this error from the work.
     pub async fn step<F: Future>(&self, part: F) -> Result<F::Output, Error> {
         match self.lease.until_stopping(part).await {
-            Some(done) => Ok(done),
+            Some(done) => {
+                self.lease.report_progress();
+                Ok(done)
+            }
             None => Err(self.stopped(self.lease.stopping().await)),
         }
     }

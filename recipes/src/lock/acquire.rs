@@ -124,6 +124,10 @@ impl Acquire {
             );
             return Err(Error::InvalidArgument(what));
         }
+        if self.options.progress_deadline == Some(Duration::ZERO) {
+            let what = "the progress deadline must not be zero: omit it to have none";
+            return Err(Error::InvalidArgument(what.to_owned()));
+        }
         if let Some(permits) = &self.permits {
             permits.check()?;
         }
@@ -214,7 +218,8 @@ impl Acquire {
             role => role,
         };
         let identity = self.options.identity.as_deref();
-        self.line().join(self.options.naming, role, identity).await
+        let naming = (self.options.naming, self.options.rank);
+        self.line().join(naming, role, identity).await
     }
 
     async fn try_at_once(&self) -> Result<Guard, Error> {
@@ -282,7 +287,7 @@ impl Acquire {
         let identity = self.options.identity.as_deref();
         let leases = &permits.leases;
         let place = leases
-            .join(self.options.naming, Role::Permit, identity)
+            .join((self.options.naming, None), Role::Permit, identity)
             .await?;
         if self.wait_limit != WaitLimit::DoNotWait {
             permits.wait_for(&place).await?;

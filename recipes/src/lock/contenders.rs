@@ -15,7 +15,7 @@ use quorate_client::operation::Created;
 use quorate_client::watch::Watcher;
 use quorate_client::{AclEntry, Client, Reason, SessionId};
 
-use crate::lock::election::RequestWatch;
+use crate::lock::election::{Rank, RequestWatch};
 use crate::lock::grant::StoredRecord;
 use crate::lock::held_here;
 use crate::lock::lease::FencingToken;
@@ -250,7 +250,7 @@ impl Contenders {
     /// Cancel safe: no znode stays behind.
     pub(crate) async fn join(
         &self,
-        naming: Naming,
+        (naming, rank): (Naming, Option<Rank>),
         role: Role,
         identity: Option<&str>,
     ) -> Result<Place, Error> {
@@ -262,6 +262,7 @@ impl Contenders {
             };
             self.claim().await?;
             let prefix = naming::prefix(self.kind, naming, role, session.get());
+            let prefix = rank.map(Rank::label).unwrap_or_default() + &prefix;
             let identity = identity.map_or_else(|| session.to_string(), str::to_owned);
             let create = self.client.create(&self.child(&prefix), &identity);
             let create = create.ephemeral().sequential().acl(self.acl.clone());

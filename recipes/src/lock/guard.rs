@@ -133,6 +133,7 @@ impl Guard {
             token: grant.token,
             schedule,
             end,
+            progress_deadline: options.progress_deadline,
         });
         if let Some(metrics) = &options.metrics {
             metrics.on_granted(&options.line.path, waited);
@@ -409,6 +410,9 @@ impl Watch {
     /// A record that names the holder is updated as well.
     async fn release(&self, next: Option<Next>, reason: &StopReason) -> Result<(), Error> {
         let (node, session) = (self.lease.node(), self.lease.session());
+        let reason = &self.lease.stop_reason().unwrap_or_else(|| reason.clone());
+        // A grant to the next holder would replace the reason in the record.
+        let next = next.filter(|_| *reason == StopReason::Released);
         match self.record.clone() {
             Some(record) => {
                 let held = (node, session);

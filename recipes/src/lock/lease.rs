@@ -14,6 +14,7 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::Instrument;
 
+use crate::lock::progress::Progress;
 use crate::lock::timing::{Phase, Schedule};
 
 /// A number that increases with every grant at a path, for rejecting writes from former holders.
@@ -112,6 +113,19 @@ pub enum StopReason {
     /// A shutdown was requested.
     #[error("the process is shutting down")]
     ShutDown,
+    /// The work did not call [`Lease::report_progress`] within its progress deadline.
+    // Servers recognize the first two words in the lock's record, for its history.
+    #[error("no progress for {deadline:?}")]
+    Stalled {
+        /// The progress deadline.
+        deadline: Duration,
+    },
+    /// The holder called [`Lease::relinquish`].
+    #[error("{reason}")]
+    Relinquished {
+        /// The reason that the holder gave.
+        reason: String,
+    },
 }
 
 impl StopReason {
@@ -177,6 +191,7 @@ struct State {
     over: Option<StopReason>,
     /// How long the holder wants to stand back after it.
     hold_off: Option<Duration>,
+    progress: Option<Progress>,
 }
 
 impl fmt::Debug for Lease {
@@ -200,11 +215,15 @@ pub(crate) struct Granted {
     pub(crate) token: FencingToken,
     pub(crate) schedule: Schedule,
     pub(crate) end: LeaseInstant,
+    pub(crate) progress_deadline: Option<Duration>,
 }
 
 impl Lease {
     pub(crate) fn new(granted: Granted) -> Self {
+        let now = granted.client.clock().lease_now();
+        let progress = |deadline| Progress::new(deadline, &granted.schedule, now);
         let state = State {
+            progress: granted.progress_deadline.map(progress),
             end: granted.end,
             frozen: false,
             stop: None,
@@ -284,6 +303,23 @@ impl Lease {
     /// Returns true if the lock is held and the work has not been signalled to stop.
     pub fn is_good(&self) -> bool {
         matches!(self.look(), Phase::Held { .. }) && !self.inner.stopping.is_cancelled()
+    }
+
+    /// Reports that the work has advanced, which restarts its [progress deadline](crate::Mutex::progress_deadline).
+    ///
+    /// Call it from the work itself, after each step, and not from a timer. It sends no request. It has no effect without
+    /// a deadline, or once the deadline has passed.
+    pub fn report_progress(&self) {
+        if let Some(progress) = &mut self.inner.state.lock().progress {
+            progress.report(self.inner.client.clock().lease_now());
+        }
+    }
+
+    /// Signals the work to stop, with a reason that appears in the lock's history. The lock is released as usual, once the
+    /// work has ended.
+    pub fn relinquish(&self, reason: impl Into<String>) {
+        let reason = reason.into();
+        self.stop(StopReason::Relinquished { reason });
     }
 
     /// Waits for the stop signal and returns its reason. Cancel safe.
@@ -422,7 +458,7 @@ impl Lease {
         // The session may have ended and a new one begun: that proves nothing for the old.
         let is_known = self.inner.client.lease_of(self.inner.session).is_some();
         let now = self.inner.client.clock().lease_now();
-        match self.inner.schedule.phase(now, self.end()) {
+        let phase = match self.inner.schedule.phase(now, self.end()) {
             Phase::Over => {
                 self.end_it(StopReason::SessionOver);
                 Phase::Over
@@ -436,7 +472,18 @@ impl Lease {
                 Phase::Stopping { left }
             }
             held @ Phase::Held { .. } => held,
+        };
+        let Some(progress) = self.inner.state.lock().progress else {
+            return phase;
+        };
+        let (stalled, deadline) = (progress.phase(now), progress.deadline);
+        match stalled {
+            Phase::Held { .. } => {}
+            Phase::Stopping { .. } => self.stop(StopReason::Stalled { deadline }),
+            // The lease is not frozen: the lock stays taken for as long as the work, or its guard, exists.
+            Phase::Over => self.end_it(StopReason::Stalled { deadline }),
         }
+        phase.earlier(stalled)
     }
 
     /// Tells the work to stop. The first reason counts.

@@ -15,6 +15,7 @@ pub(crate) mod multi_lock;
 pub(crate) mod mutex;
 pub(crate) mod naming;
 pub(crate) mod options;
+pub(crate) mod progress;
 pub(crate) mod read_write_lock;
 pub(crate) mod record;
 pub(crate) mod revocation;

@@ -146,12 +146,11 @@ impl Mutex {
     /// Asks the holder to release the lock ([`StopReason::Revoked`](crate::StopReason::Revoked)).
     /// Returns `false` if there is no holder.
     ///
-    /// The request is written whichever library the holder uses; a Curator holder complies only if
-    /// it was made revocable.
+    /// A Curator holder complies only if it was made revocable.
     ///
     /// # Errors
     ///
-    /// Same as [`Mutex::contenders`]; client errors.
+    /// [`Error::NotRevocable`] if the holder uses any other library; the errors of [`Mutex::contenders`].
     #[doc(alias = "attemptRevoke")]
     pub async fn revoke(&self, reason: &str) -> Result<bool, Error> {
         self.options.line.revoke(reason).await

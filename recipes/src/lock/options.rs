@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_client::{Client, LeaseKeeper};
 
 use crate::lock::contenders::Contenders;
+use crate::lock::election::Rank;
 use crate::lock::metrics::Metrics;
 use crate::lock::naming::Naming;
 use crate::lock::timing::{Schedule, Timing, TimingError};
@@ -46,6 +47,9 @@ pub(crate) struct Options {
     pub(crate) on_session_loss: OnSessionLoss,
     pub(crate) overrun: Overrun,
     pub(crate) timing: Timing,
+    pub(crate) progress_deadline: Option<Duration>,
+    /// Of an election's candidate.
+    pub(crate) rank: Option<Rank>,
     pub(crate) metrics: Option<Arc<dyn Metrics>>,
     /// A lease that is not kept runs out at its first deadline.
     _keeper: Arc<LeaseKeeper>,
@@ -71,6 +75,8 @@ impl Options {
             on_session_loss: OnSessionLoss::default(),
             overrun: Overrun::default(),
             timing: Timing::default(),
+            progress_deadline: None,
+            rank: None,
             metrics: None,
             _keeper: Arc::new(client.keep_lease()),
         }
@@ -131,6 +137,22 @@ macro_rules! options {
                 self.options.timing = timing;
                 self.options.schedule()?;
                 Ok(self)
+            }
+
+            /// Requires the work to call [`Lease::report_progress`](crate::Lease::report_progress) at least this often,
+            /// starting at the grant. Default: no deadline, so work that hangs keeps the lock.
+            ///
+            /// Work that misses the deadline is signalled to stop
+            /// ([`StopReason::Stalled`](crate::StopReason::Stalled)), and is dropped a quarter of the session timeout
+            /// later, or after `deadline` if that is shorter. Only then is the lock released.
+            ///
+            /// Work that blocks its thread cannot be dropped, and neither can the owner of a [`Guard`](crate::Guard). Then
+            /// [`Lease::is_held`](crate::Lease::is_held) returns false, but the lock stays taken until the work returns or
+            /// the process exits. [`Overrun::Abort`](crate::Overrun::Abort) makes it exit.
+            #[must_use]
+            pub fn progress_deadline(mut self, deadline: std::time::Duration) -> Self {
+                self.options.progress_deadline = Some(deadline.min($crate::shared::waiting::FAR));
+                self
             }
 
             /// Sets the receiver of metrics events such as grants and losses.

@@ -7,6 +7,7 @@ use quorate_client::{Client, Reason};
 
 use crate::Error;
 use crate::lock::lease::StopReason;
+use crate::lock::naming::{Parsed, Role};
 
 const REVOKE: &str = "__REVOKE__";
 const TRANSFER: &str = "__TRANSFER__";
@@ -20,10 +21,20 @@ const TAKE_OVER: &str = "__TAKE_OVER__";
 ///
 /// # Errors
 ///
-/// Client errors.
+/// [`Error::NotRevocable`] unless the holder uses this crate or one of Curator's locks; client errors.
 pub async fn revoke_holder(client: &Client, znode: &str, reason: &str) -> Result<bool, Error> {
     let name = znode.rsplit('/').next().unwrap_or_default();
+    if !may_obey(name) {
+        let znode = znode.to_owned();
+        return Err(Error::NotRevocable { znode });
+    }
     tell(client, znode, revoke(name, reason)).await
+}
+
+/// Returns true if the holder with this name may read requests. Of Curator's recipes, only the locks can be revocable.
+pub(crate) fn may_obey(name: &str) -> bool {
+    let is_lock = |parsed: Parsed| matches!(parsed.role, Role::Exclusive | Role::Shared);
+    is_ours(name) || is_curators(name) && Parsed::of(name).is_some_and(is_lock)
 }
 
 /// Sets the data of a contender's znode. `false` if it has gone.

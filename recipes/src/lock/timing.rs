@@ -168,6 +168,24 @@ pub(crate) enum Phase {
     Over,
 }
 
+impl Phase {
+    /// The phase under two deadlines.
+    pub(crate) fn earlier(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Over, _) | (_, Self::Over) => Self::Over,
+            (Self::Held { left: one }, Self::Held { left }) => Self::Held {
+                left: left.min(one),
+            },
+            (
+                Self::Held { left: one } | Self::Stopping { left: one },
+                Self::Held { left } | Self::Stopping { left },
+            ) => Self::Stopping {
+                left: left.min(one),
+            },
+        }
+    }
+}
+
 impl Schedule {
     /// The phase of a session that cannot end before `lease_end`.
     pub(crate) fn phase(&self, now: LeaseInstant, lease_end: LeaseInstant) -> Phase {

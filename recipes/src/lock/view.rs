@@ -9,7 +9,7 @@ use crate::lock::contenders::{Candidate, Contenders, in_order};
 use crate::lock::grant::StoredRecord;
 use crate::lock::lease::FencingToken;
 use crate::lock::naming::{self, Role};
-use crate::lock::revocation::{self, is_asked};
+use crate::lock::revocation::{self, is_asked, revoke_holder};
 use crate::shared::sequence::Number;
 
 /// Contenders whose znodes are read at a time.
@@ -112,9 +112,8 @@ impl Contenders {
         let Some(first) = in_order(self.read().await?).into_iter().next() else {
             return Ok(false);
         };
-        let data = revocation::revoke(&first.name, reason);
         // If it has gone by itself meanwhile, that is what was asked for.
-        self.tell(&first.name, data).await?;
+        revoke_holder(&self.client, &self.child(&first.name), reason).await?;
         Ok(true)
     }
 
@@ -151,16 +150,22 @@ impl Contenders {
         Ok(seen)
     }
 
-    /// Asks these holders to give it back; returns whether one of them was still there.
+    /// Asks those of these holders that may obey to give it back; returns whether one of them was still there.
     pub(crate) async fn revoke_all(
         &self,
         holders: Vec<Candidate>,
         reason: &str,
     ) -> Result<bool, Error> {
+        let (revocable, others): (Vec<_>, Vec<_>) = holders
+            .iter()
+            .partition(|it| revocation::may_obey(&it.name));
+        if let ([], [other, ..]) = (&*revocable, &*others) {
+            let znode = self.child(&other.name);
+            return Err(Error::NotRevocable { znode });
+        }
         let mut is_asked = false;
-        for holder in holders {
-            let data = revocation::revoke(&holder.name, reason);
-            is_asked |= self.tell(&holder.name, data).await?;
+        for holder in revocable {
+            is_asked |= revoke_holder(&self.client, &self.child(&holder.name), reason).await?;
         }
         Ok(is_asked)
     }

@@ -2,6 +2,7 @@
 
 mod health;
 mod observe;
+mod rank;
 mod run_error;
 mod term;
 mod transfer;
@@ -14,6 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::health::{Health, HealthState};
 pub use self::observe::{Leader, LeaderEvent, LeaderEvents};
+use self::rank::Demotion;
+pub use self::rank::{InvalidRank, Rank};
 pub use self::run_error::RunError;
 pub use self::term::{Leadership, Term};
 pub(crate) use self::transfer::RequestWatch;
@@ -98,6 +101,7 @@ pub struct Election {
     prefer_after: Duration,
     shutdown: CancellationToken,
     health: Health,
+    demotion: Demotion,
 }
 
 /// How a closure has ended.
@@ -122,6 +126,7 @@ impl Election {
             prefer_after: Duration::from_secs(5),
             shutdown: CancellationToken::new(),
             health: Health::default(),
+            demotion: Demotion::default(),
         }
     }
 }
@@ -156,7 +161,22 @@ impl Election {
         self
     }
 
-    /// Sets how long the preferred candidate must have been campaigning before the leader hands
+    /// Sets this candidate's priority or version. Default: none.
+    ///
+    /// A leader with a rank hands over to the highest-ranked candidate that outranks it and has been campaigning for
+    /// [`Election::prefer_after`]. A leader without a rank keeps leading, and a candidate without one leads only in its
+    /// turn. When a leader fails, the next queued candidate leads first, whatever its rank. A
+    /// [preferred](Election::prefer) candidate takes precedence over all ranks.
+    ///
+    /// After a term that ended with [`StopReason::Stalled`] or [`StopReason::Relinquished`], the candidate campaigns
+    /// with the lowest rank for a minute. That time doubles with each further such term, up to an hour.
+    #[must_use]
+    pub fn rank(mut self, rank: impl Into<Rank>) -> Self {
+        self.options.rank = Some(rank.into());
+        self
+    }
+
+    /// Sets how long a preferred or higher-ranked candidate must have been campaigning before the leader hands
     /// over to it. Default: five seconds.
     #[must_use]
     pub fn prefer_after(mut self, stable_for: Duration) -> Self {
@@ -229,7 +249,21 @@ impl Election {
         let mut acquire = Acquire::new(&self.options, self.role);
         acquire.wait_limit = wait_limit;
         acquire.value = value;
-        let guard: Guard = acquire.await?;
+        let guard: Guard = match self.options.rank.and(self.demotion.until()) {
+            None => acquire.await?,
+            Some(until) => {
+                let mut demoted = acquire.clone();
+                demoted.options.rank = Some(Rank::LOWEST);
+                match wait_limit {
+                    WaitLimit::Forever => match tokio::time::timeout_at(until, demoted).await {
+                        Ok(acquired) => acquired?,
+                        Err(_) => acquire.await?,
+                    },
+                    _ => demoted.await?,
+                }
+            }
+        };
+        self.demotion.on_elected(guard.lease());
         drop(standing);
         self.health.leads(guard.lease());
         Ok(Leadership::new(self, guard))
@@ -303,6 +337,8 @@ impl Election {
                     StopReason::Revoked { .. }
                         | StopReason::Transferred { .. }
                         | StopReason::Released
+                        | StopReason::Stalled { .. }
+                        | StopReason::Relinquished { .. }
                 )
             ) {
                 let hold_off = lease.hold_off().unwrap_or(self.hold_off);
@@ -408,23 +444,14 @@ impl Election {
         self.options.line.view().await
     }
 
-    /// Asks the leader to step down, whichever library it uses. Returns `false` if there is no
-    /// leader.
+    /// Asks the leader to step down. Returns `false` if there is no leader.
     ///
     /// # Errors
     ///
-    /// Same as [`Election::leader`]; client errors.
+    /// [`Error::NotRevocable`] if the leader uses another library; the errors of [`Election::leader`].
     #[doc(alias = "attemptRevoke")]
     pub async fn request_step_down(&self, reason: &str) -> Result<bool, Error> {
-        match self.options.line.holder().await? {
-            Some(leader) => {
-                self.options
-                    .line
-                    .tell(&leader.node, revocation::revoke(&leader.node, reason))
-                    .await
-            }
-            None => Ok(false),
-        }
+        self.request(|node| revocation::revoke(node, reason)).await
     }
 
     /// Asks the leader to transfer leadership to the candidate `to`. Returns `false` if there is no
@@ -432,13 +459,20 @@ impl Election {
     ///
     /// # Errors
     ///
-    /// Same as [`Election::leader`]; client errors.
+    /// Same as [`Election::request_step_down`].
     pub async fn request_transfer(&self, to: &str) -> Result<bool, Error> {
-        match self.options.line.holder().await? {
-            Some(leader) => {
-                let line = &self.options.line;
-                line.tell(&leader.node, revocation::transfer(to)).await
+        self.request(|_| revocation::transfer(to)).await
+    }
+
+    async fn request(&self, data: impl FnOnce(&str) -> String) -> Result<bool, Error> {
+        let line = &self.options.line;
+        match line.holder().await? {
+            Some(leader) if revocation::is_ours(&leader.node) => {
+                line.tell(&leader.node, data(&leader.node)).await
             }
+            Some(leader) => Err(Error::NotRevocable {
+                znode: line.child(&leader.node),
+            }),
             None => Ok(false),
         }
     }

@@ -150,6 +150,11 @@ impl Term {
         self.lease.stopping().await
     }
 
+    /// Reports that the work has advanced. See [`Lease::report_progress`].
+    pub fn report_progress(&self) {
+        self.lease.report_progress();
+    }
+
     /// Runs `work` until it completes or the stop signal arrives. See [`Lease::until_stopping`].
     pub async fn until_stopping<F: Future>(&self, work: F) -> Option<F::Output> {
         self.lease.until_stopping(work).await
@@ -213,14 +218,14 @@ impl Term {
     /// - [`Error::Displaced`]: this candidate no longer leads.
     /// - Client errors: the leader continues.
     pub async fn transfer_to(&self, candidate: &str) -> Result<(), Error> {
-        super::transfer::hand_over(&self.line, &self.lease, candidate).await
+        super::transfer::hand_over(&self.line, &self.lease, candidate, None).await
     }
 
     pub(super) fn line(&self) -> &Contenders {
         &self.line
     }
 
-    fn name(&self) -> &str {
+    pub(super) fn name(&self) -> &str {
         self.lease.node().rsplit('/').next().unwrap_or_default()
     }
 }

@@ -132,11 +132,12 @@ impl Contenders {
     }
 }
 
-/// See [`super::Term::transfer_to`].
+/// See [`super::Term::transfer_to`]. `node` chooses among the candidates with that identity.
 pub(super) async fn hand_over(
     line: &Contenders,
     lease: &Lease,
     candidate: &str,
+    node: Option<&str>,
 ) -> Result<(), Error> {
     let refused = |why| Error::NoSuccessor {
         path: line.path.clone(),
@@ -148,7 +149,7 @@ pub(super) async fn hand_over(
     if lease.stop_reason().is_some() {
         return Err(refused("the leader is already stopping"));
     }
-    if candidate == lease.identity() {
+    if candidate == lease.identity() && node.is_none() {
         return Err(refused("that candidate is already the leader"));
     }
     let own = lease.node().rsplit('/').next().unwrap_or_default();
@@ -165,11 +166,12 @@ pub(super) async fn hand_over(
     }
     let mut found = candidates
         .iter()
-        .filter(|other| other.identity == candidate && other.node != own);
+        .filter(|other| other.identity == candidate && other.node != own)
+        .filter(|other| node.is_none_or(|node| other.node == node));
     let Some(successor) = next.or_else(|| found.next()) else {
         return Err(refused("no candidate has that identity"));
     };
-    if revocation::is_curators(&successor.node) {
+    if !revocation::is_ours(&successor.node) || successor.identity.is_empty() {
         return Err(refused(
             "that candidate uses a library that does not support transfers",
         ));

@@ -1,5 +1,5 @@
-//! Hands leadership over when the leader is asked to, or when the preferred candidate has stood for
-//! long enough.
+//! Hands leadership over when the leader is asked to, or when the preferred candidate or one of a higher rank has stood
+//! for long enough.
 
 use std::pin::Pin;
 use std::task::Poll;
@@ -12,6 +12,8 @@ use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::Term;
+use super::rank::{Challengers, Rank, Verdict};
+use super::transfer::hand_over;
 use crate::Error;
 use crate::lock::lease::Transfer;
 use crate::lock::view::Contender;
@@ -23,6 +25,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// saves a request to remove it.
 type RecordWatch = Mutex<Option<Watcher>>;
 
+/// The candidate to hand over to: its identity and, if it was chosen by rank, the name of its znode.
+type Successor = (String, Option<String>);
+
 /// Ends by itself when the term does.
 pub(super) fn start(term: &Term, prefer_after: Duration) {
     let term = term.clone();
@@ -32,12 +37,14 @@ pub(super) fn start(term: &Term, prefer_after: Duration) {
         let serve = async {
             loop {
                 let wanted = tokio::select! {
-                    asked = asked_to_hand_over(&term) => asked,
+                    asked = asked_to_hand_over(&term) => asked.map(|to| (to, None)),
                     preferred = preferred(&term, prefer_after, &watch) => preferred,
                 };
                 // This is never cancelled half-way, so that no candidate is asked in vain.
                 let served = match wanted {
-                    Ok(to) => term.transfer_to(&to).await,
+                    Ok((to, node)) => {
+                        hand_over(term.line(), term.lease(), &to, node.as_deref()).await
+                    }
                     Err(error) => Err(error),
                 };
                 if let Err(error) = served {
@@ -74,45 +81,56 @@ async fn asked_to_hand_over(term: &Term) -> Result<String, Error> {
     }
 }
 
-/// Waits until the preferred candidate, if it is not the leader, has stood for so long; returns its
-/// identity.
+/// Waits until the preferred candidate, or else one that outranks the leader, has stood for `stable_for`.
 async fn preferred(
     term: &Term,
     stable_for: Duration,
     watch: &RecordWatch,
-) -> Result<String, Error> {
-    let line = term.line();
+) -> Result<Successor, Error> {
+    let (line, rank) = (term.line(), Rank::of_name(term.name()));
     // The candidate's znode, and since when it is known.
     let mut stands: Option<(Contender, Instant)> = None;
+    let mut challengers = Challengers::default();
     loop {
         let ((data, _), record_changed) = line.client.get(&line.path).watch().await?;
         *watch.lock() = Some(record_changed);
         let record = crate::lock::record::Record::parse(line.kind, &data);
-        let preferred = record
-            .preferred_holder
-            .filter(|preferred| preferred != term.identity());
-        let Some(preferred) = preferred else {
+        let preferred = record.preferred_holder;
+        // Only with a preferred candidate or a rank do changes of the line wake the leader.
+        if preferred
+            .as_deref()
+            .map_or(rank.is_none(), |it| it == term.identity())
+        {
             changed(watch).await;
             continue;
-        };
-        // Only with a preferred candidate do changes of the line wake the leader.
+        }
         let ((names, _), line_changed) = line.client.children(&line.path).watch().await?;
-        stands.take_if(|(known, _)| known.identity != preferred || !names.contains(&known.node));
-        if stands.is_none() {
+        stands.take_if(|(known, _)| {
+            Some(&known.identity) != preferred.as_ref() || !names.contains(&known.node)
+        });
+        if let Some(preferred) = preferred.filter(|_| stands.is_none()) {
             let since = Instant::now();
             let mut others = line.view().await?.into_iter();
             let found = others.find(|other| other.identity == preferred);
             stands = found.map(|found| (found, since));
         }
-        let is_stable = async {
-            match &stands {
-                Some((_, since)) => tokio::time::sleep_until(*since + stable_for).await,
-                None => std::future::pending().await,
+        let until = match (&stands, rank) {
+            (Some((found, since)), _) if *since + stable_for <= Instant::now() => {
+                return Ok((found.identity.clone(), None));
             }
+            (Some((_, since)), _) => Some(*since + stable_for),
+            (None, Some(own)) => match challengers.judge(&names, own, stable_for, Instant::now()) {
+                Verdict::Keep => None,
+                Verdict::WaitUntil(until) => Some(until),
+                Verdict::HandOver(node) => {
+                    let (identity, _) = line.client.get(&line.child(&node)).await?;
+                    return Ok((String::from_utf8_lossy(&identity).into_owned(), Some(node)));
+                }
+            },
+            (None, None) => None,
         };
         tokio::select! {
-            biased;
-            () = is_stable => return Ok(preferred),
+            () = tokio::time::sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => {}
             () = changed(watch) => {}
             _ = line_changed => {}
         }

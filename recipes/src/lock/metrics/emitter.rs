@@ -19,7 +19,7 @@ const HELD: &str = "quorate_recipes_hold_duration_seconds";
 const DONE: &str = "quorate_recipes_job_last_done_timestamp_seconds";
 
 /// What a holder can be told.
-const STOPS: [StopReason; 7] = [
+const STOPS: [StopReason; 9] = [
     StopReason::Unproven,
     StopReason::SessionOver,
     StopReason::NodeDeleted,
@@ -29,6 +29,12 @@ const STOPS: [StopReason; 7] = [
     },
     StopReason::Transferred { to: String::new() },
     StopReason::ShutDown,
+    StopReason::Stalled {
+        deadline: Duration::ZERO,
+    },
+    StopReason::Relinquished {
+        reason: String::new(),
+    },
 ];
 
 /// A [`Metrics`] implementation that reports locks, permits, terms and jobs to the `metrics` crate.
@@ -99,6 +105,8 @@ fn word(reason: &StopReason) -> &'static str {
         StopReason::Transferred { .. } => "transferred",
         StopReason::Released => "released",
         StopReason::ShutDown => "shut_down",
+        StopReason::Stalled { .. } => "stalled",
+        StopReason::Relinquished { .. } => "relinquished",
     }
 }
 

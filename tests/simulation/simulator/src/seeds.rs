@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_checker::{Tally, Thresholds};
 use quorate_sim::etcd::Counts;
 use quorate_sim::plan::FaultClass;
-use quorate_sim::recipes::{GRANTED_MEANWHILE, LOCK_LOST};
+use quorate_sim::recipes::{GRANTED_MEANWHILE, LOCK_LOST, OUTRANKED, WORK_STALLED};
 use quorate_sim::run::{self, Seen};
 use quorate_sim::verdict::Verdict;
 
@@ -133,7 +133,7 @@ fn thresholds(seeds: u64) -> Thresholds {
     };
     if seeds >= SEEDS_FOR_LOCKS {
         least.grants = seeds;
-        let marks = [LOCK_LOST, GRANTED_MEANWHILE];
+        let marks = [LOCK_LOST, GRANTED_MEANWHILE, OUTRANKED, WORK_STALLED];
         least.marks = marks.map(|mark| (mark.to_owned(), 1)).into();
     }
     if seeds >= SEEDS_FOR_ALL {

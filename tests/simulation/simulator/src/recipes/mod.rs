@@ -56,6 +56,10 @@ const FENCED: &str = "/recipes/fenced";
 
 /// Marks in a run's history: somebody had to stop at once, as the lock may have been another's.
 pub const LOCK_LOST: &str = "lock lost over the work";
+/// Work was dropped because it had missed its progress deadline.
+pub const WORK_STALLED: &str = "work dropped for lack of progress";
+/// A leader has handed over to a candidate of a higher rank.
+pub const OUTRANKED: &str = "leadership handed to a higher rank";
 /// Somebody was granted a lock whose last holder stood still and knew nothing of it.
 pub const GRANTED_MEANWHILE: &str = "granted while the last holder stood still";
 

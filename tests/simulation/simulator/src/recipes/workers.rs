@@ -8,6 +8,7 @@ use quorate_canaries::planted;
 use quorate_client::{Client, Committed, Error as ClientError, Outcome, Reason};
 use quorate_recipes::{
     Counter, Election, Error, FencingToken, Lease, Mutex, Queue, ReadWriteLock, Semaphore,
+    StopReason,
 };
 use rand::Rng;
 use rand::rngs::SmallRng;
@@ -17,7 +18,10 @@ use tokio_util::sync::CancellationToken;
 use super::jobs::Jobs;
 use super::ledger::{Ledger, Share};
 use super::trouble::pause;
-use super::{COUNTER, ELECTION, FENCED, LOCK, LOCK_LOST, QUEUE, READ_WRITE, SEMAPHORE, TREE, Tree};
+use super::{
+    COUNTER, ELECTION, FENCED, LOCK, LOCK_LOST, OUTRANKED, QUEUE, READ_WRITE, SEMAPHORE, TREE,
+    Tree, WORK_STALLED,
+};
 
 /// For a lock that others hold.
 const LOCK_PATIENCE: Duration = Duration::from_secs(20);
@@ -25,6 +29,12 @@ const LOCK_PATIENCE: Duration = Duration::from_secs(20);
 /// it meanwhile, and every request costs the simulation of a dozen messages.
 const HELD_MS_MAX: u64 = 4_000;
 const REST_MS_MAX: u64 = 15_000;
+/// A little longer than a pause, so that slow writes miss it too.
+const PROGRESS_DEADLINE: Duration = Duration::from_millis(HELD_MS_MAX + 500);
+/// Work that hangs takes steps at this interval without reporting progress, for well beyond the deadline.
+const HUNG_PAUSE: Duration = Duration::from_millis(250);
+const HUNG_STEPS: u32 = 40;
+const RANK_DELAY: Duration = Duration::from_secs(1);
 /// Of the semaphore.
 const PERMITS: u32 = 2;
 /// Znodes that come and go: so many, with so many below each.
@@ -69,6 +79,13 @@ impl Work {
             self.note(token, written);
             tokio::time::sleep(self.pause).await;
             at_work.step();
+            lease.report_progress();
+        }
+        if self.pause.as_millis().is_multiple_of(8) {
+            for _ in 0..HUNG_STEPS {
+                tokio::time::sleep(HUNG_PAUSE).await;
+                at_work.step();
+            }
         }
     }
 
@@ -120,9 +137,15 @@ impl Worker {
     /// Takes a lock, of one kind or another, and works under it.
     pub(super) async fn lock(mut self) {
         let identity = format!("service-{}", self.number);
-        let mutex = Mutex::new(&self.client, LOCK).identity(&identity);
-        let read_write = ReadWriteLock::new(&self.client, READ_WRITE).identity(&identity);
-        let semaphore = Semaphore::new(&self.client, SEMAPHORE, PERMITS).identity(&identity);
+        let mutex = Mutex::new(&self.client, LOCK)
+            .identity(&identity)
+            .progress_deadline(PROGRESS_DEADLINE);
+        let read_write = ReadWriteLock::new(&self.client, READ_WRITE)
+            .identity(&identity)
+            .progress_deadline(PROGRESS_DEADLINE);
+        let semaphore = Semaphore::new(&self.client, SEMAPHORE, PERMITS)
+            .identity(&identity)
+            .progress_deadline(PROGRESS_DEADLINE);
         while self.goes_on() && self.client.ensure_path(FENCED).await.is_err() {
             self.retry().await;
         }
@@ -143,8 +166,13 @@ impl Worker {
                     work.run(guard.lease().clone()).await;
                 }
                 Ok(guard) => {
-                    if let Err(Error::Lost { .. }) = guard.run(|lease| work.run(lease)).await {
-                        self.ledger.mark(LOCK_LOST);
+                    if let Err(Error::Lost { reason, .. }) =
+                        guard.run(|lease| work.run(lease)).await
+                    {
+                        self.ledger.mark(match reason {
+                            StopReason::Stalled { .. } => WORK_STALLED,
+                            _ => LOCK_LOST,
+                        });
                     }
                 }
                 Err(Error::HeldByAnother { .. }) => self.ledger.mark("lock waited for in vain"),
@@ -158,12 +186,23 @@ impl Worker {
     pub(super) async fn lead(mut self) {
         let election = Election::new(&self.client, ELECTION)
             .identity(format!("service-{}", self.number))
+            .progress_deadline(PROGRESS_DEADLINE)
+            .prefer_after(RANK_DELAY)
             .shutdown(self.stop.clone());
+        // One service has no rank, like a candidate of an earlier release.
+        let election = match i64::try_from(self.number) {
+            Ok(rank @ 1..) => election.rank(rank),
+            _ => election,
+        };
         while self.goes_on() {
             let work = self.work(ELECTION, Share::Alone);
+            let ledger = self.ledger.clone();
             let led = election.run_once(|term| async move {
                 let lease = term.lease().clone();
                 term.until_stopping(work.run(lease)).await;
+                if let Some(StopReason::Transferred { .. }) = term.lease().stop_reason() {
+                    ledger.mark(OUTRANKED);
+                }
                 Ok::<(), Error>(())
             });
             if led.await.is_err() {

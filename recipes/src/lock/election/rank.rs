@@ -1,0 +1,232 @@
+//! The ranks of candidates, and the choice of the candidate to which a leader hands over.
+//!
+//! A rank is part of the name of the candidate's znode, between the mark and the pattern that libraries sort by. The queue's
+//! order is unchanged, so candidates that know nothing of ranks still exclude all others.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::lock::lease::{Lease, StopReason};
+use crate::lock::naming::Parsed;
+use crate::lock::revocation::is_ours;
+
+const PARTS: usize = 4;
+const LABEL: &str = "rank-";
+
+/// How long a candidate is demoted after its first failed term, and at most. The time doubles with each further one.
+const DEMOTION_MIN: Duration = Duration::from_secs(60);
+const DEMOTION_MAX: Duration = Duration::from_secs(3600);
+
+/// A candidate's priority or version. The candidate with the highest rank leads; see
+/// [`Election::rank`](super::Election::rank).
+///
+/// A rank has up to four numbers, which are compared from the left. Missing numbers are zero.
+///
+/// ```
+/// # use quorate_recipes::election::Rank;
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let (old, new): (Rank, Rank) = ("1.9.4".parse()?, "v1.10".parse()?);
+/// assert!(new > old && Rank::from(2) > new);
+/// assert!(old.reversed() > new.reversed()); // the oldest version leads
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Rank([i64; PARTS]);
+
+/// The error returned when a string is not a valid [`Rank`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected a number, or a version of up to four numbers such as 1.31.2, without a suffix")]
+#[non_exhaustive]
+pub struct InvalidRank;
+
+impl Rank {
+    pub(super) const LOWEST: Self = Self([i64::MIN, 0, 0, 0]);
+
+    /// Negates each number, so that the lowest priority or the oldest version leads. All candidates must do the same.
+    #[must_use]
+    pub fn reversed(self) -> Self {
+        Self(self.0.map(i64::saturating_neg))
+    }
+
+    /// The rank's part of a znode name.
+    pub(crate) fn label(self) -> String {
+        format!("{LABEL}{self}-")
+    }
+
+    /// Reads the rank from the name of a candidate's znode.
+    pub(super) fn of_name(name: &str) -> Option<Self> {
+        let (_, unmarked) = name.split_once('-').filter(|_| is_ours(name))?;
+        let rest = unmarked.strip_prefix(LABEL)?;
+        let end = rest.find(|it: char| !it.is_ascii_digit() && it != '.' && it != '-')?;
+        rest[..end].strip_suffix('-')?.parse().ok()
+    }
+}
+
+impl From<i64> for Rank {
+    fn from(priority: i64) -> Self {
+        Self([priority, 0, 0, 0])
+    }
+}
+
+impl FromStr for Rank {
+    type Err = InvalidRank;
+
+    fn from_str(text: &str) -> Result<Self, InvalidRank> {
+        let text = text.trim();
+        let mut parts = [0; PARTS];
+        for (at, part) in text
+            .strip_prefix('v')
+            .unwrap_or(text)
+            .split('.')
+            .enumerate()
+        {
+            *parts.get_mut(at).ok_or(InvalidRank)? = part.parse().map_err(|_| InvalidRank)?;
+        }
+        Ok(Self(parts))
+    }
+}
+
+impl fmt::Display for Rank {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let last = self.0.iter().rposition(|part| *part != 0).unwrap_or(0);
+        write!(f, "{}", self.0[0])?;
+        self.0[1..=last]
+            .iter()
+            .try_for_each(|part| write!(f, ".{part}"))
+    }
+}
+
+/// The candidates that outrank a leader, and since when the leader has seen each.
+#[derive(Debug, Default)]
+pub(super) struct Challengers(BTreeMap<String, (Rank, Instant)>);
+
+/// What a leader does about its challengers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Keep,
+    WaitUntil(Instant),
+    /// The name of the successor's znode.
+    HandOver(String),
+}
+
+impl Challengers {
+    /// Chooses the best of the candidates in `names` that have outranked `own` for `delay`. An equal rank changes nothing.
+    pub(super) fn judge(
+        &mut self,
+        names: &[String],
+        own: Rank,
+        delay: Duration,
+        now: Instant,
+    ) -> Verdict {
+        let challenger = |name: &String| {
+            let rank =
+                Rank::of_name(name).filter(|rank| *rank > own && Parsed::of(name).is_some())?;
+            let since = self.0.get(name).map_or(now, |(_, since)| *since);
+            Some((name.clone(), (rank, since)))
+        };
+        self.0 = names.iter().filter_map(challenger).collect();
+        let stable = self
+            .0
+            .iter()
+            .filter(|(_, (_, since))| *since + delay <= now);
+        let best = stable.max_by_key(|(_, (rank, since))| (*rank, std::cmp::Reverse(*since)));
+        match (best, self.0.values().map(|(_, since)| *since).min()) {
+            (Some((name, _)), _) => Verdict::HandOver(name.clone()),
+            (None, Some(since)) => Verdict::WaitUntil(since + delay),
+            (None, None) => Verdict::Keep,
+        }
+    }
+}
+
+/// Keeps a candidate that fails whenever it leads from taking leadership back again and again. Clones share the state.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Demotion(Arc<Mutex<DemotionState>>);
+
+#[derive(Debug, Default)]
+struct DemotionState {
+    last_term: Option<Lease>,
+    /// The end and the length of the last demotion.
+    last: Option<(Instant, Duration)>,
+}
+
+impl Demotion {
+    pub(super) fn on_elected(&self, lease: &Lease) {
+        self.0.lock().last_term = Some(lease.clone());
+    }
+
+    /// Returns the time until which a new campaign has the lowest rank.
+    pub(super) fn until(&self) -> Option<Instant> {
+        let (mut state, now) = (self.0.lock(), Instant::now());
+        let reason = state.last_term.take().and_then(|lease| lease.stop_reason());
+        if let Some(StopReason::Stalled { .. } | StopReason::Relinquished { .. }) = reason {
+            let recent = state.last.filter(|(until, _)| now < *until + DEMOTION_MAX);
+            let span = recent.map_or(DEMOTION_MIN, |(_, span)| DEMOTION_MAX.min(span * 2));
+            state.last = Some((now + span, span));
+        }
+        state
+            .last
+            .map(|(until, _)| until)
+            .filter(|until| *until > now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lock::naming::Role;
+
+    fn name(rank: &str, pattern: &str, number: u32) -> String {
+        let label = rank.parse::<Rank>().unwrap().label();
+        format!("_c_{number:032x}-{label}{pattern}{number:010}")
+    }
+
+    #[test]
+    fn a_rank_survives_in_a_name_that_is_still_an_ordinary_candidate() {
+        let lowest = Rank::LOWEST.to_string();
+        for rank in ["0", "7", "1.31.2", "-1.-31.0.-4", &lowest] {
+            for (pattern, role) in [
+                ("latch-", Role::Lead),
+                ("lock-", Role::Exclusive),
+                ("__lock__", Role::Exclusive),
+            ] {
+                let name = name(rank, pattern, 7);
+                assert_eq!(Rank::of_name(&name).unwrap().to_string(), rank);
+                assert_eq!(Parsed::of(&name).unwrap().role, role, "{name}");
+            }
+        }
+        for invalid in ["", "1.", "1.2.3.4.5", "1.2-rc1", "high"] {
+            assert_eq!(invalid.parse::<Rank>(), Err(InvalidRank), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn the_best_stable_challenger_wins_and_a_restart_resets_its_delay() {
+        let (start, delay) = (Instant::now(), Duration::from_secs(5));
+        let at = |second| start + Duration::from_secs(second);
+        let mut challengers = Challengers::default();
+        let mut judge = |names: &[&String], second| {
+            let names: Vec<String> = names.iter().copied().cloned().collect();
+            challengers.judge(&names, Rank::from(2), delay, at(second))
+        };
+        let [equal, good, best, restarted] = [("2", 1), ("3", 2), ("9", 3), ("9", 4)]
+            .map(|(rank, number)| name(rank, "latch-", number));
+        assert_eq!(judge(&[&equal], 0), Verdict::Keep);
+        assert_eq!(judge(&[&equal, &good, &best], 1), Verdict::WaitUntil(at(6)));
+        assert_eq!(judge(&[&good, &restarted], 4), Verdict::WaitUntil(at(6)));
+        assert_eq!(
+            judge(&[&good, &restarted], 6),
+            Verdict::HandOver(good.clone())
+        );
+        assert_eq!(
+            judge(&[&good, &restarted], 9),
+            Verdict::HandOver(restarted.clone())
+        );
+    }
+}
