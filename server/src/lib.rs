@@ -13,6 +13,7 @@ mod cluster;
 mod compat;
 pub mod config;
 pub mod consensus;
+pub mod locks;
 #[path = "metrics/mod.rs"]
 mod metrics_layer;
 pub mod peers;

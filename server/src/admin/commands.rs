@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::answers::{self, Data};
 use super::json::Json;
+use super::metrics::prometheus::decoded;
 use super::{limits, sessions};
 use crate::serving::services::Services;
 
@@ -40,6 +41,8 @@ pub(super) enum Act {
     EndSession,
     ChangeLimits(limits::Edit),
     Usage,
+    Locks,
+    LockHistory,
 }
 
 /// A command.
@@ -116,6 +119,8 @@ pub(super) static COMMANDS: &[Command] = &[
         }),
     ),
     look(&["limits"], limits::list),
+    act(Method::Get, &["lock_history"], Act::LockHistory),
+    act(Method::Get, &["locks"], Act::Locks),
     look(&["monitor", "mntr"], answers::monitor),
     act(
         Method::Post,
@@ -204,6 +209,11 @@ impl Query {
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         let pairs = self.0.split('&').filter(|pair| !pair.is_empty());
         pairs.filter_map(|pair| pair.split('=').next())
+    }
+
+    /// The percent-decoded value; empty if there is none.
+    pub(super) fn text(&self, name: &str) -> String {
+        decoded(&self.value(name).unwrap_or_default().replace('+', " "))
     }
 
     pub(super) fn value(&self, name: &str) -> Option<&str> {

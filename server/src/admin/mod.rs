@@ -26,6 +26,8 @@ mod json;
 #[cfg(feature = "http")]
 mod limits;
 #[cfg(feature = "http")]
+mod locks;
+#[cfg(feature = "http")]
 pub mod port;
 #[cfg(feature = "http")]
 mod run;

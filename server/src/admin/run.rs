@@ -18,11 +18,13 @@ use super::answers::Data;
 use super::commands::{self, Access, Act, Command, Method, Query};
 use super::json::Json;
 use super::limits;
+use super::locks;
 use super::port::Shared;
 use super::sessions;
 use super::snapshot::{self, Snapshot};
 use super::status;
 use crate::admin::http::{Peer, Transfer};
+use crate::locks::observe::describe;
 use crate::security::audit::{self, Record};
 use crate::serving::services::Services;
 use crate::system::tasks;
@@ -141,10 +143,15 @@ pub(super) async fn run(
         Access::Nearby => is_nearby,
         Access::Authorized => false,
     };
+    let mut administrator = String::new();
     if !is_open {
         let shown = request.headers.get(header::AUTHORIZATION);
         let shown = shown.and_then(|value| str::from_utf8(value.as_bytes()).ok());
         let verdict = authorize(&server, &shared.key, peer.address, shown);
+        administrator = match describe(&verdict.identities) {
+            user if user.is_empty() => format!("the local key at {}", peer.address.ip()),
+            user => format!("{user} at {}", peer.address.ip()),
+        };
         let asked = (
             command.names[0],
             query.value("session").and_then(sessions::parse),
@@ -178,8 +185,10 @@ pub(super) async fn run(
             server.drain.set(false);
             Outcome::Said(Data::new())
         }
-        Act::EndSession => end_session(&server, &query).await,
+        Act::EndSession => end_session(&server, &query, administrator).await,
         Act::ChangeLimits(edit) => limits::change(&server, edit, &query).await,
+        Act::Locks => Outcome::Said(locks::list(&server, &query).await),
+        Act::LockHistory => Outcome::Said(locks::history(&server, &query).await),
         Act::Usage => Outcome::Said(limits::usage(&server).await),
     }
 }
@@ -320,12 +329,12 @@ async fn move_leader(server: &Services, query: &Query) -> Outcome {
 }
 
 /// `session=0x100000000001f`.
-async fn end_session(server: &Services, query: &Query) -> Outcome {
+async fn end_session(server: &Services, query: &Query, administrator: String) -> Outcome {
     let Some(session) = query.value("session").and_then(sessions::parse) else {
         let text = "session= must be a session id, such as 0x100000000001f".to_owned();
         return Outcome::Failed(StatusCode::BAD_REQUEST, text);
     };
-    match sessions::end(server, session).await {
+    match sessions::end(server, session, administrator).await {
         Ok(Some(ephemerals)) => Outcome::Said(vec![
             ("session_id".to_owned(), session.to_string().into()),
             ("ephemerals".to_owned(), ephemerals.into()),

@@ -78,8 +78,16 @@ pub(super) fn parse(text: &str) -> Option<SessionId> {
 
 /// Ends a session as if it had timed out, whichever server leads. Returns how many ephemeral znodes it had; `None`
 /// if there is no such session.
-pub(super) async fn end(server: &Services, session: SessionId) -> Result<Option<usize>, String> {
+pub(super) async fn end(
+    server: &Services,
+    session: SessionId,
+    administrator: String,
+) -> Result<Option<usize>, String> {
+    let _attribution = server.locks().attribute_end(session, administrator.clone());
     let ended = tokio::time::timeout(PATIENCE, expire(server, session)).await;
+    if let Ok(Some(ephemerals)) = ended {
+        tracing::info!(%session, administrator, ephemerals, "end_session: an administrator has ended a session");
+    }
     ended.map_err(|_| "timed out waiting for a quorum: the session may or may not be closed; check, and retry if needed".to_owned())
 }
 

@@ -29,8 +29,18 @@ impl Consensus {
         name: &str,
         timeout: Duration,
     ) -> Vec<(u64, Option<A>)> {
+        self.ask_others_with(name, &NoFields {}, timeout).await
+    }
+
+    /// Like [`Consensus::ask_others_extra`], for a request with fields.
+    pub(crate) async fn ask_others_with<A: DeserializeOwned>(
+        &self,
+        name: &str,
+        request: &impl Serialize,
+        timeout: Duration,
+    ) -> Vec<(u64, Option<A>)> {
         let ask = |server| async move {
-            let response = self.peers.ask_extra(server, name, &NoFields {}, timeout);
+            let response = self.peers.ask_extra(server, name, request, timeout);
             (server, response.await.ok())
         };
         let asked: Vec<_> = self.raft.view().others().into_iter().map(ask).collect();

@@ -148,6 +148,8 @@ impl ReadIndexes {
                     if flushes {
                         flushed_ms = now_ms;
                     }
+                    let reported = waiters.iter().map(|waiter| waiter.session);
+                    sessions.on_reported(reported.filter(|it| !expiring.contains(it)), now_ms);
                     let came_late =
                         |waiter: &mut ReadIndexWaiter| expiring.contains(&waiter.session);
                     let late: Vec<ReadIndexWaiter> = waiters.extract_if(.., came_late).collect();

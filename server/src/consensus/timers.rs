@@ -44,15 +44,18 @@ pub(crate) async fn expire_sessions(
     // The term in which this server leads, and the last one in which it has.
     let (mut led, mut last_led) = (None, None);
     let mut looked_ms = clock.monotonic_ms();
+    let mut due_ms = None;
     loop {
-        // Deadlines are multiples of a tick, so looking twice a tick adds at most half a tick to a
-        // session's life.
+        let until_due = due_ms
+            .take()
+            .map(|due_ms: u64| due_ms.saturating_sub(clock.monotonic_ms()).max(1));
+        let pause_ms = until_due.unwrap_or(u64::MAX).min(tick_ms.div_ceil(2));
         tokio::select! {
-            () = tokio::time::sleep(tick / 2) => {}
+            () = tokio::time::sleep(Duration::from_millis(pause_ms)) => {}
             () = stop.cancelled() => return,
         }
         let now_ms = clock.monotonic_ms();
-        let blind_ms = now_ms.saturating_sub(looked_ms).saturating_sub(tick_ms / 2);
+        let blind_ms = now_ms.saturating_sub(looked_ms).saturating_sub(pause_ms);
         looked_ms = now_ms;
         if blind_ms > tick_ms {
             tracing::warn!(
@@ -91,6 +94,7 @@ pub(crate) async fn expire_sessions(
             let overdue = sessions.overdue(now_ms).into_iter();
             overdue.map(|overdue| (overdue, next(&overdue))).collect()
         });
+        due_ms = sessions.next_due_ms();
         for (overdue, next_sequence) in overdue {
             tracing::debug!(session = %overdue.session, "a session has timed out: proposing its expiry");
             let action = Action::ExpireSession {

@@ -14,6 +14,8 @@ use quorate_state::kv::{Keys, Pair, Store};
 use quorate_state::{Change, ChangeKind, State};
 
 use super::sequential::{SequenceNumbers, place, split};
+use crate::locks::names::{self, Access};
+use crate::locks::{lock_of, name_and_lease};
 
 /// An empty directory keeps its place for so long.
 const IDLE_MS: i64 = 10 * 60 * 1000;
@@ -81,13 +83,6 @@ struct Contender {
     /// `None` if it came before the directory was followed.
     since_ms: Option<i64>,
     access: Access,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Access {
-    Exclusive,
-    /// Several may hold the lock at once, so being the first in line says nothing.
-    Shared,
 }
 
 impl LockDirectories {
@@ -331,12 +326,6 @@ fn line_of(path: &str, state: &State) -> BTreeMap<Place, Contender> {
     contenders.collect()
 }
 
-/// Of a key that may stand in line for a lock of etcd's.
-pub fn name_and_lease(key: &[u8]) -> Option<(&str, i64)> {
-    let (name, lease) = str::from_utf8(key).ok()?.rsplit_once('/')?;
-    Some((name, i64::from_str_radix(lease, 16).ok()?))
-}
-
 /// `None` unless the key is named after its own lease.
 fn contender_of(pair: &Pair, since_ms: Option<i64>) -> Option<(Place, Contender)> {
     let (_, lease) = name_and_lease(&pair.key)?;
@@ -349,27 +338,15 @@ fn contender_of(pair: &Pair, since_ms: Option<i64>) -> Option<(Place, Contender)
     (lease != 0 && lease == pair.lease).then_some((place, contender))
 }
 
-/// The lock, election or semaphore for which a znode stands in line, if it is named like one that does.
+/// Returns the lock, election or semaphore for which a sequential znode is queued, by its name alone.
 pub fn directory_of(contender: &str) -> Option<&str> {
-    let (directory, name) = place(contender)?;
-    let (prefix, _) = split(name)?;
-    match directory.strip_suffix("/leases") {
-        Some(semaphore) if prefix.ends_with("lease-") => Some(semaphore),
-        _ => access_of(prefix).map(|_| directory),
-    }
+    split(contender).and(lock_of(contender, |_| false))
 }
 
-/// What a contender of this name wants; `None` if it is none of a known recipe: see `recipes/src/lock/naming.rs`
-/// for who names them how. Permits of semaphores have no first in line.
+/// Classifies a contender by its name without the number. Permits of semaphores have no first in line.
 fn access_of(prefix: &str) -> Option<Access> {
-    let ends = |patterns: &[&str]| patterns.iter().any(|pattern| prefix.ends_with(pattern));
-    if ends(&["__rlock__", "__READ__"]) {
-        return Some(Access::Shared);
-    }
-    let is_exclusive = ends(&["__lock__", "__WRIT__", "lock-", "latch-"])
-        || prefix == "n_"
-        || (prefix.starts_with("x-") || prefix.starts_with("latch-")) && prefix.ends_with('-');
-    is_exclusive.then_some(Access::Exclusive)
+    let access = names::style_of(prefix)?.access;
+    (access != Access::Permit).then_some(access)
 }
 
 #[cfg(test)]

@@ -24,11 +24,12 @@ use parking_lot::Mutex;
 use self::answers::Answers;
 pub use self::disconnect::{Disconnect, OutOfService};
 use self::ends::ConnectionEnds;
-pub use self::lock_directories::{LockDirectories, Moment, directory_of, name_and_lease};
+pub use self::lock_directories::{LockDirectories, Moment, directory_of};
 use self::recent::Recent;
 pub use self::sequential::makes_sequential;
 pub use self::sizes::{SharedSizes, Sizes};
 pub use self::tally::Tally;
+pub use crate::locks::name_and_lease;
 pub use crate::system::summary::Summary;
 pub use crate::system::times::{SharedTimes, Times};
 

@@ -38,6 +38,8 @@ use quorate_state::{
 };
 use tokio::sync::{Notify, Semaphore};
 
+use crate::locks::Locks;
+use crate::locks::observe::{Actor, Step};
 use crate::metrics::{Metrics, Moment, Tally, Times, makes_sequential};
 use crate::replica::outbox::{
     Disconnect, Inner, LocalReply, LocalRequest, Outbox, PendingReply, ReplyHandle,
@@ -131,6 +133,7 @@ pub struct Replica {
     applied: Notify,
     witness: Option<Arc<dyn Witness>>,
     audit: AuditLog,
+    locks: Arc<Locks>,
     extensions: Extensions,
     kv: Kv,
     /// The number of the connection that commands of the key-value store come from in this run.
@@ -158,6 +161,7 @@ impl Replica {
             skip_acl,
             kv: Kv::new(&state, clock.monotonic_ms()),
             kv_connection: 0,
+            locks: Arc::new(Locks::of(&state)),
             extensions: Extensions::default(),
             state: RwLock::new(state),
             watches: Mutex::new(Watches::new(seed)),
@@ -200,6 +204,10 @@ impl Replica {
         &self.extensions
     }
 
+    pub(crate) fn locks(&self) -> &Arc<Locks> {
+        &self.locks
+    }
+
     pub fn audit(&self) -> &AuditLog {
         &self.audit
     }
@@ -218,6 +226,7 @@ impl Replica {
     /// are compared with the new state then.
     pub fn replace(&self, state: State) {
         let now_ms = self.clock.monotonic_ms();
+        self.locks.tracker().apply(Step::of_state(&state));
         {
             let mut current = self.state.write();
             self.sessions.clear();
@@ -459,6 +468,7 @@ impl Replica {
             Some((draft, self.audit.draft_kv(self.server, zxid, command)))
         });
         let mut drafts = audited.collect::<Vec<_>>().into_iter();
+        let mut lock_steps = Vec::new();
         let mut state = self.state.write();
         let mut watches = self.watches.lock();
         let soft_quotas_exceeded = state.soft_quota_exceeded_count();
@@ -510,7 +520,23 @@ impl Replica {
             }
             let is_sequential = makes_sequential(&command.action);
             let revision = state.kv().map(Store::revision);
+            let mut actor = Actor::of(&command);
+            if let Actor::SessionExpiry {
+                session,
+                last_heard_ms,
+            } = &mut actor
+                && now.is_new
+            {
+                let silent_ms = self.sessions.silent_ms(*session, now_us / 1000);
+                *last_heard_ms = silent_ms.map(|ms| now_ms.saturating_sub_unsigned(ms));
+            }
             let applied = state.apply(zxid, command);
+            lock_steps.extend(Step::of_command(
+                (actor, now.time_ms),
+                &applied.changes,
+                revision,
+                &state,
+            ));
             if let Some(draft) = draft {
                 self.audit.add_applied(draft, zxid, &applied);
             }
@@ -562,7 +588,12 @@ impl Replica {
             self.events_pending.notify_one();
         }
         drop(watches);
+        // Locked first, so that a client that sees the new state finds the index up to date.
+        let tracker = (!lock_steps.is_empty()).then(|| self.locks.tracker());
         drop(state);
+        if let Some(mut tracker) = tracker {
+            lock_steps.into_iter().for_each(|step| tracker.apply(step));
+        }
         // One line for all of them: a subtree beyond its quota may be written to very often.
         if exceeding > 0 {
             tracing::warn!(writes = exceeding, "a soft quota is exceeded");
@@ -651,6 +682,14 @@ impl Replica {
                 ..
             } if from != connection => {
                 self.cut(from, Disconnect::SessionMoved);
+            }
+            SessionEvent::Ended {
+                connection,
+                expired,
+                ..
+            } if expired && origin.number != 0 => {
+                // An administrator's request. The client learns of it when it reconnects.
+                self.cut(connection, Disconnect::SessionRefused);
             }
             SessionEvent::Ended {
                 connection,

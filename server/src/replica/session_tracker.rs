@@ -26,6 +26,10 @@ use quorate_state::{ExpiryQueue, SessionEvent};
 pub struct SessionHeartbeat {
     /// In milliseconds of the monotonic clock.
     last_ms: AtomicU64,
+    /// One more than the time of the last touch, without grace periods; 0 if there was none.
+    heard_ms: AtomicU64,
+    /// The leader knows of the touches up to this time.
+    reported_ms: AtomicU64,
     /// This server has proposed the session's expiry, and does not know the outcome yet.
     is_ending: AtomicBool,
     /// A client that is silent for longer than this is close to losing its session.
@@ -36,6 +40,8 @@ impl SessionHeartbeat {
     fn new(now_ms: u64) -> Self {
         Self {
             last_ms: AtomicU64::new(now_ms),
+            heard_ms: AtomicU64::new(0),
+            reported_ms: AtomicU64::new(0),
             is_ending: AtomicBool::new(false),
             near_expiry_ms: AtomicU64::new(u64::MAX),
         }
@@ -43,6 +49,12 @@ impl SessionHeartbeat {
 
     /// Returns whether the session was close to its end.
     pub fn touch(&self, now_ms: u64) -> bool {
+        self.heard_ms.store(now_ms + 1, Relaxed);
+        self.extend(now_ms)
+    }
+
+    /// Restarts the timeout without a sign of life.
+    fn extend(&self, now_ms: u64) -> bool {
         let last_ms = self.last_ms.fetch_max(now_ms, SeqCst);
         now_ms.saturating_sub(last_ms) > self.near_expiry_ms.load(Relaxed)
     }
@@ -80,8 +92,7 @@ pub struct SessionTracker {
 }
 
 impl SessionTracker {
-    /// Deadlines are rounded up to `tick_ms`, so a session ends between its timeout and one tick
-    /// more after its last touch, as in ZooKeeper.
+    /// Deadlines are rounded up to multiples of `tick_ms`, so a session is overdue at most that long after its timeout.
     pub fn new(tick_ms: u64) -> Self {
         Self {
             timers: DashMap::new(),
@@ -101,7 +112,7 @@ impl SessionTracker {
     /// was paused or starved: what clients sent meanwhile was not seen.
     pub fn grant_grace(&self, now_ms: u64) {
         for timer in &self.timers {
-            timer.heartbeat.touch(now_ms);
+            timer.heartbeat.extend(now_ms);
         }
     }
 
@@ -133,12 +144,29 @@ impl SessionTracker {
         sessions.iter().filter(is_unheard).copied().collect()
     }
 
-    /// Sessions that were active at `since_ms` or later, in ascending order.
+    /// Notes that the leader was told after `at_ms` that these sessions are active. Telling it again would restart their
+    /// timeouts.
+    pub(crate) fn on_reported(&self, sessions: impl Iterator<Item = SessionId>, at_ms: u64) {
+        for timer in sessions.filter_map(|session| self.timers.get(&session)) {
+            timer.heartbeat.reported_ms.store(at_ms + 1, Relaxed);
+        }
+    }
+
+    /// How long ago this server last saw a sign of life of a session.
+    pub(crate) fn silent_ms(&self, session: SessionId, now_ms: u64) -> Option<u64> {
+        let heard_ms = self.timers.get(&session)?.heartbeat.heard_ms.load(Relaxed);
+        Some(now_ms.saturating_sub(heard_ms.checked_sub(1)?))
+    }
+
+    /// Sessions that were active at `since_ms` or later, in ascending order, unless the leader knows that already.
     pub fn touched_since(&self, since_ms: u64) -> Vec<SessionId> {
         let mut touched: Vec<_> = self
             .timers
             .iter()
-            .filter(|timer| timer.heartbeat.last_ms() >= since_ms)
+            .filter(|timer| {
+                let heartbeat = &timer.heartbeat;
+                heartbeat.last_ms() >= since_ms.max(heartbeat.reported_ms.load(Relaxed))
+            })
             .map(|timer| *timer.key())
             .collect();
         touched.sort_unstable();
@@ -253,7 +281,7 @@ impl SessionTracker {
             ),
             None => (Arc::new(SessionHeartbeat::new(now_ms)), timeout_ms),
         };
-        heartbeat.touch(now_ms);
+        heartbeat.extend(now_ms);
         heartbeat.near_expiry_ms.store(timeout_ms * 2 / 3, Relaxed);
         // An expiry that was proposed before has no effect any more.
         heartbeat.cancel_expiry();
@@ -367,6 +395,19 @@ mod tests {
         // The timeout starts at the touch.
         assert_eq!(tracker.overdue(2699), []);
         assert_eq!(tracker.expiring(&[id(1)]), []);
+    }
+
+    #[test]
+    fn a_touch_is_reported_once_and_a_grace_period_is_not_a_sign_of_life() {
+        let tracker = SessionTracker::new(TICK_MS);
+        tracker.on_event(&attached(id(1), 1000, 7), 0);
+        tracker.touch(&[id(1)], 300);
+        tracker.on_reported([id(1)].into_iter(), 300);
+        assert_eq!(tracker.touched_since(200), []);
+        tracker.touch(&[id(1)], 301);
+        assert_eq!(tracker.touched_since(200), [id(1)]);
+        tracker.grant_grace(900);
+        assert_eq!(tracker.silent_ms(id(1), 1000), Some(699));
     }
 
     #[test]

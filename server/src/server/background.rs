@@ -9,6 +9,7 @@ use tokio_util::task::TaskTracker;
 #[cfg(feature = "http")]
 use crate::admin::metrics;
 use crate::consensus::{Consensus, timers};
+use crate::locks::HistoryFile;
 use crate::repair::backup::schedule::Schedule;
 use crate::serving::services::Services;
 use crate::serving::{drain, limits, memory, peer_traffic, room};
@@ -73,6 +74,10 @@ pub(super) fn spawn(
         config.clone(),
         stop.clone(),
     )));
+    let (disk, data_dir) = dir.data_folder();
+    let lock_history =
+        HistoryFile::new(disk, data_dir).keep(Arc::clone(replica.locks()), stop.clone());
+    tracker.spawn(on_this_host(lock_history));
     let keep_kv = Arc::clone(consensus).keep_kv(config.etcd.revisions_kept);
     tracker.spawn(on_this_host(
         stop.clone().run_until_cancelled_owned(keep_kv),

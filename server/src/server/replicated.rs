@@ -23,6 +23,11 @@ use crate::replica::session_tracker::SessionTracker;
 use crate::security::audit::AuditLog;
 use crate::serving::memory::{MemoryBudget, in_memory};
 
+/// A session expires at most this fraction of a tick after the leader's timer has run out: 1 % of the shortest default timeout.
+const EXPIRY_STEPS_PER_TICK: u64 = 50;
+/// How often a follower tells the leader of sessions that have only read. The delay adds to their timeout.
+const TOUCH_REPORTS_PER_TICK: u64 = 10;
+
 pub(super) struct Replicated {
     pub(super) replica: Arc<Replica>,
     pub(super) consensus: Arc<Consensus>,
@@ -59,7 +64,9 @@ impl Replicated {
         let metrics = Arc::new(Metrics::new(config.monitoring.lock_directories));
         // Nobody has set it before.
         metrics.loading.set(data.loading).ok();
-        let sessions = Arc::new(SessionTracker::new(config.tick_ms.into()));
+        let sessions = Arc::new(SessionTracker::new(
+            u64::from(config.tick_ms) / EXPIRY_STEPS_PER_TICK,
+        ));
         let audit = AuditLog::open(config, clock)?;
         let replica = Replica::new(
             server,
@@ -114,7 +121,9 @@ impl Replicated {
                 at_stop: !config.extended_writes,
             },
             heartbeat_ms: config.heartbeat_ms.into(),
-            touch_interval: Duration::from_millis(u64::from(config.tick_ms).div_ceil(4)),
+            touch_interval: Duration::from_millis(
+                u64::from(config.tick_ms).div_ceil(TOUCH_REPORTS_PER_TICK),
+            ),
             isolation_limit: Duration::from_millis(
                 u64::from(config.tick_ms) * u64::from(config.sync_limit_ticks),
             ),

@@ -8,6 +8,7 @@ pub mod inside;
 pub mod kv;
 pub mod kv_client;
 pub(crate) mod limits;
+pub mod locks;
 pub(crate) mod memory;
 pub(crate) mod peer_traffic;
 pub mod room;

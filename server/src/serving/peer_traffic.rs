@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use serde::{Deserialize, Serialize};
 
+use super::locks;
 use super::services::Services;
 use crate::peers::{ExtraRequest, ExtraResponse, ServiceError};
 use crate::system::tasks;
@@ -85,6 +86,7 @@ async fn answer(
             ExtraResponse::new(&Writers { has_interactive })
         }
         USAGE => ExtraResponse::new(&server.own_usage().await),
+        locks::LOCK_HISTORY => locks::answer(&server, &request).await,
         _ => Err(request.unknown()),
     }
 }

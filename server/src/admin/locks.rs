@@ -1,0 +1,71 @@
+//! The admin commands `locks` and `lock_history`.
+
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use super::answers::Data;
+use super::commands::Query;
+use super::json::Json;
+use crate::locks::{Contender, Lock};
+use crate::serving::services::Services;
+
+/// Locks in one response; `after` continues the list.
+const LOCKS_MAX: usize = 200;
+/// Locks whose watchers are requested from the peers at a time.
+const CONCURRENT_MAX: usize = 16;
+/// Holders or waiters of one lock.
+const CONTENDERS_MAX: usize = 1_000;
+
+/// `after=PATH`, or `path=PATH` for one lock.
+pub(super) async fn list(server: &Services, query: &Query) -> Data {
+    let (after, only) = (query.text("after"), query.text("path"));
+    let paths = server.locks().paths().into_iter().map(|(path, _)| path);
+    let mut paths = paths.filter(|path| **path > *after && (only.is_empty() || **path == *only));
+    let page: Vec<_> = paths.by_ref().take(LOCKS_MAX).collect();
+    let mut locks = Vec::new();
+    for some in page.chunks(CONCURRENT_MAX) {
+        let some = some.iter().filter_map(|path| server.locks().get(path));
+        locks.extend(join_all(some.map(|lock| describe(server, lock))).await);
+    }
+    let next = paths.next().and(page.last());
+    data(json!({ "locks": locks, "next_after": next.map(|path| &**path) }))
+}
+
+async fn describe(server: &Services, lock: Lock) -> Value {
+    let prefix = if lock.is_etcd() { "" } else { "0x" };
+    let session = |id: i64| (id != 0).then(|| format!("{prefix}{id:x}"));
+    let contenders = |all: &[Contender]| -> Vec<Value> {
+        let one = |it: &Contender| {
+            json!({
+                "znode": it.path,
+                "identity": it.identity,
+                "session": session(it.session),
+                "since_ms": (it.since_ms > 0).then_some(it.since_ms),
+                "token": it.token,
+            })
+        };
+        all.iter().take(CONTENDERS_MAX).map(one).collect()
+    };
+    let watchers = server.standbys(&lock).await.into_iter();
+    json!({
+        "path": lock.path,
+        "kind": lock.kind,
+        "has_conflict": lock.has_conflict(),
+        "holders": contenders(&lock.holders),
+        "waiting": contenders(&lock.waiting),
+        "watchers": watchers.map(|id| id.to_string()).collect::<Vec<_>>(),
+    })
+}
+
+/// `path=PATH`, optionally.
+pub(super) async fn history(server: &Services, query: &Query) -> Data {
+    let history = server.lock_history(&query.text("path")).await;
+    data(serde_json::to_value(history).unwrap_or_default())
+}
+
+fn data(value: Value) -> Data {
+    match Json::from(value) {
+        Json::Object(data) => data,
+        _ => Data::new(),
+    }
+}

@@ -1,0 +1,237 @@
+//! The bounded history of who held each lock, and why that ended.
+//!
+//! Routine tenures (a lock that was held briefly and released) and all others have separate limits, and each lock has a limit
+//! within them. So neither a busy lock nor a flood of other writes evicts the history of an election.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::names::Kind;
+
+/// For each of the two classes.
+pub(super) const TENURES_MAX: usize = 5_000;
+pub(super) const TENURES_PER_LOCK_MAX: usize = 100;
+/// The most that one query returns.
+pub(crate) const TENURES_LISTED_MAX: usize = 500;
+/// A lock that is held for this long may be an election in disguise.
+const ROUTINE_MS: i64 = 60_000;
+
+/// Why a tenure ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Cause {
+    /// The holder released the lock without giving a reason.
+    Released,
+    /// The holder released the lock on request, or gave a reason.
+    SteppedDown,
+    /// The holder's work missed its progress deadline.
+    NoProgress,
+    /// The holder's client, or its supervisor, closed the session.
+    SessionClosed,
+    /// The session timed out.
+    SessionExpired,
+    /// An administrator ended the session.
+    SessionEnded,
+    /// Another client deleted or replaced the holder's znode or key.
+    Deleted,
+    /// The etcd lease timed out.
+    LeaseExpired,
+    /// A client revoked the etcd lease.
+    LeaseRevoked,
+    /// Another candidate took over the key, as it does when a Kubernetes Lease is not renewed.
+    TakenOver,
+    /// No server that responded observed the end.
+    #[serde(other)]
+    Unknown,
+}
+
+/// The time for which one client held a lock or led an election.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Tenure {
+    /// The path of the lock, or `etcd:` and its name.
+    pub lock: String,
+    /// The type of the lock.
+    pub kind: Kind,
+    /// The path of the holder's znode, or `etcd:` and its key.
+    pub znode: String,
+    /// The name that the holder gave itself.
+    pub identity: String,
+    /// The holder's session or etcd lease, in hexadecimal.
+    pub session: Option<String>,
+    /// The address from which the holder joined the queue.
+    pub address: Option<String>,
+    /// The fencing token.
+    pub token: Option<u64>,
+    /// When the tenure began, in milliseconds since 1970 by the clock of the ensemble's leader; 0 if unknown.
+    pub since_ms: i64,
+    /// When the tenure ended, if it has and the time is known.
+    pub until_ms: Option<i64>,
+    /// Why the tenure ended; `None` while it lasts.
+    pub cause: Option<Cause>,
+    /// The reason that the holder or the requester gave.
+    pub reason: Option<String>,
+    /// The client or administrator that ended the tenure, or requested its end.
+    pub by: Option<String>,
+    /// When a server last heard from a session that has expired.
+    pub last_heard_ms: Option<i64>,
+    /// The ACL of the holder's znode did not let everyone read it.
+    pub is_restricted: bool,
+    /// With `znode`, identifies the tenure on all servers.
+    pub(super) created: i64,
+}
+
+impl Tenure {
+    /// Explains in a phrase why the tenure ended. `time` formats milliseconds since 1970.
+    pub fn explanation(&self, time: impl Fn(i64) -> String) -> String {
+        let part = |before: &str, text: Option<&str>| {
+            text.map(|text| format!("{before}{text}"))
+                .unwrap_or_default()
+        };
+        let (reason, by) = (self.reason.as_deref(), self.by.as_deref());
+        let Some(cause) = self.cause else {
+            return "still held".to_owned();
+        };
+        match cause {
+            Cause::Released => "released".to_owned(),
+            Cause::SteppedDown => {
+                let requester = part(" at the request of ", by);
+                format!("stepped down{requester}{}", part(": ", reason))
+            }
+            Cause::NoProgress => reason.unwrap_or("no progress").to_owned(),
+            Cause::SessionClosed => "session closed by its client or supervisor".to_owned(),
+            Cause::SessionExpired => {
+                let heard = self.last_heard_ms.map(time);
+                let heard = part("; last heard at ", heard.as_deref());
+                format!(
+                    "session expired{heard}{}",
+                    part("; client ", self.address.as_deref())
+                )
+            }
+            Cause::SessionEnded => format!("session ended by an administrator{}", part(": ", by)),
+            Cause::Deleted => format!("deleted by {}", by.unwrap_or("another client")),
+            Cause::LeaseExpired => "lease expired".to_owned(),
+            Cause::LeaseRevoked => format!("lease revoked{}", part(" by ", by)),
+            Cause::TakenOver => format!("taken over{}", part(" by ", by)),
+            Cause::Unknown => {
+                "unknown: it ended while the server was down or catching up".to_owned()
+            }
+        }
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        self.created == other.created
+            && self.znode == other.znode
+            && self.identity == other.identity
+    }
+
+    fn is_routine(&self) -> bool {
+        let is_brief = |until: i64| until.saturating_sub(self.since_ms) < ROUTINE_MS;
+        let is_ordinary = matches!(
+            self.cause,
+            Some(Cause::Released | Cause::SessionClosed | Cause::LeaseRevoked)
+        );
+        is_ordinary && self.kind != Kind::Election && self.until_ms.is_some_and(is_brief)
+    }
+
+    /// The order of eviction.
+    fn age(&self) -> (i64, i64) {
+        (self.until_ms.unwrap_or(self.since_ms), self.created)
+    }
+
+    /// Adds what another observation of the same tenure knows.
+    pub(super) fn merge(&mut self, other: Self) {
+        let certainty = |tenure: &Self| match tenure.cause {
+            Some(Cause::Unknown) => 0,
+            None => 1,
+            Some(_) => 2,
+        };
+        if certainty(&other) > certainty(self) {
+            (self.cause, self.until_ms) = (other.cause, other.until_ms);
+        }
+        // A server that started from a snapshot knows only when the holder joined the queue.
+        self.since_ms = self.since_ms.max(other.since_ms);
+        self.last_heard_ms = self.last_heard_ms.max(other.last_heard_ms);
+        self.token = self.token.or(other.token);
+        self.address = self.address.take().or(other.address);
+        self.reason = self.reason.take().or(other.reason);
+        self.by = self.by.take().or(other.by);
+        self.is_restricted |= other.is_restricted;
+    }
+}
+
+/// Combines observations from several sources, and returns the newest [`TENURES_LISTED_MAX`] first.
+pub(crate) fn merged(tenures: impl IntoIterator<Item = Tenure>) -> Vec<Tenure> {
+    let mut known: BTreeMap<(i64, String, String), Tenure> = BTreeMap::new();
+    for tenure in tenures {
+        let id = (
+            tenure.created,
+            tenure.znode.clone(),
+            tenure.identity.clone(),
+        );
+        match known.get_mut(&id) {
+            Some(known) => known.merge(tenure),
+            None => drop(known.insert(id, tenure)),
+        }
+    }
+    let mut all: Vec<Tenure> = known.into_values().collect();
+    all.sort_by_key(|tenure| std::cmp::Reverse(tenure.age()));
+    all.truncate(TENURES_LISTED_MAX);
+    all
+}
+
+/// Tenures that have ended. Adding one again changes nothing, so the log may be replayed over a saved history.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    by_lock: BTreeMap<String, Vec<Arc<Tenure>>>,
+    /// Each class by age, with the lock and the znode.
+    by_age: [BTreeSet<((i64, i64), String, String)>; 2],
+}
+
+impl History {
+    /// Returns true if the tenure is routine.
+    pub(super) fn add(&mut self, mut tenure: Tenure) -> bool {
+        if let Some(known) = self.remove(&tenure.lock, |known| known.is_same(&tenure)) {
+            tenure.merge(Arc::unwrap_or_clone(known));
+        }
+        let (is_routine, lock) = (tenure.is_routine(), tenure.lock.clone());
+        let by_age = &mut self.by_age[usize::from(is_routine)];
+        by_age.insert((tenure.age(), lock.clone(), tenure.znode.clone()));
+        let of_lock = self.by_lock.entry(lock.clone()).or_default();
+        of_lock.push(Arc::new(tenure));
+        let same_class = || of_lock.iter().filter(|it| it.is_routine() == is_routine);
+        let oldest = if same_class().count() > TENURES_PER_LOCK_MAX {
+            let oldest = same_class().min_by_key(|it| it.age());
+            oldest.map(|it| (it.age(), lock, it.znode.clone()))
+        } else if by_age.len() > TENURES_MAX {
+            by_age.pop_first()
+        } else {
+            None
+        };
+        if let Some((age, lock, znode)) = oldest {
+            self.remove(&lock, |it| it.age() == age && it.znode == znode);
+        }
+        is_routine
+    }
+
+    fn remove(&mut self, lock: &str, is_it: impl Fn(&Tenure) -> bool) -> Option<Arc<Tenure>> {
+        let of_lock = self.by_lock.get_mut(lock)?;
+        let tenure = of_lock.swap_remove(of_lock.iter().position(|it| is_it(it))?);
+        if of_lock.is_empty() {
+            self.by_lock.remove(lock);
+        }
+        let key = (tenure.age(), tenure.lock.clone(), tenure.znode.clone());
+        self.by_age[usize::from(tenure.is_routine())].remove(&key);
+        Some(tenure)
+    }
+
+    /// The tenures of the locks whose paths `is_wanted` accepts.
+    pub(super) fn select(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<Arc<Tenure>> {
+        let wanted = self.by_lock.iter().filter(|(lock, _)| is_wanted(lock));
+        wanted.flat_map(|(_, tenures)| tenures).cloned().collect()
+    }
+}

@@ -1,0 +1,25 @@
+//! Locks and elections, as clients build them from ephemeral znodes and etcd keys.
+//!
+//! The server does not grant locks; it only recognizes how libraries lay them out. [`lock_of`] classifies a path, and
+//! [`Lock::new`] decides which contenders hold a lock. Both are pure, and the command line, the console and the metrics
+//! all use them. [`Locks`] follows the applied log to keep an index of all locks and a history of their holders.
+
+mod file;
+mod history;
+mod identity;
+mod keys;
+mod layout;
+pub(crate) mod names;
+pub(crate) mod observe;
+mod tracker;
+
+pub(crate) use self::file::HistoryFile;
+pub use self::history::{Cause, Tenure};
+pub(crate) use self::history::{TENURES_LISTED_MAX, merged};
+pub use self::keys::{ETCD_PREFIX, name_and_lease};
+pub use self::layout::{Contender, Lock, Record, Revocation};
+pub use self::names::{KAZOO_GATE_SUFFIX, Kind, lock_of};
+pub use self::tracker::Locks;
+
+#[cfg(test)]
+mod tests;

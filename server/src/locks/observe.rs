@@ -1,0 +1,280 @@
+//! Copies what an applied command did to locks out of the state, so that [`Locks`](super::Locks) can process it after the
+//! state's write lock is released.
+
+use std::sync::Arc;
+
+use quorate_protocol::{Id, Perms, Response, SessionId, Stat};
+use quorate_state::kv::{Keys, Request, Store};
+use quorate_state::{Action, Change, ChangeKind, Command, Query, Reader, State, Write, permits};
+
+use super::keys::{self, KUBERNETES_LEASES};
+use super::layout::{Contender, DATA_BYTES_MAX, Record};
+use super::names;
+
+/// The limit for paths that are followed.
+const PATH_BYTES_MAX: usize = 1 << 10;
+/// The limit for identities and reasons.
+const TEXT_CHARS_MAX: usize = 200;
+const RECORD_BYTES_MAX: usize = 64 << 10;
+
+/// Who issued a command.
+#[derive(Clone, Debug)]
+pub(crate) enum Actor {
+    Client {
+        session: SessionId,
+        identities: Arc<[Id]>,
+        /// Records change only in transactions.
+        is_transaction: bool,
+    },
+    SessionClose,
+    SessionExpiry {
+        session: SessionId,
+        last_heard_ms: Option<i64>,
+    },
+    Administrator(SessionId),
+    EtcdClient(Option<String>),
+    LeaseRevocation(Option<String>),
+    LeaseExpiry,
+    EtcdImport,
+    Server,
+}
+
+impl Actor {
+    pub(crate) fn of(command: &Command) -> Self {
+        match &command.action {
+            Action::Write {
+                session,
+                identities,
+                write,
+            } => Self::Client {
+                session: *session,
+                identities: Arc::clone(identities),
+                is_transaction: matches!(write, Write::Multi(_) | Write::Extended(_)),
+            },
+            Action::CloseSession { .. } => Self::SessionClose,
+            // The leader's own commands come from connection 0.
+            Action::ExpireSession { session, .. } => match command.origin.connection.number {
+                0 => Self::SessionExpiry {
+                    session: *session,
+                    last_heard_ms: None,
+                },
+                _ => Self::Administrator(*session),
+            },
+            Action::Kv(kv) => {
+                let user = || kv.caller.user().map(str::to_owned);
+                match kv.request {
+                    Request::Op(_) => Self::EtcdClient(user()),
+                    Request::Revoke { .. } => Self::LeaseRevocation(user()),
+                    Request::Expire { .. } => Self::LeaseExpiry,
+                    Request::Import(_) => Self::EtcdImport,
+                    _ => Self::Server,
+                }
+            }
+            _ => Self::Server,
+        }
+    }
+
+    pub(super) fn address(&self) -> Option<String> {
+        let Self::Client { identities, .. } = self else {
+            return None;
+        };
+        let address = identities.iter().find(|id| id.scheme == "ip");
+        address.map(|id| id.id.clone())
+    }
+
+    /// Names a client for an operator.
+    pub(super) fn name(&self) -> Option<String> {
+        match self {
+            Self::Client {
+                session,
+                identities,
+                ..
+            } => Some(format!("{} (session {session})", describe(identities))),
+            Self::EtcdClient(user) | Self::LeaseRevocation(user) => user.as_deref().map(shortened),
+            _ => None,
+        }
+    }
+}
+
+/// Describes a client by its users and its address, without password hashes.
+pub(crate) fn describe(identities: &[Id]) -> String {
+    let (addresses, users): (Vec<&Id>, _) = identities.iter().partition(|id| id.scheme == "ip");
+    let user = |id: &&Id| match id.scheme.as_str() {
+        "digest" => id.id.split(':').next().unwrap_or_default().to_owned(),
+        _ if id.id.is_empty() => id.scheme.clone(),
+        _ => id.id.clone(),
+    };
+    let users = shortened(&users.iter().map(user).collect::<Vec<_>>().join(", "));
+    match addresses.first() {
+        Some(address) if users.is_empty() => address.id.clone(),
+        Some(address) => format!("{users} at {}", address.id),
+        None => users,
+    }
+}
+
+pub(super) fn shortened(text: &str) -> String {
+    text.chars().take(TEXT_CHARS_MAX).collect()
+}
+
+/// One change of a lock.
+#[derive(Debug)]
+pub(super) enum Fact {
+    /// A contender was created or changed.
+    Present {
+        lock: String,
+        contender: Contender,
+        is_restricted: bool,
+    },
+    /// The znode or key at this path is not a contender any more, if it was one.
+    Gone(Arc<str>),
+    Record(Arc<str>, Record),
+}
+
+/// What one command did to locks, or all locks of a state.
+#[derive(Debug)]
+pub(crate) struct Step {
+    pub(super) time_ms: i64,
+    pub(super) actor: Actor,
+    pub(super) facts: Vec<Fact>,
+    /// The facts describe the whole state: contenders that they do not mention are gone.
+    pub(super) is_complete: bool,
+}
+
+impl Step {
+    /// `state` is the one after the command, and `revision` that of the key-value store before it. Returns `None` for most
+    /// commands, without allocating.
+    pub(crate) fn of_command(
+        (actor, time_ms): (Actor, i64),
+        changes: &[Change],
+        revision: Option<i64>,
+        state: &State,
+    ) -> Option<Self> {
+        let mut facts = Vec::new();
+        let is_transaction =
+            matches!(actor, Actor::Client { is_transaction, .. } if is_transaction);
+        for Change { kind, path, .. } in changes {
+            let name = names::classify(path, |other| state.stat(other).is_some());
+            match (kind, name) {
+                (ChangeKind::Deleted, Some(_)) => facts.push(Fact::Gone(Arc::clone(path))),
+                // A semaphore's second directory may have been deleted first.
+                (ChangeKind::Deleted, None) if names::classify(path, |_| true).is_some() => {
+                    facts.push(Fact::Gone(Arc::clone(path)));
+                }
+                (_, Some(name)) if add_znode(path, name, state, &mut facts) => {}
+                (ChangeKind::DataChanged, _) if is_transaction => {
+                    facts.extend(record_at(path, state))
+                }
+                _ => {}
+            }
+        }
+        if let Some((store, before)) = state.kv().zip(revision).filter(|it| !it.0.is_importing()) {
+            if matches!(actor, Actor::EtcdImport) {
+                return Some(Self::of_state(state));
+            }
+            add_events(store, before, time_ms, &mut facts);
+        }
+        (!facts.is_empty()).then_some(Self {
+            time_ms,
+            actor,
+            facts,
+            is_complete: false,
+        })
+    }
+
+    /// Finds all contenders, in time proportional to the number of ephemeral znodes and leased keys.
+    pub(crate) fn of_state(state: &State) -> Self {
+        let mut facts = Vec::new();
+        for path in state.sessions().flat_map(|(id, _)| state.ephemerals(id)) {
+            if let Some(name) = names::classify(&path, |other| state.stat(other).is_some()) {
+                add_znode(&path, name, state, &mut facts);
+            }
+        }
+        if let Some(store) = state.kv().filter(|store| !store.is_importing()) {
+            let leased = store.leases().keys().flat_map(|id| store.keys_of(*id));
+            let leased = leased.filter(|key| keys::may_contend(key));
+            let ranges = leased.map(|key| Keys::one(key.clone()));
+            for keys in ranges.chain([Keys::with_prefix(KUBERNETES_LEASES.into())]) {
+                facts.extend(store.pairs(&keys).filter_map(|pair| present_key(&pair, 0)));
+            }
+        }
+        Self {
+            time_ms: 0,
+            actor: Actor::Server,
+            facts,
+            is_complete: true,
+        }
+    }
+}
+
+fn read<T>(state: &State, path: &str, with: impl FnOnce(&[u8], &Stat) -> Option<T>) -> Option<T> {
+    let reader = Reader {
+        identities: &[],
+        session: SessionId::new(-1)?,
+        skip_acl: true,
+    };
+    let path = path.to_owned();
+    match state.read(&Query::GetData { path }, &reader).ok()? {
+        Response::Data { data, stat } => with(&data.unwrap_or_default(), &stat),
+        _ => None,
+    }
+}
+
+fn record_at(path: &str, state: &State) -> Option<Fact> {
+    let is_record =
+        |data: &[u8]| data.starts_with(br#"{"recipe":"#) && data.len() <= RECORD_BYTES_MAX;
+    let record = read(state, path, |data, stat| {
+        is_record(data).then(|| Record::parse(data, stat))?
+    })?;
+    Some(Fact::Record(path.into(), record))
+}
+
+/// Returns false if the znode is not an ephemeral one that can be followed.
+fn add_znode(path: &str, name: names::Name<'_>, state: &State, facts: &mut Vec<Fact>) -> bool {
+    let contender = read(state, path, |data, stat| {
+        state.session(SessionId::new(stat.ephemeral_owner)?)?;
+        let data = &data[..data.len().min(DATA_BYTES_MAX)];
+        (path.len() <= PATH_BYTES_MAX).then(|| Contender::named(path, name, data, stat))
+    });
+    let Some(mut contender) = contender else {
+        return false;
+    };
+    contender.identity = shortened(&contender.identity);
+    let is_open = |path| {
+        state
+            .node_acl(path)
+            .is_none_or(|acl| permits(&acl, Perms::READ, &[]))
+    };
+    facts.push(Fact::Present {
+        lock: name.lock.to_owned(),
+        contender,
+        is_restricted: !is_open(path) || !is_open(name.lock),
+    });
+    facts.extend(record_at(name.lock, state));
+    true
+}
+
+fn add_events(store: &Store, before: i64, time_ms: i64, facts: &mut Vec<Fact>) {
+    if before >= store.revision() {
+        return;
+    }
+    let events = store.events_from(before + 1).into_iter().flatten();
+    for event in events.filter(|event| keys::may_contend(event.key())) {
+        let present = event.is_put().then(|| present_key(&event.pair(), time_ms));
+        let gone = || {
+            let (_, contender) = keys::contender_of(&event.previous()?, 0)?;
+            Some(Fact::Gone(contender.path.into()))
+        };
+        facts.extend(present.flatten().or_else(gone));
+    }
+}
+
+fn present_key(pair: &quorate_state::kv::Pair, time_ms: i64) -> Option<Fact> {
+    let found = keys::contender_of(pair, time_ms);
+    let (lock, mut contender) = found.filter(|_| pair.key.len() <= PATH_BYTES_MAX)?;
+    contender.identity = shortened(&contender.identity);
+    Some(Fact::Present {
+        lock,
+        contender,
+        is_restricted: false,
+    })
+}

@@ -1,0 +1,272 @@
+//! The history follows applied commands, stays within its limits, and survives a restart.
+
+use std::sync::Arc;
+
+use quorate_protocol::request::{Create, Delete, SetData};
+use quorate_protocol::{AclEntry, Id, Password, Response, SessionId, Zxid};
+use quorate_state::{Action, Command, Connection, Origin, Reply, Rules, State, Write};
+
+use crate::locks::history::{History, TENURES_MAX, TENURES_PER_LOCK_MAX};
+use crate::locks::observe::{Actor, Step};
+use crate::locks::{Cause, HistoryFile, Kind, Locks, Tenure, merged};
+use crate::storage::file::RealDisk;
+
+/// A state and its locks. The time of each command is its zxid.
+#[derive(Default)]
+struct Scene {
+    state: State,
+    locks: Locks,
+    log: Vec<Command>,
+}
+
+impl Scene {
+    fn replay(&mut self, command: Command) -> Reply {
+        self.log.push(command.clone());
+        let (zxid, actor) = (Zxid(command.time_ms), Actor::of(&command));
+        let applied = self.state.apply(zxid, command);
+        if let Some(step) = Step::of_command((actor, zxid.0), &applied.changes, None, &self.state) {
+            self.locks.tracker().apply(step);
+        }
+        applied.reply
+    }
+
+    fn apply(&mut self, number: u64, sequence: u64, action: Action) -> Reply {
+        let connection = Connection { server: 1, number };
+        self.replay(Command {
+            time_ms: self.state.last_zxid().0 + 1,
+            origin: Origin {
+                connection,
+                sequence,
+            },
+            rules: Rules::default(),
+            action,
+        })
+    }
+
+    fn open(&mut self) -> SessionId {
+        let open = Action::OpenSession {
+            timeout_ms: 1000,
+            password: Password::new([1; 16]),
+        };
+        match self.apply(self.log.len() as u64 + 1, 0, open) {
+            Reply::Session(Some(grant)) => grant.session,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn of_session(&mut self, session: SessionId, action: Action) -> Reply {
+        let known = *self.state.session(session).unwrap();
+        self.apply(known.connection().number, known.next_sequence(), action)
+    }
+
+    fn write(&mut self, session: SessionId, write: Write) -> Reply {
+        let identities = Arc::from([Id::new("ip", "192.0.2.7"), Id::new("digest", "ann:hash")]);
+        let action = Action::Write {
+            session,
+            identities,
+            write,
+        };
+        self.of_session(session, action)
+    }
+
+    fn create(&mut self, session: SessionId, path: &str, data: &'static str, flags: i32) -> String {
+        let (path, data, acl) = (path.to_owned(), Some(data.into()), vec![AclEntry::open()]);
+        match self.write(
+            session,
+            Write::Create(Create {
+                path,
+                data,
+                acl,
+                flags,
+            }),
+        ) {
+            Reply::Write(Ok(Response::Path(path))) => path.into_owned(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Queues a new session for the election `/e`.
+    fn join(&mut self, identity: &'static str) -> (SessionId, String) {
+        let session = self.open();
+        if self.state.stat("/e").is_none() {
+            self.create(session, "/e", "", 0);
+        }
+        (session, self.create(session, "/e/latch-", identity, 3))
+    }
+
+    fn delete(&mut self, session: SessionId, path: String) {
+        self.write(session, Write::Delete(Delete { path, version: -1 }));
+    }
+
+    /// `connection` 0 is the leader's timer, and any other an administrator.
+    fn expire(&mut self, session: SessionId, connection: u64) {
+        let attached_at = self.state.session(session).unwrap().attached_at;
+        let action = Action::ExpireSession {
+            session,
+            attached_at,
+            next_sequence: None,
+        };
+        self.apply(connection, 0, action);
+    }
+
+    /// The oldest first.
+    fn history(&self) -> Vec<Tenure> {
+        let mut history = self.locks.history("/e");
+        history.sort_by_key(|tenure| tenure.created);
+        history
+    }
+}
+
+fn causes(history: &[Tenure]) -> Vec<(&str, Option<Cause>)> {
+    history.iter().map(|it| (&*it.identity, it.cause)).collect()
+}
+
+#[test]
+fn each_tenure_has_its_holder_its_times_and_the_cause_of_its_end() {
+    let mut scene = Scene::default();
+    let [a, b, c, d, e, f, waiter, _] =
+        ["a", "b", "c", "d", "e", "f", "waiter", "g"].map(|it| scene.join(it));
+    scene.delete(waiter.0, waiter.1);
+    scene.delete(a.0, a.1);
+    let request = SetData {
+        path: b.1.clone(),
+        data: Some("__REVOKE__ maintenance".into()),
+        version: -1,
+    };
+    scene.write(a.0, Write::SetData(request));
+    scene.delete(b.0, b.1);
+    scene.delete(a.0, c.1);
+    scene.expire(d.0, 0);
+    scene.expire(e.0, 99);
+    scene.of_session(f.0, Action::CloseSession { session: f.0 });
+
+    let history = scene.history();
+    let expected = [
+        ("a", Some(Cause::Released)),
+        ("b", Some(Cause::SteppedDown)),
+        ("c", Some(Cause::Deleted)),
+        ("d", Some(Cause::SessionExpired)),
+        ("e", Some(Cause::SessionEnded)),
+        ("f", Some(Cause::SessionClosed)),
+        ("g", None),
+    ];
+    assert_eq!(causes(&history), expected);
+    assert!(
+        history
+            .windows(2)
+            .all(|pair| pair[0].until_ms == Some(pair[1].since_ms)),
+        "{history:?}"
+    );
+    assert_eq!(history[1].reason.as_deref(), Some("maintenance"));
+    assert_eq!(
+        history[2].by,
+        Some(format!("ann at 192.0.2.7 (session {})", a.0))
+    );
+    assert_eq!(history[3].address.as_deref(), Some("192.0.2.7"));
+}
+
+#[test]
+fn a_restart_keeps_the_history_whether_the_log_is_replayed_before_or_after_the_file_is_read() {
+    let mut scene = Scene::default();
+    let [a, b, _] = ["a", "b", "c"].map(|it| scene.join(it));
+    scene.expire(a.0, 0);
+    let directory = tempfile::tempdir().unwrap();
+    let file = HistoryFile::new(Arc::new(RealDisk), directory.path());
+    file.save(&scene.locks).unwrap();
+    let saved_at = scene.log.len();
+    scene.delete(b.0, b.1);
+
+    for (snapshot_at, is_read_first) in [(0, true), (0, false), (saved_at, true), (saved_at, false)]
+    {
+        let mut restarted = Scene::default();
+        let (in_snapshot, tail) = scene.log.split_at(snapshot_at);
+        in_snapshot
+            .iter()
+            .for_each(|command| drop(restarted.replay(command.clone())));
+        restarted.locks = Locks::of(&restarted.state);
+        if is_read_first {
+            file.load(&restarted.locks).unwrap();
+        }
+        tail.iter()
+            .for_each(|command| drop(restarted.replay(command.clone())));
+        if !is_read_first {
+            file.load(&restarted.locks).unwrap();
+        }
+        let (found, expected) = (restarted.history(), scene.history());
+        assert_eq!(
+            (causes(&found), &found[..2]),
+            (causes(&expected), &expected[..2]),
+            "{snapshot_at}"
+        );
+    }
+}
+
+#[test]
+fn an_end_that_a_snapshot_hides_is_unknown_until_a_peer_supplies_it() {
+    let mut scene = Scene::default();
+    let [a, _] = ["a", "b"].map(|it| scene.join(it));
+    let lagging = Locks::of(&scene.state);
+    scene.expire(a.0, 0);
+    lagging.tracker().apply(Step::of_state(&scene.state));
+    let own = lagging.history("/");
+    assert!(
+        causes(&own).contains(&("a", Some(Cause::Unknown))),
+        "{own:?}"
+    );
+    let mut both = merged(own.into_iter().chain(scene.history()));
+    both.sort_by_key(|tenure| tenure.created);
+    assert_eq!(both, scene.history());
+}
+
+#[test]
+fn busy_locks_do_not_evict_an_election_and_no_lock_exceeds_its_share() {
+    let tenure = |lock: String, kind, at: usize| Tenure {
+        znode: format!("{lock}/{at}"),
+        lock,
+        kind,
+        since_ms: i64::try_from(at).unwrap(),
+        until_ms: i64::try_from(at).ok(),
+        cause: Some(Cause::Released),
+        ..Tenure::default()
+    };
+    let mut history = History::default();
+    history.add(tenure("/election".to_owned(), Kind::Election, 0));
+    for at in 1..=2 * TENURES_MAX {
+        history.add(tenure(format!("/keys/{at}"), Kind::Lock, at));
+        history.add(tenure("/flapping".to_owned(), Kind::Election, at));
+    }
+    let count = |prefix: &str| history.select(|lock| lock.starts_with(prefix)).len();
+    assert_eq!(
+        ["/election", "/flapping", "/keys"].map(count),
+        [1, TENURES_PER_LOCK_MAX, TENURES_MAX]
+    );
+}
+
+#[test]
+fn a_stored_history_of_version_1_opens_and_a_damaged_one_is_an_error() {
+    let sample = include_str!("../samples/lock-history-1.json");
+    let directory = tempfile::tempdir().unwrap();
+    let load = |text: &str| {
+        std::fs::write(directory.path().join("lock-history.json"), text).unwrap();
+        let locks = Locks::default();
+        let loaded = HistoryFile::new(Arc::new(RealDisk), directory.path()).load(&locks);
+        loaded.map(|()| locks.history(""))
+    };
+    let history = load(sample).unwrap();
+    let expired = history
+        .iter()
+        .find(|it| it.cause == Some(Cause::SessionExpired))
+        .unwrap();
+    assert!(
+        expired.identity == "host-a"
+            && expired.token.is_some()
+            && expired.last_heard_ms < expired.until_ms
+    );
+    for damaged in [
+        "",
+        &sample[..sample.len() / 2],
+        &sample.replace(r#""version":1"#, r#""version":2"#),
+    ] {
+        load(damaged).unwrap_err();
+    }
+}

@@ -1,0 +1,393 @@
+//! The index of all locks and their contenders, which turns changes of holders into tenures.
+//!
+//! The index has one entry for each ephemeral znode or key that is a contender, so the state bounds its size.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
+use quorate_protocol::SessionId;
+use quorate_state::State;
+
+use super::history::{Cause, History, Tenure, merged};
+use super::keys::ETCD_PREFIX;
+use super::layout::{self, Contender, Lock, REQUESTS, Record, Standing};
+use super::names::Kind;
+use super::observe::{Actor, Fact, Step, shortened};
+
+/// Holders are looked for among this many contenders at the head of a queue.
+const HEAD_MAX: usize = 1_000;
+
+/// What the recipes record for an ordinary release, and how their reason for a missed progress deadline begins.
+const PLAIN_RELEASE: &str = "released by the holder";
+const NO_PROGRESS: &str = "no progress";
+
+/// All locks and elections of a replica, with the history of their holders.
+#[derive(Debug, Default)]
+pub struct Locks(Mutex<Tracker>);
+
+/// A contender's place in its queue. The path breaks ties.
+type Position = ((bool, i32, i64), Arc<str>);
+
+#[derive(Debug, Default)]
+pub(crate) struct Tracker {
+    locks: BTreeMap<Arc<str>, Queue>,
+    by_path: BTreeMap<Arc<str>, (Arc<str>, Position)>,
+    history: History,
+    /// The administrators who are ending sessions through this server.
+    administrators: BTreeMap<SessionId, String>,
+    /// How many routine changes and how many others there have been.
+    changes: [u64; 2],
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    record: Option<Record>,
+    pivot: u32,
+    contenders: BTreeMap<Position, Tracked>,
+}
+
+#[derive(Debug)]
+struct Tracked {
+    contender: Contender,
+    address: Option<String>,
+    is_restricted: bool,
+    /// The type of the lock, from the moment at which this contender holds it.
+    holds: Option<Kind>,
+    /// The reason in the last request to step down, and its sender.
+    request: Option<(String, Option<String>)>,
+}
+
+impl Locks {
+    pub(crate) fn of(state: &State) -> Self {
+        let locks = Self::default();
+        locks.tracker().apply(Step::of_state(state));
+        locks
+    }
+
+    /// Locks the index. The state must not be locked afterwards.
+    pub(crate) fn tracker(&self) -> MutexGuard<'_, Tracker> {
+        self.0.lock()
+    }
+
+    /// Lists the locks that have contenders, with the number of these, ordered by path.
+    pub fn paths(&self) -> Vec<(Arc<str>, usize)> {
+        let count = |(path, queue): (&Arc<str>, &Queue)| (Arc::clone(path), queue.contenders.len());
+        self.tracker().locks.iter().map(count).collect()
+    }
+
+    /// Returns true if the lock at `path` has contenders.
+    pub fn contains(&self, path: &str) -> bool {
+        self.tracker().locks.contains_key(path)
+    }
+
+    /// Returns the lock at `path`, if it has contenders. ACLs are not checked.
+    pub fn get(&self, path: &str) -> Option<Lock> {
+        let tracker = self.tracker();
+        let queue = tracker.locks.get(path)?;
+        let contenders = queue.contenders.values().map(|it| it.contender.clone());
+        let (record, contenders) = (queue.record.clone(), contenders.collect());
+        drop(tracker);
+        Some(Lock::new(path, record, contenders))
+    }
+
+    /// Returns this server's newest tenures of the locks at or below `path`, including current ones.
+    pub(crate) fn history(&self, path: &str) -> Vec<Tenure> {
+        let top = path.trim_end_matches('/');
+        let is_wanted = |lock: &str| {
+            let rest = lock.strip_prefix(top);
+            rest.is_some_and(|rest| path.is_empty() || rest.is_empty() || rest.starts_with('/'))
+        };
+        merged(
+            self.tenures(is_wanted)
+                .into_iter()
+                .map(Arc::unwrap_or_clone),
+        )
+    }
+
+    /// All past tenures of the wanted locks, and the current ones of as many locks as the history can have.
+    pub(super) fn tenures(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<Arc<Tenure>> {
+        let tracker = self.tracker();
+        let locks = tracker.locks.iter().filter(|(lock, _)| is_wanted(lock));
+        let current = locks.flat_map(|(lock, queue)| {
+            let head = queue.contenders.values().take(HEAD_MAX);
+            head.filter_map(|it| it.tenure(lock))
+        });
+        let mut all = tracker.history.select(&is_wanted);
+        all.extend(current.take(super::history::TENURES_MAX).map(Arc::new));
+        all
+    }
+
+    /// Adds saved tenures. The log may have been replayed already, or not.
+    pub(super) fn restore(&self, tenures: Vec<Tenure>) {
+        for mut tenure in tenures {
+            let mut tracker = self.tracker();
+            let is_open = tenure.cause.is_none();
+            match tracker.find(&tenure.znode) {
+                Some(it) if is_open && it.contender.created == tenure.created => {
+                    it.contender.since_ms = it.contender.since_ms.max(tenure.since_ms);
+                    it.address = it.address.take().or(tenure.address);
+                }
+                _ => {
+                    tenure.cause.get_or_insert(Cause::Unknown);
+                    tracker.history.add(tenure);
+                }
+            }
+        }
+    }
+
+    /// Counts the routine changes and the others since startup.
+    pub(super) fn changes(&self) -> [u64; 2] {
+        self.tracker().changes
+    }
+
+    /// Attributes the end of `session` to an administrator, until the result is dropped.
+    #[cfg(any(feature = "http", test))]
+    pub(crate) fn attribute_end(&self, session: SessionId, name: String) -> impl Drop + use<'_> {
+        struct Attribution<'a>(&'a Locks, SessionId);
+        impl Drop for Attribution<'_> {
+            fn drop(&mut self) {
+                self.0.tracker().administrators.remove(&self.1);
+            }
+        }
+        self.tracker().administrators.insert(session, name);
+        Attribution(self, session)
+    }
+}
+
+impl Tracker {
+    pub(crate) fn apply(&mut self, mut step: Step) {
+        let facts = std::mem::take(&mut step.facts);
+        let mut touched = BTreeSet::new();
+        if step.is_complete {
+            let present = facts.iter().filter_map(|fact| match fact {
+                Fact::Present { contender, .. } => Some(&*contender.path),
+                _ => None,
+            });
+            let present: BTreeSet<&str> = present.collect();
+            let gone = self.by_path.keys().filter(|it| !present.contains(&***it));
+            for path in gone.cloned().collect::<Vec<_>>() {
+                touched.extend(self.depart(&path, &step, None));
+            }
+        }
+        // A release deletes the holder's znode and then writes the reason into the record.
+        let (mut gone, mut present) = (BTreeSet::new(), Vec::new());
+        for fact in facts {
+            match fact {
+                Fact::Present {
+                    lock,
+                    contender,
+                    is_restricted,
+                } => {
+                    gone.remove(&*contender.path);
+                    present.push(self.arrive(&lock, contender, is_restricted, &step));
+                }
+                Fact::Gone(path) => drop(gone.insert(path)),
+                Fact::Record(lock, record) => {
+                    if let Some(queue) = self.locks.get_mut(&lock) {
+                        queue.record = Some(record);
+                        touched.insert(lock);
+                    }
+                }
+            }
+        }
+        touched.extend(present);
+        for path in gone {
+            touched.extend(self.depart(&path, &step, None));
+        }
+        for lock in touched {
+            self.promote(&lock, step.time_ms);
+        }
+    }
+
+    fn find(&mut self, path: &str) -> Option<&mut Tracked> {
+        let (lock, position) = self.by_path.get(path)?;
+        self.locks.get_mut(lock)?.contenders.get_mut(position)
+    }
+
+    /// Adds or updates a contender, and returns its lock.
+    fn arrive(
+        &mut self,
+        lock: &str,
+        contender: Contender,
+        is_restricted: bool,
+        step: &Step,
+    ) -> Arc<str> {
+        let known = self
+            .by_path
+            .get(&*contender.path)
+            .map(|it| Arc::clone(&it.0));
+        if let Some(known_lock) = known {
+            if self
+                .find(&contender.path)
+                .is_some_and(|it| it.update(&contender, &step.actor))
+            {
+                return known_lock;
+            }
+            self.depart(&contender.path, step, Some(&contender.identity));
+            self.promote(&known_lock, step.time_ms);
+        }
+        let lock = match self.locks.get_key_value(lock) {
+            Some((lock, _)) => Arc::clone(lock),
+            None => lock.into(),
+        };
+        let queue = self
+            .locks
+            .entry(Arc::clone(&lock))
+            .or_insert_with(|| Queue {
+                pivot: contender.number.unwrap_or(0),
+                ..Queue::default()
+            });
+        let path: Arc<str> = contender.path.as_str().into();
+        let position = (contender.position(queue.pivot), Arc::clone(&path));
+        let tracked = Tracked {
+            contender,
+            address: step.actor.address(),
+            is_restricted,
+            holds: None,
+            request: None,
+        };
+        queue.contenders.insert(position.clone(), tracked);
+        self.by_path.insert(path, (Arc::clone(&lock), position));
+        lock
+    }
+
+    /// Removes a contender, and returns its lock. `successor` has replaced it at the same path.
+    fn depart(&mut self, path: &str, step: &Step, successor: Option<&str>) -> Option<Arc<str>> {
+        let (lock, position) = self.by_path.remove(path)?;
+        let queue = self.locks.get_mut(&lock)?;
+        let tracked = queue.contenders.remove(&position)?;
+        let Some(mut tenure) = tracked.tenure(&lock) else {
+            return Some(lock);
+        };
+        tenure.until_ms = (!step.is_complete).then_some(step.time_ms);
+        let (cause, by) = match &step.actor {
+            Actor::Client { session, .. } if session.get() == tracked.contender.session => {
+                tracked.explain_release(queue.record.as_ref(), &mut tenure)
+            }
+            Actor::Client { .. } => (Cause::Deleted, step.actor.name()),
+            Actor::SessionClose => (Cause::SessionClosed, None),
+            Actor::SessionExpiry { last_heard_ms, .. } => {
+                tenure.last_heard_ms = *last_heard_ms;
+                (Cause::SessionExpired, None)
+            }
+            Actor::Administrator(session) => (
+                Cause::SessionEnded,
+                self.administrators.get(session).cloned(),
+            ),
+            Actor::EtcdClient(_) if successor.is_some() => {
+                (Cause::TakenOver, successor.map(str::to_owned))
+            }
+            // A key has no owner, so a holder's delete looks like any other.
+            Actor::EtcdClient(_) => (Cause::Released, step.actor.name()),
+            Actor::LeaseRevocation(_) => (Cause::LeaseRevoked, step.actor.name()),
+            Actor::LeaseExpiry => (Cause::LeaseExpired, None),
+            Actor::EtcdImport | Actor::Server => (Cause::Unknown, None),
+        };
+        (tenure.cause, tenure.by) = (Some(cause), by);
+        let is_routine = self.history.add(tenure);
+        self.changes[usize::from(!is_routine)] += 1;
+        Some(lock)
+    }
+
+    /// Begins the tenures of a lock's new holders, or forgets the lock if it has no contenders.
+    fn promote(&mut self, lock: &str, time_ms: i64) {
+        let Some(queue) = self.locks.get_mut(lock) else {
+            return;
+        };
+        if queue.contenders.is_empty() {
+            self.locks.remove(lock);
+            return;
+        }
+        let record = queue.record.as_ref();
+        let head = queue.contenders.values().take(HEAD_MAX);
+        let head: Vec<&Contender> = head.map(|it| &it.contender).collect();
+        let kind = layout::kind_of(record, head.iter().copied());
+        let standings = layout::standings(&head, record);
+        for (tracked, standing) in queue.contenders.values_mut().zip(standings) {
+            if standing == Standing::Holds && tracked.holds.is_none() {
+                tracked.holds = Some(kind);
+                tracked.contender.complete(record);
+                tracked.contender.since_ms = tracked.contender.since_ms.max(time_ms);
+                self.changes[usize::from(kind == Kind::Election)] += 1;
+            }
+        }
+    }
+}
+
+impl Tracked {
+    fn tenure(&self, lock: &str) -> Option<Tenure> {
+        let contender = &self.contender;
+        let prefix = if lock.starts_with(ETCD_PREFIX) {
+            ""
+        } else {
+            "0x"
+        };
+        Some(Tenure {
+            kind: self.holds?,
+            lock: lock.to_owned(),
+            znode: contender.path.clone(),
+            identity: contender.identity.clone(),
+            session: (contender.session != 0).then(|| format!("{prefix}{:x}", contender.session)),
+            address: self.address.clone(),
+            token: contender.token,
+            since_ms: contender.since_ms,
+            is_restricted: self.is_restricted,
+            created: contender.created,
+            ..Tenure::default()
+        })
+    }
+
+    /// Takes in a change of the contender's data. Returns false if `now` is another client's.
+    fn update(&mut self, now: &Contender, actor: &Actor) -> bool {
+        let known = &mut self.contender;
+        let has_no_owner = now.session == 0;
+        if (known.created, known.session) != (now.created, now.session)
+            || has_no_owner && known.identity != now.identity
+        {
+            return false;
+        }
+        let (word, argument) = now.identity.split_once(' ').unwrap_or((&now.identity, ""));
+        let [revoke, transfer, _] = REQUESTS;
+        if word == revoke {
+            self.request = Some((argument.to_owned(), actor.name()));
+        } else if word == transfer {
+            self.request = Some((format!("transfer to {argument}"), actor.name()));
+        } else if !now.has_request() {
+            known.token = known.token.or(now.token);
+            // A tenure keeps the name with which it began.
+            if self.holds.is_none() {
+                known.identity.clone_from(&now.identity);
+            }
+        }
+        true
+    }
+
+    /// Explains why a holder deleted its own znode. Returns the cause and the requester.
+    fn explain_release(
+        &self,
+        record: Option<&Record>,
+        tenure: &mut Tenure,
+    ) -> (Cause, Option<String>) {
+        let record = record.filter(|record| record.node == self.contender.name());
+        let reason = match record {
+            Some(record) if !record.released => {
+                Some("the holder gave up a lease that it could not renew in time")
+            }
+            Some(record) => record.reason.as_deref().filter(|it| *it != PLAIN_RELEASE),
+            None => None,
+        };
+        let is_requested =
+            reason.is_none_or(|it| it.starts_with("revoked") || it.contains("transferred"));
+        if let Some((reason, by)) = self.request.as_ref().filter(|_| is_requested) {
+            tenure.reason = Some(reason.clone()).filter(|it| !it.is_empty());
+            return (Cause::SteppedDown, by.clone());
+        }
+        tenure.reason = reason.map(shortened);
+        match reason {
+            Some(reason) if reason.starts_with(NO_PROGRESS) => (Cause::NoProgress, None),
+            Some(_) => (Cause::SteppedDown, None),
+            None => (Cause::Released, None),
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The history of locks and elections, combined from all servers.
+//!
+//! Every server derives the history from the log. Each has gaps where it caught up from a snapshot, and details that
+//! only it has seen, such as the administrator who ended a session.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_protocol::SessionId;
+use serde::{Deserialize, Serialize};
+
+use super::services::Services;
+use crate::locks::{self, Lock, Locks, TENURES_LISTED_MAX, Tenure};
+use crate::peers::{ExtraRequest, ExtraResponse, ServiceError};
+use crate::system::tasks;
+
+/// The name of the request, which is part of the peer protocol.
+pub(super) const LOCK_HISTORY: &str = "lock_history";
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Serialize, Deserialize)]
+struct HistoryRequest {
+    path: String,
+}
+
+/// The result of [`Services::lock_history`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LockHistory {
+    /// Current and past tenures, ordered by their end, or their beginning if they last; the newest first.
+    pub tenures: Vec<Tenure>,
+    /// Older tenures may have been left out.
+    pub is_truncated: bool,
+    /// Servers that are down or run an earlier release, so that details may be missing.
+    pub missing_servers: Vec<u64>,
+}
+
+impl Services {
+    /// Returns the index of all locks and elections.
+    pub fn locks(&self) -> &Arc<Locks> {
+        self.replica.locks()
+    }
+
+    /// Returns the sessions that watch a lock without a queue. Its standbys are among them.
+    pub async fn standbys(&self, lock: &Lock) -> BTreeSet<SessionId> {
+        if !lock.is_single() || lock.is_etcd() {
+            return BTreeSet::new();
+        }
+        let reports = self.consensus.reports(&[], Some(&lock.path)).await;
+        let watchers = reports.into_values().flatten().flat_map(|it| it.watchers);
+        watchers
+            .filter(|(session, _)| lock.holders.iter().all(|it| it.session != *session))
+            .filter_map(|(session, _)| SessionId::new(session))
+            .collect()
+    }
+
+    /// Returns the holders of the locks at or below `path`, or of all locks if it is empty. ACLs are not checked.
+    pub async fn lock_history(&self, path: &str) -> LockHistory {
+        let request = HistoryRequest {
+            path: path.to_owned(),
+        };
+        let peers = self
+            .consensus
+            .ask_others_with::<LockHistory>(LOCK_HISTORY, &request, TIMEOUT);
+        let (mut history, peers) = tokio::join!(own_history(self, path.to_owned()), peers);
+        for (server, theirs) in peers {
+            match theirs {
+                Some(theirs) => history.tenures.extend(theirs.tenures),
+                None => history.missing_servers.push(server),
+            }
+        }
+        history.tenures = locks::merged(history.tenures);
+        history.is_truncated = history.tenures.len() >= TENURES_LISTED_MAX;
+        history
+    }
+}
+
+async fn own_history(server: &Services, path: String) -> LockHistory {
+    let locks = Arc::clone(server.locks());
+    let tenures = tasks::blocking(move || locks.history(&path)).await;
+    LockHistory {
+        tenures: tenures.unwrap_or_default(),
+        ..LockHistory::default()
+    }
+}
+
+/// Serves a peer's [`LOCK_HISTORY`] request.
+pub(super) async fn answer(
+    server: &Services,
+    request: &ExtraRequest,
+) -> Result<ExtraResponse, ServiceError> {
+    let HistoryRequest { path } = request.decode()?;
+    ExtraResponse::new(&own_history(server, path).await)
+}
