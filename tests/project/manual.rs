@@ -165,6 +165,7 @@ const LAYERS: &[&[&str]] = &[
     &["traffic"],
     &["peers"],
     &["metrics"],
+    &["locks"],
     &["security"],
     &["config"],
     &["storage"],

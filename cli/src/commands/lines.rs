@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+pub(crate) use quorate_console::text::readable;
 use quorate_protocol::types::InvalidAcl;
 use quorate_protocol::{Acl, AclEntry, Id, Perms, SessionId, Zxid};
 use quorate_state::{StateView, StoredZnode, ZnodeKind};
@@ -318,13 +319,6 @@ pub(crate) fn bad(line: u64, what: impl Into<String>) -> LineError {
         line,
         what: what.into(),
     }
-}
-
-/// Data that people can read in a line.
-pub(crate) fn readable(data: &[u8]) -> Option<&str> {
-    let text = std::str::from_utf8(data).ok()?;
-    let is_odd = |c: char| c.is_control() && !matches!(c, '\n' | '\r' | '\t');
-    (!text.contains(is_odd)).then_some(text)
 }
 
 /// `world:anyone:cdrwa`

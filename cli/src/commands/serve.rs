@@ -22,7 +22,7 @@ pub(crate) use self::settings::Serve;
 pub(super) use self::settings::{overrides, server_lines};
 pub(crate) use self::signals::Signals;
 use super::{bootstrap, descriptors};
-use crate::online::console;
+use crate::online::console::CommandLine;
 use crate::{Exit, Failure, OrFail as _, allocator, logging, supervisor};
 
 /// The server stops when its standard input ends: it is to end with whoever holds the other end.
@@ -94,7 +94,7 @@ async fn serve(full: FullConfig, given: &Serve) -> Result<Exit, Failure> {
     })?;
     let admin = AdminPort::open_full(&full, |handle| {
         let bootstrap = bootstrap::endpoint::routes(&config, given.bootstrap_token_file.clone());
-        console::pages(handle, &config).merge(bootstrap)
+        quorate_console::pages(handle, &config, CommandLine).merge(bootstrap)
     });
     let start = on_its_own_thread(Server::start_with(
         Environment::system(),

@@ -40,6 +40,8 @@ pub(crate) struct Options {
     pub(crate) tls: Option<TlsOptions>,
     /// What flags and variables say, whichever servers are meant.
     given: Context,
+    /// The settings in effect, from which another process can make the same options.
+    pub(super) context: Context,
 }
 
 impl Options {
@@ -73,7 +75,7 @@ impl Options {
         Self::new(given.clone().or(context), given)
     }
 
-    fn new(context: Context, given: Context) -> Result<Self, Failure> {
+    pub(super) fn new(context: Context, given: Context) -> Result<Self, Failure> {
         let Credentials { identities, login } = Credentials::read(&context.auth.auth)?;
         Ok(Self {
             server: context
@@ -83,7 +85,8 @@ impl Options {
             timeout: given.timeout.unwrap_or(TIMEOUT_DEFAULT),
             auth: identities,
             login,
-            tls: tls(context)?,
+            tls: tls(context.clone())?,
+            context,
             given,
         })
     }
@@ -119,6 +122,11 @@ impl Options {
         &self,
         adjust: impl FnOnce(ClientBuilder) -> ClientBuilder,
     ) -> Result<Client, Failure> {
+        let connected = adjust(self.builder()).connect().await;
+        connected.map_err(|error| failure::of_connecting(&self.server, &error))
+    }
+
+    pub(super) fn builder(&self) -> ClientBuilder {
         let mut builder = Client::builder(&self.server)
             .connect_timeout(self.timeout)
             .end_on_refusal(true)
@@ -133,8 +141,7 @@ impl Options {
         if let Some(tls) = &self.tls {
             builder = builder.tls(tls.clone());
         }
-        let connected = adjust(builder).connect().await;
-        connected.map_err(|error| failure::of_connecting(&self.server, &error))
+        builder
     }
 }
 

@@ -22,7 +22,7 @@ use std::time::Duration;
 use clap::builder::{OsStr, Resettable};
 use quorate_server::config;
 use serde::de::{MapAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::Failure;
 
@@ -37,7 +37,7 @@ pub(super) fn unless_empty(variable: &'static str) -> Resettable<OsStr> {
 const FILE_VARIABLE: &str = "QUORATE_CONTEXTS";
 
 /// Where the servers are, and who asks: in flags and variables, and in the file.
-#[derive(Clone, Debug, Default, Deserialize, clap::Args)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize, clap::Args)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 #[command(next_help_heading = "Connection")]
 pub(super) struct Context {
@@ -74,7 +74,8 @@ pub(super) struct Context {
 }
 
 /// Who asks. Also of commands that ask a server's port for administrators.
-#[derive(Clone, Debug, Default, clap::Args)]
+#[derive(Clone, Debug, Default, Serialize, clap::Args)]
+#[serde(transparent)]
 pub(crate) struct Auth {
     /// Credentials: digest:user:password, sasl:user:password, or @FILE with such lines or a JAAS Client section. A
     /// file keeps passwords out of the process list

@@ -18,6 +18,7 @@ mod output;
 mod shell;
 mod signals;
 pub(crate) mod suggest;
+mod ticket;
 mod verb;
 mod verbs;
 pub(crate) mod writes;

@@ -102,6 +102,9 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
     for guess in ["hid", "hit"] {
         browser.sees(&format!("locks?text={guess}"), "permission to read 1 more");
     }
+    browser.sees("lock-history", "first");
+    assert!(!browser.get("lock-history").body.contains("/hidden"));
+    assert_has(&browser.get("outline?path=/").body, "outline?path=/lock");
     let markup = browser.get("tree?path=/%3Ci%3E");
     assert_has(&markup.body, "&lt;/pre&gt;&lt;script&gt;");
     assert_has(&markup.head, "default-src 'none'");
@@ -135,11 +138,14 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
         "search?text=a",
         "locks",
         "lock?path=/lock",
+        "lock-history",
+        "keys",
         "changes",
         "ensembles",
     ] {
         assert_eq!(browser.get(view).status, 403, "{view}");
     }
+    assert!(!browser.get("outline").body.contains("closed"));
     assert!(!browser.get("sessions").body.contains("digest:ann"));
     assert_eq!(browser.post("login", "user=bob&password=any").status, 403);
     browser.log_in("user=ann&password=s%C3%A9cret");
@@ -163,6 +169,36 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
         409
     );
     assert_eq!(browser.act("delete&path=/lock", "znodes=2").status, 409);
+    assert_has(
+        &browser.get("act?do=delete&path=/lock").body,
+        "lock?path=/lock",
+    );
+    let revoke = browser.act("revoke&path=/lock&holder=/lock/a__lock__0000000000", "");
+    assert_eq!(revoke.status, 409, "kazoo does not read requests");
+    browser.sees("lock?path=/lock", "do=end_session");
+    for (form, status) in [("data={1", 400), ("data={1&unchecked", 303)] {
+        assert_eq!(
+            browser
+                .act("edit&path=/lock", &format!("version=0&{form}"))
+                .status,
+            status,
+            "{form}"
+        );
+    }
+    for (acl, status) in [
+        ("world:anyone", 400),
+        ("world:anyone:cdrwa%0D%0Aip:10.0.0.0/8:r", 303),
+        ("world:anyone:r", 409),
+    ] {
+        assert_eq!(
+            browser
+                .act("acl&path=/lock", &format!("version=0&acl={acl}"))
+                .status,
+            status,
+            "{acl}"
+        );
+    }
+    browser.sees("tree?path=/lock", "ip:10.0.0.0/8");
     let exported = browser.get("export?path=/closed");
     assert_has(&exported.body, r#""text":"new""#);
     assert_has(&exported.head, "tree-closed.jsonl");

@@ -16,6 +16,7 @@ mod health;
 mod joining;
 mod kills;
 pub(crate) mod load;
+mod locks;
 pub(crate) mod members;
 pub(crate) mod operators;
 mod partitions;

@@ -8,7 +8,7 @@ use crate::commands::admin_port::{AdminPort, DEFAULT_LIMIT};
 use crate::online::verb::*;
 
 /// `place` is the value of `--admin`.
-pub(super) async fn ask(
+pub(in crate::online) async fn ask(
     cli: &Cli,
     place: &Path,
     method: &'static str,
@@ -24,4 +24,10 @@ pub(super) async fn ask(
             this one"),
         false => failure,
     })
+}
+
+/// Appends percent-encoded values to the name of a command.
+pub(in crate::online) fn with_query(command: &str, values: &[(&str, &str)]) -> String {
+    let mut query = form_urlencoded::Serializer::new(String::new());
+    format!("{command}?{}", query.extend_pairs(values).finish())
 }

@@ -2,19 +2,11 @@
 
 use futures_util::future::join_all;
 use quorate_client::ConnectString;
+use quorate_console::Glance;
 
 use super::survey::Asker;
 use crate::online::connection::Options;
 use crate::online::verb::*;
-
-/// What a server says of itself.
-pub(crate) struct Glance {
-    pub(crate) role: String,
-    pub(crate) takes_writes: bool,
-    pub(crate) zxid: Option<i64>,
-    pub(crate) connections: Option<u64>,
-    pub(crate) version: Option<String>,
-}
 
 /// Each address, with why its server does not serve, if it does not.
 pub(crate) async fn glance(

@@ -1,6 +1,6 @@
 //! The servers, their sessions, and how well they do.
 
-mod admin;
+pub(super) mod admin;
 mod clients;
 mod connections;
 mod digests;

@@ -16,7 +16,7 @@ use super::words::hexadecimal;
 use crate::commands::lines::Hex;
 use crate::online::verb::*;
 
-/// List client sessions, or end one
+/// List client sessions, or end or close one
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate sessions\n  \
@@ -55,6 +55,23 @@ enum Verb {
         #[arg(id = "ID")]
         id: String,
     },
+    /// Close the session of a process that has died, so that its locks are released immediately
+    #[command(after_help = "Examples:\n  \
+        quorate sessions close --ticket-file /run/billing/ticket\n\n\
+        Run this only from a supervisor that has seen the process and all its children exit, such as systemd's \
+        ExecStopPost. If any of them still runs, the next holder overlaps with it.\n\n\
+        The process writes the file with 'quorate lock --ticket-file' or SessionTicket::save. Other clients write one \
+        line: the session ID as an unsigned hexadecimal number, -0-, and the session password in hexadecimal. The command \
+        needs no admin port, and works with ZooKeeper too. It removes the file.\n\n\
+        Exit codes:\n  \
+        0  the session was closed or had already ended, or the file does not exist\n  \
+        2  the file is not a valid ticket\n  \
+        8  no server is reachable")]
+    Close {
+        /// File with the session's ticket
+        #[arg(long, value_name = "FILE")]
+        ticket_file: PathBuf,
+    },
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -76,8 +93,12 @@ columns!(Line: |it|
     "EPHEMERALS" => cell(&it.ephemerals), "WATCHES" => cell(&it.watches), "REQUESTS" => cell(&it.requests));
 
 pub(crate) async fn run(cli: &Cli, given: &Sessions) -> Result<(), Failure> {
-    if let Some(Verb::End { id }) = &given.verb {
-        return end(cli, given, id).await;
+    match &given.verb {
+        Some(Verb::End { id }) => return end(cli, given, id).await,
+        Some(Verb::Close { ticket_file }) => {
+            return crate::online::ticket::close_by_file(cli, ticket_file).await;
+        }
+        Some(Verb::Ls) | None => {}
     }
     let lines = match &given.admin {
         Some(place) => listed(&ask(cli, place, "GET", "sessions".to_owned()).await?)?,

@@ -2,16 +2,19 @@
 
 use std::time::Duration;
 
+use quorate_client::SessionId;
+use quorate_recipes::{Election, revoke_holder};
+use quorate_server::locks::{Contender, Kind, Lock, Revocation};
 use tokio::time::timeout;
 
-use super::line::{Line, Recipe, Seat};
-use super::{escaped, failure};
+use super::{escaped, failure, line};
 use crate::online::verb::*;
 
-pub(crate) const WHO_OBEYS: &str = "The request is cooperative. The quorate command and programs that use Quorate's \
+const WHO_OBEYS: &str = "The request is cooperative. The quorate command and programs that use Quorate's \
     recipes stop their work and release the lock or leadership. \
     Curator's InterProcessMutex does so if the application made it revocable. \
-    Curator's LeaderLatch and LeaderSelector, kazoo, go-zookeeper and ZooKeeper's own recipes ignore the request.";
+    Other libraries do not read such requests, so none is sent to them: end the holder's session with 'quorate sessions \
+    end' instead.";
 
 /// Whose holder is asked.
 #[derive(clap::Args)]
@@ -33,6 +36,7 @@ struct Asked {
          Exit codes:\n  \
          0   the leader stepped down\n  \
          6   the election has no leader\n  \
+         7   the leader's library does not read requests\n  \
          10  the leader had not stepped down after --wait"
     ))]
 pub(crate) struct StepDown {
@@ -57,6 +61,7 @@ pub(crate) struct StepDown {
          Exit codes:\n  \
          0   the candidate is the leader\n  \
          6   no such candidate\n  \
+         7   PATH is not an election, or the leader's library does not read requests\n  \
          10  the candidate was not the leader after --wait"
     ))]
 pub(crate) struct Transfer {
@@ -80,6 +85,7 @@ pub(crate) struct Transfer {
          Exit codes:\n  \
          0   the lock was released\n  \
          6   the lock was not held\n  \
+         7   the holder's library does not read requests\n  \
          10  the lock was still held after --wait"
     ))]
 pub(crate) struct Revoke {
@@ -99,37 +105,46 @@ pub(crate) struct Revoke {
     /// Delete the holder's znode, which frees the lock immediately without the holder's cooperation
     #[arg(long)]
     force: bool,
+    /// The holder is a revocable Curator lock with custom data, which cannot be told from a LeaderSelector
+    #[arg(long, conflicts_with = "force")]
+    revocable: bool,
 }
 
 pub(crate) async fn step_down(cli: &Cli, given: &StepDown) -> Result<(), Failure> {
     let client = cli.client().await?;
     let asked = &given.asked;
-    let line = Line::read(client, &asked.path).await?;
+    let line = line::read(client, &asked.path).await?;
     let leader = asked.holder(&line, None)?;
-    line.ask(client, leader, &given.reason).await?;
+    let revocation = line.revocation(leader);
     asked
-        .wait_for_end(cli, client, leader, "has stepped down")
+        .request(cli, (leader, revocation), &given.reason, "has stepped down")
         .await
 }
 
 pub(crate) async fn revoke(cli: &Cli, given: &Revoke) -> Result<(), Failure> {
     let client = cli.client().await?;
     let asked = &given.asked;
-    let line = Line::read(client, &asked.path).await?;
+    let line = line::read(client, &asked.path).await?;
     let holder = asked.holder(&line, given.id.as_ref())?;
     if given.force {
         let (who, path) = (escaped(&holder.identity), escaped(&asked.path));
         cli.confirm(&format!(
             "Forcibly revoke {path} from {who}? Its process may keep running alongside the next holder."
         ))?;
-        holder.take_away(client).await?;
+        match client.delete(&holder.path).await {
+            Err(error) if !error.is(Reason::NoNode) => return Err(error.into()),
+            _ => {}
+        }
         cli.output
             .done(&holder.identity, &format!("{who} has lost {path}"))?;
         return Ok(());
     }
-    line.ask(client, holder, &given.reason).await?;
+    let revocation = match line.revocation(holder) {
+        Revocation::Unlikely if given.revocable => Revocation::IfRevocable,
+        revocation => revocation,
+    };
     asked
-        .wait_for_end(cli, client, holder, "has released it")
+        .request(cli, (holder, revocation), &given.reason, "has released it")
         .await
 }
 
@@ -137,11 +152,11 @@ pub(crate) async fn transfer(cli: &Cli, given: &Transfer) -> Result<(), Failure>
     let client = cli.client().await?;
     let asked = &given.asked;
     let to = &given.to;
-    let line = Line::read(client, &asked.path).await?;
+    let line = line::read(client, &asked.path).await?;
     let leader = asked.holder(&line, None)?;
-    let Recipe::Election(election) = &line.recipe else {
+    if line.kind != Kind::Election {
         bail!(Conflict: "{} is not an election: only leadership can be transferred", escaped(&asked.path));
-    };
+    }
     if leader.identity == *to {
         cli.output
             .done(to, &format!("{to} is already the leader"))?;
@@ -160,6 +175,10 @@ pub(crate) async fn transfer(cli: &Cli, given: &Transfer) -> Result<(), Failure>
         let message = format!("{to} is not a candidate in {}: {others}", asked.path);
         return Err(Failure::new(Exit::NotFound, escaped(&message)));
     }
+    if line.revocation(leader) != Revocation::Obeys {
+        return Err(asked.not_revocable(leader, Revocation::Never));
+    }
+    let election = Election::new(client, &asked.path);
     election.request_transfer(to).await.map_err(failure)?;
     let mut events = election.observe();
     let leads = async {
@@ -183,10 +202,10 @@ pub(crate) async fn transfer(cli: &Cli, given: &Transfer) -> Result<(), Failure>
 
 impl Asked {
     /// The holder of this name, or the only one.
-    fn holder<'a>(&self, line: &'a Line, id: Option<&String>) -> Result<&'a Seat, Failure> {
+    fn holder<'a>(&self, line: &'a Lock, id: Option<&String>) -> Result<&'a Contender, Failure> {
         let path = escaped(&self.path);
-        let is_meant = |seat: &&Seat| id.is_none_or(|id| seat.identity == *id);
-        let found: Vec<&Seat> = line.holders.iter().filter(is_meant).collect();
+        let is_meant = |seat: &&Contender| id.is_none_or(|id| seat.identity == *id);
+        let found: Vec<&Contender> = line.holders.iter().filter(is_meant).collect();
         match (&*found, id) {
             ([holder], _) | ([holder, ..], Some(_)) => Ok(holder),
             ([_, ..], None) => {
@@ -198,12 +217,70 @@ impl Asked {
         }
     }
 
+    /// Writes the request into the holder's znode if that can work, and waits for the release.
+    async fn request(
+        &self,
+        cli: &Cli,
+        (holder, revocation): (&Contender, Revocation),
+        reason: &str,
+        done: &str,
+    ) -> Result<(), Failure> {
+        if !matches!(revocation, Revocation::Obeys | Revocation::IfRevocable) {
+            return Err(self.not_revocable(holder, revocation));
+        }
+        let client = cli.client().await?;
+        revoke_holder(client, &holder.path, reason)
+            .await
+            .map_err(failure)?;
+        let ended = self.wait_for_end(cli, client, holder, done).await;
+        if ended.is_err() && revocation == Revocation::IfRevocable && !holder.has_request() {
+            // The request has replaced its data. A lock that is revocable has been notified by now.
+            match client
+                .set(&holder.path, &holder.identity)
+                .idempotent()
+                .await
+            {
+                Err(error) if !error.is(Reason::NoNode) => {
+                    say(&format!("cannot restore the holder's data: {error}"))
+                }
+                _ => {}
+            }
+        }
+        ended
+    }
+
+    fn not_revocable(&self, holder: &Contender, revocation: Revocation) -> Failure {
+        let session = SessionId::new(holder.session);
+        let advice = match session {
+            Some(session) => format!(
+                "stop its process, or end its session with 'quorate sessions end {session}'"
+            ),
+            None => {
+                "its znode has no session, so delete it with 'quorate revoke --force'".to_owned()
+            }
+        };
+        let unless = match revocation {
+            Revocation::Unlikely => {
+                "; if it is a revocable InterProcessMutex, use 'quorate revoke --revocable'"
+            }
+            _ => "",
+        };
+        let message = format!(
+            "{} holds {} with a library that ignores such requests, so nothing was changed: {advice}{unless}",
+            Some(&*holder.identity)
+                .filter(|it| !it.is_empty())
+                .unwrap_or("a client"),
+            self.path
+        );
+        Failure::new(Exit::Conflict, escaped(&message))
+    }
+
     /// Waits until the holder's znode has gone.
     async fn wait_for_end(
         &self,
         cli: &Cli,
         client: &Client,
-        holder: &Seat,
+        holder: &Contender,
         done: &str,
     ) -> Result<(), Failure> {
         if self.wait.is_zero() {
@@ -211,7 +288,7 @@ impl Asked {
         }
         let gone = async {
             loop {
-                let (found, changed) = client.exists(&holder.znode).watch().await?;
+                let (found, changed) = client.exists(&holder.path).watch().await?;
                 if found.is_none() {
                     return Ok::<_, Error>(());
                 }
@@ -225,12 +302,12 @@ impl Asked {
         self.done(cli, holder, done)
     }
 
-    fn done(&self, cli: &Cli, holder: &Seat, what: &str) -> Result<(), Failure> {
+    fn done(&self, cli: &Cli, holder: &Contender, what: &str) -> Result<(), Failure> {
         let text = format!("{} {what}", holder.identity);
         cli.output.done(&holder.identity, &text)
     }
 
-    fn late(&self, holder: &Seat) -> Failure {
+    fn late(&self, holder: &Contender) -> Failure {
         failure!(Late: "{} was asked but still holds {} after {:?}: its library may ignore such requests; see --help",
             escaped(&holder.identity), escaped(&self.path), self.wait)
     }

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use quorate_recipes::Election;
-use quorate_recipes::election::{Compat, Leader, LeaderEvent};
+use quorate_recipes::election::{Compat, Leader, LeaderEvent, Rank};
 
 use super::super::output::reader_gone;
-use super::guard::Guard;
 use super::options::{EXIT_CODES, Options, PROMISES};
 use super::turn::{Ended, Turns, Waited, note_release};
 use super::{escaped, failure};
@@ -17,11 +16,12 @@ use crate::online::verb::*;
 #[command(after_help = format!(
         "Examples:\n  \
          quorate elect /leader/billing --id $(hostname) --value 10.0.0.7:8080 -- billing --leader\n  \
+         quorate elect /leader/billing --rank 1.4.2 --check 'pg_isready -q' -- billing --leader\n  \
          quorate elect /leader/billing --observe -o json\n\n\
          Without COMMAND, quorate still campaigns: once elected, it prints the fencing token and remains the leader \
          until Ctrl-C. To see the leader without campaigning, use --observe or 'quorate who PATH'.\n\n\
          After losing or giving up leadership, quorate rejoins the election behind all other candidates, unless it \
-         received SIGINT or SIGTERM. When the command exits on its own, quorate resigns and exits with the command's \
+         received SIGINT or SIGTERM, and once --check passes. When the command exits on its own, quorate resigns and exits with the command's \
          exit code. To campaign again after that, run quorate under a supervisor, such as systemd with Restart=always \
          or a container restart policy.\n\n\
          {PROMISES}\n\n\
@@ -36,8 +36,17 @@ pub(crate) struct Elect {
     /// Value to publish to observers while leader, such as an address
     #[arg(long, value_name = "TEXT")]
     value: Option<String>,
+    /// Priority or version, such as 10 or 1.31.2: a leader with a rank hands over to a candidate with a higher one
+    #[arg(long, value_name = "RANK", allow_negative_numbers = true)]
+    rank: Option<Rank>,
+    /// Let the lowest rank lead instead, such as the oldest version; all candidates must pass this
+    #[arg(long, requires = "rank")]
+    lowest_rank_leads: bool,
+    /// How long a better candidate must have been campaigning before this one hands over to it
+    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "5s")]
+    rank_delay: Duration,
     /// Do not campaign: print the current leader, then every change
-    #[arg(long, conflicts_with_all = ["COMMAND", "value"])]
+    #[arg(long, conflicts_with_all = ["COMMAND", "value", "rank", "check", "ticket_file"])]
     observe: bool,
     /// Znode naming scheme, to share the election with Curator's LeaderLatch or LeaderSelector, or kazoo's Election
     #[arg(long, value_name = "LIBRARY", value_parser = ["latch", "selector", "kazoo"], default_value = "latch")]
@@ -59,6 +68,14 @@ pub(crate) async fn run(cli: &Cli, given: &Elect) -> Result<Exit, Failure> {
     }
     given.options.check()?;
     let value = given.value.clone().unwrap_or_default();
+    let rank = given.rank.map(|rank| {
+        if given.lowest_rank_leads {
+            rank.reversed()
+        } else {
+            rank
+        }
+    });
+    let rank_delay = given.rank_delay;
     cli.ending.takes_its_time();
     let cli = cli.clone();
     Turns::run(&given.path, &given.options, |mut turns| async move {
@@ -69,9 +86,11 @@ pub(crate) async fn run(cli: &Cli, given: &Elect) -> Result<Exit, Failure> {
         let election = Election::new(&client, &turns.path)
             .identity(turns.options.identity())
             .lock_delay(turns.options.lock_delay)
+            .prefer_after(rank_delay)
             .compat(compat);
+        let election = rank.into_iter().fold(election, Election::rank);
         let done = loop {
-            match term(&cli, &election, &value, &mut turns).await {
+            match term(&cli, &client, &election, &value, &mut turns).await {
                 Ok(Ended::ByItself(exit)) => break Ok(exit),
                 Ok(Ended::Stopped(why)) => match turns.told_to_end() {
                     Some(exit) => {
@@ -94,15 +113,12 @@ pub(crate) async fn run(cli: &Cli, given: &Elect) -> Result<Exit, Failure> {
 
 async fn term(
     cli: &Cli,
+    client: &Client,
     election: &Election,
     value: &str,
     turns: &mut Turns,
 ) -> Result<Ended, Failure> {
-    let has_command = !turns.options.command.is_empty();
-    let guard = has_command
-        .then(Guard::start)
-        .transpose()
-        .or_fail(Exit::Command(125))?;
+    let mut guard = turns.guard(cli, client)?;
     let ask = |left: Option<Duration>| async move {
         match left {
             None => election.campaign(value).await,
@@ -111,7 +127,7 @@ async fn term(
         }
     };
     let leader = async { Some(election.leader().await.ok()??.identity) };
-    let leadership = match turns.wait(ask, leader).await? {
+    let leadership = match turns.wait(guard.as_mut(), ask, leader).await? {
         Waited::Granted(leadership) => leadership,
         Waited::Interrupted(exit) => return Ok(Ended::ByItself(exit)),
     };

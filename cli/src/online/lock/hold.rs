@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use quorate_recipes::{Acquire, Mutex, Naming, Semaphore};
 
-use super::guard::Guard;
 use super::options::{EXIT_CODES, Options, PROMISES};
 use super::turn::{Turns, Waited, note_release};
 use crate::online::verb::*;
@@ -49,25 +48,26 @@ pub(crate) async fn run(cli: &Cli, given: &Hold) -> Result<Exit, Failure> {
             Waited::Interrupted(exit) => return Ok(exit),
         };
         let lock = Lock::new(&client, &turns, limit, naming);
-        let done = in_turn(&cli, &lock, &mut turns).await;
+        let done = in_turn(&cli, &client, &lock, &mut turns).await;
         turns.give_back(client.close()).await;
         done
     })
     .await
 }
 
-async fn in_turn(cli: &Cli, lock: &Lock, turns: &mut Turns) -> Result<Exit, Failure> {
-    let has_command = !turns.options.command.is_empty();
-    let guard = has_command
-        .then(Guard::start)
-        .transpose()
-        .or_fail(Exit::Command(125))?;
+async fn in_turn(
+    cli: &Cli,
+    client: &Client,
+    lock: &Lock,
+    turns: &mut Turns,
+) -> Result<Exit, Failure> {
+    let mut guard = turns.guard(cli, client)?;
     let ask = |left: Option<Duration>| match left {
         None => lock.acquire().into_future(),
         Some(Duration::ZERO) => lock.acquire().try_now().into_future(),
         Some(left) => lock.acquire().wait_at_most(left).into_future(),
     };
-    let held = match turns.wait(ask, lock.holder()).await? {
+    let held = match turns.wait(guard.as_mut(), ask, lock.holder()).await? {
         Waited::Granted(held) => held,
         Waited::Interrupted(exit) => return Ok(exit),
     };

@@ -6,9 +6,12 @@
 pub(super) mod ask;
 pub(super) mod elect;
 mod guard;
+mod health;
+mod history;
 pub(super) mod hold;
-pub(super) mod line;
+mod line;
 mod options;
+pub(super) mod scan;
 mod turn;
 pub(super) mod who;
 
@@ -24,6 +27,7 @@ fn failure(error: Error) -> Failure {
         Error::OtherRecipe { .. }
         | Error::Foreign { .. }
         | Error::LimitMismatch { .. }
+        | Error::NotRevocable { .. }
         | Error::Displaced { .. } => Exit::Conflict,
         Error::WouldBlock { .. } | Error::HeldByAnother { .. } | Error::TimedOut { .. } => {
             Exit::Late

@@ -3,17 +3,18 @@
 use std::env;
 use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_client::OnExpiry;
 
+use super::health::Check;
 use crate::online::verb::*;
 
 /// Exit codes, and what holds for both.
 pub(super) const EXIT_CODES: &str = "Exit codes:\n  \
     the command's exit code, or 128 + N if signal N killed it\n  \
-    123  the lock or leadership was lost or revoked, so the command was stopped\n  \
+    123  the lock or leadership was lost or revoked, or --check failed, so the command was stopped\n  \
     124  not acquired within --wait\n  \
     125  quorate failed before the command ran\n  \
     126  the command is not executable\n  \
@@ -29,6 +30,10 @@ pub(super) const PROMISES: &str = "Environment of the command:\n  \
     happens if quorate itself is paused or killed. SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 are \
     forwarded to the command; Ctrl-Z does not suspend it. The lock is released once all of the command's processes \
     have exited; any that it leaves running receive SIGTERM after --grace.\n\n\
+    On Linux, if quorate is killed, its lock-guard process stops the command and then closes the session, so the next \
+    holder does not wait for the session timeout.\n\n\
+    --check also runs before the command starts. If it probes the command itself, skip it until then: \
+    --check '[ $QUORATE_ROLE = candidate ] || curl -fsS localhost:8080/health'\n\n\
     quorate cannot stop containers, services or remote jobs that the command starts, a command that switches user \
     (run quorate under sudo, not the command), or anything while the whole machine is frozen. If quorate and its \
     lock-guard process are killed together, the command dies but its descendants may survive; if both are paused, the \
@@ -59,6 +64,11 @@ pub(crate) struct Options {
     /// Session timeout, which bounds failover if this machine dies; the servers may negotiate another value
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "10s")]
     session_timeout: Duration,
+    #[command(flatten)]
+    pub(super) health: Check,
+    /// Keep the session's ticket in FILE, for 'quorate sessions close' to use if all of quorate's processes are killed
+    #[arg(long, value_name = "FILE")]
+    pub(super) ticket_file: Option<PathBuf>,
 }
 
 /// What a server that is there, but far away or busy, may take to open a session.

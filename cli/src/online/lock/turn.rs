@@ -4,10 +4,12 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use quorate_recipes::{CancellationToken, Error, Lease, StopReason};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::super::signals::{self, Signals, ended_by};
+use super::super::ticket::TicketFile;
 use super::guard::{Guard, Task};
+use super::health::Health;
 use super::options::Options;
 use super::{escaped, failure};
 use crate::online::verb::*;
@@ -31,6 +33,8 @@ pub(super) struct Turns {
     gives_up: Option<Instant>,
     /// Nobody waits for the result any more.
     pub(super) stop: CancellationToken,
+    health: Health,
+    ticket_file: Option<TicketFile>,
 }
 
 /// How a turn has ended.
@@ -75,6 +79,8 @@ impl Turns {
         let turns = Self {
             until: options.wait.map(|wait| Instant::now() + wait),
             gives_up: None,
+            health: Health::start(&options.health, path),
+            ticket_file: None,
             path: path.to_owned(),
             options: options.clone(),
             signals,
@@ -86,12 +92,29 @@ impl Turns {
 
     /// A session for the turns.
     pub(super) async fn connect(&mut self, cli: &Cli) -> Result<Waited<Client>, Failure> {
-        tokio::select! {
+        let client = tokio::select! {
             biased;
-            signal = self.signals.next() => Ok(Waited::Interrupted(ended_by(signal))),
-            () = self.stop.cancelled() => Ok(Waited::Interrupted(Exit::Other)),
-            connected = self.options.connect(cli) => connected.map(Waited::Granted),
+            signal = self.signals.next() => return Ok(Waited::Interrupted(ended_by(signal))),
+            () = self.stop.cancelled() => return Ok(Waited::Interrupted(Exit::Other)),
+            connected = self.options.connect(cli) => connected?,
+        };
+        if let Some(path) = &self.options.ticket_file {
+            match TicketFile::keep(&client, path) {
+                Ok(file) => self.ticket_file = Some(file),
+                Err(failure) => {
+                    self.give_back(client.close()).await;
+                    return Err(self.options.before_it_ran(failure));
+                }
+            }
         }
+        Ok(Waited::Granted(client))
+    }
+
+    /// Starts a guard if there is a command to run.
+    pub(super) fn guard(&self, cli: &Cli, client: &Client) -> Result<Option<Guard>, Failure> {
+        let has_command = !self.options.command.is_empty();
+        let guard = has_command.then(|| Guard::start(&cli.options, client));
+        guard.transpose().or_fail(Exit::Command(125))
     }
 
     /// The exit code, if a signal has told this process to end.
@@ -133,6 +156,7 @@ impl Turns {
     /// reached; it is given what is left of the time. `holder` reads who has it.
     pub(super) async fn wait<T, A>(
         &mut self,
+        guard: Option<&mut Guard>,
         ask: impl Fn(Option<Duration>) -> A,
         holder: impl Future<Output = Option<String>>,
     ) -> Result<Waited<T>, Failure>
@@ -142,19 +166,40 @@ impl Turns {
         let limit = self.options.wait;
         let until = self.until.take();
         let until = until.or_else(|| limit.map(|limit| Instant::now() + limit));
+        let health = &self.health;
+        health.set_holder(false);
+        // The outer error is the failure of the health check, if it lasts until the time is over.
         let granted = async {
             loop {
+                match (health.failure().await, until) {
+                    (None, _) => {}
+                    (Some(_), None) => health.healthy().await,
+                    (Some(why), Some(until)) => {
+                        timeout_at(until, health.healthy()).await.map_err(|_| why)?
+                    }
+                }
                 let left = until.map(|until| until.saturating_duration_since(Instant::now()));
-                match ask(left).await {
+                let answered = tokio::select! {
+                    biased;
+                    answered = ask(left) => answered,
+                    _ = health.unhealthy() => continue,
+                };
+                match answered {
                     Err(Error::Client(error))
                         if error.is_retryable() && left != Some(Duration::ZERO) =>
                     {
                         tracing::info!(%error, "retrying the acquisition");
                         sleep(PAUSE).await;
                     }
-                    answered => break answered,
+                    answered => break Ok::<_, String>(answered),
                 }
             }
+        };
+        let inform_guard = async {
+            if let Some(guard) = guard {
+                guard.follow_session().await;
+            }
+            std::future::pending::<()>().await;
         };
         let tell = async {
             sleep(SHORT).await;
@@ -169,11 +214,13 @@ impl Turns {
             biased;
             signal = self.signals.next() => return Ok(Waited::Interrupted(ended_by(signal))),
             () = self.stop.cancelled() => return Ok(Waited::Interrupted(Exit::Other)),
+            () = inform_guard => return Ok(Waited::Interrupted(Exit::Other)),
             granted = granted => granted,
             () = tell => return Ok(Waited::Interrupted(Exit::Other)),
         };
         let path = &self.path;
         let late = |message: &str| Failure::new(NOT_OBTAINED, escaped(message));
+        let granted = granted.map_err(|why| late(&format!("{path} was not requested: {why}")))?;
         granted.map(Waited::Granted).map_err(|error| match error {
             Error::WouldBlock { holder, .. } => {
                 late(&format!("{path} is held by {}", named(&holder)))
@@ -203,7 +250,7 @@ impl Turns {
             grace: self.options.grace,
         };
         let ended = guard.run(task, lease, &mut self.signals, &self.stop);
-        let ended = ended.await;
+        let ended = while_healthy(&self.health, lease, ended).await;
         if !ended.was_told || self.stop.is_cancelled() {
             return Ended::ByItself(Exit::Command(ended.code));
         }
@@ -228,9 +275,21 @@ impl Turns {
             biased;
             _ = self.signals.next() => Ended::ByItself(Exit::Graceful),
             () = self.stop.cancelled() => Ended::ByItself(Exit::Graceful),
-            reason = lease.stopping() => Ended::Stopped(format!("{}: {}", lease.path(), why(&reason))),
+            reason = while_healthy(&self.health, lease, lease.stopping()) => Ended::Stopped(format!("{}: {}", lease.path(), why(&reason))),
         })
     }
+}
+
+/// Awaits `work`, and signals it through `lease` to stop if the health check fails meanwhile.
+async fn while_healthy<T>(health: &Health, lease: &Lease, work: impl Future<Output = T>) -> T {
+    health.set_holder(true);
+    let mut work = std::pin::pin!(work);
+    tokio::select! {
+        biased;
+        done = &mut work => return done,
+        why = health.unhealthy() => lease.relinquish(why),
+    }
+    work.await
 }
 
 /// Says so if a lock was not given back in order, unless `ended` has said that it was lost.

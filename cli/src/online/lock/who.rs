@@ -1,89 +1,289 @@
 //! `quorate who`
 
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use super::super::cluster::clients;
-use super::escaped;
-use super::line::{Line, Seat};
+use quorate_client::SessionId;
+use quorate_protocol::ZnodePath;
+use quorate_server::locks::{Contender, ETCD_PREFIX, Kind, Lock};
+use serde::Deserialize;
+
+use super::super::cluster::{admin, clients, hexadecimal};
+use super::scan::scan;
+use super::{escaped, history, line};
 use crate::online::contexts::unless_empty;
 use crate::online::etcd;
 use crate::online::verb::*;
 
-/// Show the holders and waiters of a lock, semaphore or election
+/// Show the holders and waiters of locks, semaphores and elections, or their history
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
+    quorate who                      all locks and elections\n  \
     quorate who /jobs/backup\n  \
     quorate who etcd:/jobs/backup    a lock or election of etcdctl or Go's concurrency package\n  \
+    quorate who /leader/billing --history --admin /etc/quorate/zoo.cfg\n  \
     quorate who /jobs/backup -o json | jq -r '.[] | select(.state == \"holds\") | .identity'\n\n\
     Columns:\n  \
+    STATE     holds, waits, or watches: a session that watches a leader's znode, as standbys do (requires --admin)\n  \
     IDENTITY  the name that the client chose; Curator uses its address\n  \
     TOKEN     fencing token, which increases with every holder; other libraries have none\n  \
     LEASE     the holder's session timeout\n  \
     ADDRESS   the client's address; requires cons in 4lw.commands.whitelist\n\n\
     For etcd:NAME, IDENTITY is the key's value, TOKEN its create revision, and SESSION its lease.\n\n\
+    Without PATH, the command walks the whole tree. With --admin, it reads the server's index instead, which also has \
+    etcd's locks and Kubernetes' Leases. Paths in the index and in the history include any chroot.\n\n\
     Exit codes:\n  \
     0  PATH is a lock, semaphore or election, whether held or not\n  \
     6  PATH does not exist or is none of these")]
 pub(crate) struct Who {
-    /// Lock, semaphore or election of Quorate, Curator, kazoo, go-zookeeper or ZooKeeper's recipes; or etcd:NAME
+    /// Lock, semaphore or election of any common library or system; or etcd:NAME [default: all]
     #[arg(id = "PATH")]
-    path: String,
+    path: Option<String>,
+    /// Show who held the locks at or below PATH, when, and why that ended; requires --admin
+    #[arg(long)]
+    history: bool,
+    /// Use a Quorate server's admin port: give a local data directory or zoo.cfg, or http://HOST:8080
+    #[arg(long, value_name = "WHERE", env = unless_empty("QUORATE_ADMIN"), hide_env_values = true)]
+    admin: Option<PathBuf>,
     /// For etcd:NAME, the etcd API endpoints of Quorate or etcd [default: the hosts of --server, port 2379]
     #[arg(long, value_name = "URL,..", env = unless_empty("QUORATE_ENDPOINT"), hide_env_values = true)]
     endpoint: Option<String>,
 }
 
 pub(crate) async fn run(cli: &Cli, given: &Who) -> Result<(), Failure> {
-    let shown = match given.path.strip_prefix("etcd:") {
-        Some(name) => of_keys(cli, given.endpoint.as_deref(), name).await?,
-        None => of_znodes(cli, &given.path).await?,
+    let place = given.admin.as_deref();
+    if given.history {
+        let Some(place) = place else {
+            bail!(Usage: "--history requires a Quorate server's admin port: pass --admin with a local data directory or \
+                zoo.cfg, or http://HOST:8080");
+        };
+        let path = given.path.as_deref().unwrap_or_default();
+        if !path.is_empty() && !path.starts_with(ETCD_PREFIX) && path != "/" {
+            ZnodePath::check(path.trim_end_matches('/')).map_err(
+                |error| failure!(Usage: "{} is not a valid path: {error}", escaped(path)),
+            )?;
+        }
+        return history::run(cli, place, path).await;
+    }
+    let Some(path) = &given.path else {
+        return list_all(cli, place).await;
     };
+    let mut shown = match path.strip_prefix(ETCD_PREFIX) {
+        Some(name) => of_keys(cli, given.endpoint.as_deref(), name).await?,
+        None => of_znodes(cli, path, place).await?,
+    };
+    // Only the index knows locks that are a single key.
+    if let Some(place) = place.filter(|_| shown.is_empty() && path.starts_with(ETCD_PREFIX)) {
+        shown.extend(
+            of_index(cli, place, path)
+                .await?
+                .into_iter()
+                .map(|it| it.shown),
+        );
+    }
     if shown.is_empty() {
-        say(&format!("{} is not held", escaped(&given.path)));
+        say(&format!("{} is not held", escaped(path)));
     }
     cli.output.rows(&shown)
+}
+
+async fn list_all(cli: &Cli, place: Option<&Path>) -> Result<(), Failure> {
+    let mut listed = match place {
+        Some(place) => of_index(cli, place, "").await?,
+        None => of_tree(cli).await?,
+    };
+    add_clients(cli, listed.iter_mut().map(|it| &mut it.shown).collect()).await;
+    if listed.is_empty() {
+        say("no locks are held and no elections have a leader");
+    }
+    cli.output.rows(&listed)
+}
+
+async fn of_tree(cli: &Cli) -> Result<Vec<Listed>, Failure> {
+    let client = cli.client().await?;
+    let found = scan(client, "/", usize::MAX, |_| {}).await?;
+    let (mut listed, mut denied) = (Vec::new(), found.denied);
+    for path in found.locks {
+        let lock = match line::read(client, &path).await {
+            Ok(lock) => lock,
+            // It was released meanwhile, or is a part of another recipe.
+            Err(failure) if matches!(failure.exit, Exit::NotFound | Exit::Conflict) => continue,
+            Err(failure) if failure.exit == Exit::Denied => {
+                denied += 1;
+                continue;
+            }
+            Err(failure) => return Err(failure),
+        };
+        listed.extend(rows_of(&lock).into_iter().map(|shown| Listed {
+            path: lock.path.clone(),
+            kind: lock.kind,
+            shown,
+        }));
+    }
+    if denied > 0 {
+        say(&format!(
+            "the ACLs of {denied} znodes hide them, so locks may be missing: authenticate with --auth"
+        ));
+    }
+    Ok(listed)
+}
+
+/// A page of the admin command `locks`.
+#[derive(Deserialize)]
+struct Page {
+    locks: Vec<Indexed>,
+    next_after: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Indexed {
+    path: String,
+    kind: Kind,
+    has_conflict: bool,
+    holders: Vec<IndexedContender>,
+    waiting: Vec<IndexedContender>,
+    watchers: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
+struct IndexedContender {
+    znode: String,
+    identity: String,
+    session: Option<String>,
+    since_ms: Option<i64>,
+    token: Option<u64>,
+}
+
+/// Reads the lock at `path` from a server's index, or all locks if `path` is empty.
+async fn of_index(cli: &Cli, place: &Path, path: &str) -> Result<Vec<Listed>, Failure> {
+    let (mut listed, mut next) = (Vec::new(), Some(String::new()));
+    while let Some(after) = next {
+        let command = admin::with_query("locks", &[("path", path), ("after", &after)]);
+        let page: Page = serde_json::from_value(admin::ask(cli, place, "GET", command).await?)
+            .map_err(|error| failure!(Other: "cannot parse the server's list of locks: {error}"))?;
+        next = page.next_after;
+        for lock in page.locks {
+            if lock.has_conflict && path.is_empty() {
+                warn_of_conflict(&lock.path);
+            }
+            let watcher = |session| IndexedContender {
+                znode: lock.path.clone(),
+                session: Some(session),
+                ..IndexedContender::default()
+            };
+            let watchers = lock.watchers.into_iter().map(watcher).collect();
+            for (state, contenders) in [
+                (HOLDS, lock.holders),
+                (WAITS, lock.waiting),
+                (WATCHES, watchers),
+            ] {
+                listed.extend(contenders.into_iter().map(|it| Listed {
+                    path: lock.path.clone(),
+                    kind: lock.kind,
+                    shown: Shown {
+                        state,
+                        identity: it.identity,
+                        token: it.token,
+                        since: it.since_ms.map(time_text),
+                        lease_seconds: None,
+                        address: None,
+                        session: it.session,
+                        znode: it.znode,
+                    },
+                }));
+            }
+        }
+    }
+    Ok(listed)
 }
 
 async fn of_keys(cli: &Cli, endpoint: Option<&str>, name: &str) -> Result<Vec<Shown>, Failure> {
     let line = etcd::line(&cli.options, endpoint, name).await?;
     let shown = line.iter().enumerate().map(|(place, (kv, ttl))| Shown {
-        state: if place == 0 { "holds" } else { "waits" },
+        state: if place == 0 { HOLDS } else { WAITS },
         identity: String::from_utf8_lossy(&kv.value).into_owned(),
         token: (place == 0).then_some(kv.create_revision.unsigned_abs()),
         since: None,
         lease_seconds: ttl.map(|ttl| Duration::from_secs(ttl.unsigned_abs()).as_secs_f64()),
         address: None,
         session: (kv.lease != 0).then(|| format!("{:x}", kv.lease)),
-        znode: format!("etcd:{}", String::from_utf8_lossy(&kv.key)),
+        znode: format!("{ETCD_PREFIX}{}", String::from_utf8_lossy(&kv.key)),
     });
     Ok(shown.collect())
 }
 
-async fn of_znodes(cli: &Cli, path: &str) -> Result<Vec<Shown>, Failure> {
-    let line = Line::read(cli.client().await?, path).await?;
-    let holders = line.holders.iter().map(|seat| Shown::of("holds", seat));
-    let waiting = line.waiting.iter().map(|seat| Shown::of("waits", seat));
-    let mut shown: Vec<_> = holders.chain(waiting).collect();
-    if !shown.is_empty() {
-        let clients = clients(cli).await;
-        for (shown, seat) in shown
-            .iter_mut()
-            .zip(line.holders.iter().chain(&line.waiting))
-        {
-            let client = seat.session.and_then(|session| clients.get(&session.get()));
-            if let Some(client) = client {
-                shown.address = Some(client.address.clone());
-                let timeout = client.timeout.map(|timeout| timeout.as_secs_f64());
-                shown.lease_seconds = timeout.or(shown.lease_seconds);
-            }
+async fn of_znodes(cli: &Cli, path: &str, place: Option<&Path>) -> Result<Vec<Shown>, Failure> {
+    let client = cli.client().await?;
+    let lock = line::read(client, path).await?;
+    let mut shown = rows_of(&lock);
+    if let Some(place) = place.filter(|_| lock.is_single()) {
+        let indexed = of_index(cli, place, &client.chroot().absolute(path)).await?;
+        shown.extend(
+            indexed
+                .into_iter()
+                .map(|it| it.shown)
+                .filter(|it| it.state == WATCHES),
+        );
+    }
+    add_clients(cli, shown.iter_mut().collect()).await;
+    Ok(shown)
+}
+
+fn rows_of(lock: &Lock) -> Vec<Shown> {
+    if lock.has_conflict() {
+        warn_of_conflict(&lock.path);
+    }
+    let row = |state, contender: &Contender| {
+        let record = lock
+            .record
+            .as_ref()
+            .filter(|record| record.names(contender));
+        let lease = record.and_then(|record| record.lease_duration_seconds);
+        Shown {
+            state,
+            identity: contender.identity.clone(),
+            token: contender.token,
+            since: Some(time_text(contender.since_ms)),
+            lease_seconds: lease.map(|seconds| Duration::from_secs(seconds).as_secs_f64()),
+            address: None,
+            session: SessionId::new(contender.session).map(|session| session.to_string()),
+            znode: contender.path.clone(),
+        }
+    };
+    let holders = lock.holders.iter().map(|it| row(HOLDS, it));
+    holders
+        .chain(lock.waiting.iter().map(|it| row(WAITS, it)))
+        .collect()
+}
+
+fn warn_of_conflict(path: &str) {
+    say(&format!("{path} has several holders: {}", Lock::CONFLICT));
+}
+
+/// Adds the address and the timeout of each session, as far as the servers tell.
+async fn add_clients(cli: &Cli, mut rows: Vec<&mut Shown>) {
+    rows.retain(|row| !row.znode.starts_with(ETCD_PREFIX));
+    if rows.is_empty() {
+        return;
+    }
+    let clients = clients(cli).await;
+    for row in rows {
+        let session = row.session.as_deref().and_then(hexadecimal);
+        if let Some(client) = session.and_then(|session| clients.get(&session)) {
+            row.address = Some(client.address.clone());
+            let timeout = client.timeout.map(|timeout| timeout.as_secs_f64());
+            row.lease_seconds = timeout.or(row.lease_seconds);
         }
     }
-    Ok(shown)
 }
 
 pub(super) fn time(time: SystemTime) -> String {
     humantime::format_rfc3339_millis(time).to_string()
 }
+
+const HOLDS: &str = "holds";
+const WAITS: &str = "waits";
+const WATCHES: &str = "watches";
 
 #[derive(Serialize)]
 struct Shown {
@@ -100,21 +300,6 @@ struct Shown {
     znode: String,
 }
 
-impl Shown {
-    fn of(state: &'static str, seat: &Seat) -> Self {
-        Self {
-            state,
-            identity: seat.identity.clone(),
-            token: seat.token,
-            since: Some(time(seat.since)),
-            lease_seconds: seat.lease.map(|lease| lease.as_secs_f64()),
-            address: None,
-            session: seat.session.map(|session| session.to_string()),
-            znode: seat.znode.clone(),
-        }
-    }
-}
-
 columns!(Shown: |it|
     "STATE" => it.state,
     "IDENTITY" => cell(&Some(&it.identity).filter(|identity| !identity.is_empty())),
@@ -123,3 +308,22 @@ columns!(Shown: |it|
     "LEASE" => cell(&it.lease_seconds.map(|seconds| format!("{seconds}s"))),
     "ADDRESS" => cell(&it.address),
     "SESSION" => cell(&it.session));
+
+/// A row in the list of all locks.
+#[derive(Serialize)]
+struct Listed {
+    path: String,
+    kind: Kind,
+    #[serde(flatten)]
+    shown: Shown,
+}
+
+columns!(Listed: |it|
+    "PATH" => &it.path,
+    "TYPE" => it.kind,
+    "STATE" => it.shown.state,
+    "IDENTITY" => cell(&Some(&it.shown.identity).filter(|identity| !identity.is_empty())),
+    "TOKEN" => cell(&it.shown.token),
+    "SINCE" => cell(&it.shown.since),
+    "ADDRESS" => cell(&it.shown.address),
+    "SESSION" => cell(&it.shown.session));

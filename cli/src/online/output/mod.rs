@@ -6,7 +6,6 @@
 mod list;
 mod reader;
 mod table;
-mod text;
 mod value;
 
 use std::borrow::Cow;
@@ -18,11 +17,16 @@ use serde_json::Value;
 use self::list::List;
 pub(crate) use self::reader::reader_gone;
 pub(crate) use self::table::{Row, cell, columns};
-pub(crate) use self::text::{data_text, escaped, say};
 pub(crate) use self::value::{DataValue, StatValue, time_text};
 use super::contexts::unless_empty;
 use crate::print;
 use crate::{Exit, Failure, OrFail as _};
+pub(crate) use quorate_console::text::{data_text, escaped};
+
+/// Writes a message to standard error.
+pub(crate) fn say(text: &str) {
+    say!(err: "quorate: {}", escaped(text));
+}
 
 /// What each line of a shell may say, too.
 #[derive(clap::Args)]

@@ -1,17 +1,26 @@
 //! `quorate rm`
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use crate::commands::progress;
+use crate::online::lock::scan::scan;
 use crate::online::verb::*;
 
 /// What servers need for themselves.
 const SYSTEM: [&str; 3] = ["/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
+
+/// Znodes of each subtree that are inspected before a recursive delete.
+const INSPECTED_MAX: usize = 20_000;
+/// Paths in a warning or an error.
+const NAMED_MAX: usize = 5;
 
 /// Delete znodes
 #[derive(clap::Args)]
 #[command(
     alias = "delete",
     after_help = "In scripts, pass --yes to skip the confirmation of --recursive. / and /zookeeper are never \
-        deleted.\n\n\
+        deleted. A recursive delete first warns of ephemeral znodes and held locks among the first 20,000 znodes.\n\n\
         Examples:\n  \
         quorate rm /app/old\n  \
         quorate rm --recursive --yes --if-exists /tmp/run-17\n  \
@@ -45,8 +54,12 @@ pub(crate) async fn run(cli: &Cli, given: &Rm) -> Result<(), Failure> {
     }
     let failures = if given.recursive {
         let trees = count(client, paths, *if_exists).await?;
+        let mut before = BTreeSet::new();
+        for (path, _) in &trees {
+            warn_of_owners(client, path, &mut before).await;
+        }
         ask(cli, &trees)?;
-        delete_trees(cli, client, &trees).await
+        delete_trees(cli, client, &trees, &before).await
     } else {
         let deletes: Vec<_> = paths
             .iter()
@@ -86,7 +99,7 @@ fn conclude(mut failures: Vec<Failure>) -> Result<(), Failure> {
     Err(last)
 }
 
-pub(crate) fn refuse_system(client: &Client, path: &str) -> Result<(), Failure> {
+pub(in crate::online) fn refuse_system(client: &Client, path: &str) -> Result<(), Failure> {
     let absolute = client.chroot().absolute(path);
     let why = match path {
         "/" => "it is the root",
@@ -119,6 +132,71 @@ async fn count<'a>(
     Ok(trees)
 }
 
+/// Warns if clients own znodes in a subtree, and adds the paths that it has inspected to `seen`.
+async fn warn_of_owners(client: &Client, path: &str, seen: &mut BTreeSet<Arc<str>>) {
+    // The delete reports what is wrong.
+    let Ok(found) = scan(client, path, INSPECTED_MAX, |path| {
+        seen.extend([Arc::clone(path)])
+    })
+    .await
+    else {
+        return;
+    };
+    let at_least = if found.is_partial { "at least " } else { "" };
+    if found.ephemerals > 0 {
+        say(&format!(
+            "warning: {path} has {at_least}{} ephemeral znodes of live sessions",
+            found.ephemerals
+        ));
+    }
+    if !found.locks.is_empty() {
+        say(&format!(
+            "warning: these locks or elections are held, and a new holder could overlap with the current one: {}",
+            some_of(found.locks.iter().map(String::as_str))
+        ));
+    }
+}
+
+fn some_of<'a>(paths: impl ExactSizeIterator<Item = &'a str>) -> String {
+    let more = paths.len().saturating_sub(NAMED_MAX);
+    let named = paths.take(NAMED_MAX).collect::<Vec<_>>().join(", ");
+    match more {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    }
+}
+
+/// Describes what a recursive delete that has failed did delete. `before` has paths that existed before it.
+async fn damage(
+    client: &Client,
+    (path, below): (&str, usize),
+    before: &BTreeSet<Arc<str>>,
+) -> Result<String, Error> {
+    let left = usize::try_from(client.count_descendants(path).await?).unwrap_or(0);
+    let deleted = below.saturating_sub(left);
+    if deleted == 0 {
+        return Ok("nothing was deleted".to_owned());
+    }
+    let mut gone: BTreeSet<&str> = before.iter().map(|it| &**it).collect();
+    gone.retain(|it| crate::online::relative(path, it).is_some());
+    scan(client, path, INSPECTED_MAX, |path| {
+        gone.remove(&**path);
+    })
+    .await?;
+    let is_top = |it: &&str| {
+        it.rsplit_once('/')
+            .is_none_or(|(parent, _)| !gone.contains(parent))
+    };
+    let tops: Vec<&str> = gone.iter().copied().filter(is_top).collect();
+    let among = match tops.is_empty() {
+        true => String::new(),
+        false => format!(", among them {}", some_of(tops.into_iter())),
+    };
+    Ok(format!(
+        "{deleted} of the {below} znodes below {path} were already deleted{among}"
+    ))
+}
+
 fn ask(cli: &Cli, trees: &[(&str, usize)]) -> Result<(), Failure> {
     let question = match trees {
         _ if trees.iter().all(|(_, below)| *below == 0) => return Ok(()),
@@ -133,7 +211,12 @@ fn ask(cli: &Cli, trees: &[(&str, usize)]) -> Result<(), Failure> {
     cli.confirm(&question)
 }
 
-async fn delete_trees(cli: &Cli, client: &Client, trees: &[(&str, usize)]) -> Vec<Failure> {
+async fn delete_trees(
+    cli: &Cli,
+    client: &Client,
+    trees: &[(&str, usize)],
+    before: &BTreeSet<Arc<str>>,
+) -> Vec<Failure> {
     let mut failures = Vec::new();
     for (path, below) in trees {
         let mut line = progress::Line::new();
@@ -150,7 +233,18 @@ async fn delete_trees(cli: &Cli, client: &Client, trees: &[(&str, usize)]) -> Ve
         drop(line);
         match deleted {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => failures.push(error.into()),
+            Ok(Err(error)) => {
+                // Without a connection, only the progress so far is known.
+                let damage = match error.reason() {
+                    Some(_) => damage(client, (path, *below), before).await.ok(),
+                    None => None,
+                };
+                let damage = damage
+                    .unwrap_or_else(|| format!("at least {done} of {total} znodes were deleted"));
+                let mut failure = Failure::from(error);
+                failure.message = format!("{}; {}", failure.message, escaped(&damage));
+                failures.push(failure);
+            }
             Err(exit) => {
                 let path = escaped(path);
                 let message = match done {

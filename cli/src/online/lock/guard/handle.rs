@@ -7,6 +7,7 @@ use std::os::unix::net::UnixStream as StdStream;
 use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
+use quorate_client::Client;
 use quorate_recipes::{CancellationToken, Lease};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
@@ -17,8 +18,10 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
-use super::messages::{Gone, Order, Task, Until, line, now};
+use super::messages::{Gone, Order, Session, Task, Until, line, now};
 use super::{KEEPER, descendants, this_binary};
+use crate::online::connection::Options;
+use crate::online::contexts::Context;
 use crate::online::output::say;
 use crate::online::signals::Signals;
 
@@ -35,6 +38,15 @@ pub(in super::super) struct Guard {
     process: Pid,
     orders: OwnedWriteHalf,
     reports: Lines<BufReader<OwnedReadHalf>>,
+    client: Client,
+    connection: Context,
+}
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        // Not through the runtime, which may not have seen the socket writable yet.
+        let _ = rustix::io::write(self.orders.as_ref(), &line(&Order::Dismiss));
+    }
 }
 
 /// Nothing of the command is left.
@@ -48,7 +60,7 @@ pub(in super::super) struct Ended {
 
 impl Guard {
     /// Starts it. To be done before the lock is asked for, so that the command begins as soon as it is held.
-    pub(in super::super) fn start() -> io::Result<Self> {
+    pub(in super::super) fn start(options: &Options, client: &Client) -> io::Result<Self> {
         // If the guard is killed, what it guards comes to this process.
         descendants::adopt();
         let (ours, theirs) = StdStream::pair()?;
@@ -65,7 +77,31 @@ impl Guard {
             process: process.ok_or(io::ErrorKind::InvalidData)?,
             orders,
             reports: BufReader::new(reports).lines(),
+            client: client.clone(),
+            connection: options.context.clone(),
         })
+    }
+
+    /// Keeps the guard informed of the client's current session, until the client is closed.
+    pub(in super::super) async fn follow_session(&mut self) {
+        let mut states = self.client.states();
+        loop {
+            self.send_session().await;
+            if states.next().await.is_none() {
+                return;
+            }
+        }
+    }
+
+    async fn send_session(&mut self) {
+        let session = self.client.ticket().map(|ticket| Session {
+            connection: self.connection.clone(),
+            ticket: ticket.export(),
+        });
+        // A path that is not UTF-8 cannot be sent. Then the session of a dead holder expires as usual.
+        if let Some(session) = session.filter(|it| serde_json::to_vec(it).is_ok()) {
+            self.say(&Order::Session(Box::new(session))).await;
+        }
     }
 
     /// Runs a command while `lease` is held. Returns when nothing of it is left: then the lock may be given back.
@@ -79,6 +115,7 @@ impl Guard {
         stop: &CancellationToken,
     ) -> Ended {
         let look = lease.client().session_timeout() / 48;
+        self.send_session().await;
         let mut until = Until::of(lease);
         let mut is_obeyed = self.say(&Order::Begin(task, until)).await;
         let (mut is_told, mut is_lost) = (false, false);

@@ -17,6 +17,7 @@ use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::messages::{Gone, Order, Task, Until, line, now};
+use super::orphan::Orphan;
 use super::terminal::{Terminal, is_pipe};
 use super::{descendants, handle, start};
 use crate::online::signals::Signals;
@@ -40,21 +41,38 @@ pub(super) fn run(_: Vec<OsString>) -> Result<Exit, Failure> {
         .build()
         .map_err(failed)?;
     // On this thread, with which the command dies.
-    runtime
-        .block_on(keep(stream, stdin, holder))
-        .map_err(failed)?;
+    let mut orphan = Orphan::new(holder);
+    let kept = runtime.block_on(keep(stream, stdin, holder, &mut orphan));
+    // `keep` returns only when nothing of the command is left, or it was never started.
+    runtime.block_on(orphan.close_session());
+    runtime.shutdown_background();
+    kept.map_err(failed)?;
     Ok(Exit::Graceful)
 }
 
-async fn keep(stream: StdStream, stdin: OwnedFd, holder: Option<Pid>) -> io::Result<()> {
+async fn keep(
+    stream: StdStream,
+    stdin: OwnedFd,
+    holder: Option<Pid>,
+    orphan: &mut Orphan,
+) -> io::Result<()> {
     let (orders, mut reports) = UnixStream::from_std(stream)?.into_split();
     let mut orders = BufReader::new(orders).lines();
     // A signal to the command must not end its guard, whoever was meant.
     let (mut signals, mut stops) = (Signals::for_commands()?, Signals::stops()?);
     let mut children = signal(SignalKind::child())?;
     let mut next = async || -> Option<Order> {
-        let line = orders.next_line().await.ok()??;
-        serde_json::from_str(&line).ok()
+        loop {
+            let line = orders.next_line().await.ok().flatten();
+            match line.and_then(|line| serde_json::from_str(&line).ok()) {
+                Some(Order::Session(session)) => orphan.session = Some(*session),
+                Some(Order::Dismiss) => orphan.session = None,
+                order => {
+                    orphan.is_disconnected = order.is_none();
+                    return order;
+                }
+            }
+        }
     };
     let Some(Order::Begin(task, until)) = next().await else {
         return Ok(());
@@ -84,7 +102,7 @@ async fn keep(stream: StdStream, stdin: OwnedFd, holder: Option<Pid>) -> io::Res
             order = next(), if has_holder => match order {
                 Some(Order::GoOn(until)) => keeper.until = until,
                 Some(Order::Signal(number)) => keeper.pass_on(number),
-                Some(Order::Stop | Order::Begin(..)) => keeper.stop(),
+                Some(_) => keeper.stop(),
                 None => {
                     has_holder = false;
                     keeper.stop();

@@ -7,6 +7,7 @@ use quorate_recipes::Lease;
 use rustix::time::{ClockId, clock_gettime};
 use serde::Deserialize;
 
+use crate::online::contexts::Context;
 use crate::online::verb::*;
 
 #[cfg(target_os = "linux")]
@@ -24,6 +25,16 @@ pub(super) enum Order {
     Signal(i32),
     /// The command has to stop.
     Stop,
+    /// How to close the holder's session if the holder dies.
+    Session(Box<Session>),
+    /// The holder is about to close the connection, and has not died.
+    Dismiss,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Session {
+    pub(super) connection: Context,
+    pub(super) ticket: String,
 }
 
 /// From the guard: nothing of the command is left.

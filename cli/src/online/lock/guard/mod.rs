@@ -5,7 +5,8 @@
 //! 1. `quorate lock` has the session. With every proof of it, it tells the guard how long the command may run.
 //! 2. The guard ([`keeper`]) starts the command and ends it when that time is over, or when the first process
 //!    is gone. Whatever the command has started stays below the guard, also after a double fork (it is a
-//!    subreaper), so it knows when nothing is left.
+//!    subreaper), so it knows when nothing is left. If the first process has died, the guard then closes its session
+//!    ([`orphan`]).
 //! 3. The command itself, before its `exec` ([`start`]), asks the kernel to be killed with the guard.
 //!
 //! The first process watches the guard in its turn ([`Guard`]): if that is killed, it ends what is left; if it
@@ -17,6 +18,7 @@ mod descendants;
 mod handle;
 mod keeper;
 mod messages;
+mod orphan;
 mod start;
 mod terminal;
 

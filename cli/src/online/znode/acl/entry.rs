@@ -11,7 +11,7 @@ use crate::online::verb::*;
 const DIGEST_BYTES_MIN: usize = 16;
 
 /// All that these words say. zkCli has several in one word, with commas between them.
-pub(in super::super) fn entries<'a>(
+pub(in crate::online) fn entries<'a>(
     words: impl IntoIterator<Item = &'a String>,
 ) -> Result<Vec<AclEntry>, Failure> {
     let mut entries = Vec::new();

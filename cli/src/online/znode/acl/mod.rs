@@ -6,7 +6,8 @@ mod entry;
 use quorate_client::{AclEntry, Perms};
 
 use self::digest::Digest;
-pub(super) use self::entry::{entries, identity};
+pub(in crate::online) use self::entry::entries;
+pub(super) use self::entry::identity;
 use crate::commands::lines::entry_text;
 use crate::online::is_system;
 use crate::online::verb::*;

@@ -8,10 +8,10 @@ use quorate_protocol::Response;
 use quorate_protocol::extension::{Changed, ExtendedRead, GetChanges};
 use quorate_state::Query;
 
-use super::Shown;
-use super::page::{maybe, moment, said, table, znode_link};
-use super::visit::Visit;
-use crate::online::verb::*;
+use crate::failure::Failure;
+use crate::page::Shown;
+use crate::page::{maybe, moment, said, table, znode_link};
+use crate::visit::Visit;
 
 const SHOWN: usize = 100;
 /// Of the history, 10,000 changes each: what is written faster than it is read has no end.
@@ -22,7 +22,7 @@ const KINDS: [(&str, EventType); 3] = [
     ("deleted", EventType::NodeDeleted),
 ];
 
-pub(super) fn head(visit: &Visit) -> Markup {
+pub(crate) fn head(visit: &Visit) -> Markup {
     html! {
         h1 { "Changes" }
         form.bar action="changes" {
@@ -37,7 +37,7 @@ pub(super) fn head(visit: &Visit) -> Markup {
     }
 }
 
-pub(super) async fn last(visit: &Visit) -> Shown {
+pub(crate) async fn last(visit: &Visit) -> Shown {
     let (kind, text) = (visit.text("kind"), visit.text("text"));
     let is_wanted =
         |change: &Changed| change.path.contains(text) && (kind.is_empty() || word(change) == kind);
@@ -57,15 +57,15 @@ pub(super) async fn last(visit: &Visit) -> Shown {
     ))
 }
 
-pub(super) fn word(change: &Changed) -> &'static str {
+fn word(change: &Changed) -> &'static str {
     KINDS
         .iter()
         .find(|(_, kind)| kind.code() == change.event_type)
         .map_or("", |(word, _)| word)
 }
 
-pub(super) fn time(visit: &Visit, change: &Changed) -> Markup {
-    let now_ms = super::page::ms_of(std::time::SystemTime::now());
+fn time(visit: &Visit, change: &Changed) -> Markup {
+    let now_ms = crate::page::ms_of(std::time::SystemTime::now());
     maybe(
         visit
             .console
@@ -77,7 +77,7 @@ pub(super) fn time(visit: &Visit, change: &Changed) -> Markup {
 }
 
 /// So many of them, the newest first.
-pub(super) async fn newest(
+async fn newest(
     visit: &Visit,
     path: &str,
     count: usize,

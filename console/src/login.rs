@@ -1,58 +1,16 @@
 //! Logins: what the header `Authorization` would show is typed once, and kept here for a cookie.
 
-use std::collections::VecDeque;
-use std::time::{Duration, Instant};
-
 use axum::body::Bytes;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
-use parking_lot::Mutex;
-use quorate_server::admin::access::{ACCESS_FILE, LOCAL_SCHEME, is_same};
-use quorate_server::system::random::{Randomness as _, SystemRandomness};
+use quorate_server::admin::access::{ACCESS_FILE, LOCAL_SCHEME};
 
-use super::page;
-use super::visit::Visit;
-
-/// A further one ends the oldest.
-const LOGINS_MAX: usize = 64;
-const LIFETIME: Duration = Duration::from_secs(8 * 3600);
-
-#[derive(Clone)]
-pub(super) struct Login {
-    cookie: String,
-    begun: Instant,
-    pub(super) user: String,
-    pub(super) authorization: String,
-    /// In each form: other sites can have a browser send its cookie, but cannot read this.
-    pub(super) token: String,
-}
-
-#[derive(Default)]
-pub(super) struct Logins(Mutex<VecDeque<Login>>);
-
-impl Logins {
-    pub(super) fn find(&self, cookie: &str) -> Option<Login> {
-        let mut all = self.0.lock();
-        all.retain(|login| login.begun.elapsed() < LIFETIME);
-        all.iter()
-            .find(|login| is_same(login.cookie.as_bytes(), cookie.as_bytes()))
-            .cloned()
-    }
-
-    pub(super) fn end(&self, login: &Login) {
-        self.0.lock().retain(|other| other.cookie != login.cookie);
-    }
-}
-
-fn secret() -> String {
-    let mut bytes = [0; 16];
-    SystemRandomness.fill(&mut bytes);
-    format!("{:032x}", u128::from_be_bytes(bytes))
-}
+use crate::page;
+use crate::visit::Visit;
 
 /// Without a path it counts for the folder of the page, wherever a proxy has that.
-pub(super) fn cookie(visit: &Visit, value: &str) -> [(header::HeaderName, String); 1] {
+pub(crate) fn cookie(visit: &Visit, value: &str) -> [(header::HeaderName, String); 1] {
     [(
         header::SET_COOKIE,
         format!(
@@ -62,7 +20,7 @@ pub(super) fn cookie(visit: &Visit, value: &str) -> [(header::HeaderName, String
     )]
 }
 
-pub(super) async fn form(visit: Visit) -> Response {
+pub(crate) async fn form(visit: Visit) -> Response {
     page::still(&visit, "Log in", &fields(&visit, None)).into_response()
 }
 
@@ -82,7 +40,7 @@ fn fields(visit: &Visit, refusal: Option<&str>) -> Markup {
     }
 }
 
-pub(super) async fn log_in(mut visit: Visit, form: Bytes) -> Response {
+pub(crate) async fn log_in(mut visit: Visit, form: Bytes) -> Response {
     visit.add_values(&form);
     let (user, password) = (visit.text("user").trim(), visit.text("password"));
     let (user, authorization) = match user {
@@ -119,17 +77,7 @@ pub(super) async fn log_in(mut visit: Visit, form: Bytes) -> Response {
         )
             .into_response();
     }
-    let login = Login {
-        cookie: secret(),
-        begun: Instant::now(),
-        user: user.to_owned(),
-        authorization,
-        token: secret(),
-    };
-    let cookie = cookie(&visit, &login.cookie);
-    let mut all = visit.console.logins.0.lock();
-    all.push_front(login);
-    all.truncate(LOGINS_MAX);
+    let cookie = cookie(&visit, &visit.console.logins.begin(user, authorization));
     // Behind "./" it leads to no other host.
     let next =
         Some(visit.text("next")).filter(|next| next.bytes().all(|byte| byte.is_ascii_graphic()));

@@ -1,4 +1,4 @@
-//! Text from a znode for a terminal, which must not obey it.
+//! Makes text that clients have chosen safe to show on a page or in a terminal.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -12,20 +12,22 @@ fn acts(letter: char) -> bool {
 }
 
 /// The same text with `\x1b` and the like for what a terminal would obey.
-pub(crate) fn escaped(text: &str) -> Cow<'_, str> {
+pub fn escaped(text: &str) -> Cow<'_, str> {
     match text.contains(acts) {
         true => Cow::Owned(escape(text, acts)),
         false => Cow::Borrowed(text),
     }
 }
 
-/// Tells whoever reads standard error.
-pub(crate) fn say(text: &str) {
-    say!(err: "quorate: {}", escaped(text));
+/// Returns the data as text if it is UTF-8 without control characters other than line ends and tabs.
+pub fn readable(data: &[u8]) -> Option<&str> {
+    let text = std::str::from_utf8(data).ok()?;
+    let is_odd = |c: char| c.is_control() && !matches!(c, '\n' | '\r' | '\t');
+    (!text.contains(is_odd)).then_some(text)
 }
 
 /// Data as lines of text; other bytes than UTF-8 become `\xff`.
-pub(crate) fn data_text(data: &[u8]) -> String {
+pub fn data_text(data: &[u8]) -> String {
     let mut text = String::new();
     for chunk in data.utf8_chunks() {
         text.push_str(&escape(chunk.valid(), |letter| {

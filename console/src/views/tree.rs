@@ -1,24 +1,25 @@
 //! One znode, and a page of its children.
 
+use axum::response::Html;
 use maud::{Markup, html};
 use quorate_client::{AclEntry, Perms, SessionId, Stat};
 use quorate_protocol::Response;
 use quorate_protocol::extension::{ExtendedRead, GetChildrenAfter, Page};
-use quorate_server::metrics::directory_of;
 use quorate_server::serving::services::Services;
 use quorate_state::{OpError, Query, State};
 
-use super::page::{
+use crate::data;
+use crate::failure::Failure;
+use crate::page::{Shown, below, trouble};
+use crate::page::{
     action, bytes, count, foreign, link, maybe, moment, said, session_link, table, znode_link,
 };
-use super::visit::Visit;
-use super::{Shown, data};
-use crate::online::below;
-use crate::online::verb::*;
+use crate::text::escaped;
+use crate::visit::Visit;
 
 const CHILDREN_SHOWN: i32 = 100;
 
-pub(super) fn head(visit: &Visit) -> Markup {
+pub(crate) fn head(visit: &Visit) -> Markup {
     html! {
         div.bar {
             form action="tree" { label { "Path" input name="path" value=(visit.value("path").unwrap_or("/")); } button { "Go" } }
@@ -27,21 +28,74 @@ pub(super) fn head(visit: &Visit) -> Markup {
                 label { "Search this subtree" input name="text" type="search" required; } button { "Search" }
             }
         }
+        @if let Ok(path) = visit.path() {
+            details.outline hidden data-children=(link("outline", &[("path", path)])) { summary { "Expand this subtree" } }
+        }
     }
 }
 
+/// A page of a znode's children, as a list for the script to insert into the expandable tree.
+pub(crate) async fn outline(visit: Visit) -> Html<String> {
+    let list = || {
+        let (server, path) = (visit.may_read()?, visit.path()?);
+        let read = server.replica.inspect(|state| {
+            let page = children(
+                &visit,
+                &server,
+                state,
+                (path, visit.text("after")),
+                CHILDREN_SHOWN,
+            )?;
+            let count_of = |name: &String| match visit.read(
+                &server,
+                state,
+                &Query::Exists {
+                    path: below(path, name),
+                },
+            ) {
+                Ok(Response::Stat(stat)) => stat.num_children,
+                _ => 0,
+            };
+            let counts: Vec<i32> = page.names.iter().map(count_of).collect();
+            Ok((page, counts))
+        });
+        let (page, counts) = read.map_err(|error| refusal(path, &error))?;
+        Ok::<_, Failure>(html! {
+            @if page.names.is_empty() { p.none { "No children." } }
+            ul {
+                @for (name, children) in page.names.iter().zip(counts) {
+                    @let child = below(path, name);
+                    li { @if children == 0 { (znode_link(&child, name)) } @else {
+                        details data-children=(link("outline", &[("path", &child)])) {
+                            summary { (znode_link(&child, name)) " " span.none { (count(children)) } }
+                        }
+                    } }
+                }
+            }
+            @if let Some(last) = page.names.last().filter(|_| page.more) {
+                details.more data-children=(link("outline", &[("path", path), ("after", last)])) { summary { "Next " (CHILDREN_SHOWN) } }
+            }
+        })
+    };
+    Html(
+        list()
+            .unwrap_or_else(|failure| trouble(&failure))
+            .into_string(),
+    )
+}
+
 /// Why the visitor cannot read a znode.
-pub(super) fn refusal(path: &str, error: &OpError) -> Failure {
+pub(crate) fn refusal(path: &str, error: &OpError) -> Failure {
     match error {
         OpError::NoNode => failure!(NotFound: "Znode {} does not exist", escaped(path)),
         OpError::NoAuth => {
             failure!(Denied: "The ACL of {} does not allow you to read it", escaped(path))
         }
-        error => failure!(Other: "{}: {error}", escaped(path)),
+        error => failure!(Unavailable: "{}: {error}", escaped(path)),
     }
 }
 
-pub(super) fn children(
+pub(crate) fn children(
     visit: &Visit,
     server: &Services,
     state: &State,
@@ -65,7 +119,7 @@ pub(super) fn children(
 }
 
 /// The data and the stat of a znode.
-pub(super) fn contents(
+pub(crate) fn contents(
     visit: &Visit,
     server: &Services,
     state: &State,
@@ -83,7 +137,7 @@ pub(super) fn contents(
     }
 }
 
-pub(super) async fn znode(visit: &Visit) -> Shown {
+pub(crate) async fn znode(visit: &Visit) -> Shown {
     let (server, path, after) = (visit.may_read()?, visit.path()?, visit.text("after"));
     let read = server.replica.inspect(|state| {
         let (data, _) = contents(visit, &server, state, path)?;
@@ -150,15 +204,18 @@ pub(super) async fn znode(visit: &Visit) -> Shown {
         ]
     });
     let (here, stat) = ([("path", path)], page.stat);
-    let lock = page.names.first().map(|name| below(path, name));
+    let parent = path.strip_suffix("/leases").unwrap_or(path);
+    let lock = [path, parent]
+        .into_iter()
+        .find(|path| server.locks().contains(path));
     Ok(html! {
         h1.path { (crumbs(path)) }
         p.actions {
-            (action("create", "New child", &here)) (action("edit", "Edit", &here))
+            (action("create", "New child", &here)) (action("edit", "Edit", &here)) (action("acl", "Edit ACL", &here))
             @if path != "/" { (action("delete", "Delete", &here)) }
             a.button href=(link("export", &here)) { "Export" } (action("import", "Import", &here))
             a.button href=(link("changes", &here)) { "Changes" }
-            @if let Some(lock) = lock.as_deref().and_then(directory_of) { a.button href=(link("lock", &[("path", lock)])) { "Lock holders" } }
+            @if let Some(lock) = lock { a.button href=(link("lock", &[("path", lock)])) { "Lock holders" } }
         }
         div.halves {
             section {
@@ -173,7 +230,7 @@ pub(super) async fn znode(visit: &Visit) -> Shown {
             }
             section {
                 h2 { "Data (" (bytes(data.len() as u64)) ")" }
-                @if data.is_empty() { p.none { "None." } } @else { (data::shown(path, &data, visit.text("as"))) }
+                @if data.is_empty() { p.none { "None." } } @else { (data::shown(("tree", ("path", path)), &data, visit.text("as"))) }
                 h2 { "Stat" }
                 (in_words(&stat))
                 h2 { "ACL" }

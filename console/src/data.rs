@@ -1,18 +1,52 @@
 //! A znode's data for people: as text, as JSON or as hex, and back from a form.
 
 use std::fmt::Write as _;
+use std::io::Read as _;
 
+use flate2::read::MultiGzDecoder;
 use maud::{Markup, html};
 
-use super::page::{bytes, link};
-use crate::commands::lines::readable;
-use crate::online::verb::*;
+use crate::failure::Failure;
+use crate::page::{bytes, link};
+use crate::text::{data_text, readable};
 
 const TEXT_BYTES_MAX: usize = 64 << 10;
 const HEX_BYTES_MAX: usize = 8 << 10;
 
-/// In the form that is `wanted`, or else in the one that suits them.
-pub(super) fn shown(path: &str, data: &[u8], wanted: &str) -> Markup {
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+
+/// Decompresses a little more of gzip data than is shown.
+fn gunzipped(data: &[u8]) -> Option<Vec<u8>> {
+    let mut plain = Vec::new();
+    let decoder = data
+        .starts_with(&GZIP_MAGIC)
+        .then(|| MultiGzDecoder::new(data))?;
+    decoder
+        .take(TEXT_BYTES_MAX as u64 + 4)
+        .read_to_end(&mut plain)
+        .ok()?;
+    Some(plain)
+}
+
+/// Fails if text begins like a JSON object or array, and is not valid JSON.
+pub(crate) fn check_json(data: &[u8]) -> Result<(), Failure> {
+    if !matches!(data.trim_ascii_start().first(), Some(b'{' | b'[')) {
+        return Ok(());
+    }
+    let parsed = serde_json::from_slice::<serde_json::Value>(data).map(drop);
+    parsed.map_err(|error| {
+        failure!(Usage: "Nothing was saved, because the data looks like JSON and is not valid: {error}. Correct it, or \
+            select \"Do not validate JSON\"")
+    })
+}
+
+/// In the form that is `wanted`, or else in the one that suits them. `view` and `subject` make the links to other forms.
+pub(crate) fn shown((view, subject): (&str, (&str, &str)), stored: &[u8], wanted: &str) -> Markup {
+    let plain = gunzipped(stored);
+    let data = plain
+        .as_deref()
+        .filter(|_| wanted != "hex")
+        .unwrap_or(stored);
     let is_json = |data: &&[u8]| {
         data.len() <= TEXT_BYTES_MAX
             && data
@@ -27,9 +61,11 @@ pub(super) fn shown(path: &str, data: &[u8], wanted: &str) -> Markup {
     let form = match wanted {
         "text" | "hex" => wanted,
         _ if json.is_some() => "json",
-        _ if readable(data).is_some() => "text",
+        _ if readable(data).is_some() || plain.is_some() && data.len() > TEXT_BYTES_MAX => "text",
         _ => "hex",
     };
+    let data = if form == "hex" { stored } else { data };
+    let is_decompressed = plain.is_some() && form != "hex";
     let part = &data[..data.len().min(if form == "hex" {
         HEX_BYTES_MAX
     } else {
@@ -44,13 +80,15 @@ pub(super) fn shown(path: &str, data: &[u8], wanted: &str) -> Markup {
         nav.forms aria-label="Data format" {
             @for (name, title) in [("text", "Text"), ("json", "JSON"), ("hex", "Hex")] {
                 @if name != "json" || json.is_some() {
-                    a href=(link("tree", &[("path", path), ("as", name)])) aria-current=[(name == form).then_some("true")] { (title) }
+                    a href=(link(view, &[subject, ("as", name)])) aria-current=[(name == form).then_some("true")] { (title) }
                 }
             }
         }
         pre tabindex="0" { "\n" (text) }
-        @if part.len() < data.len() {
-            p.none { "Showing the first " (bytes(part.len() as u64)) " of " (bytes(data.len() as u64)) ": " code { "quorate get" } " prints all of it." }
+        @if is_decompressed {
+            p.none { "Decompressed from gzip" @if part.len() < data.len() { "; showing the first " (bytes(part.len() as u64)) } "." }
+        } @else if part.len() < data.len() {
+            p.none { "Showing the first " (bytes(part.len() as u64)) " of " (bytes(data.len() as u64)) ": the command line prints all of it." }
         }
     }
 }
@@ -82,7 +120,7 @@ fn indented(json: &str) -> Option<String> {
     Some(out)
 }
 
-fn hex(row: &[u8]) -> String {
+pub(crate) fn hex(row: &[u8]) -> String {
     row.iter()
         .map(|byte| format!("{byte:02x}"))
         .collect::<Vec<_>>()
@@ -107,7 +145,7 @@ fn dump(data: &[u8]) -> String {
 }
 
 /// For a form, and whether that is hex: browsers change the ends of lines, so text with a carriage return is none.
-pub(super) fn editable(data: &[u8]) -> (String, bool) {
+pub(crate) fn editable(data: &[u8]) -> (String, bool) {
     match readable(data).filter(|text| !text.contains('\r')) {
         Some(text) => (text.to_owned(), false),
         None => (data.chunks(16).map(|row| hex(row) + "\n").collect(), true),
@@ -115,7 +153,7 @@ pub(super) fn editable(data: &[u8]) -> (String, bool) {
 }
 
 /// From a form.
-pub(super) fn typed(text: &str, is_hex: bool) -> Result<Vec<u8>, Failure> {
+pub(crate) fn typed(text: &str, is_hex: bool) -> Result<Vec<u8>, Failure> {
     if !is_hex {
         return Ok(text.replace("\r\n", "\n").into());
     }
@@ -149,6 +187,35 @@ mod tests {
             assert_eq!(typed(&text.replace('\n', "\r\n"), is_hex).unwrap(), data);
         }
         assert!(typed("0", true).is_err() && typed("+1", true).is_err());
+    }
+
+    #[test]
+    fn gzip_data_is_shown_as_text_within_the_limit_and_as_stored_in_hex() {
+        let gzip = |plain: &[u8]| {
+            let mut packed = Vec::new();
+            flate2::read::GzEncoder::new(plain, flate2::Compression::fast())
+                .read_to_end(&mut packed)
+                .unwrap();
+            packed
+        };
+        let page = |data: &[u8], form| shown(("tree", ("path", "/a")), data, form).into_string();
+        let small = gzip(b"needle");
+        assert!(page(&small, "").contains("needle") && page(&small, "hex").contains("1f 8b"));
+        assert!(page(&small[..12], "").contains("1f 8b"));
+        assert!(page(&gzip(&vec![b'x'; 4 << 20]), "").len() < 2 * TEXT_BYTES_MAX);
+    }
+
+    #[test]
+    fn only_text_that_begins_like_json_is_validated() {
+        for (text, is_accepted) in [
+            ("", true),
+            ("a=1", true),
+            (" {\"a\": 1}\n", true),
+            ("{\"a\": 1,}", false),
+            ("[1", false),
+        ] {
+            assert_eq!(check_json(text.as_bytes()).is_ok(), is_accepted, "{text}");
+        }
     }
 
     #[test]

@@ -1,24 +1,26 @@
-//! The web console, on a server's port for administrators.
+//! The web console on a Quorate server's admin port.
 //!
-//! A [`View`] is a function from a [`Visit`] to markup. A page has it once, and a stream of server-sent events again and
-//! again, at a pace that follows from what it costs. Views read the replica; locks are read, and all is written, by a
-//! session with the visitor's identities, as the command line would. All links are relative, so any prefix will do.
+//! A view is a function from a request to markup. A page has it once, and a stream of server-sent events again and again,
+//! at a pace that follows from what it costs. Views read the replica. Actions write through a session with the visitor's
+//! identities, as the command line would. All links are relative, so any prefix will do.
+//!
+//! Dependencies point one way: this file routes to `actions`, `export`, `login` and `views`, which use `page`, `visit` and
+//! `state`, in that order.
+
+#[macro_use]
+mod failure;
 
 mod actions;
-mod changes;
-mod charts;
 mod data;
-mod ensemble;
 mod export;
-mod graph;
-mod locks;
+mod host;
 mod login;
+mod logins;
 mod page;
 mod past;
-mod search;
-mod sessions;
-mod tree;
-mod usage;
+mod state;
+pub mod text;
+mod views;
 mod visit;
 
 use std::convert::Infallible;
@@ -35,16 +37,21 @@ use axum::routing::get;
 use axum::{Router, middleware};
 use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream;
-use maud::Markup;
+use maud::{Markup, html};
 use parking_lot::Mutex;
 use quorate_server::admin::handle::AdminHandle;
 use quorate_server::config::Config;
 use tokio::sync::Semaphore;
 
-use self::login::Logins;
-use self::past::Past;
+pub use self::failure::{Failure, Status};
+pub use self::host::{Context, Glance, Host};
+use self::logins::Logins;
+use self::page::Shown;
+use self::state::Console;
+use self::views::{
+    changes, charts, ensemble, keys, lock_history, locks, search, sessions, tree, usage,
+};
 use self::visit::Visit;
-use crate::Failure;
 
 /// Of a form: an import is the largest.
 const FORM_BYTES_MAX: usize = 16 << 20;
@@ -64,23 +71,22 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
                       form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
 
 const FILES: [(&str, &str, &str); 3] = [
-    ("console.css", "text/css", include_str!("console.css")),
-    ("console.js", "text/javascript", include_str!("console.js")),
-    ("icon.svg", "image/svg+xml", include_str!("icon.svg")),
+    (
+        "console.css",
+        "text/css",
+        include_str!("../assets/console.css"),
+    ),
+    (
+        "console.js",
+        "text/javascript",
+        include_str!("../assets/console.js"),
+    ),
+    (
+        "icon.svg",
+        "image/svg+xml",
+        include_str!("../assets/icon.svg"),
+    ),
 ];
-
-/// What all visits share.
-struct Console {
-    handle: AdminHandle,
-    /// Browsers keep cookies by host, and one may have several servers.
-    cookie: String,
-    logins: Logins,
-    past: Mutex<Past>,
-    streams: Arc<Semaphore>,
-    views: Semaphore,
-}
-
-type Shown = Result<Markup, Failure>;
 
 struct View {
     /// Its place below `/console/`.
@@ -104,8 +110,11 @@ static VIEWS: &[View] = views! {
     "", "Ensemble", "", page::no_head, ensemble::own, true;
     "locks", "Locks", "locks", locks::head, locks::all, true;
     "lock", "Lock", "locks", page::no_head, locks::one, true;
+    "lock-history", "Lock history", "locks", lock_history::head, lock_history::all, true;
     "tree", "Tree", "tree", tree::head, tree::znode, true;
     "search", "Search", "tree", search::head, search::found, false;
+    "keys", "Keys", "keys", keys::head, keys::all, true;
+    "key", "Key", "keys", page::no_head, keys::one, true;
     "sessions", "Sessions", "sessions", page::no_head, sessions::all, true;
     "session", "Session", "sessions", page::no_head, sessions::one, true;
     "usage", "Usage", "usage", page::no_head, usage::all, true;
@@ -114,21 +123,22 @@ static VIEWS: &[View] = views! {
     "ensembles", "Contexts", "ensembles", page::no_head, ensemble::of_contexts, true;
 };
 
-/// For [`AdminPort::open_with`](quorate_server::admin::port::AdminPort::open_with).
-pub(crate) fn pages(handle: AdminHandle, config: &Config) -> Router {
+/// Returns the console's routes, for [`AdminPort::open_with`](quorate_server::admin::port::AdminPort::open_with).
+pub fn pages(handle: AdminHandle, config: &Config, host: impl Host) -> Router {
     if !config.admin.console_enabled || config.admin.command_url == "/console" {
         return Router::new();
     }
     let port = config.admin.address.map_or(0, |address| address.port());
     let console = Arc::new(Console {
         handle,
+        host: Box::new(host),
         cookie: format!("quorate-{}-{port}", config.server_id),
         logins: Logins::default(),
         past: Mutex::default(),
         streams: Arc::new(Semaphore::new(STREAMS_MAX)),
         views: Semaphore::new(VIEWS_MAX),
     });
-    tokio::spawn(past::keep(Arc::downgrade(&console)));
+    tokio::spawn(state::keep_past(Arc::downgrade(&console)));
     let mut router = Router::new()
         .route("/", get(Redirect::to("console/")))
         .route("/console", get(Redirect::to("console/")))
@@ -140,6 +150,7 @@ pub(crate) fn pages(handle: AdminHandle, config: &Config) -> Router {
         )
         .route("/console/act", get(actions::confirm).post(actions::act))
         .route("/console/export", get(export::download))
+        .route("/console/outline", get(tree::outline))
         .route("/console/{unknown}", get(no_such_page));
     for view in VIEWS {
         router = router.route(
@@ -190,7 +201,21 @@ async fn show(view: &'static View, visit: Visit) -> Response {
         .as_ref()
         .map_or_else(page::status_of, |_| StatusCode::OK);
     let body = shown.unwrap_or_else(|failure| page::trouble(&failure));
-    (status, page::of_view(&visit, view, &body)).into_response()
+    let main = html! {
+        @if let Some(done) = actions::done(visit.text("done")) { p.done role="status" { (done) } }
+        ((view.head)(&visit))
+        div #view data-live[view.is_live] { (body) }
+    };
+    (
+        status,
+        page::whole(
+            &visit,
+            view.title,
+            Some((view.section, view.is_live)),
+            &main,
+        ),
+    )
+        .into_response()
 }
 
 impl View {

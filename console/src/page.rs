@@ -1,44 +1,61 @@
 //! What is around each view, and the pieces that several have.
 
 use std::fmt::Display;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use axum::http::StatusCode;
-use axum::response::{Html, IntoResponse as _, Response};
+use axum::response::{Html, IntoResponse as _, Redirect, Response};
 use maud::{DOCTYPE, Markup, html};
 use quorate_client::SessionId;
+use quorate_server::locks::Contender;
 
-use super::visit::Visit;
-use super::{VIEWS, View, actions};
-use crate::online::verb::*;
+use crate::failure::{Failure, Status};
+use crate::text::escaped;
+use crate::visit::Visit;
+
+/// The body of a view.
+pub(crate) type Shown = Result<Markup, Failure>;
+
+/// The name and the title of each section's first view.
+const MENU: [(&str, &str); 9] = [
+    ("", "Ensemble"),
+    ("locks", "Locks"),
+    ("tree", "Tree"),
+    ("keys", "Keys"),
+    ("sessions", "Sessions"),
+    ("usage", "Usage"),
+    ("live", "Live"),
+    ("changes", "Changes"),
+    ("ensembles", "Contexts"),
+];
+
+/// The last millisecond of the year 9999.
+const TIME_MAX_MS: i64 = 253_402_300_799_999;
 
 /// Of a name or an identity.
 const SHOWN_CHARS_MAX: usize = 300;
 
-pub(super) fn no_head(_: &Visit) -> Markup {
+pub(crate) fn no_head(_: &Visit) -> Markup {
     html! {}
 }
 
-pub(super) fn of_view(visit: &Visit, view: &View, body: &Markup) -> Html<String> {
-    let main = html! {
-        @if let Some(done) = actions::done(visit.text("done")) { p.done role="status" { (done) } }
-        ((view.head)(visit))
-        div #view data-live[view.is_live] { (body) }
-    };
-    whole(visit, view.title, Some(view), &main)
-}
-
 /// A page that is no view.
-pub(super) fn still(visit: &Visit, title: &str, main: &Markup) -> Html<String> {
+pub(crate) fn still(visit: &Visit, title: &str, main: &Markup) -> Html<String> {
     whole(visit, title, None, main)
 }
 
 /// A page that says what went wrong.
-pub(super) fn failed(visit: &Visit, title: &str, failure: &Failure) -> Response {
+pub(crate) fn failed(visit: &Visit, title: &str, failure: &Failure) -> Response {
     (status_of(failure), still(visit, title, &trouble(failure))).into_response()
 }
 
-fn whole(visit: &Visit, title: &str, view: Option<&View>, main: &Markup) -> Html<String> {
+/// `view` is the section of a view, and whether it is live.
+pub(crate) fn whole(
+    visit: &Visit,
+    title: &str,
+    view: Option<(&str, bool)>,
+    main: &Markup,
+) -> Html<String> {
     let server = visit
         .server()
         .map(|server| format!("server {}", server.config.server_id.max(1)));
@@ -58,12 +75,12 @@ fn whole(visit: &Visit, title: &str, view: Option<&View>, main: &Markup) -> Html
                 header {
                     span.name { b { "Quorate" } " " (server.unwrap_or_default()) }
                     nav aria-label="Views" {
-                        @for entry in VIEWS.iter().filter(|it| it.name == it.section) {
-                            a href={ "./" (entry.name) } aria-current=[view.filter(|it| it.section == entry.name).map(|_| "page")] { (entry.title) }
+                        @for (name, title) in MENU {
+                            a href={ "./" (name) } aria-current=[view.filter(|(section, _)| *section == name).map(|_| "page")] { (title) }
                         }
                     }
                     span.tools {
-                        @if view.is_some_and(|view| view.is_live) { button #pause hidden type="button" aria-pressed="false" { "Pause" } }
+                        @if view.is_some_and(|(_, is_live)| is_live) { button #pause hidden type="button" aria-pressed="false" { "Pause" } }
                         button #theme hidden type="button" { "Theme" }
                         @match &visit.login {
                             Some(login) => form method="post" action="act?do=log_out" {
@@ -87,53 +104,72 @@ fn whole(visit: &Visit, title: &str, view: Option<&View>, main: &Markup) -> Html
     Html(page.into_string())
 }
 
-pub(super) fn status_of(failure: &Failure) -> StatusCode {
-    match failure.exit {
-        Exit::Usage => StatusCode::BAD_REQUEST,
-        Exit::NotFound => StatusCode::NOT_FOUND,
-        Exit::Conflict => StatusCode::CONFLICT,
-        Exit::Denied => StatusCode::FORBIDDEN,
-        _ => StatusCode::SERVICE_UNAVAILABLE,
-    }
+pub(crate) fn status_of(failure: &Failure) -> StatusCode {
+    failure.status.into()
 }
 
-pub(super) fn trouble(failure: &Failure) -> Markup {
+pub(crate) fn trouble(failure: &Failure) -> Markup {
     html! {
         p.trouble role="alert" {
             (failure.message.trim_end_matches('.')) "."
-            @if failure.exit == Exit::Denied { " " a.login href="login" { "Log in" } }
+            @if failure.status == Status::Denied { " " a.login href="login" { "Log in" } }
         }
     }
 }
 
 /// The address of a view, without the values that are empty.
-pub(super) fn link(view: &str, values: &[(&str, &str)]) -> String {
+pub(crate) fn link(view: &str, values: &[(&str, &str)]) -> String {
     let mut query = form_urlencoded::Serializer::new(String::new());
     query.extend_pairs(values.iter().filter(|(_, value)| !value.is_empty()));
     format!("{view}?{}", query.finish().replace("%2F", "/"))
 }
 
 /// Text that clients have chosen: it can neither turn its neighbours round nor fill the page.
-pub(super) fn foreign(text: &str) -> Markup {
+pub(crate) fn foreign(text: &str) -> Markup {
     let shown: String = text.chars().take(SHOWN_CHARS_MAX).collect();
     html! { bdi { (escaped(&shown)) @if shown.len() < text.len() { "…" } } }
 }
 
-pub(super) fn znode_link(path: &str, text: &str) -> Markup {
+pub(crate) fn znode_link(path: &str, text: &str) -> Markup {
     html! { a.path href=(link("tree", &[("path", path)])) { (foreign(text)) } }
 }
 
-pub(super) fn session_link(session: SessionId) -> Markup {
+pub(crate) fn lock_link(path: &str) -> Markup {
+    html! { a.path href=(link("lock", &[("path", path)])) { (foreign(path)) } }
+}
+
+/// Redirects to the login form, and afterwards to this view.
+pub(crate) fn to_login(view: &str, values: &[(&str, &str)]) -> Response {
+    Redirect::to(&link("login", &[("next", &link(view, values))])).into_response()
+}
+
+/// The name that a contender has given itself, or else its session.
+pub(crate) fn who(contender: &Contender) -> String {
+    match (contender.identity.trim(), SessionId::new(contender.session)) {
+        ("", Some(session)) => session.to_string(),
+        (identity, _) => identity.to_owned(),
+    }
+}
+
+/// The path of a znode's child.
+pub(crate) fn below(parent: &str, name: &str) -> String {
+    match name {
+        "" => parent.to_owned(),
+        name => format!("{}/{name}", parent.trim_end_matches('/')),
+    }
+}
+
+pub(crate) fn session_link(session: SessionId) -> Markup {
     html! { a.path href=(link("session", &[("id", &session.to_string())])) { (session) } }
 }
 
 /// Leads to the page that asks whether an action is meant.
-pub(super) fn action(name: &str, text: &str, values: &[(&str, &str)]) -> Markup {
+pub(crate) fn action(name: &str, text: &str, values: &[(&str, &str)]) -> Markup {
     html! { a.button href=(link("act", &[&[("do", name)], values].concat())) { (text) } }
 }
 
 /// On a narrow screen each row becomes a list, for which the cells have their headings.
-pub(super) fn table<const N: usize>(
+pub(crate) fn table<const N: usize>(
     headings: [&str; N],
     rows: impl IntoIterator<Item = [Markup; N]>,
     if_none: &str,
@@ -150,22 +186,22 @@ pub(super) fn table<const N: usize>(
 }
 
 /// Text in a cell.
-pub(super) fn said(value: impl Display) -> Markup {
+pub(crate) fn said(value: impl Display) -> Markup {
     html! { (value.to_string()) }
 }
 
 /// A dash where it is not known.
-pub(super) fn maybe(value: Option<impl Display>) -> Markup {
+pub(crate) fn maybe(value: Option<impl Display>) -> Markup {
     value.map_or_else(|| said("–"), said)
 }
 
 /// A state, by a sign as well as by a colour.
-pub(super) fn badge(is_good: bool, text: &str) -> Markup {
+pub(crate) fn badge(is_good: bool, text: &str) -> Markup {
     html! { span class=(if is_good { "badge good" } else { "badge bad" }) { (text) } }
 }
 
 /// `1,234,567`
-pub(super) fn count(number: impl Display) -> String {
+pub(crate) fn count(number: impl Display) -> String {
     let mut text = number.to_string();
     for at in (1..text.len()).rev().skip(2).step_by(3) {
         text.insert(at, ',');
@@ -173,7 +209,7 @@ pub(super) fn count(number: impl Display) -> String {
     text
 }
 
-pub(super) fn bytes(bytes: u64) -> String {
+pub(crate) fn bytes(bytes: u64) -> String {
     let mut units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)].into_iter();
     match units.find(|(_, bits)| bytes >> bits > 0) {
         Some((unit, bits)) => format!("{:.1} {unit}", bytes as f64 / (1u64 << bits) as f64),
@@ -182,7 +218,7 @@ pub(super) fn bytes(bytes: u64) -> String {
 }
 
 /// In the two largest units.
-pub(super) fn span(ms: u64) -> String {
+pub(crate) fn span(ms: u64) -> String {
     match ms / 1000 {
         0..10 => format!("{:.1} s", ms as f64 / 1000.0),
         s @ 10..60 => format!("{s} s"),
@@ -192,7 +228,7 @@ pub(super) fn span(ms: u64) -> String {
     }
 }
 
-pub(super) fn ms_of(time: SystemTime) -> i64 {
+pub(crate) fn ms_of(time: SystemTime) -> i64 {
     let since = time
         .duration_since(SystemTime::UNIX_EPOCH)
         .unwrap_or_default();
@@ -200,13 +236,23 @@ pub(super) fn ms_of(time: SystemTime) -> i64 {
 }
 
 /// How long ago a time was, in milliseconds since 1970; 0 is never.
-pub(super) fn age(ms: i64) -> Markup {
+pub(crate) fn age(ms: i64) -> Markup {
     let age = u64::try_from(ms_of(SystemTime::now()).saturating_sub(ms)).unwrap_or(0);
     html! { @if ms > 0 { time title=(time_text(ms)) { (span(age)) } } @else { "–" } }
 }
 
+fn time_text(ms: i64) -> String {
+    let since = Duration::from_millis(ms.clamp(0, TIME_MAX_MS).unsigned_abs());
+    humantime::format_rfc3339_millis(SystemTime::UNIX_EPOCH + since).to_string()
+}
+
+/// `23:59 UTC`
+pub(crate) fn clock_time(ms: i64) -> String {
+    format!("{} UTC", time_text(ms).get(11..16).unwrap_or_default())
+}
+
 /// `2026-01-31 23:59:59 UTC`
-pub(super) fn moment(ms: i64) -> String {
+pub(crate) fn moment(ms: i64) -> String {
     format!(
         "{} UTC",
         time_text(ms)

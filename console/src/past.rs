@@ -1,7 +1,6 @@
 //! The last hour of this server, kept whether somebody looks or not.
 
 use std::collections::VecDeque;
-use std::sync::Weak;
 use std::time::Duration;
 
 use quorate_client::Zxid;
@@ -9,23 +8,24 @@ use quorate_server::admin::samples::{Sample, Sampler};
 use quorate_server::consensus::leadership::Leadership;
 use quorate_server::serving::services::Services;
 
-use super::Console;
-
-const LOOK: Duration = Duration::from_secs(1);
+pub(crate) const LOOK: Duration = Duration::from_secs(1);
 const LOOKS_KEPT: usize = 3600;
 const LOOKS_PER_SAMPLE: usize = 5;
 const EVENTS_KEPT: usize = 50;
 
 /// Each the newest last, with milliseconds since 1970.
 #[derive(Default)]
-pub(super) struct Past {
-    pub(super) samples: VecDeque<(i64, Sample)>,
+pub(crate) struct Past {
+    pub(crate) samples: VecDeque<(i64, Sample)>,
     /// Elections and changes of the members.
-    pub(super) events: VecDeque<(i64, String)>,
+    pub(crate) events: VecDeque<(i64, String)>,
     zxids: VecDeque<(i64, Zxid)>,
     /// What the last events have said.
     leader: String,
     members: String,
+    sampler: Sampler,
+    /// Since the last sample.
+    looks: usize,
 }
 
 fn push<T>(all: &mut VecDeque<T>, kept: usize, one: T) {
@@ -35,12 +35,23 @@ fn push<T>(all: &mut VecDeque<T>, kept: usize, one: T) {
 
 impl Past {
     /// When a write was applied here, to a second, if that was within the hour.
-    pub(super) fn time_of(&self, zxid: Zxid, now_ms: i64) -> Option<i64> {
+    pub(crate) fn time_of(&self, zxid: Zxid, now_ms: i64) -> Option<i64> {
         let at = self.zxids.partition_point(|(_, applied)| *applied < zxid);
         (at > 0).then(|| self.zxids.get(at).map_or(now_ms, |(ms, _)| *ms))
     }
 
-    fn look(&mut self, server: &Services) {
+    /// Notes the current state; called every [`LOOK`].
+    pub(crate) fn look(&mut self, server: &Services) {
+        if self.looks == 0
+            && let Some(sample) = self.sampler.look(server)
+        {
+            push(
+                &mut self.samples,
+                LOOKS_KEPT / LOOKS_PER_SAMPLE,
+                (server.clock.wall_ms(), sample),
+            );
+        }
+        self.looks = (self.looks + 1) % LOOKS_PER_SAMPLE;
         let now_ms = server.clock.wall_ms();
         push(
             &mut self.zxids,
@@ -76,31 +87,6 @@ impl Past {
                 known.clone_from(&now);
                 push(&mut self.events, EVENTS_KEPT, (now_ms, now));
             }
-        }
-    }
-}
-
-/// Ends with the console.
-pub(super) async fn keep(console: Weak<Console>) {
-    let mut sampler = Sampler::default();
-    for look in (0..LOOKS_PER_SAMPLE).cycle() {
-        tokio::time::sleep(LOOK).await;
-        let Some(console) = console.upgrade() else {
-            return;
-        };
-        let Ok(server) = console.handle.services() else {
-            continue;
-        };
-        let mut past = console.past.lock();
-        past.look(&server);
-        if look == 0
-            && let Some(sample) = sampler.look(&server)
-        {
-            push(
-                &mut past.samples,
-                LOOKS_KEPT / LOOKS_PER_SAMPLE,
-                (server.clock.wall_ms(), sample),
-            );
         }
     }
 }

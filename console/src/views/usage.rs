@@ -3,9 +3,9 @@
 use maud::{Markup, html};
 use quorate_server::Rates;
 
-use super::Shown;
-use super::page::{bytes, count, foreign, said, table};
-use super::visit::Visit;
+use crate::page::Shown;
+use crate::page::{bytes, count, foreign, said, table};
+use crate::visit::Visit;
 
 const LINES_MAX: usize = 50;
 
@@ -18,7 +18,7 @@ fn cells(rates: &Rates) -> [Markup; 4] {
     ]
 }
 
-pub(super) async fn all(visit: &Visit) -> Shown {
+pub(crate) async fn all(visit: &Visit) -> Shown {
     // It names users and paths.
     let usage = visit.may_read()?.usage().await;
     let clients = usage.clients.iter().take(LINES_MAX).map(|it| {

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
+use quorate_server::locks::{Contender, Kind, Lock};
 
-use super::locks::{Lock, who};
-use super::page::{count, foreign, link};
-use crate::online::lock::line::Seat;
-use crate::online::verb::*;
+use crate::page::{count, foreign, link, who};
+use crate::text::escaped;
 
 const LOCKS_DRAWN: usize = 10;
 /// Of the holders of one lock, and of those who wait for it, unless they are in a cycle.
@@ -22,11 +21,8 @@ const ROW: usize = 44;
 /// A session or a lease.
 type Client = (bool, i64);
 
-fn client(lock: &Lock, seat: &Seat) -> Client {
-    (
-        lock.is_etcds(),
-        seat.session.map_or(0, |session| session.get()),
-    )
+fn client(lock: &Lock, seat: &Contender) -> Client {
+    (lock.is_etcd(), seat.session)
 }
 
 /// The seats that are in a cycle, by their lock and client. Who waits for itself has several threads, and is in none.
@@ -78,10 +74,11 @@ struct Arrow {
     is_in_cycle: bool,
 }
 
-pub(super) fn of(locks: &[Lock]) -> Markup {
+pub(crate) fn of(locks: &[Lock]) -> Markup {
     let locks: Vec<_> = locks
         .iter()
-        .filter(|lock| !lock.waiting.is_empty())
+        // A standby of an election is not blocked.
+        .filter(|lock| !lock.waiting.is_empty() && lock.kind != Kind::Election)
         .collect();
     if locks.is_empty() {
         return html! { p.none { "No client is waiting for a lock." } };
@@ -131,7 +128,7 @@ pub(super) fn of(locks: &[Lock]) -> Markup {
         @if !cycles.is_empty() {
             div.trouble {
                 b { "Cycle detected: these clients are waiting for each other." } " This is a deadlock unless another thread in one of them \
-                    releases a lock."
+                    releases a lock, or the locks are elections of kazoo or of Curator's LeaderSelector."
                 ul { @for sentence in sentences { li { (sentence) } } }
             }
         }
@@ -172,20 +169,15 @@ mod tests {
 
     /// Each lock is its holder, then those who wait.
     fn in_cycles(lines: &[&[i64]]) -> Vec<(usize, i64)> {
-        let seat = |session: &i64| Seat {
-            znode: String::new(),
-            identity: String::new(),
-            session: quorate_client::SessionId::new(*session),
-            since: std::time::UNIX_EPOCH,
-            token: None,
-            lease: None,
+        let contender = |(number, session): (usize, &i64)| {
+            let stat = quorate_client::Stat {
+                ephemeral_owner: *session,
+                ..Default::default()
+            };
+            Contender::of_unknown_znode(&format!("/a/{number:010}"), (b"", &stat))
         };
-        let lock = |line: &&[i64]| Lock {
-            path: String::new(),
-            kind: "lock",
-            holders: vec![seat(&line[0])],
-            waiting: line[1..].iter().map(seat).collect(),
-        };
+        let lock =
+            |line: &&[i64]| Lock::new("/a", None, line.iter().enumerate().map(contender).collect());
         let locks: Vec<_> = lines.iter().map(lock).collect();
         cycles(&locks.iter().collect::<Vec<_>>())
             .into_iter()

@@ -8,22 +8,27 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 
+use quorate_client::Reason;
 use quorate_protocol::ZnodePath;
+use quorate_recipes::revoke_holder;
 use quorate_server::admin::access::is_same;
+use quorate_server::locks::Contender;
 
-use super::login::{self, Login};
-use super::page::{self, count, foreign, link};
-use super::visit::Visit;
-use super::{Shown, data, locks, sessions, tree};
-use crate::commands::import::import_text;
-use crate::online::below;
-use crate::online::lock::ask::WHO_OBEYS;
-use crate::online::lock::line::{Line, Seat};
-use crate::online::verb::*;
-use crate::online::znode::rm::refuse_system;
+use crate::failure::{Failure, OrFail as _, Status};
+use crate::logins::Login;
+use crate::page::{self, Shown, below, count, foreign, link, lock_link, to_login, who};
+use crate::views::{locks, sessions, tree};
+use crate::visit::Visit;
+use crate::{data, login};
+
+/// The largest file that the import form reads. Encoded as a form, it may be three times as large.
+const IMPORT_BYTES_MAX: usize = 5 << 20;
+/// Ephemeral znodes that are inspected for a warning, and locks that it names.
+const EPHEMERALS_INSPECTED_MAX: u64 = 100_000;
+const LOCKS_NAMED_MAX: usize = 10;
 
 /// Name, what its page and its button say, and what is said afterwards.
-const ACTIONS: [(&str, &str, &str); 10] = [
+const ACTIONS: [(&str, &str, &str); 11] = [
     (
         "move_leader",
         "Transfer leadership",
@@ -48,6 +53,7 @@ const ACTIONS: [(&str, &str, &str); 10] = [
     ),
     ("create", "Create", "Created."),
     ("edit", "Save", "Saved."),
+    ("acl", "Save the ACL", "The ACL was saved."),
     ("delete", "Delete", "Deleted."),
     (
         "import",
@@ -59,19 +65,14 @@ const ACTIONS: [(&str, &str, &str); 10] = [
 /// What says which znode, server or session is meant.
 const SUBJECTS: [&str; 5] = ["do", "path", "to", "session", "holder"];
 
-pub(super) fn done(name: &str) -> Option<&'static str> {
+pub(crate) fn done(name: &str) -> Option<&'static str> {
     ACTIONS
         .iter()
         .find(|action| action.0 == name)
         .map(|action| action.2)
 }
 
-/// And afterwards to this view.
-pub(super) fn to_login(view: &str, values: &[(&str, &str)]) -> Response {
-    Redirect::to(&link("login", &[("next", &link(view, values))])).into_response()
-}
-
-pub(super) async fn confirm(visit: Visit) -> Response {
+pub(crate) async fn confirm(visit: Visit) -> Response {
     form(&visit, None).await
 }
 
@@ -122,32 +123,71 @@ fn check(visit: &Visit, name: &str, text: &str) -> Markup {
     html! { label.check { input type="checkbox" name=(name) checked[visit.value(name).is_some()]; (text) } }
 }
 
-fn data_fields(text: &str, is_hex: bool) -> Markup {
+fn data_fields(visit: &Visit, text: &str, is_hex: bool) -> Markup {
     html! {
         // Browsers drop the first end of a line.
         label { "Data" textarea name="data" rows="14" spellcheck="false" { "\n" (text) } }
         label.check { input type="checkbox" name="hex" checked[is_hex]; "Data is hex-encoded" }
+        (check(visit, "unchecked", "Do not validate JSON"))
     }
 }
 
-async fn holder(visit: &Visit) -> Result<(Line, Seat), Failure> {
-    let line = Line::read(visit.client().await?, visit.path()?).await?;
-    let holder = line
+/// The holder that an action is about, and whether it reads requests to release its lock.
+async fn holder(visit: &Visit) -> Result<(Contender, bool), Failure> {
+    let gone = || failure!(Conflict: "That client is no longer the holder. Nothing was changed");
+    let lock = locks::read(visit, visit.path()?)?.ok_or_else(gone)?;
+    let holder = lock
         .holders
         .iter()
-        .find(|seat| seat.znode == visit.text("holder"))
-        .cloned();
-    let holder = holder.ok_or_else(
-        || failure!(Conflict: "That client is no longer the holder. Nothing was changed"),
-    )?;
-    Ok((line, holder))
+        .find(|holder| holder.path == visit.text("holder"));
+    let holder = holder.ok_or_else(gone)?;
+    Ok((
+        holder.clone(),
+        locks::obeys(&*visit.server()?, &lock, holder).await,
+    ))
+}
+
+fn not_revocable() -> Failure {
+    failure!(Conflict: "This holder's library does not read requests to release or step down, so nothing was changed. \
+        Stop its process, or end its session")
 }
 
 /// How many znodes a delete would take.
 async fn doomed(visit: &Visit) -> Result<i64, Failure> {
     let (client, path) = (visit.client().await?, visit.path()?);
-    refuse_system(client, path)?;
+    if ["/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"].contains(&path) {
+        bail!(Usage: "Cannot delete {path}: it is a system znode");
+    }
     Ok(i64::from(client.count_descendants(path).await?) + 1)
+}
+
+/// Warns of the ephemeral znodes and the held locks in a subtree.
+fn owners(visit: &Visit, top: &str) -> Shown {
+    let server = visit.server()?;
+    let is_inside = |path: &str| {
+        path.strip_prefix(top)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    let ephemerals = server.replica.inspect(|state| {
+        let all = state.sessions().flat_map(|(id, _)| state.ephemerals(id));
+        (state.ephemeral_count() <= EPHEMERALS_INSPECTED_MAX)
+            .then(|| all.filter(|path| is_inside(path)).count())
+    });
+    let mut locks = server.locks().paths();
+    locks.retain(|(path, _)| is_inside(path));
+    Ok(html! {
+        @match ephemerals {
+            Some(0) => {}
+            Some(ephemerals) => p.trouble { (count(ephemerals)) " of them are ephemeral znodes of live sessions." },
+            None => p.trouble { "They may include ephemeral znodes of live sessions: there are too many to check." },
+        }
+        @if !locks.is_empty() {
+            div.trouble {
+                (count(locks.len())) " locks or elections are held here. A new holder could overlap with the current one."
+                ul { @for (path, _) in locks.iter().take(LOCKS_NAMED_MAX) { li { (lock_link(path)) } } }
+            }
+        }
+    })
 }
 
 async fn fields(visit: &Visit, name: &str) -> Shown {
@@ -177,10 +217,16 @@ async fn fields(visit: &Visit, name: &str) -> Shown {
             }
         }
         "step_down" | "revoke" => {
-            let (_, holder) = holder(visit).await?;
+            let (holder, obeys) = holder(visit).await?;
             html! {
-                h1 { "Ask " (foreign(&locks::who(&holder))) @if name == "revoke" { " to release " } @else { " to step down from " } (named) "?" }
-                p { (WHO_OBEYS) }
+                h1 { "Ask " (foreign(&who(&holder))) @if name == "revoke" { " to release " } @else { " to step down from " } (named) "?" }
+                @if obeys { p { "The holder stops its work and then releases the lock or leadership." } }
+                @else {
+                    p.trouble {
+                        "This holder's library does not read such requests. Stop its process, or "
+                        a href=(link("act", &[("do", "end_session"), ("session", &format!("{:#x}", holder.session))])) { "end its session" } "."
+                    }
+                }
                 label { "Reason (shown in the holder's log)" input name="reason" value=(visit.text("reason")); }
                 (check(visit, "force", "Force: the holder's process may keep running alongside the next holder"))
             }
@@ -188,7 +234,7 @@ async fn fields(visit: &Visit, name: &str) -> Shown {
         "create" => html! {
             h1 { "New child of " (named) }
             label { "Name" input name="name" value=(visit.text("name")) required autofocus; }
-            (data_fields(visit.text("data"), visit.value("hex").is_some()))
+            (data_fields(visit, visit.text("data"), visit.value("hex").is_some()))
             p.none { "The znode gets an open ACL (world:anyone:cdrwa) unless it inherits one." }
         },
         "edit" => {
@@ -208,7 +254,29 @@ async fn fields(visit: &Visit, name: &str) -> Shown {
                 h1 { "Edit " (named) }
                 p { "The data is saved only if the znode is still at version " (version) "." }
                 input type="hidden" name="version" value=(version);
-                (data_fields(&text, is_hex))
+                (data_fields(visit, &text, is_hex))
+            }
+        }
+        "acl" => {
+            let (acl, stat) = visit.client().await?.acl(path).await?;
+            let stored = || {
+                acl.iter()
+                    .map(|entry| visit.console.host.acl_text(entry) + "\n")
+                    .collect()
+            };
+            let text: String = visit.value("acl").map_or_else(stored, str::to_owned);
+            let version = visit
+                .value("version")
+                .map_or_else(|| stat.aversion.to_string(), str::to_owned);
+            html! {
+                h1 { "ACL of " (named) }
+                input type="hidden" name="version" value=(version);
+                label { "Entries, one per line" textarea name="acl" rows="8" spellcheck="false" required { "\n" (text) } }
+                p.none {
+                    "An entry is SCHEME:ID:PERMISSIONS, such as " code { "world:anyone:r" } " or " code { "ip:10.0.0.0/8:cdrwa" }
+                    ". The letters stand for create, delete, read, write and admin. " code { "quorate acl digest USER:PASSWORD" }
+                    " prints the ID of a digest entry. Existing children keep their ACLs."
+                }
             }
         }
         "delete" => {
@@ -216,20 +284,21 @@ async fn fields(visit: &Visit, name: &str) -> Shown {
             html! {
                 h1 { "Delete " (named) "?" }
                 p { @if znodes == 1 { "It has no children." } @else { "Including its descendants, this deletes " b { (count(znodes)) " znodes" } "." } " This cannot be undone." }
+                (owners(visit, path)?)
                 input type="hidden" name="znodes" value=(znodes);
             }
         }
         _ => html! {
             h1 { "Import" }
             label hidden { "Export file (JSON Lines)" input type="file" data-into="lines"; }
-            label { "Or paste its contents, up to 5 MiB" textarea #lines name="lines" rows="8" spellcheck="false" required { (visit.text("lines")) } }
+            label { "Or paste its contents, up to 5 MiB" textarea #lines data-bytes-max=(IMPORT_BYTES_MAX) name="lines" rows="8" spellcheck="false" required { (visit.text("lines")) } }
             label { "Destination path (leave empty to use the original path)" input name="target" value=(visit.text("target")); }
             (check(visit, "overwrite", "Overwrite the data and ACLs of existing znodes"))
         },
     })
 }
 
-pub(super) async fn act(mut visit: Visit, request: Request) -> Response {
+pub(crate) async fn act(mut visit: Visit, request: Request) -> Response {
     // Nobody else has the server read so much.
     let Some(login) = visit.login.clone() else {
         return form(&visit, None).await;
@@ -265,7 +334,14 @@ pub(super) async fn act(mut visit: Visit, request: Request) -> Response {
 /// Returns the znode to show next.
 async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure> {
     let path = visit.path()?;
-    let data = || data::typed(visit.text("data"), visit.value("hex").is_some());
+    let data = || {
+        let is_hex = visit.value("hex").is_some();
+        let data = data::typed(visit.text("data"), is_hex)?;
+        if !is_hex && visit.value("unchecked").is_none() {
+            data::check_json(&data)?;
+        }
+        Ok::<_, Failure>(data)
+    };
     match name {
         "move_leader" | "drain" | "undrain" | "end_session" => {
             let query = link(
@@ -277,16 +353,22 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
                 .handle
                 .run(&visit.peer, name, &query[1..], &login.authorization)
                 .await;
-            return done.map(|()| String::new()).or_fail(Exit::Conflict);
+            return done.map(|()| String::new()).or_fail(Status::Conflict);
         }
         "step_down" | "revoke" => match (holder(visit).await?, visit.value("force")) {
-            ((_, holder), Some(_)) => holder.take_away(visit.client().await?).await?,
-            ((line, holder), None) => {
-                line.ask(visit.client().await?, &holder, visit.text("reason"))
-                    .await?;
+            ((holder, _), Some(_)) => match visit.client().await?.delete(&holder.path).await {
+                Err(error) if !error.is(Reason::NoNode) => return Err(error.into()),
+                _ => {}
+            },
+            ((holder, true), None) => {
+                let asked =
+                    revoke_holder(visit.client().await?, &holder.path, visit.text("reason"));
+                asked.await.or_fail(Status::Conflict)?;
             }
+            ((_, false), None) => return Err(not_revocable()),
         },
         "create" => {
+            let data = data()?;
             let child = below(path, visit.text("name").trim_matches('/'));
             if let Some((parent, _)) = child
                 .rsplit_once('/')
@@ -294,11 +376,11 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
             {
                 visit.client().await?.ensure_path(parent).await?;
             }
-            visit.client().await?.create(&child, data()?).await?;
+            visit.client().await?.create(&child, data).await?;
             return Ok(child);
         }
         "edit" => {
-            let version = visit.text("version").parse().or_fail(Exit::Usage)?;
+            let version = visit.text("version").parse().or_fail(Status::Usage)?;
             match visit
                 .client()
                 .await?
@@ -313,11 +395,50 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
                 set => set?,
             };
         }
+        "acl" => {
+            let lines = visit
+                .text("acl")
+                .lines()
+                .map(str::trim)
+                .filter(|line| !line.is_empty());
+            let acl = visit
+                .console
+                .host
+                .parse_acl(&lines.map(str::to_owned).collect::<Vec<_>>())?;
+            if acl.is_empty() {
+                bail!(Usage: "The ACL is empty: use world:anyone:cdrwa for unrestricted access");
+            }
+            let version = visit.text("version").parse().or_fail(Status::Usage)?;
+            match visit
+                .client()
+                .await?
+                .set_acl(path, acl)
+                .if_version(version)
+                .await
+            {
+                Err(error) if error.is(Reason::BadVersion) => {
+                    bail!(Conflict: "Another client changed this ACL, so nothing was saved. Cancel, and edit it again");
+                }
+                set => set?,
+            };
+        }
         "delete" => {
-            if doomed(visit).await? > visit.text("znodes").parse().unwrap_or(0) {
+            let before = doomed(visit).await?;
+            if before > visit.text("znodes").parse().unwrap_or(0) {
                 bail!(Conflict: "Znodes were added after they were counted, so nothing was deleted");
             }
-            visit.client().await?.delete_recursive(path).await?;
+            if let Err(error) = visit.client().await?.delete_recursive(path).await {
+                let mut failure = Failure::from(error);
+                failure.message += &match doomed(visit).await {
+                    Ok(left) if left >= before => ". Nothing was deleted".to_owned(),
+                    Ok(left) => format!(
+                        ". {} of {before} znodes were already deleted: see Changes",
+                        before - left
+                    ),
+                    Err(_) => ". Some znodes may have been deleted".to_owned(),
+                };
+                return Err(failure);
+            }
             return Ok(path
                 .rsplit_once('/')
                 .map_or("", |(parent, _)| parent)
@@ -332,11 +453,12 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
                 visit.text("lines").to_owned(),
                 visit.value("overwrite").is_some(),
             );
-            let written =
-                import_text(visit.client().await?, lines, target.as_ref(), overwrites).await?;
-            if written.changed() == 0 && written.existing > 0 {
-                bail!(Conflict: "All {} znodes already exist and were left unchanged", written.existing);
-            }
+            let client = visit.client().await?;
+            visit
+                .console
+                .host
+                .import(client, lines, target.as_ref(), overwrites)
+                .await?;
             return Ok(target.unwrap_or_else(|| path.to_owned()));
         }
         _ => bail!(NotFound: "This action does not exist"),

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use maud::{Markup, html};
 use regex::bytes::RegexBuilder;
 
-use super::page::{count, said, table, znode_link};
-use super::visit::Visit;
-use super::{Shown, tree};
-use crate::online::below;
-use crate::online::verb::*;
+use super::tree;
+use crate::failure::{OrFail as _, Status};
+use crate::page::{Shown, below};
+use crate::page::{count, said, table, znode_link};
+use crate::visit::Visit;
 
 const FOUND_MAX: usize = 200;
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -18,7 +18,7 @@ const STEP: i32 = 200;
 /// After so long others have their turn.
 const TURN: Duration = Duration::from_micros(500);
 
-pub(super) fn head(visit: &Visit) -> Markup {
+pub(crate) fn head(visit: &Visit) -> Markup {
     html! {
         h1 { "Search" }
         form.bar action="search" role="search" {
@@ -30,12 +30,12 @@ pub(super) fn head(visit: &Visit) -> Markup {
     }
 }
 
-pub(super) async fn found(visit: &Visit) -> Shown {
+pub(crate) async fn found(visit: &Visit) -> Shown {
     let (server, top) = (visit.may_read()?, visit.path()?);
     let wanted = RegexBuilder::new(&regex::escape(visit.text("text")))
         .case_insensitive(true)
         .build();
-    let wanted = wanted.or_fail(Exit::Usage)?;
+    let wanted = wanted.or_fail(Status::Usage)?;
     let looks_at_data = visit.value("data").is_some();
     let (mut found, mut seen, mut closed) = (Vec::new(), 0u64, 0u64);
     let (begun, mut turn) = (Instant::now(), Instant::now());

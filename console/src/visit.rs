@@ -10,30 +10,33 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use quorate_client::environment::{Connection, Connector, Pending};
-use quorate_client::{Host, OnExpiry, SessionId};
+use quorate_client::{Client, Host, OnExpiry, SessionId};
 use quorate_protocol::{Id, Response, ZnodePath};
 use quorate_server::admin::handle::AdminHandle;
 use quorate_server::admin::http::Peer;
+use quorate_server::locks::ETCD_PREFIX;
 use quorate_server::serving::services::Services;
+use quorate_state::kv::Store;
 use quorate_state::{OpError, Query, Reader, State};
 use tokio::sync::OnceCell;
 
-use super::Console;
-use super::login::Login;
-use crate::online::verb::*;
+use crate::failure::Failure;
+use crate::logins::Login;
+use crate::state::Console;
+use crate::text::escaped;
 
 /// How long a view waits for its session.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-pub(super) struct Visit {
-    pub(super) console: Arc<Console>,
-    pub(super) peer: Peer,
+pub(crate) struct Visit {
+    pub(crate) console: Arc<Console>,
+    pub(crate) peer: Peer,
     /// Of the query, and of the form that is sent.
     values: BTreeMap<String, String>,
     /// As the browser has sent it, whether it counts or not.
-    pub(super) cookie: Option<String>,
-    pub(super) login: Option<Login>,
-    pub(super) is_from_another_site: bool,
+    pub(crate) cookie: Option<String>,
+    pub(crate) login: Option<Login>,
+    pub(crate) is_from_another_site: bool,
     is_nearby: bool,
     identities: Vec<Id>,
     client: OnceCell<Client>,
@@ -107,22 +110,22 @@ fn is_nearby(peer: SocketAddr, headers: &HeaderMap) -> bool {
 }
 
 impl Visit {
-    pub(super) fn add_values(&mut self, encoded: &[u8]) {
+    pub(crate) fn add_values(&mut self, encoded: &[u8]) {
         self.values
             .extend(form_urlencoded::parse(encoded).into_owned());
     }
 
-    pub(super) fn value(&self, name: &str) -> Option<&str> {
+    pub(crate) fn value(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str)
     }
 
     /// Empty if there is none.
-    pub(super) fn text(&self, name: &str) -> &str {
+    pub(crate) fn text(&self, name: &str) -> &str {
         self.value(name).unwrap_or_default()
     }
 
     /// The znode that it is about, as people type it; the root by default.
-    pub(super) fn path(&self) -> Result<&str, Failure> {
+    pub(crate) fn path(&self) -> Result<&str, Failure> {
         let path = match self.text("path").trim_end_matches('/') {
             "" => "/",
             path => path,
@@ -132,12 +135,12 @@ impl Visit {
         Ok(path)
     }
 
-    pub(super) fn server(&self) -> Result<Arc<Services>, Failure> {
+    pub(crate) fn server(&self) -> Result<Arc<Services>, Failure> {
         let server = self.console.handle.services();
         server.map_err(|why| failure!(Unavailable: "This server is unavailable: {why}"))
     }
 
-    pub(super) fn has_lost_its_login(&self) -> bool {
+    pub(crate) fn has_lost_its_login(&self) -> bool {
         let is_valid = |cookie: &String| {
             let login = self.console.logins.find(cookie);
             login.is_some_and(|it| {
@@ -151,7 +154,7 @@ impl Visit {
     }
 
     /// Without a login the tree is only for who could read it at the client port as well.
-    pub(super) fn may_read(&self) -> Result<Arc<Services>, Failure> {
+    pub(crate) fn may_read(&self) -> Result<Arc<Services>, Failure> {
         let server = self.server()?;
         let is_open = !server.config.tls.secure_clients_only && server.authentication.lets_in(&[]);
         match self.login.is_some() || self.is_nearby && is_open {
@@ -161,7 +164,7 @@ impl Visit {
     }
 
     /// Answers a read as for a client with the visitor's identities. Only after [`Self::may_read`].
-    pub(super) fn read<'a>(
+    pub(crate) fn read<'a>(
         &self,
         server: &Services,
         state: &'a State,
@@ -175,8 +178,39 @@ impl Visit {
         state.read(query, &reader)
     }
 
+    /// Returns the key-value store if the visitor could read it at the etcd port, or has logged in and `by_login` is true.
+    pub(crate) fn readable_store<'a>(
+        &self,
+        server: &Services,
+        state: &'a State,
+        by_login: bool,
+    ) -> Option<&'a Store> {
+        let is_open = |store: &Store| !store.auth().is_enabled() && !server.config.etcd.tls;
+        state
+            .kv()
+            .filter(|store| by_login && self.login.is_some() || is_open(store))
+    }
+
+    /// Returns true if the visitor may not read a znode, or a key whose name follows `etcd:`.
+    pub(crate) fn is_closed(&self, server: &Services, path: &str) -> bool {
+        server
+            .replica
+            .inspect(|state| match path.starts_with(ETCD_PREFIX) {
+                true => self.readable_store(server, state, true).is_none(),
+                false => {
+                    self.read(
+                        server,
+                        state,
+                        &Query::Exists {
+                            path: path.to_owned(),
+                        },
+                    ) == Err(OpError::NoAuth)
+                }
+            })
+    }
+
     /// A session with the visitor's identities, which ends with the visit.
-    pub(super) async fn client(&self) -> Result<&Client, Failure> {
+    pub(crate) async fn client(&self) -> Result<&Client, Failure> {
         let server = self.may_read()?;
         let mut identities = self.identities.clone();
         // An administrator is let in whatever is asked of clients, as one whom no ACL can name.

@@ -8,10 +8,10 @@ use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use tokio::sync::mpsc;
 
-use super::visit::Visit;
-use super::{actions, page};
-use crate::commands::lines;
-use crate::online::verb::*;
+use crate::failure::{Failure, OrFail as _, Status};
+use crate::page;
+use crate::text::escaped;
+use crate::visit::Visit;
 
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -30,9 +30,9 @@ impl Write for Chunks {
     }
 }
 
-pub(super) async fn download(visit: Visit) -> Response {
+pub(crate) async fn download(visit: Visit) -> Response {
     let Some(login) = &visit.login else {
-        return actions::to_login("tree", &[("path", visit.text("path"))]);
+        return page::to_login("tree", &[("path", visit.text("path"))]);
     };
     lines_of(&visit, &login.authorization)
         .await
@@ -66,7 +66,7 @@ async fn lines_of(visit: &Visit, authorization: &str) -> Result<Response, Failur
         .handle
         .admit(&visit.peer, "console_export", authorization)
         .await
-        .or_fail(Exit::Denied)?;
+        .or_fail(Status::Denied)?;
     let taken = server
         .replica
         .inspect(|state| state.stat(&top).map(|_| (state.view(), state.last_zxid())));
@@ -75,10 +75,14 @@ async fn lines_of(visit: &Visit, authorization: &str) -> Result<Response, Failur
     let attachment = format!("attachment; filename=\"{}\"", file_name(&top));
     let (sender, mut chunks) = mpsc::channel(4);
     let transfer = visit.peer.begin_transfer();
+    let console = std::sync::Arc::clone(&visit.console);
     tokio::task::spawn_blocking(move || {
         let mut out = BufWriter::with_capacity(CHUNK_BYTES, Chunks(sender));
         // It fails where nobody reads any more.
-        let _ = lines::write(&view, last, &top, &mut out).and_then(|_| out.flush());
+        let _ = console
+            .host
+            .export(&view, last, &top, &mut out)
+            .and_then(|()| out.flush());
         drop((place, transfer));
     });
     let headers = [

@@ -1,24 +1,16 @@
 //! The servers of this ensemble, and those of all contexts.
 
-use std::time::Duration;
-
-use futures_util::future::join_all;
 use maud::{Markup, html};
 use quorate_server::consensus::leadership::Leadership;
 use quorate_server::peers::wire::ServerReport;
 
-use super::Shown;
-use super::page::{action, badge, bytes, count, maybe, moment, said, table, trouble};
-use super::visit::Visit;
-use crate::online::cluster::glance::{Glance, glance};
-use crate::online::connection::Options;
-use crate::online::contexts;
-use crate::online::verb::*;
+use crate::host::{Context, Glance};
+use crate::page::Shown;
+use crate::page::{action, badge, bytes, count, maybe, moment, said, table, trouble};
+use crate::text::escaped;
+use crate::visit::Visit;
 
-/// For a server of a context.
-const PATIENCE: Duration = Duration::from_secs(2);
-
-pub(super) async fn own(visit: &Visit) -> Shown {
+pub(crate) async fn own(visit: &Visit) -> Shown {
     let server = visit.server()?;
     let reports = server.consensus.reports(&[], None).await;
     let own = u64::from(server.config.server_id);
@@ -111,10 +103,10 @@ pub(super) async fn own(visit: &Visit) -> Shown {
     })
 }
 
-pub(super) async fn of_contexts(visit: &Visit) -> Shown {
+pub(crate) async fn of_contexts(visit: &Visit) -> Shown {
     visit.may_read()?;
-    let (path, file) = contexts::read()?;
-    let cards = join_all(file.contexts.keys().cloned().map(card).collect::<Vec<_>>()).await;
+    let (path, contexts) = visit.console.host.contexts().await?;
+    let cards: Vec<_> = contexts.into_iter().map(card).collect();
     Ok(html! {
         h1 { "Contexts" }
         p.none {
@@ -125,12 +117,8 @@ pub(super) async fn of_contexts(visit: &Visit) -> Shown {
     })
 }
 
-async fn card(name: String) -> Markup {
-    let options = Options::of_context(&name).map(|mut options| {
-        options.timeout = PATIENCE;
-        options
-    });
-    let servers = match async { glance(&options?).await }.await {
+fn card(Context { name, servers }: Context) -> Markup {
+    let servers = match servers {
         Ok(servers) => servers,
         Err(failure) => return html! { section { h2 { (name) } (trouble(&failure)) } },
     };

@@ -3,9 +3,8 @@
 use maud::{Markup, html};
 use quorate_server::admin::samples::Sample;
 
-use super::Shown;
-use super::page::span;
-use super::visit::Visit;
+use crate::page::{Shown, clock_time};
+use crate::visit::Visit;
 
 /// Of the drawing; several samples that fall on one step show as their largest.
 const WIDTH: i64 = 480;
@@ -44,7 +43,7 @@ const CHARTS: [(&str, &[Series]); 9] = [
     ("Connections", &[("clients", |it| Some(it.connections))]),
 ];
 
-pub(super) async fn all(visit: &Visit) -> Shown {
+pub(crate) async fn all(visit: &Visit) -> Shown {
     let samples: Vec<_> = visit.console.past.lock().samples.iter().copied().collect();
     let known_ms = samples
         .last()
@@ -74,7 +73,7 @@ fn round_above(value: f64) -> f64 {
 
 fn figure(value: f64) -> String {
     match value {
-        100.0.. => super::page::count(format!("{value:.0}")),
+        100.0.. => crate::page::count(format!("{value:.0}")),
         _ => format!("{value:.2}")
             .trim_end_matches('0')
             .trim_end_matches('.')
@@ -114,7 +113,7 @@ fn chart(title: &str, series: &[Series], samples: &[(i64, Sample)], span_ms: i64
                 path.grid d={ "M0 0H" (WIDTH) "M0 " (HEIGHT / 2.0) "H" (WIDTH) "M0 " (HEIGHT) "H" (WIDTH) } {}
                 @for (number, (_, of)) in series.iter().enumerate() { path class={ "s" (number) } d=(line(*of)) {} }
             }
-            div.axis { span { (span(span_ms.unsigned_abs()).trim_end_matches(" 0 s").trim_end_matches(" 0 min")) " ago" } span { "now" } }
+            div.axis { @if end_ms > 0 { @for part in [2, 1, 0] { span { (clock_time(end_ms - span_ms * part / 2)) } } } }
             p { @for (number, (name, of)) in series.iter().enumerate() {
                 span class={ "key s" (number) } { (name) " " b { (samples.last().and_then(|(_, it)| of(it)).map_or_else(|| "–".to_owned(), figure)) } }
             } }

@@ -6,32 +6,32 @@ use maud::{Markup, html};
 use quorate_client::SessionId;
 use quorate_protocol::Response;
 use quorate_server::consensus::reports::REPORTED_MAX;
-use quorate_server::metrics::directory_of;
+use quorate_server::locks::lock_of;
 use quorate_server::peers::wire::ClientReport;
 use quorate_server::serving::services::Services;
 use quorate_state::Query;
 
-use super::Shown;
-use super::page::{
+use crate::failure::Failure;
+use crate::page::{Shown, lock_link};
+use crate::page::{
     action, age, count, foreign, link, maybe, said, session_link, span, table, znode_link,
 };
-use super::visit::Visit;
-use crate::online::cluster::hexadecimal;
-use crate::online::verb::*;
+use crate::text::escaped;
+use crate::visit::Visit;
 
 const EPHEMERALS_SHOWN: usize = 100;
 /// To list more would hold up writes.
-pub(super) const EPHEMERALS_LISTED_MAX: usize = 20_000;
+const EPHEMERALS_LISTED_MAX: usize = 20_000;
 
 /// What servers say of some sessions.
 #[derive(Default)]
-pub(super) struct Contacts {
+pub(crate) struct Contacts {
     clients: BTreeMap<i64, ClientReport>,
     left_ms: BTreeMap<i64, u64>,
 }
 
 impl Contacts {
-    pub(super) async fn of(server: &Services, sessions: &[SessionId]) -> Self {
+    pub(crate) async fn of(server: &Services, sessions: &[SessionId]) -> Self {
         let mut all = Self::default();
         for report in server
             .consensus
@@ -47,18 +47,21 @@ impl Contacts {
         all
     }
 
-    pub(super) fn client(&self, session: SessionId) -> Option<&ClientReport> {
+    pub(crate) fn client(&self, session: SessionId) -> Option<&ClientReport> {
         self.clients.get(&session.get())
     }
 
     /// How long it lives if it is not heard of again.
-    pub(super) fn left_ms(&self, session: SessionId) -> Option<u64> {
+    pub(crate) fn left_ms(&self, session: SessionId) -> Option<u64> {
         self.left_ms.get(&session.get()).copied()
     }
 }
 
-pub(super) fn id_of(text: &str) -> Result<SessionId, Failure> {
-    let id = hexadecimal(text.trim()).and_then(SessionId::new);
+pub(crate) fn id_of(text: &str) -> Result<SessionId, Failure> {
+    let digits = text.trim().strip_prefix("0x").unwrap_or(text.trim());
+    let id = u64::from_str_radix(digits, 16)
+        .ok()
+        .and_then(|id| SessionId::new(id.cast_signed()));
     id.ok_or_else(
         || failure!(Usage: "{} is not a valid session ID, such as 0x100000000001f", escaped(text)),
     )
@@ -110,7 +113,7 @@ async fn listed(visit: &Visit, server: &Services, ids: &[SessionId]) -> Markup {
     table(headings, rows, "None.")
 }
 
-pub(super) async fn all(visit: &Visit) -> Shown {
+pub(crate) async fn all(visit: &Visit) -> Shown {
     let server = visit.server()?;
     let after = visit.value("after").map(id_of).transpose()?;
     let mut ids: Vec<_> = server
@@ -134,7 +137,7 @@ pub(super) async fn all(visit: &Visit) -> Shown {
     })
 }
 
-pub(super) async fn one(visit: &Visit) -> Shown {
+pub(crate) async fn one(visit: &Visit) -> Shown {
     let (server, id) = (visit.server()?, id_of(visit.text("id"))?);
     let owned = server
         .replica
@@ -159,7 +162,10 @@ pub(super) async fn one(visit: &Visit) -> Shown {
         false => Vec::new(),
     };
     let rows = paths.iter().map(|path| {
-        let lock = html! { @if let Some(lock) = directory_of(path) { a.path href=(link("lock", &[("path", lock)])) { (foreign(lock)) } } };
+        let lock = server
+            .replica
+            .inspect(|state| lock_of(path, |other| state.stat(other).is_some()));
+        let lock = lock.map(lock_link).unwrap_or_default();
         [znode_link(path, path), lock]
     });
     Ok(html! {

@@ -1,0 +1,243 @@
+//! The health check of `quorate lock` and `quorate elect`: a shell command that runs periodically.
+
+use std::io;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process_group, waitid, waitpgid,
+};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::online::verb::*;
+
+/// How often a running check is polled for its exit.
+const POLL: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Debug, clap::Args)]
+#[group(skip)]
+pub(super) struct Check {
+    /// Health check, run by sh: wait or hold only while it exits with 0. QUORATE_ROLE is candidate or holder
+    #[arg(long, value_name = "CMD", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    check: Option<String>,
+    /// Pause between health checks
+    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "2s", requires = "check")]
+    check_interval: Duration,
+    /// A health check that runs longer than this is killed and fails
+    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "5s", requires = "check")]
+    check_timeout: Duration,
+    /// Consecutive failures that make this process unhealthy, and successes that make it healthy again
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), default_value = "3", requires = "check")]
+    check_threshold: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum State {
+    /// No check has finished yet.
+    Unknown,
+    Healthy,
+    /// With the last failure.
+    Unhealthy(String),
+}
+
+/// Turns the results of checks into a state that does not change with a single one.
+#[derive(Debug)]
+struct Debounce {
+    threshold: u32,
+    /// Consecutive results that contradict the state.
+    streak: u32,
+}
+
+impl Debounce {
+    /// Returns the new state if it changes. The first result decides by itself.
+    fn next(&mut self, state: &State, result: Result<(), String>) -> Option<State> {
+        let agrees = *state != State::Unknown && result.is_ok() == (*state == State::Healthy);
+        self.streak = if agrees { 0 } else { self.streak + 1 };
+        if *state != State::Unknown && self.streak < self.threshold {
+            return None;
+        }
+        self.streak = 0;
+        Some(result.map_or_else(State::Unhealthy, |()| State::Healthy))
+    }
+}
+
+/// The current health. Without a check it is always good. Checks end when the last clone is dropped.
+#[derive(Clone, Debug)]
+pub(super) struct Health {
+    state: watch::Receiver<State>,
+    is_holder: Arc<AtomicBool>,
+}
+
+impl Health {
+    pub(super) fn start(check: &Check, path: &str) -> Self {
+        let first = check
+            .check
+            .as_ref()
+            .map_or(State::Healthy, |_| State::Unknown);
+        let (sender, state) = watch::channel(first);
+        let is_holder = Arc::new(AtomicBool::new(false));
+        if let Some(command) = check.check.clone() {
+            let (check, path, is_holder) = (check.clone(), path.to_owned(), Arc::clone(&is_holder));
+            tokio::spawn(async move {
+                tokio::select! {
+                    () = check.repeat(&command, &path, &is_holder, &sender) => {}
+                    () = sender.closed() => {}
+                }
+            });
+        }
+        Self { state, is_holder }
+    }
+
+    /// Sets `QUORATE_ROLE` for later checks.
+    pub(super) fn set_holder(&self, is_holder: bool) {
+        self.is_holder.store(is_holder, Relaxed);
+    }
+
+    /// Waits for the first result. Returns the failure if this process is unhealthy.
+    pub(super) async fn failure(&self) -> Option<String> {
+        match self.until(|state| *state != State::Unknown).await {
+            State::Unhealthy(why) => Some(why),
+            _ => None,
+        }
+    }
+
+    pub(super) async fn healthy(&self) {
+        self.until(|state| *state == State::Healthy).await;
+    }
+
+    /// Waits until this process is unhealthy, and returns the failure.
+    pub(super) async fn unhealthy(&self) -> String {
+        match self
+            .until(|state| matches!(state, State::Unhealthy(_)))
+            .await
+        {
+            State::Unhealthy(why) => why,
+            _ => String::new(),
+        }
+    }
+
+    async fn until(&self, is_so: impl FnMut(&State) -> bool) -> State {
+        let mut state = self.state.clone();
+        let reached = state.wait_for(is_so).await.map(|state| state.clone()).ok();
+        match reached {
+            Some(state) => state,
+            // There is no check, so the state never changes.
+            None => std::future::pending().await,
+        }
+    }
+}
+
+impl Check {
+    async fn repeat(
+        &self,
+        command: &str,
+        path: &str,
+        is_holder: &AtomicBool,
+        state: &watch::Sender<State>,
+    ) {
+        let mut debounce = Debounce {
+            threshold: self.check_threshold,
+            streak: 0,
+        };
+        loop {
+            let role = if is_holder.load(Relaxed) {
+                "holder"
+            } else {
+                "candidate"
+            };
+            let result = match timeout(self.check_timeout, run(command, path, role)).await {
+                Ok(Ok(result)) => result,
+                Ok(Err(error)) => Err(format!("could not be run ({error})")),
+                Err(_) => Err(format!("timed out after {:?}", self.check_timeout)),
+            };
+            let before = state.borrow().clone();
+            if let Some(now) = debounce.next(
+                &before,
+                result.map_err(|why| format!("the health check {why}")),
+            ) {
+                match (&before, &now) {
+                    (_, State::Unhealthy(why)) if role == "candidate" => {
+                        say(&format!("{why}: not queueing for {path} until it passes"));
+                    }
+                    (State::Unhealthy(_), _) => {
+                        say(&format!("the health check passes: queueing for {path}"))
+                    }
+                    _ => {}
+                }
+                state.send_replace(now);
+            }
+            sleep(self.check_interval.max(POLL)).await;
+        }
+    }
+}
+
+/// The process group of a check. Dropping it kills whatever is left of it.
+struct Group(Pid);
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        let group = self.0;
+        let _ = kill_process_group(group, Signal::KILL);
+        // On a thread, because a process that is stuck in I/O does not die. This process also adopts the check's orphans.
+        let reap = move || while waitpgid(group, WaitOptions::empty()).is_ok() {};
+        let _ = std::thread::Builder::new().spawn(reap);
+    }
+}
+
+/// Runs the check once. Its standard error is ours, and its standard output is discarded.
+async fn run(command: &str, path: &str, role: &str) -> io::Result<Result<(), String>> {
+    let child = Command::new("sh")
+        .args(["-c", command])
+        .envs([("QUORATE_LOCK_PATH", path), ("QUORATE_ROLE", role)])
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .process_group(0)
+        .spawn()?;
+    let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
+    let group = Group(pid.ok_or(io::ErrorKind::InvalidData)?);
+    // It is not reaped before its group is killed, so the id cannot be reused.
+    let has_exited = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    loop {
+        if let Some(status) = waitid(WaitId::Pid(group.0), has_exited)? {
+            return Ok(match status.exit_status() {
+                Some(0) => Ok(()),
+                Some(code) => Err(format!("exited with {code}")),
+                None => Err("was killed by a signal".to_owned()),
+            });
+        }
+        sleep(POLL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_consecutive_results_change_the_state() {
+        let (mut debounce, mut state) = (
+            Debounce {
+                threshold: 2,
+                streak: 0,
+            },
+            State::Unknown,
+        );
+        let states: String = "+-+--+-++"
+            .chars()
+            .map(|result| {
+                let result = if result == '+' {
+                    Ok(())
+                } else {
+                    Err(String::new())
+                };
+                state = debounce.next(&state, result).unwrap_or(state.clone());
+                if state == State::Healthy { '+' } else { '-' }
+            })
+            .collect();
+        assert_eq!(states, "++++----+");
+    }
+}

@@ -1,0 +1,327 @@
+//! Locks and elections, from the server's index of them.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use maud::{Markup, html};
+use quorate_client::SessionId;
+use quorate_server::locks::{Contender, ETCD_PREFIX, Kind, Lock, Record, Revocation};
+use quorate_server::serving::services::Services;
+
+use super::graph;
+use super::lock_history::History;
+use super::sessions::Contacts;
+use super::tree;
+use crate::failure::{Failure, Status};
+use crate::page::{
+    Shown, action, age, count, foreign, link, lock_link, maybe, said, session_link, span, table,
+    who, znode_link,
+};
+use crate::text::escaped;
+use crate::visit::Visit;
+
+const LOCKS_SHOWN: usize = 50;
+/// Of those with several contenders, for the graph.
+const CONTESTED_MAX: usize = 200;
+/// Of holders, and of those who wait.
+const CONTENDERS_SHOWN: usize = 50;
+/// Paths whose ACLs are checked before other tasks have their turn.
+const STEP: usize = 200;
+
+/// Returns the server if its view of the locks is current.
+fn serving(visit: &Visit) -> Result<std::sync::Arc<Services>, Failure> {
+    let server = visit.may_read()?;
+    if !server.consensus.may_serve() {
+        bail!(Unavailable: "This server has no quorum, so it does not know the current holders: use another server");
+    }
+    Ok(server)
+}
+
+/// Returns the lock at `path`, or `None` if it has no contenders.
+pub(crate) fn read(visit: &Visit, path: &str) -> Result<Option<Lock>, Failure> {
+    let server = serving(visit)?;
+    let lock = server.locks().get(path);
+    let contenders = lock
+        .iter()
+        .flat_map(|lock| lock.holders.iter().chain(&lock.waiting));
+    if contenders
+        .map(|it| &*it.path)
+        .chain([path])
+        .any(|path| visit.is_closed(&server, path))
+    {
+        bail!(Denied: "You do not have permission to read {}", escaped(path));
+    }
+    Ok(lock)
+}
+
+/// Returns true if a holder reads requests to release its lock. A revocable Curator lock watches its own znode for them.
+pub(crate) async fn obeys(server: &Services, lock: &Lock, holder: &Contender) -> bool {
+    match lock.revocation(holder) {
+        Revocation::Obeys => true,
+        Revocation::IfRevocable | Revocation::Unlikely => {
+            let reports = server.consensus.reports(&[], Some(&holder.path)).await;
+            let mut watchers = reports.into_values().flatten().flat_map(|it| it.watchers);
+            watchers.any(|(session, _)| session == holder.session)
+        }
+        _ => false,
+    }
+}
+
+/// How long a contender keeps its place if its client is not heard from again.
+fn lease_left(
+    lock: &Lock,
+    contender: &Contender,
+    server: &Services,
+    contacts: &Contacts,
+) -> Markup {
+    let left_ms = match lock.is_etcd() {
+        true => server.replica.lease_left_ms(contender.session),
+        false => SessionId::new(contender.session).and_then(|session| contacts.left_ms(session)),
+    };
+    maybe(left_ms.map(span))
+}
+
+fn sessions<'a>(
+    lock: &Lock,
+    contenders: &'a [Contender],
+) -> impl Iterator<Item = SessionId> + use<'a> {
+    let count = if lock.is_etcd() { 0 } else { CONTENDERS_SHOWN };
+    contenders
+        .iter()
+        .take(count)
+        .filter_map(|it| SessionId::new(it.session))
+}
+
+fn conflict(lock: &Lock) -> Markup {
+    html! { @if lock.has_conflict() { p.trouble { (lock_link(&lock.path)) " has several holders: " (Lock::CONFLICT) "." } } }
+}
+
+pub(crate) fn head(visit: &Visit) -> Markup {
+    html! {
+        h1 { "Locks and elections" }
+        form.bar action="locks" {
+            label { "Path contains" input name="text" value=(visit.text("text")); } button { "Filter" }
+            a.button href="lock-history" { "History" }
+        }
+    }
+}
+
+pub(crate) async fn all(visit: &Visit) -> Shown {
+    let server = serving(visit)?;
+    let handovers = server
+        .metrics
+        .lock_directories
+        .handovers(server.clock.wall_ms());
+    let idle = handovers.keys().map(|path| ((**path).into(), 0));
+    let paths: BTreeMap<_, _> = idle.chain(server.locks().paths()).collect();
+    // Before the filter and the pages, which would give their names away.
+    let mut found = Vec::new();
+    for (number, (path, contenders)) in paths.iter().enumerate() {
+        found.extend((!visit.is_closed(&server, path)).then_some((&**path, *contenders)));
+        if number % STEP == STEP - 1 {
+            tokio::task::yield_now().await;
+        }
+    }
+    let mut closed = paths.len() - found.len();
+    let (text, after) = (visit.text("text"), visit.text("after"));
+    let listed = found
+        .iter()
+        .map(|(path, _)| *path)
+        .filter(|path| path.contains(text) && *path > after);
+    let mut listed: Vec<&str> = listed.take(LOCKS_SHOWN + 1).collect();
+    let has_more = listed.len() > LOCKS_SHOWN;
+    listed.truncate(LOCKS_SHOWN);
+    let mut shown = Vec::new();
+    for path in &listed {
+        match read(visit, path) {
+            Ok(Some(lock)) => shown.push(lock),
+            Ok(None) => shown.extend(vacant(visit, &server, path)),
+            Err(failure) => closed += usize::from(failure.status == Status::Denied),
+        }
+    }
+    let contested = found
+        .iter()
+        .filter(|(_, contenders)| *contenders > 1)
+        .take(CONTESTED_MAX);
+    let contested: Vec<Lock> = contested
+        .filter_map(|(path, _)| read(visit, path).ok()?)
+        .collect();
+    let holding: Vec<_> = shown
+        .iter()
+        .flat_map(|lock| sessions(lock, &lock.holders).take(1))
+        .collect();
+    let contacts = Contacts::of(&server, &holding).await;
+    let standbys = join_all(
+        shown
+            .iter()
+            .map(|lock| server.standbys(lock))
+            .collect::<Vec<_>>(),
+    )
+    .await;
+    let rows = shown.iter().zip(&standbys).map(|(lock, standbys)| {
+        let holder = lock.holders.first();
+        [
+            lock_link(&lock.path),
+            said(lock.kind),
+            html! { @match holder {
+                Some(holder) => { b { (foreign(&who(holder))) } @if lock.holders.len() > 1 { " and " (count(lock.holders.len() - 1)) " more" } },
+                None => "free",
+            } },
+            maybe(holder.and_then(|it| it.token)),
+            age(holder.map_or(0, |it| it.since_ms)),
+            holder.map_or_else(|| said("–"), |it| lease_left(lock, it, &server, &contacts)),
+            match standbys.len() {
+                0 => said(count(lock.waiting.len())),
+                watching => said(format!("{watching} watching")),
+            },
+            age(lock.waiting.first().map_or(0, |it| it.since_ms)),
+            maybe(handovers.get(&*lock.path).map(count)),
+        ]
+    });
+    let headings = [
+        "Path",
+        "Type",
+        "Holder",
+        "Token",
+        "Held for",
+        "Lease remaining",
+        "Waiting",
+        "Longest wait",
+        "Handovers",
+    ];
+    Ok(html! {
+        @for lock in &shown { (conflict(lock)) }
+        (table(headings, rows, "No locks are held and no elections have a leader."))
+        @if closed > 0 { p.none { "You do not have permission to read " (count(closed)) " more." } }
+        @if let Some(last) = listed.last().filter(|_| has_more) {
+            p { a.button href=(link("locks", &[("text", text), ("after", last)])) { "Next " (LOCKS_SHOWN) } }
+        }
+        h2 { "Wait-for graph" }
+        (graph::of(&contested))
+    })
+}
+
+/// A lock without contenders, if its znode exists and does not belong to another recipe.
+fn vacant(visit: &Visit, server: &Services, path: &str) -> Option<Lock> {
+    if path.starts_with(ETCD_PREFIX) {
+        return Some(Lock::new(path, None, Vec::new()));
+    }
+    let (data, stat) = server
+        .replica
+        .inspect(|state| tree::contents(visit, server, state, path))
+        .ok()?;
+    let record = Record::parse(&data, &stat);
+    let is_lock = record
+        .as_ref()
+        .map_or(data.is_empty() && stat.num_children == 0, |it| {
+            it.kind().is_some()
+        });
+    is_lock.then(|| Lock::new(path, record, Vec::new()))
+}
+
+pub(crate) async fn one(visit: &Visit) -> Shown {
+    let server = serving(visit)?;
+    let path = match visit.text("path") {
+        path if path.starts_with(ETCD_PREFIX) => path,
+        _ => visit.path()?,
+    };
+    let lock = read(visit, path)?.or_else(|| vacant(visit, &server, path));
+    let mut history = History::read(visit, &server, path).await;
+    history.tenures.retain(|tenure| tenure.lock == path);
+    if lock.is_none() && history.tenures.is_empty() {
+        bail!(NotFound: "{} is not a lock or an election", escaped(path));
+    }
+    let mut lock = lock.unwrap_or_else(|| Lock::new(path, None, Vec::new()));
+    if let Some(last) = history.tenures.first().filter(|_| lock.holders.is_empty()) {
+        lock.kind = last.kind;
+    }
+    let lock = &lock;
+    let standbys: Vec<SessionId> = server
+        .standbys(lock)
+        .await
+        .into_iter()
+        .take(CONTENDERS_SHOWN)
+        .collect();
+    let mut all: Vec<_> = sessions(lock, &lock.holders)
+        .chain(sessions(lock, &lock.waiting))
+        .collect();
+    all.extend(&standbys);
+    let contacts = Contacts::of(&server, &all).await;
+    let session = |it: &Contender| match SessionId::new(it.session) {
+        Some(lease) if lock.is_etcd() => said(format!("lease {:x}", lease.get())),
+        session => session.map_or_else(|| said("–"), session_link),
+    };
+    let address = |session: i64| {
+        maybe(
+            SessionId::new(session)
+                .and_then(|it| contacts.client(it))
+                .map(|it| &it.address),
+        )
+    };
+    let is_election = lock.kind == Kind::Election;
+    let holders = lock.holders.iter().take(CONTENDERS_SHOWN);
+    let obeying = join_all(
+        holders
+            .clone()
+            .map(|it| obeys(&server, lock, it))
+            .collect::<Vec<_>>(),
+    )
+    .await;
+    let holders = holders.zip(&obeying).map(|(holder, obeys)| {
+        let meant = [("path", path), ("holder", &*holder.path)];
+        let ask = match SessionId::new(holder.session) {
+            _ if lock.is_etcd() => html! {},
+            Some(session) if !obeys => action(
+                "end_session",
+                "End session",
+                &[("session", &session.to_string())],
+            ),
+            _ if is_election => action("step_down", "Step down", &meant),
+            _ => action("revoke", "Revoke", &meant),
+        };
+        [
+            html! { b { (foreign(&who(holder))) } },
+            maybe(holder.token),
+            age(holder.since_ms),
+            lease_left(lock, holder, &server, &contacts),
+            session(holder),
+            address(holder.session),
+            ask,
+        ]
+    });
+    let waiting = (1u32..)
+        .zip(lock.waiting.iter().take(CONTENDERS_SHOWN))
+        .map(|(place, waiter)| {
+            [
+                said(place),
+                foreign(&who(waiter)),
+                age(waiter.since_ms),
+                lease_left(lock, waiter, &server, &contacts),
+                session(waiter),
+                address(waiter.session),
+            ]
+        });
+    let standbys = standbys
+        .iter()
+        .map(|it| [session_link(*it), address(it.get())]);
+    Ok(html! {
+        h1 { @if lock.is_etcd() { span.path { (foreign(path)) } } @else { (znode_link(path, path)) } " " span.badge { (lock.kind.to_string()) } }
+        (conflict(lock))
+        h2 { @if is_election { "Leader" } @else { "Held by" } }
+        (table(["Identity", "Token", "Held for", "Lease remaining", "Session", "Address", ""], holders, "No holder."))
+        @if !lock.is_etcd() && obeying.contains(&false) {
+            p.none { "This holder's library does not read requests to release or step down. Stop its process, or end its session." }
+        }
+        @if !lock.is_single() {
+            h2 { "Waiting (" (count(lock.waiting.len())) ")" }
+            (table(["Position", "Identity", "Waiting for", "Lease remaining", "Session", "Address"], waiting, "No waiters."))
+            @if lock.waiting.len() > CONTENDERS_SHOWN { p.none { "And " (count(lock.waiting.len() - CONTENDERS_SHOWN)) " more: " code { "quorate who" } " lists them all." } }
+        } @else if !lock.is_etcd() {
+            h2 { "Watchers" }
+            p.none { "Standbys watch this znode, and so may clients that only look up the leader." }
+            (table(["Session", "Address"], standbys, "None."))
+        }
+        h2 { "History" }
+        (history.table())
+    })
+}

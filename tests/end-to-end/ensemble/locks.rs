@@ -1,0 +1,308 @@
+//! `quorate lock` and `elect` against real servers: health checks, ranks, dead holders, and the history that explains them.
+
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use quorate_protocol::{AclEntry, Perms};
+use quorate_tests::client::{Connection, create, exists, set_acl};
+use quorate_tests::ensemble::Ensemble;
+use quorate_tests::process::{Finished, run};
+use quorate_tests::server::quorate_binary;
+use quorate_tests::this_test::{assert_has, until};
+use serde_json::Value;
+
+use crate::ensemble::health::with_admin_ports;
+
+/// No session of this length expires within a test, so a successor proves that the session was closed.
+const LONG_SESSION: [&str; 2] = ["--session-timeout", "600s"];
+
+struct Scene(Ensemble);
+
+/// A process that is killed when it is dropped.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}
+
+impl Running {
+    fn line(&mut self) -> String {
+        let mut line = String::new();
+        BufReader::new(self.0.stdout.as_mut().unwrap())
+            .read_line(&mut line)
+            .unwrap();
+        line.trim().to_owned()
+    }
+}
+
+impl Scene {
+    fn start(servers: u64) -> Option<Self> {
+        let mut ensemble = with_admin_ports(servers)?.with("maxSessionTimeout", "600000");
+        ensemble.start().unwrap();
+        Some(Self(ensemble))
+    }
+
+    fn command(&self, server: u64, words: &[&str]) -> Command {
+        let mut command = Command::new(quorate_binary().unwrap());
+        let servers: Vec<_> = self
+            .0
+            .ids()
+            .into_iter()
+            .map(|id| self.0.address(id).to_string())
+            .collect();
+        command
+            .env("QUORATE_SERVER", servers.join(","))
+            .env("QUORATE_ADMIN", self.0.data_dir(server));
+        command.args(words).stdin(Stdio::null());
+        command
+    }
+
+    fn run(&self, server: u64, words: &[&str]) -> Finished {
+        run(self.command(server, words), "", Duration::from_secs(60)).unwrap()
+    }
+
+    fn spawn(&self, words: &[&[&str]]) -> Running {
+        let mut command = self.command(1, &words.concat());
+        Running(
+            command
+                .stdout(Stdio::piped())
+                .stderr(Stdio::null())
+                .spawn()
+                .unwrap(),
+        )
+    }
+
+    /// Waits until `who` has rows with these values in two fields, and returns the rows.
+    fn until_rows(
+        &self,
+        server: u64,
+        words: &[&str],
+        field: &str,
+        expected: &[(&str, &str)],
+    ) -> Vec<Value> {
+        until(|| {
+            let done = self.run(server, &[&["who", "-o", "json"], words].concat());
+            let rows: Vec<Value> = serde_json::from_str(&done.stdout).map_err(|_| done.stderr)?;
+            let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+            let found: Vec<_> = rows
+                .iter()
+                .map(|row| (text(&row["identity"]), text(&row[field])))
+                .collect();
+            let is_so = found
+                .iter()
+                .map(|(a, b)| (&**a, &**b))
+                .eq(expected.iter().copied());
+            is_so.then_some(rows).ok_or(format!("{found:?}"))
+        })
+    }
+
+    fn until_queue(&self, path: &str, expected: &[(&str, &str)]) -> Vec<Value> {
+        self.until_rows(1, &[path], "state", expected)
+    }
+
+    fn until_history(&self, server: u64, expected: &[(&str, &str)]) -> Vec<Value> {
+        self.until_rows(server, &["--history"], "cause", expected)
+    }
+}
+
+#[test]
+fn the_session_of_a_killed_holder_is_closed_once_its_command_is_gone() {
+    let Some(scene) = Scene::start(1) else { return };
+    let deaf = [
+        "--grace",
+        "1s",
+        "--",
+        "sh",
+        "-c",
+        "trap '' TERM; echo $$; exec sleep 600",
+    ];
+    let mut holder = scene.spawn(&[&["lock", "/l", "--id", "a"], &LONG_SESSION, &deaf]);
+    let process = format!("/proc/{}", holder.line());
+    let waiter = scene.spawn(&[&["lock", "/l", "--id", "b"], &LONG_SESSION, &["--", "true"]]);
+    scene.until_queue("/l", &[("a", "holds"), ("b", "waits")]);
+    drop(waiter);
+    scene.until_queue("/l", &[("a", "holds")]);
+
+    let report = format!("test -e {process} && echo overlap || echo alone");
+    let mut next = scene.spawn(&[&["lock", "/l", "--id", "c", "--", "sh", "-c", &report]]);
+    scene.until_queue("/l", &[("a", "holds"), ("c", "waits")]);
+    drop(holder);
+    scene.until_history(1, &[("a", "session_closed"), ("c", "released")]);
+    assert_eq!(next.line(), "alone");
+}
+
+#[test]
+fn a_supervisor_closes_a_dead_holders_session_with_its_ticket() {
+    let Some(scene) = Scene::start(1) else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("ticket");
+    let ticket = ["--ticket-file", file.to_str().unwrap()];
+    let mut holder = scene.spawn(&[&["elect", "/e", "--id", "a"], &LONG_SESSION, &ticket]);
+    holder.line();
+    drop(holder);
+    scene.until_queue("/e", &[("a", "holds")]);
+
+    let text = std::fs::read_to_string(&file).unwrap();
+    let close = |text: Option<&str>| {
+        text.inspect(|text| std::fs::write(&file, text).unwrap());
+        let done = scene.run(
+            1,
+            &[&["sessions", "close", "-o", "json"][..], &ticket].concat(),
+        );
+        (
+            done.code,
+            serde_json::from_str::<Value>(&done.stdout)
+                .ok()
+                .and_then(|it| it["closed"].as_bool()),
+        )
+    };
+    assert_eq!(close(Some(&text[..10])), (Some(2), None));
+    assert_eq!(
+        close(Some(&format!("\u{feff}{}\r\n", text.trim()))),
+        (Some(0), Some(true))
+    );
+    scene.until_queue("/e", &[]);
+    assert_eq!(
+        [close(None), close(Some(&text))],
+        [(Some(0), Some(false)); 2]
+    );
+}
+
+#[test]
+fn the_best_healthy_candidate_leads() {
+    let Some(scene) = Scene::start(1) else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("healthy");
+    let check = format!("test -e {}", file.display());
+    let check = [
+        "--check",
+        &check,
+        "--check-interval",
+        "20ms",
+        "--check-threshold",
+        "2",
+    ];
+    let refused = scene.run(
+        1,
+        &[&["lock", "/l", "--wait", "2s"][..], &check, &["--", "true"]].concat(),
+    );
+    assert!(matches!(refused.code, Some(124 | 125)), "{refused:?}");
+
+    let elect = |id, rank| {
+        [
+            "elect",
+            "/e",
+            "--id",
+            id,
+            "--rank",
+            rank,
+            "--rank-delay",
+            "0s",
+        ]
+    };
+    let _best = scene.spawn(&[&elect("best", "1.10"), &check, &["--", "sleep", "600"]]);
+    let _other = scene.spawn(&[&elect("other", "1.9")]);
+    scene.until_queue("/e", &[("other", "holds")]);
+    std::fs::write(&file, "").unwrap();
+    scene.until_queue("/e", &[("best", "holds"), ("other", "waits")]);
+    std::fs::remove_file(&file).unwrap();
+    scene.until_queue("/e", &[("other", "holds")]);
+    std::fs::write(&file, "").unwrap();
+    scene.until_queue("/e", &[("other", "holds"), ("best", "waits")]);
+    let history = scene.until_history(
+        1,
+        &[
+            ("other", "stepped_down"),
+            ("best", "stepped_down"),
+            ("other", ""),
+        ],
+    );
+    assert_has(history[1]["reason"].as_str().unwrap(), "health check");
+    assert!(history[0]["token"].as_u64().unwrap() < history[1]["token"].as_u64().unwrap());
+}
+
+#[test]
+fn the_history_names_every_end_on_every_server_and_after_a_restart() {
+    let Some(mut scene) = Scene::start(3) else {
+        return;
+    };
+    let elect = |id| ["elect", "/e", "--id", id];
+    let mut expiring = scene.spawn(&[&elect("expiring"), &["--session-timeout", "8s"]]);
+    expiring.line();
+    let ended = scene.spawn(&[&["elect", "/e", "--id", "ended"], &LONG_SESSION]);
+    scene.until_queue("/e", &[("expiring", "holds"), ("ended", "waits")]);
+    drop(expiring);
+    let session = scene.until_queue("/e", &[("ended", "holds")])[0]["session"].clone();
+    drop(ended);
+    assert_eq!(
+        scene
+            .run(2, &["sessions", "end", session.as_str().unwrap(), "--yes"])
+            .code,
+        Some(0)
+    );
+
+    let expected = [("expiring", "session_expired"), ("ended", "session_ended")];
+    let has_details = |history: Vec<Value>| {
+        let details = [
+            &history[0]["last_heard"],
+            &history[0]["address"],
+            &history[0]["token"],
+            &history[1]["by"],
+        ];
+        (!details.iter().any(|it| it.is_null()))
+            .then_some(())
+            .ok_or(format!("{history:?}"))
+    };
+    // Only server 2 has seen the administrator.
+    until(|| has_details(scene.until_history(3, &expected)));
+    for id in scene.0.ids() {
+        scene.0.stop(id).unwrap();
+        assert!(
+            Path::new(&scene.0.data_dir(id))
+                .join("lock-history.json")
+                .exists()
+        );
+    }
+    scene.0.start().unwrap();
+    until(|| has_details(scene.until_history(1, &expected)));
+}
+
+#[test]
+fn a_foreign_leader_is_listed_with_its_standbys_and_never_overwritten() {
+    let Some(scene) = Scene::start(1) else { return };
+    let [mut leader, mut standby] =
+        [(); 2].map(|()| Connection::open(scene.0.address(1), 600_000).unwrap());
+    let keep = vec![AclEntry::new(Perms::READ, "world", "anyone")];
+    for request in [
+        create("/app", b"", 0),
+        create("/app/controller", br#"{"brokerid":1}"#, 1),
+        create("/app/kept", b"", 0),
+        create("/app/kept/child", b"", 0),
+        set_acl("/app/kept", keep),
+    ] {
+        assert_eq!(leader.ask(&request).code(), 0);
+    }
+    standby.ask(&exists("/app/controller", true));
+    let expected = [("broker 1", "holds"), ("", "watches")];
+    scene.until_rows(1, &[], "state", &expected);
+    for verb in ["step-down", "revoke"] {
+        let refused = scene.run(1, &[verb, "/app/controller"]);
+        assert_eq!(refused.code, Some(7), "{refused:?}");
+    }
+    scene.until_queue("/app/controller", &expected);
+
+    let partial = scene.run(1, &["rm", "-r", "--yes", "/app"]);
+    assert_eq!(partial.code, Some(9), "{partial:?}");
+    // Once in the warning, and once among the deleted znodes.
+    assert_eq!(
+        partial.stderr.matches("/app/controller").count(),
+        2,
+        "{partial:?}"
+    );
+    scene.until_history(1, &[("broker 1", "deleted")]);
+}
