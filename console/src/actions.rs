@@ -174,7 +174,7 @@ fn owners(visit: &Visit, top: &str) -> Shown {
             .then(|| all.filter(|path| is_inside(path)).count())
     });
     let mut locks = server.locks().paths();
-    locks.retain(|(path, _)| is_inside(path));
+    locks.retain(|(path, _)| is_inside(path) && !visit.is_closed(&server, path));
     Ok(html! {
         @match ephemerals {
             Some(0) => {}
@@ -183,7 +183,7 @@ fn owners(visit: &Visit, top: &str) -> Shown {
         }
         @if !locks.is_empty() {
             div.trouble {
-                (count(locks.len())) " locks or elections are held here. A new holder could overlap with the current one."
+                "Locks or elections held here: " (count(locks.len())) ". A new holder could overlap with the current one."
                 ul { @for (path, _) in locks.iter().take(LOCKS_NAMED_MAX) { li { (lock_link(path)) } } }
             }
         }

@@ -159,7 +159,8 @@ impl AdminPort {
             }
             Some(error) if self.is_elsewhere && matches!(status, "401" | "403") => Err(
                 failure!(Denied: "{name}: {error}: pass --auth digest:user:password for the superuser, or for a user \
-                    to whom the ACL of / grants all permissions"),
+                    to whom the ACL of / grants all permissions; or run the command on the server, with its zoo.cfg in \
+                    place of the URL"),
             ),
             Some(error) if status == "400" => Err(Failure::new(Exit::Usage, error)),
             Some(error) if status == "503" => Err(Failure::new(Exit::Unavailable, error)),

@@ -1,6 +1,8 @@
 //! Session tickets, with which a supervisor closes the session of a process that it has seen die.
 
+use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use quorate_client::{ConnectError, SessionTicket};
@@ -14,10 +16,31 @@ use super::verb::*;
 pub(super) struct TicketFile {
     path: PathBuf,
     follower: JoinHandle<()>,
+    _claim: File,
+}
+
+/// Locks `PATH.lock` until the result is dropped. Only the holder of that lock may write the ticket or use it: otherwise
+/// one process's supervisor could close the session of another that is alive.
+fn claim(path: &Path) -> Result<File, Failure> {
+    let mut name = path.as_os_str().to_owned();
+    name.push(".lock");
+    let failed = |error| failure!(Usage: "cannot lock {}: {error}", Path::new(&name).display());
+    let mut options = File::options();
+    options.write(true).create(true).truncate(false).mode(0o600);
+    let file = options.open(&name).map_err(failed)?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => {
+            bail!(Conflict: "{} belongs to a process that is still running: give each process its own ticket file",
+                path.display())
+        }
+        Err(TryLockError::Error(error)) => Err(failed(error)),
+    }
 }
 
 impl TicketFile {
     pub(super) fn keep(client: &Client, path: &Path) -> Result<Self, Failure> {
+        let claim = claim(path)?;
         let save = |ticket: &SessionTicket, path: &Path| {
             let saved = ticket.save(path);
             saved.map_err(
@@ -41,6 +64,7 @@ impl TicketFile {
         Ok(Self {
             path: path.to_owned(),
             follower: tokio::spawn(follow),
+            _claim: claim,
         })
     }
 }
@@ -74,6 +98,7 @@ pub(super) async fn close_by_file(cli: &Cli, path: &Path) -> Result<(), Failure>
         session: Option<String>,
         closed: bool,
     }
+    let _claim = path.is_file().then(|| claim(path)).transpose()?;
     let bytes = match std::fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let nothing = Closed {

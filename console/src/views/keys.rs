@@ -52,7 +52,7 @@ pub(crate) async fn all(visit: &Visit) -> Shown {
         ]
     });
     Ok(html! {
-        (table(["Key", "Value", "Version", "Revision", "Lease"], rows, "No keys have this prefix."))
+        (table(["Key", "Size", "Version", "Revision", "Lease"], rows, "No keys have this prefix."))
         @if let Some(next) = next {
             p { a.button href=(link("keys", &[("prefix", prefix), ("from", &data::hex(&next.key))])) { "Next " (KEYS_SHOWN) } }
         }

@@ -342,6 +342,7 @@ impl PeriodicJob {
         E: std::fmt::Display,
     {
         let clock = self.options.client().clock();
+        lease.suspend_progress(true);
         let (last, version) = self.read().await?;
         if let Some(last) = &last {
             let pause = last.pause_left(self.retry_after, clock.wall());
@@ -368,6 +369,7 @@ impl PeriodicJob {
         }
         let status = JobStatus::begin(last, &period, &lease, clock.wall());
         let run = JobRun::begin(lease.clone(), &self.path, status, version).await?;
+        lease.suspend_progress(false);
         tracing::info!(
             path = self.path,
             period,

@@ -607,8 +607,8 @@ impl Watchdog {
                 // Half of the margin is left to those who end in order.
                 let half = lease.schedule().margin / 2;
                 let mut left = lease.deadline().after(half).remaining();
-                // The session may live on when the znode is gone.
-                if lease.is_over() {
+                // The session may live on when the znode is gone, or the work has stalled.
+                if !lease.is_held() {
                     let since = *over_since.get_or_insert_with(|| clock.lease_now());
                     left = left.min(since.after(half).remaining());
                 }

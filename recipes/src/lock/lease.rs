@@ -391,6 +391,13 @@ impl Lease {
         while_held(work, || self.is_held(), self.inner.over.cancelled()).await
     }
 
+    /// Keeps a recipe's own waiting from counting against the progress deadline.
+    pub(crate) fn suspend_progress(&self, is_suspended: bool) {
+        if let Some(progress) = &mut self.inner.state.lock().progress {
+            progress.set_suspended(is_suspended, self.inner.client.clock().lease_now());
+        }
+    }
+
     pub(crate) fn set_hold_off(&self, hold_off: Duration) {
         self.inner.state.lock().hold_off = Some(hold_off);
     }

@@ -186,7 +186,10 @@ async fn all_of(
             acquired = acquire => Ok(acquired),
         };
         match acquired {
-            Ok(Ok(guard)) => held.push(guard),
+            Ok(Ok(guard)) => {
+                guard.lease().suspend_progress(true);
+                held.push(guard);
+            }
             Ok(Err(mut error)) => {
                 if let (
                     Error::HeldByAnother { waited, .. } | Error::TimedOut { waited },
@@ -212,6 +215,10 @@ async fn all_of(
     }
     let leases = held.iter().map(|guard| guard.lease().clone()).collect();
     let lease = MultiLease { leases };
+    lease
+        .leases
+        .iter()
+        .for_each(|lease| lease.suspend_progress(false));
     lease.give_up_together();
     Ok(Ok(MultiGuard {
         lease,
@@ -361,6 +368,11 @@ impl MultiLease {
     /// Returns true if all the locks are still held. See [`Lease::is_held`].
     pub fn is_held(&self) -> bool {
         self.leases.iter().all(Lease::is_held)
+    }
+
+    /// Reports progress to all the locks. See [`Lease::report_progress`].
+    pub fn report_progress(&self) {
+        self.leases.iter().for_each(Lease::report_progress);
     }
 
     /// Returns the time at which the work is dropped: the earliest [`Lease::deadline`] of the

@@ -13,6 +13,8 @@ pub(crate) struct Progress {
     /// How long stalled work may take to stop.
     grace: Duration,
     due: LeaseInstant,
+    /// A recipe is waiting on behalf of the work, which has not begun.
+    is_suspended: bool,
 }
 
 impl Progress {
@@ -22,6 +24,7 @@ impl Progress {
             deadline,
             grace: deadline.min(schedule.grace.saturating_sub(schedule.margin)),
             due: now.after(deadline),
+            is_suspended: false,
         }
     }
 
@@ -32,7 +35,19 @@ impl Progress {
         }
     }
 
+    /// Suspends the deadline, or restarts it after a suspension. A deadline that has passed stays so.
+    pub(crate) fn set_suspended(&mut self, is_suspended: bool, now: LeaseInstant) {
+        if self.is_suspended || now < self.due {
+            (self.is_suspended, self.due) = (is_suspended, now.after(self.deadline));
+        }
+    }
+
     pub(crate) fn phase(&self, now: LeaseInstant) -> Phase {
+        if self.is_suspended {
+            return Phase::Held {
+                left: self.deadline,
+            };
+        }
         let dropped = self.due.after(self.grace);
         if now < self.due {
             Phase::Held {
@@ -64,6 +79,13 @@ mod tests {
         assert_eq!(progress.phase(at(18)), Phase::Held { left: seconds(1) });
         progress.report(at(19));
         assert_eq!(progress.phase(at(20)), Phase::Stopping { left: seconds(2) });
+        progress.set_suspended(true, at(21));
         assert_eq!(progress.phase(at(22)), Phase::Over);
+
+        let mut waiting = Progress::new(seconds(10), &schedule, start);
+        waiting.set_suspended(true, at(1));
+        assert_eq!(waiting.phase(at(99)), Phase::Held { left: seconds(10) });
+        waiting.set_suspended(false, at(100));
+        assert_eq!(waiting.phase(at(109)), Phase::Held { left: seconds(1) });
     }
 }

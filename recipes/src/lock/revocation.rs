@@ -21,14 +21,28 @@ const TAKE_OVER: &str = "__TAKE_OVER__";
 ///
 /// # Errors
 ///
-/// [`Error::NotRevocable`] unless the holder uses this crate or one of Curator's locks; client errors.
+/// [`Error::NotRevocable`] unless the holder uses this crate or one of Curator's locks; client errors. Curator's
+/// `LeaderSelector` has the names of a lock: it ignores the request, which replaces its leader's id.
 pub async fn revoke_holder(client: &Client, znode: &str, reason: &str) -> Result<bool, Error> {
-    let name = znode.rsplit('/').next().unwrap_or_default();
-    if !may_obey(name) {
+    let (lock, name) = znode.rsplit_once('/').unwrap_or(("", znode));
+    if !may_obey(name) || is_go_zookeepers(client, lock, name).await? {
         let znode = znode.to_owned();
         return Err(Error::NotRevocable { znode });
     }
     tell(client, znode, revoke(name, reason)).await
+}
+
+/// go-zookeeper's locks have the same names as ours, but leave the lock's znode without a record.
+async fn is_go_zookeepers(client: &Client, lock: &str, name: &str) -> Result<bool, Error> {
+    let is_mutex = Parsed::of(name).is_some_and(|parsed| parsed.role == Role::Exclusive);
+    if !is_ours(name) || !is_mutex || lock.is_empty() {
+        return Ok(false);
+    }
+    match client.get(lock).await {
+        Ok((record, _)) => Ok(record.is_empty()),
+        Err(error) if error.is(Reason::NoNode) || error.is(Reason::NoAuth) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Returns true if the holder with this name may read requests. Of Curator's recipes, only the locks can be revocable.

@@ -100,3 +100,29 @@ async fn a_stalled_guard_keeps_the_lock_until_it_is_dropped_and_the_record_says_
         "{refused:?}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiting_for_the_second_of_two_locks_does_not_count_against_the_first() {
+    let (server, client) = start().await;
+    let other = connect(&server).await;
+    let blocker = Mutex::new(&other, "/b").acquire().await.unwrap();
+    let deadline = Duration::from_secs(2);
+    let locks = ["/a", "/b"].map(|path| Mutex::new(&client, path).progress_deadline(deadline));
+    let both = tokio::spawn(
+        quorate_recipes::MultiLock::new(locks)
+            .acquire()
+            .into_future(),
+    );
+    let waiters = async || other.children("/b").await.unwrap().0;
+    until("it waits for the second lock", async || {
+        waiters().await.len() == 2
+    })
+    .await;
+    let first = other.children("/a").await.unwrap().0;
+    // A holder that began later and has the same deadline is lost, so the first lock's deadline has passed too.
+    let witness = Mutex::new(&other, "/c").progress_deadline(deadline);
+    witness.acquire().await.unwrap().lease().lost().await;
+    blocker.release().await.unwrap();
+    let _both = both.await.unwrap().unwrap();
+    assert_eq!(other.children("/a").await.unwrap().0, first);
+}

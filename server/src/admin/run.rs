@@ -149,7 +149,9 @@ pub(super) async fn run(
         let shown = shown.and_then(|value| str::from_utf8(value.as_bytes()).ok());
         let verdict = authorize(&server, &shared.key, peer.address, shown);
         administrator = match describe(&verdict.identities) {
-            user if user.is_empty() => format!("the local key at {}", peer.address.ip()),
+            user if user.is_empty() => {
+                format!("a user with access to dataDir at {}", peer.address.ip())
+            }
             user => format!("{user} at {}", peer.address.ip()),
         };
         let asked = (

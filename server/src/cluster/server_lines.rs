@@ -104,21 +104,28 @@ impl ServerLines {
         addresses
     }
 
-    /// Returns true unless the lines show that server `own` runs apart from the ensemble of this membership, as a copy of
-    /// its data does.
+    /// Returns true unless the lines suggest that server `own` runs apart from the ensemble of this membership, as a copy
+    /// of its data does.
     ///
-    /// One line with its member's agreed address is enough. A server may call itself by another name than its peers do, and
-    /// one that lists a peer's agreed address reaches the ensemble anyway.
+    /// A server may call itself by another name than its peers do. That is accepted only if it lists all its peers at their
+    /// agreed addresses: a copy in which a single line was overlooked must not learn the addresses of the others.
     pub fn is_at_agreed_address(&self, now: &Membership, own: u64) -> bool {
         let Some(own_line) = self.get(own) else {
             return false;
         };
-        let is_anonymous = says_this_machine(own_line);
-        let is_agreed = |(id, member): (&u64, &Member)| {
-            let node = now.get_node(id).filter(|_| *id != own || !is_anonymous);
-            node.is_some_and(|node| addresses_of(member).contains(&node.peer_address()))
+        // `None` for a server that is not a member.
+        let is_agreed = |id: u64, member: &Member| {
+            let node = now.get_node(&id)?;
+            Some(addresses_of(member).contains(&node.peer_address()))
         };
-        (is_anonymous && self.0.len() == 1) || self.0.iter().any(is_agreed)
+        let peers = self.0.iter().filter(|(id, _)| **id != own);
+        let peers: Vec<bool> = peers
+            .filter_map(|(id, member)| is_agreed(*id, member))
+            .collect();
+        if says_this_machine(own_line) {
+            return self.0.len() == 1 || peers.contains(&true);
+        }
+        is_agreed(own, own_line) == Some(true) || peers.contains(&true) && !peers.contains(&false)
     }
 
     /// Whether both have the same servers with the same roles and ports.

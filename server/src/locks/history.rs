@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::keys::ETCD_PREFIX;
+use super::layout::REQUESTS;
 use super::names::Kind;
 
 /// For each of the two classes.
@@ -97,6 +99,9 @@ impl Tenure {
             return "still held".to_owned();
         };
         match cause {
+            Cause::Released if self.lock.starts_with(ETCD_PREFIX) => {
+                format!("released: key deleted{}", part(" by ", by))
+            }
             Cause::Released => "released".to_owned(),
             Cause::SteppedDown => {
                 let requester = part(" at the request of ", by);
@@ -123,10 +128,13 @@ impl Tenure {
         }
     }
 
-    fn is_same(&self, other: &Self) -> bool {
-        self.created == other.created
-            && self.znode == other.znode
-            && self.identity == other.identity
+    /// What identifies the tenure on all servers. A holder with a session or lease may change its name.
+    fn key(&self) -> (i64, &str, &str) {
+        (
+            self.created,
+            &self.znode,
+            self.session.as_ref().unwrap_or(&self.identity),
+        )
     }
 
     fn is_routine(&self) -> bool {
@@ -153,6 +161,10 @@ impl Tenure {
         if certainty(&other) > certainty(self) {
             (self.cause, self.until_ms) = (other.cause, other.until_ms);
         }
+        let is_request = |name: &str| REQUESTS.iter().any(|it| name.starts_with(it));
+        if self.identity.is_empty() || is_request(&self.identity) {
+            self.identity = other.identity;
+        }
         // A server that started from a snapshot knows only when the holder joined the queue.
         self.since_ms = self.since_ms.max(other.since_ms);
         self.last_heard_ms = self.last_heard_ms.max(other.last_heard_ms);
@@ -168,11 +180,8 @@ impl Tenure {
 pub(crate) fn merged(tenures: impl IntoIterator<Item = Tenure>) -> Vec<Tenure> {
     let mut known: BTreeMap<(i64, String, String), Tenure> = BTreeMap::new();
     for tenure in tenures {
-        let id = (
-            tenure.created,
-            tenure.znode.clone(),
-            tenure.identity.clone(),
-        );
+        let (created, znode, holder) = tenure.key();
+        let id = (created, znode.to_owned(), holder.to_owned());
         match known.get_mut(&id) {
             Some(known) => known.merge(tenure),
             None => drop(known.insert(id, tenure)),
@@ -195,7 +204,7 @@ pub(super) struct History {
 impl History {
     /// Returns true if the tenure is routine.
     pub(super) fn add(&mut self, mut tenure: Tenure) -> bool {
-        if let Some(known) = self.remove(&tenure.lock, |known| known.is_same(&tenure)) {
+        if let Some(known) = self.remove(&tenure.lock, |known| known.key() == tenure.key()) {
             tenure.merge(Arc::unwrap_or_clone(known));
         }
         let (is_routine, lock) = (tenure.is_routine(), tenure.lock.clone());

@@ -52,8 +52,8 @@ pub(super) fn contender_of(pair: &Pair, time_ms: i64) -> Option<(String, Contend
         let (holder, transitions) = lease_object(&pair.value)?;
         let contender = Contender {
             token: None,
-            // The same for all renewals of one term.
-            created: transitions.cast_signed(),
+            // The same for all renewals of one term, and higher if the Lease is deleted and created again.
+            created: pair.create_revision.wrapping_add_unsigned(transitions),
             ..contender(Kind::Election, holder.to_owned())
         };
         return Some((contender.path.clone(), contender));

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use super::identity;
 use super::keys::ETCD_PREFIX;
 use super::names::{self, Access, Family, Kind, Library, Name, Style};
+use super::observe::{PATH_BYTES_MAX, shortened};
 
 /// How much of a contender's data is examined.
 pub(super) const DATA_BYTES_MAX: usize = 4 << 10;
@@ -45,6 +46,17 @@ impl Record {
             record.granted_ms = Some(stat.mtime);
         }
         (!record.recipe.is_empty()).then_some(record)
+    }
+
+    /// Cuts the texts to the lengths that the index keeps.
+    pub(super) fn shortened(self) -> Self {
+        Self {
+            recipe: shortened(&self.recipe),
+            node: self.node.chars().take(PATH_BYTES_MAX).collect(),
+            reason: self.reason.as_deref().map(shortened),
+            holder_identity: shortened(&self.holder_identity),
+            ..self
+        }
     }
 
     /// Returns the type of the lock, or `None` if the recipe is not a lock.

@@ -1,6 +1,7 @@
 //! Copies what an applied command did to locks out of the state, so that [`Locks`](super::Locks) can process it after the
 //! state's write lock is released.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_protocol::{Id, Perms, Response, SessionId, Stat};
@@ -12,7 +13,7 @@ use super::layout::{Contender, DATA_BYTES_MAX, Record};
 use super::names;
 
 /// The limit for paths that are followed.
-const PATH_BYTES_MAX: usize = 1 << 10;
+pub(super) const PATH_BYTES_MAX: usize = 1 << 10;
 /// The limit for identities and reasons.
 const TEXT_CHARS_MAX: usize = 200;
 const RECORD_BYTES_MAX: usize = 64 << 10;
@@ -25,6 +26,8 @@ pub(crate) enum Actor {
         identities: Arc<[Id]>,
         /// Records change only in transactions.
         is_transaction: bool,
+        /// The znode whose ACL is set, which does not appear among the changes.
+        acl_path: Option<Arc<str>>,
     },
     SessionClose,
     SessionExpiry {
@@ -35,7 +38,6 @@ pub(crate) enum Actor {
     EtcdClient(Option<String>),
     LeaseRevocation(Option<String>),
     LeaseExpiry,
-    EtcdImport,
     Server,
 }
 
@@ -50,6 +52,10 @@ impl Actor {
                 session: *session,
                 identities: Arc::clone(identities),
                 is_transaction: matches!(write, Write::Multi(_) | Write::Extended(_)),
+                acl_path: match write {
+                    Write::SetAcl(set) => Some(set.path.as_str().into()),
+                    _ => None,
+                },
             },
             Action::CloseSession { .. } => Self::SessionClose,
             // The leader's own commands come from connection 0.
@@ -66,7 +72,6 @@ impl Actor {
                     Request::Op(_) => Self::EtcdClient(user()),
                     Request::Revoke { .. } => Self::LeaseRevocation(user()),
                     Request::Expire { .. } => Self::LeaseExpiry,
-                    Request::Import(_) => Self::EtcdImport,
                     _ => Self::Server,
                 }
             }
@@ -128,6 +133,8 @@ pub(super) enum Fact {
     /// The znode or key at this path is not a contender any more, if it was one.
     Gone(Arc<str>),
     Record(Arc<str>, Record),
+    /// The ACL at this path no longer lets everyone read.
+    Restricted(Arc<str>),
 }
 
 /// What one command did to locks, or all locks of a state.
@@ -141,15 +148,15 @@ pub(crate) struct Step {
 }
 
 impl Step {
-    /// `state` is the one after the command, and `revision` that of the key-value store before it. Returns `None` for most
-    /// commands, without allocating.
+    /// `state` is the one after the command, and `store_before` is the key-value store's revision before it and whether it
+    /// was being imported. Returns `None` for most commands, without allocating.
     pub(crate) fn of_command(
         (actor, time_ms): (Actor, i64),
         changes: &[Change],
-        revision: Option<i64>,
+        store_before: Option<(i64, bool)>,
         state: &State,
     ) -> Option<Self> {
-        let mut facts = Vec::new();
+        let (mut facts, mut records) = (Vec::new(), BTreeSet::new());
         let is_transaction =
             matches!(actor, Actor::Client { is_transaction, .. } if is_transaction);
         for Change { kind, path, .. } in changes {
@@ -160,15 +167,31 @@ impl Step {
                 (ChangeKind::Deleted, None) if names::classify(path, |_| true).is_some() => {
                     facts.push(Fact::Gone(Arc::clone(path)));
                 }
-                (_, Some(name)) if add_znode(path, name, state, &mut facts) => {}
+                (_, Some(name)) if add_znode(path, name, state, &mut facts) => {
+                    records.insert(name.lock);
+                }
                 (ChangeKind::DataChanged, _) if is_transaction => {
-                    facts.extend(record_at(path, state))
+                    records.insert(path);
                 }
                 _ => {}
             }
         }
-        if let Some((store, before)) = state.kv().zip(revision).filter(|it| !it.0.is_importing()) {
-            if matches!(actor, Actor::EtcdImport) {
+        facts.extend(
+            records
+                .into_iter()
+                .filter_map(|lock| record_at(lock, state)),
+        );
+        if let Actor::Client {
+            acl_path: Some(path),
+            ..
+        } = &actor
+            && !is_open(path, state)
+        {
+            facts.push(Fact::Restricted(Arc::clone(path)));
+        }
+        let store = state.kv().filter(|store| !store.is_importing());
+        if let Some((store, (before, was_importing))) = store.zip(store_before) {
+            if was_importing {
                 return Some(Self::of_state(state));
             }
             add_events(store, before, time_ms, &mut facts);
@@ -183,12 +206,15 @@ impl Step {
 
     /// Finds all contenders, in time proportional to the number of ephemeral znodes and leased keys.
     pub(crate) fn of_state(state: &State) -> Self {
-        let mut facts = Vec::new();
+        let (mut facts, mut records) = (Vec::new(), BTreeSet::new());
         for path in state.sessions().flat_map(|(id, _)| state.ephemerals(id)) {
-            if let Some(name) = names::classify(&path, |other| state.stat(other).is_some()) {
-                add_znode(&path, name, state, &mut facts);
+            if let Some(name) = names::classify(&path, |other| state.stat(other).is_some())
+                && add_znode(&path, name, state, &mut facts)
+            {
+                records.insert(name.lock.to_owned());
             }
         }
+        facts.extend(records.iter().filter_map(|lock| record_at(lock, state)));
         if let Some(store) = state.kv().filter(|store| !store.is_importing()) {
             let leased = store.leases().keys().flat_map(|id| store.keys_of(*id));
             let leased = leased.filter(|key| keys::may_contend(key));
@@ -225,7 +251,12 @@ fn record_at(path: &str, state: &State) -> Option<Fact> {
     let record = read(state, path, |data, stat| {
         is_record(data).then(|| Record::parse(data, stat))?
     })?;
-    Some(Fact::Record(path.into(), record))
+    Some(Fact::Record(path.into(), record.shortened()))
+}
+
+fn is_open(path: &str, state: &State) -> bool {
+    let acl = state.node_acl(path);
+    acl.is_none_or(|acl| permits(&acl, Perms::READ, &[]))
 }
 
 /// Returns false if the znode is not an ephemeral one that can be followed.
@@ -239,17 +270,11 @@ fn add_znode(path: &str, name: names::Name<'_>, state: &State, facts: &mut Vec<F
         return false;
     };
     contender.identity = shortened(&contender.identity);
-    let is_open = |path| {
-        state
-            .node_acl(path)
-            .is_none_or(|acl| permits(&acl, Perms::READ, &[]))
-    };
     facts.push(Fact::Present {
         lock: name.lock.to_owned(),
         contender,
-        is_restricted: !is_open(path) || !is_open(name.lock),
+        is_restricted: !is_open(path, state) || !is_open(name.lock, state),
     });
-    facts.extend(record_at(name.lock, state));
     true
 }
 

@@ -12,7 +12,7 @@ use quorate_state::State;
 use super::history::{Cause, History, Tenure, merged};
 use super::keys::ETCD_PREFIX;
 use super::layout::{self, Contender, Lock, REQUESTS, Record, Standing};
-use super::names::Kind;
+use super::names::{Access, Family, Kind};
 use super::observe::{Actor, Fact, Step, shortened};
 
 /// Holders are looked for among this many contenders at the head of a queue.
@@ -183,6 +183,7 @@ impl Tracker {
                     present.push(self.arrive(&lock, contender, is_restricted, &step));
                 }
                 Fact::Gone(path) => drop(gone.insert(path)),
+                Fact::Restricted(path) => self.restrict(&path),
                 Fact::Record(lock, record) => {
                     if let Some(queue) = self.locks.get_mut(&lock) {
                         queue.record = Some(record);
@@ -205,6 +206,33 @@ impl Tracker {
         self.locks.get_mut(lock)?.contenders.get_mut(position)
     }
 
+    /// Hides the tenures of the contender at `path`, or of all contenders of the lock there, from anonymous visitors.
+    fn restrict(&mut self, path: &str) {
+        let queue = self.locks.get_mut(path).into_iter();
+        for tracked in queue.flat_map(|queue| queue.contenders.values_mut()) {
+            tracked.is_restricted = true;
+        }
+        if let Some(tracked) = self.find(path) {
+            tracked.is_restricted = true;
+        }
+    }
+
+    /// Clients that queued for a Curator semaphore before it had any permit looked like the contenders of a mutex.
+    fn adopt_gates(&mut self, semaphore: &str) {
+        let gates = format!("{}/locks", semaphore.trim_end_matches('/'));
+        let Some(queue) = self.locks.remove(&*gates) else {
+            return;
+        };
+        for mut tracked in queue.contenders.into_values() {
+            let style = &mut tracked.contender.style;
+            let is_gate = style.family == Family::Mutex;
+            if is_gate {
+                (style.access, style.kind, tracked.holds) = (Access::Gate, Kind::Semaphore, None);
+            }
+            self.insert(if is_gate { semaphore } else { &gates }, tracked);
+        }
+    }
+
     /// Adds or updates a contender, and returns its lock.
     fn arrive(
         &mut self,
@@ -218,15 +246,38 @@ impl Tracker {
             .get(&*contender.path)
             .map(|it| Arc::clone(&it.0));
         if let Some(known_lock) = known {
-            if self
-                .find(&contender.path)
-                .is_some_and(|it| it.update(&contender, &step.actor))
+            if let Some(tracked) = self.find(&contender.path)
+                && tracked.update(&contender, &step.actor)
             {
+                tracked.is_restricted |= is_restricted;
                 return known_lock;
             }
             self.depart(&contender.path, step, Some(&contender.identity));
             self.promote(&known_lock, step.time_ms);
         }
+        if contender.style.access == Access::Permit && !self.has_permits(lock) {
+            self.adopt_gates(lock);
+        }
+        let tracked = Tracked {
+            contender,
+            address: step.actor.address(),
+            is_restricted,
+            holds: None,
+            request: None,
+        };
+        self.insert(lock, tracked)
+    }
+
+    fn has_permits(&self, lock: &str) -> bool {
+        let first = self
+            .locks
+            .get(lock)
+            .and_then(|it| it.contenders.values().next());
+        first.is_some_and(|it| it.contender.style.access == Access::Permit)
+    }
+
+    fn insert(&mut self, lock: &str, tracked: Tracked) -> Arc<str> {
+        let contender = &tracked.contender;
         let lock = match self.locks.get_key_value(lock) {
             Some((lock, _)) => Arc::clone(lock),
             None => lock.into(),
@@ -240,13 +291,6 @@ impl Tracker {
             });
         let path: Arc<str> = contender.path.as_str().into();
         let position = (contender.position(queue.pivot), Arc::clone(&path));
-        let tracked = Tracked {
-            contender,
-            address: step.actor.address(),
-            is_restricted,
-            holds: None,
-            request: None,
-        };
         queue.contenders.insert(position.clone(), tracked);
         self.by_path.insert(path, (Arc::clone(&lock), position));
         lock
@@ -282,7 +326,7 @@ impl Tracker {
             Actor::EtcdClient(_) => (Cause::Released, step.actor.name()),
             Actor::LeaseRevocation(_) => (Cause::LeaseRevoked, step.actor.name()),
             Actor::LeaseExpiry => (Cause::LeaseExpired, None),
-            Actor::EtcdImport | Actor::Server => (Cause::Unknown, None),
+            Actor::Server => (Cause::Unknown, None),
         };
         (tenure.cause, tenure.by) = (Some(cause), by);
         let is_routine = self.history.add(tenure);
@@ -355,8 +399,7 @@ impl Tracked {
             self.request = Some((format!("transfer to {argument}"), actor.name()));
         } else if !now.has_request() {
             known.token = known.token.or(now.token);
-            // A tenure keeps the name with which it began.
-            if self.holds.is_none() {
+            if !now.identity.is_empty() {
                 known.identity.clone_from(&now.identity);
             }
         }

@@ -31,7 +31,6 @@ use std::time::Duration;
 use dashmap::DashMap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use quorate_protocol::{Acl, Id, Perms, SessionId, Zxid};
-use quorate_state::kv::Store;
 use quorate_state::{
     Action, Applied, Command, Configuration, Connection, Origin, Reply, SessionEvent, State,
     StateView, WatchTable, permits,
@@ -519,7 +518,9 @@ impl Replica {
                 propagation.record(age_ms * 1000);
             }
             let is_sequential = makes_sequential(&command.action);
-            let revision = state.kv().map(Store::revision);
+            let store_before = state
+                .kv()
+                .map(|store| (store.revision(), store.is_importing()));
             let mut actor = Actor::of(&command);
             if let Actor::SessionExpiry {
                 session,
@@ -534,7 +535,7 @@ impl Replica {
             lock_steps.extend(Step::of_command(
                 (actor, now.time_ms),
                 &applied.changes,
-                revision,
+                store_before,
                 &state,
             ));
             if let Some(draft) = draft {
@@ -546,7 +547,7 @@ impl Replica {
             self.metrics
                 .lock_directories
                 .on_changes(&applied.changes, is_sequential, &state, now);
-            if let Some((store, before)) = state.kv().zip(revision) {
+            if let Some((store, (before, _))) = state.kv().zip(store_before) {
                 let locks = &self.metrics.lock_directories;
                 locks.on_events(store, before + 1, now);
             }

@@ -144,6 +144,10 @@ fn a_supervisor_closes_a_dead_holders_session_with_its_ticket() {
     let ticket = ["--ticket-file", file.to_str().unwrap()];
     let mut holder = scene.spawn(&[&["elect", "/e", "--id", "a"], &LONG_SESSION, &ticket]);
     holder.line();
+    for words in [&["elect", "/e", "--id", "b"][..], &["sessions", "close"]] {
+        let refused = scene.run(1, &[words, &ticket].concat());
+        assert_eq!(refused.code, Some(7), "{}", refused.stderr);
+    }
     drop(holder);
     scene.until_queue("/e", &[("a", "holds")]);
 

@@ -253,7 +253,7 @@ impl Asked {
         let session = SessionId::new(holder.session);
         let advice = match session {
             Some(session) => format!(
-                "stop its process, or end its session with 'quorate sessions end {session}'"
+                "stop its process, or end its session with 'quorate sessions end {session} --admin zoo.cfg'"
             ),
             None => {
                 "its znode has no session, so delete it with 'quorate revoke --force'".to_owned()

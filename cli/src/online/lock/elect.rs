@@ -100,6 +100,9 @@ pub(crate) async fn run(cli: &Cli, given: &Elect) -> Result<Exit, Failure> {
                     None => {
                         turns.go_on();
                         say(&format!("{why}; rejoining the election"));
+                        if rank.is_some() && turns.has_failed_as_holder() {
+                            say("this candidate has the lowest rank for a minute, or longer after repeated failures");
+                        }
                     }
                 },
                 Err(failure) => break Err(failure),

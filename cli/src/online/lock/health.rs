@@ -11,8 +11,9 @@ use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process_group, waitid, waitpgid,
 };
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::guard::reap_adopted;
 use crate::online::verb::*;
 
 /// How often a running check is polled for its exit.
@@ -33,6 +34,9 @@ pub(super) struct Check {
     /// Consecutive failures that make this process unhealthy, and successes that make it healthy again
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), default_value = "3", requires = "check")]
     check_threshold: u32,
+    /// Time for the command to start: a new holder's failed checks do not count until one has passed or this time is over
+    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "0s", requires = "check")]
+    check_start_period: Duration,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,6 +109,10 @@ impl Health {
         }
     }
 
+    pub(super) fn is_unhealthy(&self) -> bool {
+        matches!(*self.state.borrow(), State::Unhealthy(_))
+    }
+
     pub(super) async fn healthy(&self) {
         self.until(|state| *state == State::Healthy).await;
     }
@@ -143,7 +151,10 @@ impl Check {
             threshold: self.check_threshold,
             streak: 0,
         };
+        // Until when a new holder's failures are ignored; `None` for a candidate.
+        let mut starts_until = None;
         loop {
+            reap_adopted();
             let role = if is_holder.load(Relaxed) {
                 "holder"
             } else {
@@ -154,11 +165,18 @@ impl Check {
                 Ok(Err(error)) => Err(format!("could not be run ({error})")),
                 Err(_) => Err(format!("timed out after {:?}", self.check_timeout)),
             };
+            starts_until = (role == "holder").then(|| match result {
+                Ok(()) => Instant::now(),
+                Err(_) => starts_until.unwrap_or_else(|| Instant::now() + self.check_start_period),
+            });
+            let is_starting = starts_until.is_some_and(|until| Instant::now() < until);
             let before = state.borrow().clone();
-            if let Some(now) = debounce.next(
-                &before,
-                result.map_err(|why| format!("the health check {why}")),
-            ) {
+            if !is_starting
+                && let Some(now) = debounce.next(
+                    &before,
+                    result.map_err(|why| format!("the health check {why}")),
+                )
+            {
                 match (&before, &now) {
                     (_, State::Unhealthy(why)) if role == "candidate" => {
                         say(&format!("{why}: not queueing for {path} until it passes"));

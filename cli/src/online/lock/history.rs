@@ -70,7 +70,9 @@ pub(super) async fn run(cli: &Cli, place: &Path, path: &str) -> Result<(), Failu
     if history.is_truncated {
         say("older entries are omitted: name a more specific PATH to see them");
     } else if history.tenures.is_empty() {
-        say("no holders are on record");
+        say(
+            "no holders are on record: the history covers only the locks that 'quorate who' lists without a path",
+        );
     }
     let mut tenures = history.tenures;
     tenures.reverse();

@@ -33,7 +33,7 @@ pub(super) const PROMISES: &str = "Environment of the command:\n  \
     On Linux, if quorate is killed, its lock-guard process stops the command and then closes the session, so the next \
     holder does not wait for the session timeout.\n\n\
     --check also runs before the command starts. If it probes the command itself, skip it until then: \
-    --check '[ $QUORATE_ROLE = candidate ] || curl -fsS localhost:8080/health'\n\n\
+    --check '[ $QUORATE_ROLE = candidate ] || curl -fsS localhost:8080/health' --check-start-period 60s\n\n\
     quorate cannot stop containers, services or remote jobs that the command starts, a command that switches user \
     (run quorate under sudo, not the command), or anything while the whole machine is frozen. If quorate and its \
     lock-guard process are killed together, the command dies but its descendants may survive; if both are paused, the \

@@ -122,6 +122,11 @@ impl Turns {
         self.signals.ended_by.map(ended_by)
     }
 
+    /// Returns true if the health check is failing, after a turn has ended.
+    pub(super) fn has_failed_as_holder(&self) -> bool {
+        self.health.is_unhealthy()
+    }
+
     /// Before another turn: a SIGHUP that the last command has outlived was no reason to hurry.
     pub(super) fn go_on(&mut self) {
         (self.signals.is_told, self.gives_up) = (false, None);
@@ -170,6 +175,11 @@ impl Turns {
         health.set_holder(false);
         // The outer error is the failure of the health check, if it lasts until the time is over.
         let granted = async {
+            // `--wait 0` still runs the check once.
+            if let Some(until) = until.filter(|_| limit != Some(Duration::ZERO)) {
+                let first = timeout_at(until, health.failure()).await;
+                first.map_err(|_| "the health check has not finished".to_owned())?;
+            }
             loop {
                 match (health.failure().await, until) {
                     (None, _) => {}
@@ -252,6 +262,12 @@ impl Turns {
         let ended = guard.run(task, lease, &mut self.signals, &self.stop);
         let ended = while_healthy(&self.health, lease, ended).await;
         if !ended.was_told || self.stop.is_cancelled() {
+            // The reason is for the lock's history.
+            match (self.signals.ended_by, ended.code) {
+                (Some(_), _) => lease.relinquish("shut down by a signal"),
+                (None, 0) => {}
+                (None, code) => lease.relinquish(format!("the command exited with {code}")),
+            }
             return Ended::ByItself(Exit::Command(ended.code));
         }
         // The lease clock may know more than the task that looks at it.

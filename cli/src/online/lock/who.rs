@@ -74,12 +74,7 @@ pub(crate) async fn run(cli: &Cli, given: &Who) -> Result<(), Failure> {
     };
     // Only the index knows locks that are a single key.
     if let Some(place) = place.filter(|_| shown.is_empty() && path.starts_with(ETCD_PREFIX)) {
-        shown.extend(
-            of_index(cli, place, path)
-                .await?
-                .into_iter()
-                .map(|it| it.shown),
-        );
+        shown.extend(supplement(cli, place, path).await);
     }
     if shown.is_empty() {
         say(&format!("{} is not held", escaped(path)));
@@ -197,6 +192,18 @@ async fn of_index(cli: &Cli, place: &Path, path: &str) -> Result<Vec<Listed>, Fa
     Ok(listed)
 }
 
+/// Reads rows that only the index has. The command has an answer without them, so a failure is a warning.
+async fn supplement(cli: &Cli, place: &Path, path: &str) -> Vec<Shown> {
+    let listed = of_index(cli, place, path).await.unwrap_or_else(|failure| {
+        say(&format!(
+            "cannot read the server's lock index, so rows may be missing: {}",
+            failure.message
+        ));
+        Vec::new()
+    });
+    listed.into_iter().map(|it| it.shown).collect()
+}
+
 async fn of_keys(cli: &Cli, endpoint: Option<&str>, name: &str) -> Result<Vec<Shown>, Failure> {
     let line = etcd::line(&cli.options, endpoint, name).await?;
     let shown = line.iter().enumerate().map(|(place, (kv, ttl))| Shown {
@@ -217,13 +224,8 @@ async fn of_znodes(cli: &Cli, path: &str, place: Option<&Path>) -> Result<Vec<Sh
     let lock = line::read(client, path).await?;
     let mut shown = rows_of(&lock);
     if let Some(place) = place.filter(|_| lock.is_single()) {
-        let indexed = of_index(cli, place, &client.chroot().absolute(path)).await?;
-        shown.extend(
-            indexed
-                .into_iter()
-                .map(|it| it.shown)
-                .filter(|it| it.state == WATCHES),
-        );
+        let indexed = supplement(cli, place, &client.chroot().absolute(path)).await;
+        shown.extend(indexed.into_iter().filter(|it| it.state == WATCHES));
     }
     add_clients(cli, shown.iter_mut().collect()).await;
     Ok(shown)

@@ -151,7 +151,8 @@ async fn warn_of_owners(client: &Client, path: &str, seen: &mut BTreeSet<Arc<str
     }
     if !found.locks.is_empty() {
         say(&format!(
-            "warning: these locks or elections are held, and a new holder could overlap with the current one: {}",
+            "warning: these locks or elections are held; their waiters create them again, and a new holder could overlap \
+             with the current one: {}",
             some_of(found.locks.iter().map(String::as_str))
         ));
     }

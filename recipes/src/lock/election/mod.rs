@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::health::{Health, HealthState};
 pub use self::observe::{Leader, LeaderEvent, LeaderEvents};
-use self::rank::Demotion;
+use self::rank::{Demotion, OwnRank};
 pub use self::rank::{InvalidRank, Rank};
 pub use self::run_error::RunError;
 pub use self::term::{Leadership, Term};
@@ -249,24 +249,31 @@ impl Election {
         let mut acquire = Acquire::new(&self.options, self.role);
         acquire.wait_limit = wait_limit;
         acquire.value = value;
-        let guard: Guard = match self.options.rank.and(self.demotion.until()) {
+        let demoted_until = self.options.rank.and(self.demotion.until());
+        let guard: Guard = match demoted_until {
             None => acquire.await?,
             Some(until) => {
-                let mut demoted = acquire.clone();
+                let (mut demoted, began) = (acquire.clone(), tokio::time::Instant::now());
                 demoted.options.rank = Some(Rank::LOWEST);
-                match wait_limit {
-                    WaitLimit::Forever => match tokio::time::timeout_at(until, demoted).await {
-                        Ok(acquired) => acquired?,
-                        Err(_) => acquire.await?,
-                    },
-                    _ => demoted.await?,
+                match tokio::time::timeout_at(until, demoted).await {
+                    Ok(acquired) => acquired?,
+                    Err(_) => {
+                        if let WaitLimit::AtMost(limit) = &mut acquire.wait_limit {
+                            *limit = limit.saturating_sub(began.elapsed());
+                        }
+                        acquire.await?
+                    }
                 }
             }
         };
         self.demotion.on_elected(guard.lease());
         drop(standing);
         self.health.leads(guard.lease());
-        Ok(Leadership::new(self, guard))
+        let rank = self.options.rank.map(|rank| OwnRank {
+            rank,
+            demoted_until,
+        });
+        Ok(Leadership::new(self, guard, rank))
     }
 
     /// Campaigns repeatedly and calls `work` for each term won.

@@ -103,6 +103,22 @@ impl fmt::Display for Rank {
     }
 }
 
+/// A leader's own rank. The name of its znode does not tell it: a demotion may end during the term.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OwnRank {
+    pub(super) rank: Rank,
+    pub(super) demoted_until: Option<Instant>,
+}
+
+impl OwnRank {
+    pub(super) fn at(self, now: Instant) -> Rank {
+        match self.demoted_until {
+            Some(until) if now < until => Rank::LOWEST,
+            _ => self.rank,
+        }
+    }
+}
+
 /// The candidates that outrank a leader, and since when the leader has seen each.
 #[derive(Debug, Default)]
 pub(super) struct Challengers(BTreeMap<String, (Rank, Instant)>);
@@ -204,6 +220,20 @@ mod tests {
         for invalid in ["", "1.", "1.2.3.4.5", "1.2-rc1", "high"] {
             assert_eq!(invalid.parse::<Rank>(), Err(InvalidRank), "{invalid}");
         }
+    }
+
+    #[test]
+    fn a_leader_regains_its_rank_when_its_demotion_ends() {
+        let (rank, now) = (Rank::from(10), Instant::now());
+        let demoted_until = Some(now + DEMOTION_MIN);
+        let own = OwnRank {
+            rank,
+            demoted_until,
+        };
+        assert_eq!(
+            [own.at(now), own.at(now + DEMOTION_MIN)],
+            [Rank::LOWEST, rank]
+        );
     }
 
     #[test]

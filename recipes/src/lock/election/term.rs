@@ -45,12 +45,12 @@ impl AsRef<Lease> for Leadership {
 }
 
 impl Leadership {
-    pub(super) fn new(election: &Election, guard: Guard) -> Self {
+    pub(super) fn new(election: &Election, guard: Guard, rank: Option<super::OwnRank>) -> Self {
         let term = Term {
             lease: guard.lease().clone(),
             line: election.options.line.clone(),
         };
-        super::transfer_task::start(&term, election.prefer_after);
+        super::transfer_task::start(&term, election.prefer_after, rank);
         Self { guard, term }
     }
 

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::Term;
-use super::rank::{Challengers, Rank, Verdict};
+use super::rank::{Challengers, OwnRank, Verdict};
 use super::transfer::hand_over;
 use crate::Error;
 use crate::lock::lease::Transfer;
@@ -29,7 +29,7 @@ type RecordWatch = Mutex<Option<Watcher>>;
 type Successor = (String, Option<String>);
 
 /// Ends by itself when the term does.
-pub(super) fn start(term: &Term, prefer_after: Duration) {
+pub(super) fn start(term: &Term, prefer_after: Duration, rank: Option<OwnRank>) {
     let term = term.clone();
     let process = term.lease().client().process().clone();
     let serve = async move {
@@ -38,7 +38,7 @@ pub(super) fn start(term: &Term, prefer_after: Duration) {
             loop {
                 let wanted = tokio::select! {
                     asked = asked_to_hand_over(&term) => asked.map(|to| (to, None)),
-                    preferred = preferred(&term, prefer_after, &watch) => preferred,
+                    preferred = preferred(&term, prefer_after, rank, &watch) => preferred,
                 };
                 // This is never cancelled half-way, so that no candidate is asked in vain.
                 let served = match wanted {
@@ -85,9 +85,10 @@ async fn asked_to_hand_over(term: &Term) -> Result<String, Error> {
 async fn preferred(
     term: &Term,
     stable_for: Duration,
+    rank: Option<OwnRank>,
     watch: &RecordWatch,
 ) -> Result<Successor, Error> {
-    let (line, rank) = (term.line(), Rank::of_name(term.name()));
+    let line = term.line();
     // The candidate's znode, and since when it is known.
     let mut stands: Option<(Contender, Instant)> = None;
     let mut challengers = Challengers::default();
@@ -114,7 +115,7 @@ async fn preferred(
             let found = others.find(|other| other.identity == preferred);
             stands = found.map(|found| (found, since));
         }
-        let until = match (&stands, rank) {
+        let until = match (&stands, rank.map(|rank| rank.at(Instant::now()))) {
             (Some((found, since)), _) if *since + stable_for <= Instant::now() => {
                 return Ok((found.identity.clone(), None));
             }

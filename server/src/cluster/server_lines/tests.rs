@@ -97,3 +97,12 @@ fn a_server_with_another_name_for_itself_is_not_taken_for_a_copy() {
     }
     assert!(!lines(&["server.1=a.test:2888:3888"]).is_at_agreed_address(&membership, 1));
 }
+
+#[test]
+fn a_copy_with_one_overlooked_line_is_still_a_copy() {
+    let line = |id: u8, host: &str| format!("server.{id}={host}:2888:3888");
+    let agreed = lines(&[&line(1, "a"), &line(2, "b"), &line(3, "c")]);
+    let membership = Membership::new(vec![agreed.voters()], agreed.nodes()).unwrap();
+    let copy = lines(&[&line(1, "a.test"), &line(2, "b.test"), &line(3, "c")]);
+    assert!(!copy.is_at_agreed_address(&membership, 1));
+}

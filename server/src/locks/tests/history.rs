@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::request::{Create, Delete, SetData};
-use quorate_protocol::{AclEntry, Id, Password, Response, SessionId, Zxid};
+use quorate_protocol::request::{Create, Delete, SetAcl, SetData};
+use quorate_protocol::{AclEntry, Id, Password, Perms, Response, SessionId, Zxid};
 use quorate_state::{Action, Command, Connection, Origin, Reply, Rules, State, Write};
 
 use crate::locks::history::{History, TENURES_MAX, TENURES_PER_LOCK_MAX};
@@ -269,4 +269,60 @@ fn a_stored_history_of_version_1_opens_and_a_damaged_one_is_an_error() {
     ] {
         load(damaged).unwrap_err();
     }
+}
+
+#[test]
+fn clients_that_queued_before_a_semaphores_first_permit_belong_to_the_semaphore() {
+    let mut scene = Scene::default();
+    let sessions = [scene.open(), scene.open(), scene.open()];
+    scene.create(sessions[0], "/sem", "", 0);
+    scene.create(sessions[0], "/sem/locks", "", 0);
+    let gates = sessions.map(|it| scene.create(it, "/sem/locks/lock-", "", 3));
+    scene.create(sessions[0], "/sem/leases", "", 0);
+    for (session, gate) in sessions.into_iter().zip(gates) {
+        scene.create(session, "/sem/leases/lease-", "", 3);
+        if session != sessions[2] {
+            scene.delete(session, gate);
+        }
+    }
+    let lock = scene.locks.get("/sem").unwrap();
+    assert_eq!((lock.holders.len(), lock.waiting.len()), (2, 1));
+    assert_eq!(scene.locks.paths().len(), 1);
+    assert_eq!(scene.locks.history("/sem/locks"), []);
+}
+
+#[test]
+fn a_tenure_follows_a_later_name_and_acl_and_takes_no_long_text_from_the_record() {
+    let mut scene = Scene::default();
+    let (session, path) = scene.join("");
+    let set = |path: &str, data: String| {
+        let (path, data) = (path.to_owned(), Some(data.into()));
+        Write::SetData(SetData {
+            path,
+            data,
+            version: -1,
+        })
+    };
+    scene.write(session, set(&path, "host-7".to_owned()));
+    let acl = vec![AclEntry::new(Perms::ALL, "digest", "ann:hash")];
+    scene.write(
+        session,
+        Write::SetAcl(SetAcl {
+            path: path.clone(),
+            acl,
+            version: -1,
+        }),
+    );
+    scene.delete(session, path);
+    let name = "x".repeat(60_000);
+    let record =
+        format!(r#"{{"recipe":"election","node":"latch-0000000001","holderIdentity":"{name}"}}"#);
+    scene.write(session, set("/e", record));
+    scene.join("__REVOKE__");
+    let history = scene.history();
+    let found: Vec<_> = history
+        .iter()
+        .map(|it| (&*it.identity, it.is_restricted))
+        .collect();
+    assert_eq!(found, [("host-7", true), (&name[..200], false)]);
 }

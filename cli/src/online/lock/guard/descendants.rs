@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, wait};
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, kill_process, wait, waitid,
+};
 
 /// Between two looks at what does not end.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -52,6 +54,20 @@ pub(super) fn waits_for_a_stopped_child(process: Pid) -> bool {
         std::fs::read(format!("/proc/{process}/stat")).is_ok_and(|stat| state(&stat) == Some("D"));
     is_waiting
         && stats().any(|(_, stat)| state(&stat) == Some("T") && parent(&stat) == Some(process))
+}
+
+/// The children of this process that have exited and are not reaped yet.
+pub(super) fn zombie_children() -> Vec<Pid> {
+    let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    if !matches!(waitid(WaitId::All, peek), Ok(Some(_))) {
+        return Vec::new();
+    }
+    let zombies = stats().filter(|(_, stat)| state(stat) == Some("Z"));
+    let is_child = |pid: &Pid| waitid(WaitId::Pid(*pid), peek).is_ok();
+    zombies
+        .filter_map(|(id, _)| Pid::from_raw(id))
+        .filter(is_child)
+        .collect()
 }
 
 /// The ids of the living processes below `root`.

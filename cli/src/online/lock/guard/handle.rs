@@ -33,6 +33,19 @@ const RECEIVE: RecvFlags = RecvFlags::CMSG_CLOEXEC;
 #[cfg(not(target_os = "linux"))]
 const RECEIVE: RecvFlags = RecvFlags::empty();
 
+/// The guards that have a [`Guard`]. They must not be reaped behind its back, or their ids could be reused.
+static GUARDS: parking_lot::Mutex<Vec<Pid>> = parking_lot::Mutex::new(Vec::new());
+
+/// Reaps the orphans of health checks, which this process adopts as a subreaper. No check may be running.
+pub(in super::super) fn reap_adopted() {
+    let guards = GUARDS.lock();
+    for zombie in descendants::zombie_children() {
+        if !guards.contains(&zombie) {
+            let _ = waitpid(Some(zombie), WaitOptions::NOHANG);
+        }
+    }
+}
+
 /// A guard that has nothing to guard yet. It ends when this is dropped, and what it guards then with it.
 pub(in super::super) struct Guard {
     process: Pid,
@@ -46,6 +59,7 @@ impl Drop for Guard {
     fn drop(&mut self) {
         // Not through the runtime, which may not have seen the socket writable yet.
         let _ = rustix::io::write(self.orders.as_ref(), &line(&Order::Dismiss));
+        GUARDS.lock().retain(|guard| *guard != self.process);
     }
 }
 
@@ -64,6 +78,7 @@ impl Guard {
         // If the guard is killed, what it guards comes to this process.
         descendants::adopt();
         let (ours, theirs) = StdStream::pair()?;
+        let mut guards = GUARDS.lock();
         let child = this_binary(KEEPER)
             .stdin(OwnedFd::from(theirs))
             // What the terminal sends to this process is not for the guard.
@@ -73,6 +88,7 @@ impl Guard {
         hand_over(&ours, io::stdin())?;
         ours.set_nonblocking(true)?;
         let (reports, orders) = UnixStream::from_std(ours)?.into_split();
+        guards.extend(process);
         Ok(Self {
             process: process.ok_or(io::ErrorKind::InvalidData)?,
             orders,

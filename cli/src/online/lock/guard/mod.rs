@@ -24,7 +24,7 @@ mod terminal;
 
 use std::ffi::{OsStr, OsString};
 
-pub(super) use self::handle::Guard;
+pub(super) use self::handle::{Guard, reap_adopted};
 pub(super) use self::messages::Task;
 use crate::online::verb::*;
 
