@@ -9,7 +9,7 @@ use std::process::Command;
 /// Digits that tell all commits of this project apart.
 const DIGITS: usize = 10;
 /// What the binary is made of, from here. A test compares it with what Cargo says.
-const SOURCES: [&str; 14] = [
+const SOURCES: [&str; 16] = [
     "../Cargo.lock",
     "../Cargo.toml",
     "src",
@@ -17,6 +17,8 @@ const SOURCES: [&str; 14] = [
     "build.rs",
     "../certificates/src",
     "../client/src",
+    "../console/assets",
+    "../console/src",
     "../protocol/src",
     "../recipes/src",
     "../server/src",

@@ -52,9 +52,12 @@ pub trait Host: Send + Sync + 'static {
 pub struct Context {
     /// Its name in the contexts file.
     pub name: String,
-    /// Each server's address, with its state or the reason why it does not serve.
-    pub servers: Result<Vec<(String, Result<Glance, String>)>, Failure>,
+    /// Its servers.
+    pub servers: Result<Vec<Member>, Failure>,
 }
+
+/// A server's address, with its state or the reason why it does not serve.
+pub type Member = (String, Result<Glance, String>);
 
 /// The state of a server, from the four-letter word `srvr`.
 #[derive(Debug)]

@@ -44,7 +44,7 @@ use quorate_server::config::Config;
 use tokio::sync::Semaphore;
 
 pub use self::failure::{Failure, Status};
-pub use self::host::{Context, Glance, Host};
+pub use self::host::{Context, Glance, Host, Member};
 use self::logins::Logins;
 use self::page::Shown;
 use self::state::Console;

@@ -58,7 +58,7 @@ pub(crate) fn read(visit: &Visit, path: &str) -> Result<Option<Lock>, Failure> {
 pub(crate) async fn obeys(server: &Services, lock: &Lock, holder: &Contender) -> bool {
     match lock.revocation(holder) {
         Revocation::Obeys => true,
-        Revocation::IfRevocable | Revocation::Unlikely => {
+        Revocation::IfRevocable => {
             let reports = server.consensus.reports(&[], Some(&holder.path)).await;
             let mut watchers = reports.into_values().flatten().flat_map(|it| it.watchers);
             watchers.any(|(session, _)| session == holder.session)

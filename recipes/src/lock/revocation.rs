@@ -21,27 +21,33 @@ const TAKE_OVER: &str = "__TAKE_OVER__";
 ///
 /// # Errors
 ///
-/// [`Error::NotRevocable`] unless the holder uses this crate or one of Curator's locks; client errors. Curator's
-/// `LeaderSelector` has the names of a lock: it ignores the request, which replaces its leader's id.
+/// [`Error::NotRevocable`] unless the holder uses this crate or is a revocable Curator lock; client errors.
 pub async fn revoke_holder(client: &Client, znode: &str, reason: &str) -> Result<bool, Error> {
     let (lock, name) = znode.rsplit_once('/').unwrap_or(("", znode));
-    if !may_obey(name) || is_go_zookeepers(client, lock, name).await? {
+    if !may_obey(name) || is_lookalike(client, lock, name).await? {
         let znode = znode.to_owned();
         return Err(Error::NotRevocable { znode });
     }
     tell(client, znode, revoke(name, reason)).await
 }
 
-/// go-zookeeper's locks have the same names as ours, but leave the lock's znode without a record.
-async fn is_go_zookeepers(client: &Client, lock: &str, name: &str) -> Result<bool, Error> {
+/// Recognizes holders that have the right name but ignore requests. Curator stores data in all its znodes except those of
+/// revocable locks. go-zookeeper names its locks as we do, but leaves the lock's znode without a record.
+async fn is_lookalike(client: &Client, lock: &str, name: &str) -> Result<bool, Error> {
     let is_mutex = Parsed::of(name).is_some_and(|parsed| parsed.role == Role::Exclusive);
-    if !is_ours(name) || !is_mutex || lock.is_empty() {
-        return Ok(false);
-    }
-    match client.get(lock).await {
-        Ok((record, _)) => Ok(record.is_empty()),
+    let found = match is_curators(name) {
+        true => {
+            let read = client.get(&format!("{lock}/{name}")).await;
+            read.map(|(data, _)| !data.is_empty() && revoked(&data).is_none())
+        }
+        false if is_mutex && !lock.is_empty() => {
+            client.get(lock).await.map(|(record, _)| record.is_empty())
+        }
+        false => Ok(false),
+    };
+    match found {
         Err(error) if error.is(Reason::NoNode) || error.is(Reason::NoAuth) => Ok(false),
-        Err(error) => Err(error.into()),
+        found => Ok(found?),
     }
 }
 

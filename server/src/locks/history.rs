@@ -197,9 +197,12 @@ pub(crate) fn merged(tenures: impl IntoIterator<Item = Tenure>) -> Vec<Tenure> {
 #[derive(Debug, Default)]
 pub(super) struct History {
     by_lock: BTreeMap<String, Vec<Arc<Tenure>>>,
-    /// Each class by age, with the lock and the znode.
-    by_age: [BTreeSet<((i64, i64), String, String)>; 2],
+    /// One set for each class.
+    by_age: [BTreeSet<Aged>; 2],
 }
+
+/// A tenure's age, lock and znode.
+type Aged = ((i64, i64), String, String);
 
 impl History {
     /// Returns true if the tenure is routine.

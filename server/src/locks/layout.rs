@@ -1,7 +1,5 @@
 //! Decides which contenders hold a lock and which wait, by the rules that each contender's own library follows.
 
-use std::net::IpAddr;
-
 use quorate_protocol::Stat;
 use serde::Deserialize;
 
@@ -102,11 +100,8 @@ pub struct Contender {
 pub enum Revocation {
     /// It uses Quorate's recipes.
     Obeys,
-    /// It is a Curator lock, which obeys if the application has made it revocable.
+    /// It is a Curator lock without data, as those are that the application has made revocable.
     IfRevocable,
-    /// It has Curator's lock names and custom data, which is typical of a `LeaderSelector`: a request would replace the
-    /// leader's id.
-    Unlikely,
     /// Its library does not read requests.
     Never,
 }
@@ -347,16 +342,15 @@ impl Lock {
 
     /// Returns whether `holder` obeys a request to release the lock or to step down.
     pub fn revocation(&self, holder: &Contender) -> Revocation {
-        // By default, Curator stores its host's address.
-        let has_default_data = holder.identity.is_empty()
-            || holder.identity.parse::<IpAddr>().is_ok()
-            || holder.has_request();
+        // Curator stores an address or an id, except in a revocable lock.
+        let is_empty = holder.identity.is_empty() || holder.has_request();
         match (holder.style.library, holder.style.family) {
             _ if holder.uses_recipes(self.record.as_ref()) => Revocation::Obeys,
-            (Library::Curator, Family::ReadWrite) => Revocation::IfRevocable,
-            (Library::Curator, Family::Mutex) if self.kind == Kind::Election => Revocation::Never,
-            (Library::Curator, Family::Mutex) if has_default_data => Revocation::IfRevocable,
-            (Library::Curator, Family::Mutex) => Revocation::Unlikely,
+            (Library::Curator, Family::Mutex | Family::ReadWrite)
+                if is_empty && self.kind != Kind::Election =>
+            {
+                Revocation::IfRevocable
+            }
             _ => Revocation::Never,
         }
     }

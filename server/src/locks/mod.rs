@@ -19,6 +19,7 @@ pub(crate) use self::history::{TENURES_LISTED_MAX, merged};
 pub use self::keys::{ETCD_PREFIX, name_and_lease};
 pub use self::layout::{Contender, Lock, Record, Revocation};
 pub use self::names::{KAZOO_GATE_SUFFIX, Kind, lock_of};
+pub use self::observe::describe as describe_client;
 pub use self::tracker::Locks;
 
 #[cfg(test)]

@@ -102,7 +102,7 @@ impl Actor {
 }
 
 /// Describes a client by its users and its address, without password hashes.
-pub(crate) fn describe(identities: &[Id]) -> String {
+pub fn describe(identities: &[Id]) -> String {
     let (addresses, users): (Vec<&Id>, _) = identities.iter().partition(|id| id.scheme == "ip");
     let user = |id: &&Id| match id.scheme.as_str() {
         "digest" => id.id.split(':').next().unwrap_or_default().to_owned(),

@@ -105,9 +105,6 @@ pub(crate) struct Revoke {
     /// Delete the holder's znode, which frees the lock immediately without the holder's cooperation
     #[arg(long)]
     force: bool,
-    /// The holder is a revocable Curator lock with custom data, which cannot be told from a LeaderSelector
-    #[arg(long, conflicts_with = "force")]
-    revocable: bool,
 }
 
 pub(crate) async fn step_down(cli: &Cli, given: &StepDown) -> Result<(), Failure> {
@@ -139,10 +136,7 @@ pub(crate) async fn revoke(cli: &Cli, given: &Revoke) -> Result<(), Failure> {
             .done(&holder.identity, &format!("{who} has lost {path}"))?;
         return Ok(());
     }
-    let revocation = match line.revocation(holder) {
-        Revocation::Unlikely if given.revocable => Revocation::IfRevocable,
-        revocation => revocation,
-    };
+    let revocation = line.revocation(holder);
     asked
         .request(cli, (holder, revocation), &given.reason, "has released it")
         .await
@@ -176,7 +170,7 @@ pub(crate) async fn transfer(cli: &Cli, given: &Transfer) -> Result<(), Failure>
         return Err(Failure::new(Exit::NotFound, escaped(&message)));
     }
     if line.revocation(leader) != Revocation::Obeys {
-        return Err(asked.not_revocable(leader, Revocation::Never));
+        return Err(asked.not_revocable(leader));
     }
     let election = Election::new(client, &asked.path);
     election.request_transfer(to).await.map_err(failure)?;
@@ -226,7 +220,7 @@ impl Asked {
         done: &str,
     ) -> Result<(), Failure> {
         if !matches!(revocation, Revocation::Obeys | Revocation::IfRevocable) {
-            return Err(self.not_revocable(holder, revocation));
+            return Err(self.not_revocable(holder));
         }
         let client = cli.client().await?;
         revoke_holder(client, &holder.path, reason)
@@ -241,7 +235,7 @@ impl Asked {
                 .await
             {
                 Err(error) if !error.is(Reason::NoNode) => {
-                    say(&format!("cannot restore the holder's data: {error}"))
+                    say(&format!("cannot restore the holder's data: {error}"));
                 }
                 _ => {}
             }
@@ -249,7 +243,7 @@ impl Asked {
         ended
     }
 
-    fn not_revocable(&self, holder: &Contender, revocation: Revocation) -> Failure {
+    fn not_revocable(&self, holder: &Contender) -> Failure {
         let session = SessionId::new(holder.session);
         let advice = match session {
             Some(session) => format!(
@@ -259,14 +253,8 @@ impl Asked {
                 "its znode has no session, so delete it with 'quorate revoke --force'".to_owned()
             }
         };
-        let unless = match revocation {
-            Revocation::Unlikely => {
-                "; if it is a revocable InterProcessMutex, use 'quorate revoke --revocable'"
-            }
-            _ => "",
-        };
         let message = format!(
-            "{} holds {} with a library that ignores such requests, so nothing was changed: {advice}{unless}",
+            "{} holds {} with a library that ignores such requests, so nothing was changed: {advice}",
             Some(&*holder.identity)
                 .filter(|it| !it.is_empty())
                 .unwrap_or("a client"),

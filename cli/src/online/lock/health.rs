@@ -182,7 +182,7 @@ impl Check {
                         say(&format!("{why}: not queueing for {path} until it passes"));
                     }
                     (State::Unhealthy(_), _) => {
-                        say(&format!("the health check passes: queueing for {path}"))
+                        say(&format!("the health check passes: queueing for {path}"));
                     }
                     _ => {}
                 }

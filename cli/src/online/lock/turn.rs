@@ -185,7 +185,7 @@ impl Turns {
                     (None, _) => {}
                     (Some(_), None) => health.healthy().await,
                     (Some(why), Some(until)) => {
-                        timeout_at(until, health.healthy()).await.map_err(|_| why)?
+                        timeout_at(until, health.healthy()).await.map_err(|_| why)?;
                     }
                 }
                 let left = until.map(|until| until.saturating_duration_since(Instant::now()));

@@ -136,7 +136,7 @@ async fn count<'a>(
 async fn warn_of_owners(client: &Client, path: &str, seen: &mut BTreeSet<Arc<str>>) {
     // The delete reports what is wrong.
     let Ok(found) = scan(client, path, INSPECTED_MAX, |path| {
-        seen.extend([Arc::clone(path)])
+        seen.extend([Arc::clone(path)]);
     })
     .await
     else {

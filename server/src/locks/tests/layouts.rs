@@ -80,6 +80,19 @@ fn our_contender_holds_only_once_the_record_names_it() {
 }
 
 #[test]
+fn only_a_curator_holder_without_data_is_asked_to_release() {
+    for name in ["lock-", "__WRIT__"] {
+        for (data, expected) in [
+            (&b""[..], Revocation::IfRevocable),
+            (b"10.0.0.5", Revocation::Never),
+        ] {
+            let held = lock("", &[(format!("/a/{CURATOR}{name}0000000001"), data, 1)]);
+            assert_eq!(held.revocation(&held.holders[0]), expected, "{name}");
+        }
+    }
+}
+
+#[test]
 fn a_queue_keeps_its_order_when_its_numbers_wrap() {
     let znode = |number, session| (format!("/a/{CURATOR}lock-{number}"), &b""[..], session);
     let znodes = [
