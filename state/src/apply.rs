@@ -20,7 +20,18 @@ use crate::tree::{Author, Decisions, Plan, check_flags};
 impl State {
     /// Applies one command. It never fails: a refusal is a reply.
     pub fn apply(&mut self, zxid: Zxid, command: Command) -> Applied {
+        let author = match &command.action {
+            Action::Write {
+                session,
+                identities,
+                ..
+            } => Some((*session, identities.clone())),
+            _ => None,
+        };
         let applied = self.run(zxid, command);
+        if !applied.changes.is_empty() {
+            self.history.note_author(zxid, author);
+        }
         self.advance(zxid, &applied.changes);
         applied
     }

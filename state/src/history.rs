@@ -4,10 +4,11 @@
 //! changes or none.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_protocol::extension::{Changed, Changes, GetChanges};
-use quorate_protocol::{Acl, EventType, Perms, ZnodePath, Zxid};
+use quorate_protocol::{Acl, EventType, Id, Perms, SessionId, ZnodePath, Zxid};
 
 use crate::applied::{Change, ChangeKind};
 use crate::error::OpError;
@@ -28,9 +29,35 @@ pub(crate) struct History {
     oldest: Zxid,
     bytes: usize,
     bytes_max: usize,
+    /// The first write of each run of changes by one author.
+    authors: VecDeque<(Zxid, Option<Author>)>,
 }
 
+/// A session, and the identities that it had proved.
+pub(crate) type Author = (SessionId, Arc<[Id]>);
+
+/// Authors are known for this many runs of changes.
+const AUTHORS_MAX: usize = 8_192;
+
 impl History {
+    /// The entry `zxid` has changed the tree. `author` is `None` unless it is a client's write.
+    pub(crate) fn note_author(&mut self, zxid: Zxid, author: Option<Author>) {
+        let key =
+            |author: &Option<Author>| author.as_ref().map(|(session, ids)| (*session, ids.len()));
+        if self.bytes_max == 0
+            || self
+                .authors
+                .back()
+                .is_some_and(|(_, last)| key(last) == key(&author))
+        {
+            return;
+        }
+        if self.authors.len() == AUTHORS_MAX {
+            self.authors.pop_front();
+        }
+        self.authors.push_back((zxid, author));
+    }
+
     /// The entry `zxid` has followed `last`, and made these changes.
     pub(crate) fn note(&mut self, last: Zxid, zxid: Zxid, changes: &[Change]) {
         if self.bytes_max == 0 {
@@ -65,6 +92,19 @@ fn bytes_of(change: &Change) -> usize {
 }
 
 impl State {
+    /// Returns the session and the identities of the client that made the recent change `zxid`. `None` if that is no longer
+    /// known, or if the end of a session or the server made it.
+    pub fn author_of(&self, zxid: Zxid) -> Option<(SessionId, &[Id])> {
+        let authors = &self.history.authors;
+        let run = authors
+            .partition_point(|(first, _)| *first <= zxid)
+            .checked_sub(1)?;
+        authors[run]
+            .1
+            .as_ref()
+            .map(|(session, identities)| (*session, &**identities))
+    }
+
     /// Keeps changes from now on, in about so many bytes.
     pub fn keep_history(&mut self, bytes_max: usize) {
         self.history = History {

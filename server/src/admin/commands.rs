@@ -33,6 +33,7 @@ pub(super) enum Act {
     Look(fn(&Services) -> Data),
     /// The same, or why not.
     Ask(fn(&Services, &Query) -> Result<Data, String>),
+    Backup,
     Snapshot,
     Restore,
     MoveLeader,
@@ -85,6 +86,7 @@ const fn open(names: &'static [&'static str], act: Act) -> Command {
 
 /// All of them, in the order in which they are listed.
 pub(super) static COMMANDS: &[Command] = &[
+    act(Method::Get, &["backup"], Act::Backup),
     look(&["configuration", "conf", "config"], answers::configuration),
     reset(&["connection_stat_reset", "crst"], reset_connections),
     look(&["connections", "cons"], answers::connections),

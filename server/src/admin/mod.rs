@@ -14,6 +14,8 @@ pub mod access;
 #[cfg(feature = "http")]
 mod answers;
 #[cfg(feature = "http")]
+mod backup;
+#[cfg(feature = "http")]
 mod commands;
 #[cfg(feature = "http")]
 pub mod handle;

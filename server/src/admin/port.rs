@@ -62,6 +62,8 @@ pub(super) struct Shared {
     pub(super) key: LocalKey,
     /// When the last snapshot was taken; held while one is.
     pub(super) snapshot: tokio::sync::Mutex<Option<tokio::time::Instant>>,
+    /// Held while a backup is prepared and sent.
+    pub(super) backup: Arc<tokio::sync::Mutex<()>>,
     pub(super) refusals: LogLimit,
     hosts: AllowedHosts,
     /// Held while a page of metrics is made: however many ask, one thread works for them.
@@ -95,6 +97,7 @@ impl AdminPort {
             data_dir: config.data_dir.clone(),
             key: LocalKey::new(),
             snapshot: tokio::sync::Mutex::default(),
+            backup: Arc::default(),
             refusals: LogLimit::default(),
             hosts: AllowedHosts::new(full),
             metrics: tokio::sync::Mutex::default(),

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::access::{Refusal, Verdict, authorize};
 use super::answers::Data;
+use super::backup;
 use super::commands::{self, Access, Act, Command, Method, Query};
 use super::json::Json;
 use super::limits;
@@ -39,13 +40,14 @@ const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requ
 const NO_RESTORE: &str = "Cannot restore into a running ensemble: its zxids would go backwards and its servers would diverge. To \
      restore a backup, stop the servers and run `quorate snapshot restore`. To restore a ZooKeeper snapshot, put \
      it in version-2 of an empty dataDir and start the server there. To add a tree to the running ensemble, use \
-     `quorate import`.";
+     `quorate import` or `quorate undo`.";
 
 /// What becomes of a command.
 pub(super) enum Outcome {
     Said(Data),
     /// With a status that scripts look at.
     Failed(StatusCode, String),
+    Backup(backup::Prepared),
     Snapshot(Snapshot),
     /// The same without the file.
     SnapshotTaken(Snapshot),
@@ -100,6 +102,7 @@ pub(super) async fn answer(
         Outcome::Failed(status, error) => {
             json(status, commands::render(name, Data::new(), Some(&error)))
         }
+        Outcome::Backup(prepared) => backup::send(prepared, peer.begin_transfer()),
         Outcome::Snapshot(snapshot) => send(snapshot, peer.begin_transfer()),
         Outcome::SnapshotTaken(snapshot) => {
             let text = commands::render(name, Data::new(), None);
@@ -178,6 +181,8 @@ pub(super) async fn run(
             Err(error) => Outcome::Failed(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         },
         Act::Ask(ask) => ask(&server, &query).map_or_else(Outcome::error, Outcome::Said),
+        Act::Backup if !shared.config.snapshot_enabled => disabled("admin.snapshot.enabled=false"),
+        Act::Backup => backup::prepare(shared, &server, &query).await,
         Act::Snapshot => take_snapshot(shared, &server, &query).await,
         Act::Restore if !shared.config.restore_enabled => disabled("admin.restore.enabled=false"),
         Act::Restore => Outcome::Failed(StatusCode::CONFLICT, NO_RESTORE.to_owned()),

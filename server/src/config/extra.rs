@@ -4,6 +4,7 @@
 //! construct or destructure them. Every new setting is a field of [`ExtraConfig`] instead.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::error::{ConfigError, ConfigWarning};
 use super::settings::Settings;
@@ -21,16 +22,32 @@ pub struct ExtraConfig {
     pub zookeeper_port_enabled: bool,
     /// `admin.allowedHosts`: further names for the `Host` header on the admin port, or `*`. Empty if it is not set.
     pub admin_allowed_hosts: Vec<String>,
+    /// `quorate.historyHours`: how far back the snapshots and the log reach, at least.
+    pub history: Duration,
+    /// `quorate.backupHistory`: whether scheduled backups include the log.
+    pub backup_history: bool,
+    /// `quorate.archiveDir`: where committed entries and snapshots are copied continuously.
+    pub archive_dir: Option<PathBuf>,
+    /// `quorate.archiveIntervalMs`.
+    pub archive_interval: Duration,
+    /// `quorate.archiveHours`: how far back the archive reaches, at least.
+    pub archive_retention: Duration,
 }
 
 impl ExtraConfig {
     /// Must succeed if nothing is set. A default that depends on another setting is an `Option` field.
     fn new(set: &Settings) -> Result<Self, ConfigError> {
+        let hours = |key| Duration::from_secs(set.number::<u64>(key) * 3600);
         Ok(Self {
             memory_budget_bytes: set.bound("quorate.memoryBudgetBytes"),
             bulk_writes_min: set.number("quorate.bulkWritesMin"),
             zookeeper_port_enabled: set.is(exposure::ZOOKEEPER_PORT_ENABLED),
             admin_allowed_hosts: allowed_hosts(set)?,
+            history: hours("quorate.historyHours"),
+            backup_history: set.is("quorate.backupHistory"),
+            archive_dir: set.path("quorate.archiveDir"),
+            archive_interval: Duration::from_millis(set.number("quorate.archiveIntervalMs")),
+            archive_retention: hours("quorate.archiveHours"),
         })
     }
 }

@@ -19,7 +19,7 @@ const WISHES: &[Wish] = &[
         "no client can present a certificate: set secureClientPort, and do not set ssl.clientAuth=none"),
     (&["quorate.auditLog", "quorate.auditLogBytes", "quorate.auditLogsKept"], |config| config.authentication.audit.is_some(),
         "audit logging is disabled: add audit.enable=true"),
-    (&["quorate.backupIntervalMs", "quorate.backupsKept"], |config| config.backup_dir.is_some(),
+    (&["quorate.backupIntervalMs", "quorate.backupsKept", "quorate.backupHistory"], |config| config.backup_dir.is_some(),
         "scheduled backups are disabled: set quorate.backupDir"),
     (&["metricsProvider.httpHost", "metricsProvider.httpPort"], |config| config.monitoring.address.is_some(),
         "the metrics port is disabled: add \

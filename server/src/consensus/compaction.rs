@@ -195,6 +195,7 @@ impl Compaction {
                 Ok(()) => {}
                 Err(CompactError::Write(error @ WriteError::NoSpace(_))) => {
                     tracing::error!(%error, "cannot compact the log, which keeps growing: free disk space in dataDir");
+                    self.give_up_history().await;
                     if !self.members.give_back_room().await {
                         tokio::select! {
                             () = tokio::time::sleep(NO_SPACE_PAUSE) => {}
@@ -209,6 +210,23 @@ impl Compaction {
                     return;
                 }
             }
+        }
+    }
+
+    /// Deletes the snapshots and the log that only `quorate.historyHours` keeps, to make room for a new snapshot.
+    async fn give_up_history(&self) {
+        let (store, Some(kept)) = (self.snapshots.clone(), self.rules.kept) else {
+            return;
+        };
+        let purged = crate::system::tasks::blocking(move || match store.retained() {
+            Ok(retained) if retained > kept => store.purge(kept),
+            _ => Ok(None),
+        });
+        if let Ok(Ok(Some(oldest))) = purged.await {
+            tracing::warn!(
+                "the disk is full: deleted history that quorate.historyHours would keep"
+            );
+            self.raft.trigger().purge_log(oldest.index).await.ok();
         }
     }
 
@@ -241,7 +259,18 @@ impl Compaction {
             return Ok(());
         };
         let store = self.snapshots.clone();
-        let purged = crate::system::tasks::blocking(move || store.purge(kept)).await;
+        // Staying up comes before the history.
+        let keeps_history = self.members.has_room();
+        let purged = crate::system::tasks::blocking(move || match store.retained()? {
+            retained if retained > kept && !keeps_history => {
+                tracing::warn!(
+                    "the disk is nearly full: deleting history that quorate.historyHours would keep"
+                );
+                store.purge(kept)
+            }
+            retained => store.purge(kept.max(retained)),
+        });
+        let purged = purged.await;
         let oldest = match purged.map_err(|_| CompactError::Stopping)? {
             // The next one makes up for it.
             Err(error) if error.is_out_of_descriptors() => None,

@@ -271,7 +271,7 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (start, end)
 }
 
-pub(super) fn to_log_id(id: EntryId) -> LogId {
+pub(crate) fn to_log_id(id: EntryId) -> LogId {
     LogId {
         leader_id: CommittedLeaderId::from(id.term),
         index: id.index,

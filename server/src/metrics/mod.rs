@@ -99,6 +99,8 @@ pub struct Metrics {
     pub lock_directories: LockDirectories,
     leads_others: AtomicBool,
     follows: AtomicBool,
+    pub(crate) archive_errors: AtomicU64,
+    pub(crate) archive_gaps: AtomicU64,
     pub(crate) recent: Recent,
     pub(crate) started_ms: OnceLock<i64>,
 }
@@ -143,6 +145,8 @@ impl Metrics {
             commits_of_leader: AtomicU64::default(),
             snapshots_sent: AtomicU64::default(),
             snapshot_errors: AtomicU64::default(),
+            archive_errors: AtomicU64::default(),
+            archive_gaps: AtomicU64::default(),
             digest_mismatches: AtomicU64::default(),
             answers: Answers::default(),
             responses: SharedSizes::default(),

@@ -3,5 +3,6 @@
 
 pub mod backup;
 pub mod founding;
+pub mod history;
 pub mod offline;
 pub mod takeover;

@@ -11,6 +11,7 @@ use crate::admin::metrics;
 use crate::consensus::{Consensus, timers};
 use crate::locks::HistoryFile;
 use crate::repair::backup::schedule::Schedule;
+use crate::repair::history::archiver::Archiver;
 use crate::serving::services::Services;
 use crate::serving::{drain, limits, memory, peer_traffic, room};
 use crate::storage::{DataDir, Joining};
@@ -74,9 +75,9 @@ pub(super) fn spawn(
         config.clone(),
         stop.clone(),
     )));
-    let (disk, data_dir) = dir.data_folder();
-    let lock_history =
-        HistoryFile::new(disk, data_dir).keep(Arc::clone(replica.locks()), stop.clone());
+    let (disk, data_dir, _) = dir.places();
+    let lock_history = HistoryFile::new(Arc::clone(disk), data_dir)
+        .keep(Arc::clone(replica.locks()), stop.clone());
     tracker.spawn(on_this_host(lock_history));
     let keep_kv = Arc::clone(consensus).keep_kv(config.etcd.revisions_kept);
     tracker.spawn(on_this_host(
@@ -92,6 +93,7 @@ pub(super) fn spawn(
             cluster.follow_file(file.clone(), stop.clone()),
         ));
     }
+    let extra = services.extra_config();
     if let Some(folder) = &config.backup_dir {
         let schedule = Schedule::new(
             dir,
@@ -100,7 +102,19 @@ pub(super) fn spawn(
             u32::from(config.backups_kept) as usize,
             Arc::clone(clock),
         );
-        tracker.spawn(on_this_host(schedule.run(stop.clone())));
+        let state = (!extra.backup_history).then(|| Arc::clone(consensus));
+        tracker.spawn(on_this_host(schedule.run(state, stop.clone())));
+    }
+    if let Some((root, identity)) = extra.archive_dir.as_ref().zip(dir.identity()) {
+        let archiver = Archiver::new(root, identity, extra.archive_retention);
+        let archive = archiver.run(
+            Arc::clone(consensus),
+            Arc::clone(&services.metrics),
+            extra.archive_interval,
+        );
+        tracker.spawn(on_this_host(
+            stop.clone().run_until_cancelled_owned(archive),
+        ));
     }
     #[cfg(feature = "http")]
     if let Some(address) = config.monitoring.address {

@@ -298,6 +298,8 @@ impl Server {
             Arc::clone(&beginning.data.log),
             beginning.data.failed.clone(),
         );
+        let mut beginning = beginning;
+        beginning.data.snapshots.set_retention(origin.extra.history);
         let started = Replicated::start(
             beginning,
             &peer_side,

@@ -268,11 +268,6 @@ impl DataDir {
         self.continued = continued;
     }
 
-    /// The disk, and the directory for files other than the log.
-    pub(crate) fn data_folder(&self) -> (Arc<dyn Disk>, &Path) {
-        (Arc::clone(&self.disk), &self.data)
-    }
-
     /// Whether the server is still joining its ensemble.
     pub fn joining(&self) -> Joining {
         Joining::new(Arc::clone(&self.disk), self.data.clone())

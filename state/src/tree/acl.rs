@@ -19,7 +19,7 @@ pub fn permits(acl: &[Acl], wanted: Perms, identities: &[Id]) -> bool {
 }
 
 /// The number of an ACL on this server. Other servers number theirs otherwise.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct AclId(pub(crate) u32);
 
 impl AclId {

@@ -247,11 +247,12 @@ fn members_are_listed_where_clients_reach_them_and_a_token_of_one_counts_at_anot
 }
 
 #[test]
-fn a_restored_backup_has_the_keys_no_leases_and_no_revision_that_was_given_out_before() {
+fn a_restored_backup_has_the_keys_and_leases_and_no_revision_that_was_given_out_before() {
     let mut ensemble = started(ensemble(1));
     let one = Gateway::of(&ensemble, 1);
     one.put("kept", "1");
-    one.succeed("lock/lock", &json!({ "name": base64("door") }));
+    one.succeed("lease/grant", &json!({ "ID": 1, "TTL": 600 }));
+    one.succeed("lock/lock", &json!({ "name": base64("door"), "lease": 1 }));
     let quorate = |ensemble: &quorate_tests::ensemble::Ensemble, words: &str| {
         let mut command =
             std::process::Command::new(quorate_tests::server::quorate_binary().unwrap());
@@ -279,7 +280,6 @@ fn a_restored_backup_has_the_keys_no_leases_and_no_revision_that_was_given_out_b
     ensemble.lose_data(1).unwrap();
     let restored = quorate(&ensemble, "snapshot restore backup.tar zoo.cfg");
     assert_names(&restored, &["2 etcd keys", "revision 3", "leases: 1"]);
-    assert_has(&restored, "revoked");
     ensemble.start().unwrap();
     one.until_healthy();
 
@@ -288,10 +288,12 @@ fn a_restored_backup_has_the_keys_no_leases_and_no_revision_that_was_given_out_b
         &json!({ "key": base64("\0"), "range_end": base64("\0") }),
     );
     assert_eq!(
-        (&all["count"], &all["kvs"][0]["key"]),
-        (&json!("1"), &json!(base64("kept")))
+        (&all["count"], &all["kvs"][1]["key"]),
+        (&json!("2"), &json!(base64("kept")))
     );
-    assert!(revision(&all) > seen);
+    let lease = one.call("lease/keepalive", &json!({ "ID": all["kvs"][0]["lease"] }));
+    assert!(number(&lease["result"]["TTL"]) > 0, "{lease}");
+    assert!((seen + 1..10_i64.pow(14)).contains(&revision(&all)));
     let ended = one
         .watch(&json!({ "key": base64("lost"), "start_revision": seen + 1 }))
         .next();

@@ -35,7 +35,21 @@ pub(crate) fn families(server: &Services) -> Vec<Family> {
     own::add(server, &mut sheet);
     traffic::add(server, &mut sheet);
     etcd::add(server, &mut sheet);
+    archive(server, &mut sheet);
     sheet.0
+}
+
+fn archive(server: &Services, sheet: &mut Sheet) {
+    sheet.counter(
+        "quorate_archive_errors_total",
+        "Failed attempts to write to quorate.archiveDir.",
+        &server.metrics.archive_errors,
+    );
+    sheet.gauge(
+        "quorate_archive_gaps",
+        "Ranges of log entries that the archive lacks and that this server no longer has.",
+        server.metrics.archive_gaps.load(Relaxed),
+    );
 }
 
 /// What is collected.

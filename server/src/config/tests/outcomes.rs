@@ -54,6 +54,11 @@ etcd.url=https://zk1:2379/ => url: Some("https://zk1:2379")
 etcd.tls=true => tls: true
 etcd.quotaBytes=77 => quota_bytes: 77
 quorate.memoryBudgetBytes=77 => memory_budget_bytes: Some(77)
+quorate.backupHistory=true => backup_history: true
+quorate.historyHours=2 => history: 7200s
+quorate.archiveDir=/a => archive_dir: Some("/a")
+quorate.archiveIntervalMs=777 => archive_interval: 777ms
+quorate.archiveHours=2 => archive_retention: 7200s
 quorate.bulkWritesMin=77 => bulk_writes_min: 77
 etcd.revisionsKept=77 => revisions_kept: Some(77)
 etcd.progressIntervalMs=777 => progress_interval_ms: 777

@@ -68,6 +68,10 @@ impl Members {
         std::future::pending::<()>().await;
     }
 
+    pub(in crate::consensus) fn has_room(&self) -> bool {
+        self.log.has_space()
+    }
+
     /// This server's followers; `None` if it does not lead a majority.
     pub fn followers(&self) -> Option<Followers> {
         let now = self.raft.view();

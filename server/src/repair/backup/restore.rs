@@ -3,7 +3,8 @@
 //! A backup is from an earlier time, and clients have gone on since: they may have released a lock that
 //! they hold in it, and their watches know nothing of the way back. So all sessions end, unless nothing was
 //! written after the backup: clients are told that theirs has expired, and begin anew. For that, as for
-//! anything else, they have to be let in, so zxids go on above all that they can have seen.
+//! anything else, they have to be let in, so zxids go on above all that they can have seen. Leases of the etcd API
+//! stay, as they do in etcd: clients keep them alive, or they expire.
 
 use std::path::PathBuf;
 
@@ -12,6 +13,8 @@ use quorate_state::State;
 
 use super::archive::Archive;
 use crate::repair::founding::{self, Holdings, Legacy, RenewError, Terms};
+use crate::repair::history::{Past, Timeline};
+use crate::storage::data_dir::Continued;
 use crate::storage::{DataDir, Identity, StorageError};
 
 /// How far a clock may be behind that of the machine that made the backup.
@@ -72,19 +75,51 @@ pub fn restore(
     terms: &Terms<'_>,
 ) -> Result<Restored, RestoreError> {
     refuse_occupied(data_dir)?;
-    let behind_ms = archive.manifest().time_ms - terms.clock.wall_ms();
+    let folders = archive.folders()?;
+    let copied = (folders.continued(), archive.manifest().time_ms);
+    begin(Legacy::read(&folders)?, copied, data_dir, sessions, terms)
+}
+
+/// Makes a new ensemble with one server of a moment that was [read](Timeline::read) from `timeline`. Revisions of the etcd
+/// API continue above `revision_min`. `copied_ms` is a time until which `past` has all writes.
+///
+/// # Errors
+///
+/// [`RestoreError`].
+pub fn restore_at(
+    (timeline, past): (&Timeline, Past),
+    (copied_ms, revision_min): (i64, i64),
+    data_dir: &mut DataDir,
+    sessions: Sessions,
+    terms: &Terms<'_>,
+) -> Result<Restored, RestoreError> {
+    refuse_occupied(data_dir)?;
+    let legacy = Legacy::of_past(timeline, past, revision_min);
+    begin(
+        legacy,
+        (timeline.continued, copied_ms),
+        data_dir,
+        sessions,
+        terms,
+    )
+}
+
+fn begin(
+    mut legacy: Legacy,
+    (continued, copied_ms): (Continued, i64),
+    data_dir: &mut DataDir,
+    sessions: Sessions,
+    terms: &Terms<'_>,
+) -> Result<Restored, RestoreError> {
+    let behind_ms = copied_ms.saturating_sub(terms.clock.wall_ms());
     if behind_ms > CLOCK_SLACK_MS {
         return Err(RestoreError::Clock { behind_ms });
     }
-    let folders = archive.folders()?;
-    let mut legacy = Legacy::read(&folders)?;
     let found = legacy.holdings().clone();
     if sessions == Sessions::End {
         legacy.end_sessions(terms.clock.wall_ms());
     }
-    let copied_ms = archive.manifest().time_ms;
-    let (identity, first_zxid) =
-        legacy.begin_in(data_dir, folders.continued(), copied_ms, terms)?;
+    let (identity, first_zxid) = legacy.begin_in(data_dir, continued, copied_ms, terms)?;
     Ok(Restored {
         identity,
         first_zxid,

@@ -18,6 +18,7 @@ use super::reader::{PIECE, Progress, Reader, Unread, Watcher};
 use super::source::{Source, SourceFile};
 use super::temporary::{self, Temporary};
 use crate::storage::StorageError;
+use crate::storage::file::sync_name;
 
 /// Bytes to write between two syncs: a single one at the end would delay those of the log.
 const BYTES_PER_SYNC: u64 = 32 << 20;
@@ -138,6 +139,53 @@ pub fn stream(
 ) -> Result<Manifest, SaveError> {
     let watcher = &mut Watcher::new(source.bytes(), watch);
     write(source, out, Path::new("the stream"), time_ms, watcher)
+}
+
+/// Stores a backup that [`stream`] has written elsewhere, like [`save`]: it gets its name only once it is verified.
+///
+/// # Errors
+///
+/// [`SaveError`]. Then nothing is left of it.
+pub fn receive(
+    mut input: impl io::Read,
+    target: &Path,
+    force: bool,
+) -> Result<(PathBuf, Manifest), SaveError> {
+    let is_free = |path: &Path| match path.is_file() && !force {
+        true => Err(SaveError::Exists {
+            path: path.to_owned(),
+        }),
+        false => Ok(()),
+    };
+    let failed = |source| SaveError::Write {
+        path: target.to_owned(),
+        source,
+    };
+    is_free(target)?;
+    let is_folder = target.is_dir();
+    let temporary = Temporary::create(&match is_folder {
+        true => target.join(format!("quorate-download-{}.tar", std::process::id())),
+        false => target.to_owned(),
+    })?;
+    let mut file = Synced {
+        file: &temporary.file,
+        unsynced: 0,
+    };
+    io::copy(&mut BufReader::with_capacity(PIECE, &mut input), &mut file).map_err(failed)?;
+    temporary.file.sync_all().map_err(failed)?;
+    let archive = Archive::open(&temporary.path)?;
+    archive.check(&mut |_| ControlFlow::Continue(()))?;
+    let manifest = archive.manifest().clone();
+    let path = match archive.folders()?.identity().filter(|_| is_folder) {
+        Some(identity) => target.join(name::of(identity, manifest.time_ms)),
+        None => target.to_owned(),
+    };
+    is_free(&path)?;
+    temporary
+        .rename(&path)
+        .and_then(|()| sync_name(&path))
+        .map_err(failed)?;
+    Ok((path, manifest))
 }
 
 /// Refuses to fill a disk. Where the server has its data as well, as much again has to stay free: a

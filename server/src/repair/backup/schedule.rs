@@ -18,11 +18,14 @@ use super::name;
 use super::save::{SaveError, SaveOptions, save};
 use super::source::Source;
 use super::temporary;
+use crate::consensus::{Consensus, snapshot_io};
 use crate::repair::offline::Folders;
 use crate::storage::file::Disk;
 use crate::storage::{DataDir, Identity, StorageError};
 use crate::system::clock::Clock;
 
+/// In the data directory, while a snapshot is written.
+const SCRATCH: &str = "scheduled-backup.tmp";
 /// The longest pause after a backup that has failed.
 const RETRY_MAX: Duration = Duration::from_secs(600);
 
@@ -60,8 +63,9 @@ impl Schedule {
         }
     }
 
-    /// Makes backups until `stop`, which ends one that is under way.
-    pub(crate) async fn run(self, stop: CancellationToken) {
+    /// Makes backups until `stop`, which ends one that is under way. They have the current state of `consensus`, or without
+    /// it the server's files with their history.
+    pub(crate) async fn run(self, consensus: Option<Arc<Consensus>>, stop: CancellationToken) {
         let schedule = Arc::new(self);
         let first = Arc::clone(&schedule);
         let mut pause = crate::system::tasks::blocking(move || first.due_in())
@@ -72,9 +76,19 @@ impl Schedule {
                 () = tokio::time::sleep(pause) => {}
                 () = stop.cancelled() => return,
             }
+            let state = match &consensus {
+                Some(consensus) => {
+                    match stop.run_until_cancelled(consensus.current_state()).await {
+                        Some(Some(state)) => Some(state),
+                        _ => return,
+                    }
+                }
+                None => None,
+            };
             let (next, is_stopped) = (Arc::clone(&schedule), stop.clone());
-            let made =
-                crate::system::tasks::blocking(move || next.make(&|| is_stopped.is_cancelled()));
+            let made = crate::system::tasks::blocking(move || {
+                next.make(state, &|| is_stopped.is_cancelled())
+            });
             pause = match made.await {
                 Ok(Ok((path, manifest))) => {
                     let zxid = format_args!("{:#x}", manifest.zxid);
@@ -112,9 +126,14 @@ impl Schedule {
     /// Makes one backup, and then deletes those that are not to be kept.
     pub(super) fn make(
         &self,
+        state: Option<snapshot_io::Source>,
         is_stopped: &dyn Fn() -> bool,
     ) -> Result<(PathBuf, Manifest), SaveError> {
-        let source = Source::open(&self.folders()?)?;
+        let (folders, scratch) = (self.folders()?, self.data.join(SCRATCH));
+        let source = match state {
+            Some(state) => Source::of_state(&state, &folders, &self.disk, &scratch)?,
+            None => Source::with_history(&folders)?,
+        };
         let identity = source.identity();
         temporary::remove_abandoned(&self.folder, identity);
         let options = SaveOptions {

@@ -28,6 +28,15 @@ pub struct Source {
     pub(super) files: Vec<SourceFile>,
 }
 
+/// Which snapshots a source has beside the newest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Older {
+    None,
+    /// The one at the beginning of the log.
+    Oldest,
+    All,
+}
+
 /// A file, as far as it will not change.
 #[derive(Debug)]
 pub(super) struct SourceFile {
@@ -61,9 +70,26 @@ impl Source {
     /// [`SaveError`]: they belong to no server, to one that has not joined its ensemble yet, or are
     /// damaged.
     pub fn open(folders: &Folders) -> Result<Self, SaveError> {
+        Self::open_with(folders, Older::None)
+    }
+
+    /// Like [`Source::open`], with the snapshot from which every moment of the log can be replayed.
+    ///
+    /// # Errors
+    ///
+    /// As [`Source::open`].
+    pub fn with_history(folders: &Folders) -> Result<Self, SaveError> {
+        Self::open_with(folders, Older::Oldest)
+    }
+
+    pub(crate) fn with_all_snapshots(folders: &Folders) -> Result<Self, SaveError> {
+        Self::open_with(folders, Older::All)
+    }
+
+    fn open_with(folders: &Folders, older: Older) -> Result<Self, SaveError> {
         let mut before = String::new();
         for _ in 1..ATTEMPTS {
-            match Self::find(folders) {
+            match Self::find(folders, older) {
                 // What a server writes or removes meanwhile may look like damage. Real damage looks the same again.
                 Err(SaveError::Storage(error)) if error.to_string() != before => {
                     tracing::debug!(%error, "cannot read the data, possibly because the server is writing; retrying");
@@ -72,10 +98,10 @@ impl Source {
                 found => return found,
             }
         }
-        Self::find(folders)
+        Self::find(folders, older)
     }
 
-    fn find(folders: &Folders) -> Result<Self, SaveError> {
+    fn find(folders: &Folders, older: Older) -> Result<Self, SaveError> {
         let data_dir = folders.data().to_owned();
         let Some(identity) = folders.identity() else {
             return Err(SaveError::Nobodys { data_dir });
@@ -105,7 +131,22 @@ impl Source {
         let covered = snapshot.as_ref().and_then(|snapshot| snapshot.info().last);
         let last = log.last.max(covered).map_or(0, |last| last.index);
         let mut files = vec![identity_file(folders)?];
-        files.extend(snapshot.map(|found| {
+        let mut snapshots = Vec::new();
+        if older != Older::None {
+            let store = folders.snapshots()?;
+            let usable = store.list()?.into_iter().flatten().rev().filter(|found| {
+                let last = found.info().last;
+                last.map(|last| last.index) >= purged && last < covered
+            });
+            snapshots = match older {
+                Older::All => usable.collect(),
+                _ => usable
+                    .filter(|found| store.verify(found).is_ok())
+                    .take(1)
+                    .collect(),
+            };
+        }
+        files.extend(snapshots.into_iter().chain(snapshot).map(|found| {
             let length = found.length();
             SourceFile::new(found.path(), found.file(), length, length)
         }));

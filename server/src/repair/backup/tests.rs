@@ -493,7 +493,7 @@ fn a_server_keeps_its_newest_backups_whatever_the_clock_says_and_deletes_nobody_
     other.open_session();
     for time in 0..3 {
         let schedule = schedule(&other.disk, folder.path(), WALL_MS + time * hour);
-        schedule.make(&|| false).unwrap();
+        schedule.make(None, &|| false).unwrap();
     }
     // Of server 1, by their names.
     let foreign = [
@@ -515,7 +515,7 @@ fn a_server_keeps_its_newest_backups_whatever_the_clock_says_and_deletes_nobody_
     for (number, time) in [90, 80, 0, 1, 2].into_iter().enumerate() {
         maker.create(1, session, &format!("/later{number}"), 0);
         let schedule = schedule(&maker.disk, folder.path(), WALL_MS + time * hour);
-        let (path, manifest) = schedule.make(&|| false).unwrap();
+        let (path, manifest) = schedule.make(None, &|| false).unwrap();
         assert_eq!(manifest.zxid, maker.state.last_zxid().0);
         whole(&path).unwrap();
         made.push(path.file_name().unwrap().to_str().unwrap().to_owned());
@@ -535,7 +535,7 @@ fn a_backup_is_due_an_interval_after_the_last_one_also_after_a_restart() {
     let due = |wall_ms| schedule(&disk, folder.path(), wall_ms).due_in().as_secs();
     assert_eq!(due(WALL_MS), 0);
     let first = schedule(&disk, folder.path(), WALL_MS);
-    first.make(&|| false).unwrap();
+    first.make(None, &|| false).unwrap();
     for (wall_ms, expected) in [
         (WALL_MS, 3600),
         (WALL_MS + hour / 4, 2700),

@@ -61,18 +61,20 @@ pub fn begin(
     // Frees its memory before the snapshot takes as much.
     drop(state);
     data_dir.initialize_after(identity, options, FIRST, |snapshots| {
-        write(snapshots, &view, &membership)
+        write_snapshot(snapshots, FIRST, &view, &membership)
     })
 }
 
-fn write(
+/// Writes a snapshot that covers the entries up to `last`.
+pub(crate) fn write_snapshot(
     snapshots: &SnapshotStore,
+    last: EntryId,
     state: &StateView,
     membership: &StoredMembership,
 ) -> Result<(), StorageError> {
     let failed = |error| StorageError::io("write a snapshot to", snapshots.folder(), error);
     let info = SnapshotInfo {
-        last: Some(FIRST),
+        last: Some(last),
         membership: rmp_serde::to_vec(membership)
             .map_err(|error| failed(io::Error::other(error)))?,
     };

@@ -9,13 +9,14 @@ mod beginning;
 pub(crate) mod first_start;
 mod readable_log;
 mod renewal;
+mod revisions;
 #[cfg(test)]
 mod tests;
 
 use quorate_protocol::Zxid;
 
-pub(crate) use self::beginning::continue_state;
 pub use self::beginning::{begin, first_state};
+pub(crate) use self::beginning::{continue_state, write_snapshot};
 pub use self::first_start::{BootstrapError, has_data, write_bootstrap_marker};
 pub(crate) use self::renewal::begin_with;
 pub use self::renewal::{

@@ -6,7 +6,7 @@
 //! two histories does not go on: the ensemble's id, its other members, and its zxids.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use quorate_protocol::Zxid;
@@ -14,14 +14,16 @@ use quorate_state::{Action, Command, Origin, Rules, State, kv};
 use serde::Serialize;
 
 use super::readable_log::read_log;
+use super::revisions::first_revision;
 use super::{begin, continue_state, first_zxid};
 use crate::cluster::formation::draw_incarnation;
 use crate::cluster::rules::ownership::Descent;
 use crate::cluster::usage;
 use crate::config::{Member, Role};
-use crate::consensus::log_store::to_entry_id;
+use crate::consensus::log_store::{to_entry_id, to_log_id};
 use crate::consensus::snapshot_io;
-use crate::consensus::types::{Membership, PeerNode, Stage};
+use crate::consensus::types::{LogId, Membership, PeerNode, Stage, StoredMembership};
+use crate::repair::history::{Past, Timeline};
 use crate::repair::offline::replay::{self, Contents, Unreadable};
 use crate::repair::offline::{Folders, ZxidBase};
 use crate::storage::data_dir::Continued;
@@ -82,6 +84,30 @@ pub struct Holdings {
     pub end: End,
 }
 
+impl Holdings {
+    fn of(place: &Path, identity: Identity, members: &Membership, state: &State) -> Self {
+        Self {
+            data_dir: place.to_owned(),
+            log_dir: place.to_owned(),
+            server: identity.server,
+            cluster: identity.cluster,
+            members: summarize(members),
+            zxid: state.last_zxid().0,
+            written_ms: None,
+            znodes: state.node_count(),
+            ephemerals: state.ephemeral_count(),
+            sessions: state.session_count(),
+            store: state.kv().map(|store| StoreSummary {
+                keys: store.key_count(),
+                revision: store.revision(),
+                leases: store.leases().len(),
+            }),
+            uncertain_entries: 0,
+            end: End::Whole,
+        }
+    }
+}
+
 /// Of the key-value store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct StoreSummary {
@@ -128,6 +154,9 @@ pub struct Legacy {
     holdings: Holdings,
     state: State,
     members: Membership,
+    /// The last entry that was applied, and the one that set the members.
+    last_applied: Option<LogId>,
+    members_set_by: Option<LogId>,
     /// The zxid of the last entry that was not a leader's first and empty one.
     last_change: Zxid,
     /// The zxid of the last write of a client that the log has, committed or not.
@@ -220,6 +249,7 @@ impl Legacy {
         replay::apply_range(&mut state, zxids, &taken, None, u64::MAX)?;
 
         let mut members = loaded.membership.membership().clone();
+        let mut members_set_by = *loaded.membership.log_id();
         let mut written_ms = None;
         // What only the snapshot has may have been anything.
         let reaches_snapshot = entries.last().is_some_and(|last| last.id.index + 1 >= next);
@@ -246,7 +276,7 @@ impl Legacy {
         let last_change = zxids.zxid(last_change).min(state.last_zxid());
         for entry in &taken {
             if let Some(newer) = replay::membership(entry)? {
-                members = newer;
+                (members, members_set_by) = (newer, Some(to_log_id(entry.id)));
             }
         }
         if written_ms.is_none() {
@@ -255,21 +285,8 @@ impl Legacy {
         let committed = log.committed.map_or(0, |committed| committed.index + 1);
         let uncertain = taken.iter().filter(|entry| entry.id.index >= committed);
         let holdings = Holdings {
-            data_dir: folders.data().to_owned(),
             log_dir: folders.log().to_owned(),
-            server: identity.server,
-            cluster: identity.cluster,
-            members: summarize(&members),
-            zxid: state.last_zxid().0,
             written_ms,
-            znodes: state.node_count(),
-            ephemerals: state.ephemeral_count(),
-            sessions: state.session_count(),
-            store: state.kv().map(|store| StoreSummary {
-                keys: store.key_count(),
-                revision: store.revision(),
-                leases: store.leases().len(),
-            }),
             uncertain_entries: uncertain.count() as u64,
             end: match (&damage, torn) {
                 (Some(damage), _) => End::Damaged {
@@ -282,17 +299,62 @@ impl Legacy {
                 },
                 (None, None) => End::Whole,
             },
+            ..Holdings::of(folders.data(), identity, &members, &state)
         };
         Ok(Self {
             identity,
             holdings,
             state,
             members,
+            last_applied: taken
+                .last()
+                .map(|entry| entry.id)
+                .or(applied)
+                .map(to_log_id),
+            members_set_by,
             last_change,
             last_client_write,
             is_log_complete: known_from <= 1 && damage.is_none(),
             damage,
         })
+    }
+
+    /// A past state, whose key-value store is to continue above `revision_min`.
+    pub(crate) fn of_past(timeline: &Timeline, past: Past, revision_min: i64) -> Self {
+        let Past {
+            mut state,
+            members,
+            time_ms,
+            ..
+        } = past;
+        let holdings = Holdings {
+            written_ms: time_ms,
+            ..Holdings::of(&timeline.place, timeline.identity, &members, &state)
+        };
+        if let Some(secret) = state.kv().map(|store| store.secret().clone()) {
+            state.renew_kv(revision_min, secret);
+        }
+        Self {
+            identity: timeline.identity,
+            holdings,
+            last_change: state.last_zxid(),
+            state,
+            members,
+            last_applied: None,
+            members_set_by: None,
+            last_client_write: None,
+            is_log_complete: false,
+            damage: None,
+        }
+    }
+
+    /// The contents, to write a snapshot of.
+    pub(crate) fn into_snapshot(self) -> snapshot_io::Source {
+        snapshot_io::Source {
+            view: self.state.view(),
+            last_applied: self.last_applied,
+            membership: StoredMembership::new(self.members_set_by, self.members),
+        }
     }
 
     /// Whether clients have left nothing in them.
@@ -341,7 +403,7 @@ impl Legacy {
         self.state
     }
 
-    /// Ends all sessions and leases, and deletes their ephemerals and keys, as if they had expired.
+    /// Ends all sessions and deletes their ephemerals, as if they had expired.
     pub(crate) fn end_sessions(&mut self, time_ms: i64) {
         let sessions = self
             .state
@@ -351,14 +413,7 @@ impl Legacy {
                 attached_at: open.attached_at,
                 next_sequence: None,
             });
-        let leases = self
-            .state
-            .kv()
-            .into_iter()
-            .flat_map(|store| store.leases().keys());
-        let leases =
-            leases.map(|id| Action::Kv(kv::Command::of_server(kv::Request::Revoke { id: *id })));
-        for action in sessions.chain(leases).collect::<Vec<_>>() {
+        for action in sessions.collect::<Vec<_>>() {
             let zxid = Zxid(self.state.last_zxid().0.saturating_add(1));
             let expire = Command {
                 time_ms,
@@ -465,10 +520,6 @@ pub(crate) fn begin_with(
     Ok(begun)
 }
 
-/// More revisions than an ensemble gives out in a millisecond, and than one of its servers can have missed.
-const REVISIONS_PER_MS: i64 = 1_000;
-const REVISIONS_LEFT_OUT: i64 = 1_000_000_000;
-
 /// A new ensemble that is not on disk yet.
 struct Successor {
     identity: Identity,
@@ -507,16 +558,8 @@ impl Successor {
             by_clock if by_clock > last => by_clock,
             _ => Zxid(last.0.saturating_add(ZXIDS_LEFT_OUT)),
         };
-        let missed_ms = wall_ms.saturating_sub(copied_ms).max(0);
         if let Some(store) = state.kv() {
-            let last = store
-                .revision()
-                .saturating_add(missed_ms.saturating_mul(REVISIONS_PER_MS));
-            // As with zxids: other data of the same ensemble may have been gone on from before.
-            let revision = match wall_ms.saturating_mul(REVISIONS_PER_MS) {
-                by_clock if by_clock > last => by_clock,
-                _ => last.saturating_add(REVISIONS_LEFT_OUT),
-            };
+            let revision = first_revision(store.revision(), copied_ms, wall_ms);
             // The original of a copy is not to take its tokens.
             state.renew_kv(
                 revision,

@@ -145,6 +145,11 @@ impl Folders {
         self.snapshots_of(self.identity.map_or(0, |identity| identity.cluster))
     }
 
+    /// The snapshots in a directory that belongs to no server, for reading only.
+    pub(crate) fn snapshots_in(folder: &Path, cluster: u64) -> Result<SnapshotStore, StorageError> {
+        SnapshotStore::open(Arc::new(ReadOnly::Real), folder, cluster)
+    }
+
     fn snapshots_of(&self, cluster: u64) -> Result<SnapshotStore, StorageError> {
         SnapshotStore::open(Arc::clone(self.disk()), self.data(), cluster)
     }

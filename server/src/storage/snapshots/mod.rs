@@ -15,6 +15,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -52,6 +53,8 @@ pub struct SnapshotStore {
     next_temporary: Arc<AtomicU64>,
     /// Snapshots that this process has read completely.
     verified: Arc<Mutex<BTreeSet<PathBuf>>>,
+    /// `quorate.historyHours`.
+    retention: Duration,
 }
 
 /// A finished snapshot. It can still be read after it was purged.
@@ -85,7 +88,29 @@ impl SnapshotStore {
             cluster,
             next_temporary: Arc::default(),
             verified: Arc::default(),
+            retention: Duration::ZERO,
         })
+    }
+
+    /// Sets how far back the history should reach; see [`SnapshotStore::retained`].
+    pub(crate) fn set_retention(&mut self, retention: Duration) {
+        self.retention = retention;
+    }
+
+    /// How many snapshots the retention needs: all that are younger, and the one before them.
+    pub(crate) fn retained(&self) -> Result<usize, StorageError> {
+        if self.retention.is_zero() {
+            return Ok(0);
+        }
+        let is_young =
+            |file: &SnapshotFile| age(&file.path).is_some_and(|age| age < self.retention);
+        Ok(self
+            .list()?
+            .into_iter()
+            .flatten()
+            .take_while(is_young)
+            .count()
+            + 1)
     }
 
     /// Starts a snapshot, which is valid once [`SnapshotWriter::finish`] has returned.
@@ -258,8 +283,24 @@ pub(crate) fn remove_first(disk: &dyn Disk, folder: &Path) -> Result<(), Storage
 }
 
 /// The file name of a snapshot up to `index`. The width is fixed, so that names sort like indexes.
-fn name_upto(index: u64) -> String {
+pub(crate) fn name_upto(index: u64) -> String {
     format!("{PREFIX}{index:020}{SUFFIX}")
+}
+
+/// The inverse of [`name_upto`].
+pub(crate) fn index_of(file_name: &str) -> Option<u64> {
+    let index = file_name
+        .strip_prefix(PREFIX)?
+        .strip_suffix(SUFFIX)?
+        .parse()
+        .ok()?;
+    (name_upto(index) == file_name).then_some(index)
+}
+
+/// How long ago a file of the operating system was written. A time in the future counts as now.
+pub(crate) fn age(path: &Path) -> Option<Duration> {
+    let written = std::fs::metadata(path).ok()?.modified().ok()?;
+    Some(written.elapsed().unwrap_or_default())
 }
 
 fn is_snapshot(file_name: &str) -> bool {

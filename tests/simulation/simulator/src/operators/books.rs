@@ -175,6 +175,14 @@ impl Books {
         self.inner.lock().trials.retain(|it| *it != disk);
     }
 
+    /// Returns true if a replica had this state at its zxid.
+    pub fn has_seen(&self, state: &State) -> bool {
+        self.inner
+            .lock()
+            .by_digest
+            .contains_key(&(state.last_zxid().0, state.digest()))
+    }
+
     pub fn is_trial(&self, disk: DiskId) -> bool {
         self.inner.lock().trials.contains(&disk)
     }

@@ -17,6 +17,7 @@ pub mod clients;
 pub mod commits;
 pub mod machine;
 pub mod operator;
+mod past;
 pub mod said;
 pub mod triggers;
 
@@ -329,6 +330,13 @@ impl Operator {
         self.until(AGREEMENT, |it| it.problem(&owed).is_none())
             .await;
         if let Some(what) = self.problem(&owed) {
+            return self.violation(what);
+        }
+        let choice = self.now_ms();
+        let wrong = self
+            .present()
+            .find_map(|it| past::check(&self.machines[*it], &self.books, choice).err());
+        if let Some(what) = wrong {
             return self.violation(what);
         }
         let is_stable =

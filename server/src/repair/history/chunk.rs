@@ -1,0 +1,92 @@
+//! Chunk files, in which an archive stores consecutive committed log entries.
+//!
+//! A chunk is [`MAGIC`], one byte of version, MessagePack of the ensemble's id and the entries, and the little-endian CRC32C
+//! of all that. Its name has the first index, the last index and the latest timestamp, so a listing is enough to find one.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use crate::storage::StorageError;
+use crate::storage::log::{EntryId, LogEntry};
+
+const MAGIC: &[u8] = b"QuorArc\n";
+const VERSION: u8 = 1;
+
+/// The ensemble's id, and the term, index, kind and payload of each entry.
+type Contents = (u64, Vec<(u64, u64, u8, Bytes)>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Chunk {
+    pub(super) first: u64,
+    pub(super) last: u64,
+    /// The latest timestamp of its commands; 0 if it has none.
+    pub(super) newest_ms: i64,
+}
+
+impl Chunk {
+    pub(super) fn path(self, folder: &Path) -> PathBuf {
+        let Self {
+            first,
+            last,
+            newest_ms,
+        } = self;
+        folder.join(format!("entries-{first:020}-{last:020}-{newest_ms}.chunk"))
+    }
+
+    pub(super) fn of_name(name: &str) -> Option<Self> {
+        let numbers = name.strip_prefix("entries-")?.strip_suffix(".chunk")?;
+        let mut numbers = numbers.splitn(3, '-');
+        let chunk = Self {
+            first: numbers.next()?.parse().ok()?,
+            last: numbers.next()?.parse().ok()?,
+            newest_ms: numbers.next()?.parse().ok()?,
+        };
+        (chunk.first <= chunk.last && chunk.last < u64::MAX).then_some(chunk)
+    }
+
+    /// Reads the entries, and checks that they are the ones that the name promises.
+    pub(super) fn read(self, folder: &Path, cluster: u64) -> Result<Vec<LogEntry>, StorageError> {
+        let path = self.path(folder);
+        let damaged = |what: &str| StorageError::damaged(&path, 0, what);
+        let bytes = fs::read(&path).map_err(StorageError::during("read", &path))?;
+        let checked = bytes
+            .split_last_chunk()
+            .filter(|(rest, sum)| crc32c::crc32c(rest) == u32::from_le_bytes(**sum));
+        let (checked, _) = checked
+            .ok_or_else(|| damaged("checksum mismatch: the file is truncated or corrupt"))?;
+        let Some([VERSION, body @ ..]) = checked.strip_prefix(MAGIC) else {
+            return Err(damaged(
+                "unknown format: a later release may have written it",
+            ));
+        };
+        let (found, entries): Contents =
+            rmp_serde::from_slice(body).map_err(|_| damaged("cannot be decoded"))?;
+        if found != cluster
+            || !entries
+                .iter()
+                .map(|entry| entry.1)
+                .eq(self.first..=self.last)
+        {
+            return Err(damaged(
+                "it holds other entries than its name and directory say",
+            ));
+        }
+        let entry = |(term, index, kind, payload)| LogEntry {
+            id: EntryId { term, index },
+            kind,
+            payload,
+        };
+        Ok(entries.into_iter().map(entry).collect())
+    }
+}
+
+pub(super) fn encode(cluster: u64, entries: Vec<LogEntry>) -> Vec<u8> {
+    let stored = |entry: LogEntry| (entry.id.term, entry.id.index, entry.kind, entry.payload);
+    let contents: Contents = (cluster, entries.into_iter().map(stored).collect());
+    let mut bytes = [MAGIC, &[VERSION]].concat();
+    rmp_serde::encode::write(&mut bytes, &contents).expect("numbers and bytes can be encoded");
+    bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+    bytes
+}

@@ -1,0 +1,69 @@
+//! The past of an ensemble: its state at any moment that a server, a backup or an archive retains.
+//!
+//! A [`Timeline`] has snapshots and the log entries between them. It finds the entry of a [`Moment`], loads the newest
+//! snapshot before it, and replays the rest. A running server extends its history beyond its own disk by copying committed
+//! entries and snapshots to an archive directory.
+
+mod archive;
+pub(crate) mod archiver;
+mod chunk;
+#[cfg(test)]
+mod tests;
+mod timeline;
+
+use std::path::PathBuf;
+
+use quorate_protocol::Zxid;
+
+pub use self::archive::is_archive;
+pub use self::timeline::{Chain, Past, Timeline};
+use crate::repair::backup::SaveError;
+use crate::repair::offline::replay::Unreadable;
+use crate::storage::StorageError;
+
+/// A point in an ensemble's history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Moment {
+    /// Just before the first entry whose timestamp is later than this, in milliseconds since 1970.
+    At(i64),
+    /// Just before the entry with this zxid.
+    Before(Zxid),
+    /// After the last entry.
+    Newest,
+}
+
+/// The zxid and the timestamp of a log entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[non_exhaustive]
+pub struct Stamp {
+    pub zxid: i64,
+    /// Milliseconds since 1970, by the clock of the leader.
+    pub time_ms: i64,
+}
+
+/// Why a moment cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum HistoryError {
+    #[error("the moment is older than the retained history")]
+    TooOld {
+        /// The oldest retained command, if there is any.
+        oldest: Option<Stamp>,
+    },
+    #[error("the moment is later than the newest record")]
+    TooNew {
+        /// The newest retained command, if there is any.
+        newest: Option<Stamp>,
+    },
+    #[error("the history has a gap after zxid {:#x}, and the moment is in it: use another server's history", after.0)]
+    Gap { after: Zxid },
+    #[error("{path} holds the archives of several ensembles: name one of its subdirectories")]
+    SeveralEnsembles { path: PathBuf },
+    #[error(transparent)]
+    Source(#[from] SaveError),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    Unreadable(#[from] Unreadable),
+}
