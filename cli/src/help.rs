@@ -8,7 +8,7 @@ use clap::Command;
 #[rustfmt::skip]
 const GROUPS: [(&str, &[&str]); 8] = [
     ("Znodes", &["get", "set", "create", "rm", "ls", "stat", "edit", "acl", "quota", "txn", "sync"]),
-    ("Subtrees", &["tree", "find", "grep", "du", "cp", "diff", "watch"]),
+    ("Subtrees", &["tree", "find", "grep", "du", "cp", "diff", "undo", "watch"]),
     ("Locks and elections", &["lock", "elect", "who", "step-down", "transfer", "revoke"]),
     ("etcd API", &["kv"]),
     ("The ensemble", &["status", "health", "members", "sessions", "top", "limits", "move-leader", "drain", "undrain"]),

@@ -4,7 +4,7 @@
 //! From elsewhere it takes a password.
 
 use std::fs;
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::Path;
 use std::time::Duration;
@@ -21,6 +21,7 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 pub(crate) const DEFAULT_LIMIT: Duration = Duration::from_secs(20);
 /// A session in a list takes some hundred bytes.
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
+const HEAD_BYTES_MAX: u64 = 64 << 10;
 const COMMANDS: &str = "/commands";
 
 /// Where to ask, and as whom.
@@ -120,6 +121,65 @@ impl AdminPort {
         command: &str,
         limit: Duration,
     ) -> Result<Value, Failure> {
+        let mut answer = Vec::new();
+        let stream = self.send(method, command, "1.1", limit)?;
+        stream
+            .take(ANSWER_BYTES_MAX)
+            .read_to_end(&mut answer)
+            .map_err(|error| self.no_response(&error))?;
+        self.interpret(&String::from_utf8_lossy(&answer))
+    }
+
+    /// Runs a command that responds with a tar file, and returns the stream of that file.
+    pub(crate) fn download(
+        &self,
+        command: &str,
+        limit: Duration,
+    ) -> Result<impl Read + use<>, Failure> {
+        // HTTP/1.0 has no chunks: the body ends with the connection.
+        let mut stream = BufReader::new(self.send("GET", command, "1.0", limit)?);
+        let mut answer = String::new();
+        let mut head = stream.by_ref().take(HEAD_BYTES_MAX);
+        while !answer.ends_with("\r\n\r\n")
+            && head
+                .read_line(&mut answer)
+                .map_err(|error| self.no_response(&error))?
+                > 0
+        {}
+        if answer
+            .to_ascii_lowercase()
+            .contains("content-type: application/x-tar")
+        {
+            return Ok(stream);
+        }
+        stream
+            .take(HEAD_BYTES_MAX)
+            .read_to_string(&mut answer)
+            .map_err(|error| self.no_response(&error))?;
+        self.interpret(&answer)?;
+        bail!(Other: "{} did not respond with a file", self.name)
+    }
+
+    fn unavailable(&self) -> Exit {
+        match self.is_elsewhere {
+            true => Exit::Unavailable,
+            false => Exit::DataDirectory,
+        }
+    }
+
+    fn no_response(&self, error: &io::Error) -> Failure {
+        failure!((self.unavailable()): "no response from the server at {} ({error}): check that it is running and that \
+            admin.enableServer is on", self.name)
+    }
+
+    /// Sends a request, and returns the connection on which the response arrives.
+    fn send(
+        &self,
+        method: &str,
+        command: &str,
+        version: &str,
+        limit: Duration,
+    ) -> Result<TcpStream, Failure> {
         let Self { name, path, .. } = self;
         let authorization = match &self.authorization {
             Some(shown) if shown.contains(['\r', '\n']) => {
@@ -129,18 +189,16 @@ impl AdminPort {
             None => String::new(),
         };
         let request = format!(
-            "{method} {path}/{command} HTTP/1.1\r\nHost: {name}\r\n{authorization}\
+            "{method} {path}/{command} HTTP/{version}\r\nHost: {name}\r\n{authorization}\
              Content-Length: 0\r\nConnection: close\r\n\r\n"
         );
-        let unavailable = match self.is_elsewhere {
-            true => Exit::Unavailable,
-            false => Exit::DataDirectory,
-        };
-        let answer = self.exchange(&request, limit).map_err(|error| {
-            failure!((unavailable): "no response from the server at {name} ({error}): check that it is running and \
-                that admin.enableServer is on")
-        })?;
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
+        self.connect_and_write(&request, limit)
+            .map_err(|error| self.no_response(&error))
+    }
+
+    fn interpret(&self, answer: &str) -> Result<Value, Failure> {
+        let (name, unavailable) = (&self.name, self.unavailable());
+        let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((answer, ""));
         let answer: Value = serde_json::from_str(body).map_err(|_| {
             failure!((unavailable): "{name} is not a Quorate server's admin port: check the port, and that the server \
                 has not stopped")
@@ -169,8 +227,7 @@ impl AdminPort {
         }
     }
 
-    /// Sends a request and returns the answer.
-    fn exchange(&self, request: &str, limit: Duration) -> io::Result<String> {
+    fn connect_and_write(&self, request: &str, limit: Duration) -> io::Result<TcpStream> {
         let mut failure = io::ErrorKind::AddrNotAvailable.into();
         for address in &self.addresses {
             let mut stream = match TcpStream::connect_timeout(address, CONNECT_LIMIT) {
@@ -183,9 +240,7 @@ impl AdminPort {
             stream.set_read_timeout(Some(limit))?;
             stream.set_write_timeout(Some(CONNECT_LIMIT))?;
             stream.write_all(request.as_bytes())?;
-            let mut answer = Vec::new();
-            stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)?;
-            return String::from_utf8(answer).map_err(|_| io::ErrorKind::InvalidData.into());
+            return Ok(stream);
         }
         Err(failure)
     }

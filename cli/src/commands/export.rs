@@ -1,6 +1,7 @@
 //! `quorate export`: the data of a server that does not run, for Apache ZooKeeper; or of any, as lines.
 
 mod jsonl;
+mod keys;
 
 use std::fs;
 use std::io::{self, Write};
@@ -14,6 +15,7 @@ use quorate_server::takeover;
 use quorate_zookeeper_files::{Exported, SUBFOLDER, export};
 
 use super::files::{self, Place, Places};
+use super::past::When;
 use crate::print;
 use crate::{Exit, Failure};
 
@@ -23,10 +25,11 @@ const UNFINISHED: &str = "zookeeper-export.tmp";
 /// Export a server's data for Apache ZooKeeper or as JSON Lines
 #[derive(clap::Args)]
 #[command(mut_arg("DIR", |dir| dir.help("Data directory, or the zoo.cfg that names it; with --format jsonl, also a \
-    backup file")), after_help = "Examples:\n  \
+    backup file or an archive directory")), after_help = "Examples:\n  \
     quorate export zoo.cfg\n  \
     quorate export /var/lib/quorate --to /var/lib/zookeeper\n  \
-    quorate export zoo.cfg --format jsonl --path /app | diff yesterday.jsonl -\n\n\
+    quorate export zoo.cfg --format jsonl --path /app | diff yesterday.jsonl -\n  \
+    quorate export zoo.cfg --format jsonl --path etcd:/app/ --at '1h ago'\n\n\
     To roll back to ZooKeeper, stop all servers, then export each server's data as the user that runs ZooKeeper. \
     Start ZooKeeper with the same zoo.cfg; clients resume their sessions. The previous contents of version-2 are kept \
     next to it. Running 'quorate serve zoo.cfg' later migrates the data again, including everything ZooKeeper has \
@@ -36,7 +39,8 @@ const UNFINISHED: &str = "zookeeper-export.tmp";
     Exit codes:\n  \
     0  success\n  \
     2  invalid arguments or configuration\n  \
-    3  the data files are unusable, or a server is using them")]
+    3  the data files are unusable, or a server is using them\n  \
+    6  the moment is not retained")]
 pub(crate) struct Export {
     #[command(flatten)]
     place: Place,
@@ -47,14 +51,20 @@ pub(crate) struct Export {
     /// zookeeper writes a snapshot for ZooKeeper 3.5 to 3.9; jsonl writes one JSON object per znode
     #[arg(long, value_name = "FORMAT", value_parser = ["zookeeper", "jsonl"], default_value = "zookeeper")]
     format: String,
-    /// With --format jsonl, export only this subtree
+    /// With --format jsonl, export only this subtree, or the keys with a prefix for etcd:PREFIX
     #[arg(long, value_name = "PATH", default_value = "/")]
     path: String,
+    #[command(flatten)]
+    when: When,
 }
 
 pub(crate) fn run(given: &Export) -> Result<(), Failure> {
     if given.format == "jsonl" {
         return jsonl::run(given);
+    }
+    if given.when.moment().is_some() {
+        bail!(Usage: "--at and --before require --format jsonl; for ZooKeeper's format, run 'quorate snapshot restore' with them \
+            first, and export the result");
     }
     let unusable = |error: &dyn std::fmt::Display| Failure::new(Exit::DataDirectory, error);
     let places = given.place.find()?;

@@ -36,6 +36,9 @@ pub(crate) struct Header {
     pub(crate) path: String,
     /// The last write.
     pub(crate) zxid: Hex,
+    /// The path on the last line, by which a truncated file is recognized. Earlier releases neither write nor check it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last: Option<String>,
 }
 
 /// One znode.
@@ -63,7 +66,7 @@ pub(crate) struct Line {
     cversion: i32,
     aversion: i32,
     /// How many children it ever had: sequential ones are numbered by it.
-    children_created: u64,
+    pub(crate) children_created: u64,
     ctime: i64,
     mtime: i64,
     czxid: Hex,
@@ -120,6 +123,11 @@ pub(crate) enum LineError {
     NewerFormat { found: u32 },
     #[error("line {line}: {what}")]
     Bad { line: u64, what: String },
+    #[error(
+        "the export is truncated: it ends before {last}. Export it again; if you removed that line on purpose, remove \
+         \"last\" from line 1"
+    )]
+    Truncated { last: String },
     #[error("invalid zxid: {zxid}")]
     Zxid { zxid: Zxid },
 }
@@ -131,10 +139,16 @@ pub(crate) fn write(
     top: &str,
     out: &mut dyn Write,
 ) -> io::Result<u64> {
+    let mut last_path = String::new();
+    state.for_each_znode_below(top, |path, _, _| {
+        path.clone_into(&mut last_path);
+        io::Result::Ok(())
+    })?;
     let header = Header {
         quorate_tree: VERSION,
         path: top.to_owned(),
         zxid: Hex(last.0),
+        last: Some(last_path),
     };
     let mut count = 0;
     let mut begun = false;
@@ -259,6 +273,7 @@ impl<R: BufRead> Reader<R> {
             quorate_tree: 0,
             path: String::new(),
             zxid: Hex(0),
+            last: None,
         };
         let mut reader = Self {
             input,
@@ -287,14 +302,37 @@ impl<R: BufRead> Reader<R> {
     pub(crate) fn next(&mut self) -> Result<Option<(u64, Line)>, LineError> {
         loop {
             if !self.read_line()? {
-                return Ok(None);
+                return self.truncation().map_or(Ok(None), Err);
             }
             if !self.text.trim().is_empty() {
-                let line = serde_json::from_str(&self.text);
-                let line = line.map_err(|error| bad(self.number, error.to_string()))?;
+                let line: Line = serde_json::from_str(&self.text).map_err(|error| {
+                    let is_cut = error.is_eof() && !self.text.ends_with('\n');
+                    self.truncation()
+                        .filter(|_| is_cut)
+                        .unwrap_or_else(|| bad(self.number, error.to_string()))
+                })?;
+                self.header.last.take_if(|last| *last == line.path);
                 return Ok(Some((self.number, line)));
             }
         }
+    }
+
+    /// Reads on to the end, and fails only if the file is truncated.
+    pub(crate) fn check_end(mut self) -> Result<(), LineError> {
+        while self.header.last.is_some() {
+            match self.next() {
+                Ok(Some(_)) => {}
+                Err(error @ LineError::Truncated { .. }) => return Err(error),
+                _ => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// The error if the input ends here.
+    fn truncation(&self) -> Option<LineError> {
+        let last = self.header.last.as_ref()?.escape_debug().to_string();
+        Some(LineError::Truncated { last })
     }
 
     fn read_line(&mut self) -> Result<bool, LineError> {

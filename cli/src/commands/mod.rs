@@ -16,6 +16,7 @@ pub(crate) mod import;
 pub(crate) mod lines;
 pub(crate) mod log;
 pub(crate) mod manual;
+pub(crate) mod past;
 pub(crate) mod progress;
 pub(crate) mod recover;
 pub(crate) mod serve;

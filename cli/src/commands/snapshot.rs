@@ -1,29 +1,41 @@
 //! `quorate snapshot`: backups of a server, made while it runs.
 //!
 //! `save` writes one, `verify` says whether it is good for anything, `restore` begins a new ensemble with
-//! it. The server is not asked: whoever can read its files can save them.
+//! it. A running server makes the backup itself, which needs no memory for a second tree. Otherwise its files are read.
 
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::value_parser;
 use quorate_server::backup::{
     Archive, ArchiveError, Manifest, RestoreError, Restored, SaveError, SaveOptions, Sessions,
-    Source, restore, save, stream,
+    Source, receive, restore, restore_at, save, stream,
 };
 use quorate_server::clock::{Clock, SystemClock};
 use quorate_server::founding::{Holdings, Legacy, Terms};
+use quorate_server::offline::Folders;
 use quorate_server::offline::check::{Report, check};
 use quorate_server::random::SystemRandomness;
+use quorate_server::repair::history::{Past, Timeline};
+use quorate_server::storage::StorageError;
 use serde::Serialize;
 
+use super::admin_port::AdminPort;
 use super::files::{self, Form, Place, Places};
 use super::holdings::{self, When};
+use super::past;
 use super::progress::{Line, bar};
+use crate::online::Auth;
 use crate::print;
 use crate::{Exit, Failure, OrFail as _};
+
+/// A local server that does not respond within this time is backed up from its files.
+const PROBE_LIMIT: Duration = Duration::from_secs(2);
+/// For a server to write its snapshot.
+const SNAPSHOT_LIMIT: Duration = Duration::from_secs(600);
 
 /// Back up a server's data, verify a backup, or restore one
 #[derive(clap::Subcommand)]
@@ -36,11 +48,15 @@ pub(crate) enum Snapshot {
 
 /// Back up a running or stopped server
 #[derive(clap::Args)]
-#[command(after_help = "Examples:\n  \
+// A changed argument moves to the end, so FILE has to follow it.
+#[command(mut_arg("DIR", |dir| dir.help("Data directory, the zoo.cfg that names it, or a server's admin port as \
+    http://HOST:8080")), mut_arg("FILE", |file| file), after_help = "Examples:\n  \
     quorate snapshot save /etc/quorate/zoo.cfg /backups\n  \
     quorate snapshot save /var/lib/quorate before-upgrade.tar\n  \
+    quorate snapshot save http://zk1:8080 /backups --auth digest:super:password\n  \
     kubectl exec zk-0 -- quorate snapshot save zoo.cfg - > backup.tar\n\n\
-    A backup of one server contains the whole tree, as far as that server has written it; a lagging server lacks the \
+    A backup contains the current znodes and keys, as far as that server has them, and no log unless you pass \
+    --with-history; a lagging server lacks the \
     most recent writes. The file is read back before it gets its final name, so a file with that name is complete. A \
     backup written to standard output is not read back: run 'quorate snapshot verify' at the destination.\n\n\
     Exit codes:\n  \
@@ -57,21 +73,26 @@ pub(crate) struct Save {
     /// Replace the file if it exists
     #[arg(long)]
     force: bool,
+    /// Include the log, and so past moments, with data that has since been overwritten or deleted
+    #[arg(long)]
+    with_history: bool,
+    #[command(flatten)]
+    auth: Auth,
     #[command(flatten)]
     form: Form,
 }
 
-/// Check that a backup can be restored
+/// Check that a backup can be restored, or that an archive is complete
 #[derive(clap::Args)]
 #[command(
-    after_help = "Verifies every checksum, loads the snapshot, and replays the log.\n\n\
+    after_help = "Verifies every checksum, loads the snapshot, and replays the log. For an archive, it also reports gaps.\n\n\
         Exit codes:\n  \
         0  the backup is valid\n  \
         2  invalid arguments\n  \
-        3  the file is corrupt, incomplete, or not a backup"
+        3  the file is corrupt, incomplete, or not a backup; or the archive has a gap"
 )]
 pub(crate) struct Verify {
-    /// Backup file
+    /// Backup file, or archive directory
     #[arg(id = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -82,18 +103,20 @@ pub(crate) struct Verify {
 #[derive(clap::Args)]
 #[command(mut_arg("DIR", |dir| dir.help("Empty data directory to restore into, or the zoo.cfg that names it")), after_help = "Examples:\n  \
     quorate snapshot restore /backups/quorate-210cebda1f211be5-1-20261220T113417Z.tar zoo.cfg\n  \
-    quorate snapshot restore backup.tar /srv/copy\n\n\
+    quorate snapshot restore backup.tar /srv/copy\n  \
+    quorate snapshot restore /archive /srv/copy --at 2026-12-20T14:02:00Z\n\n\
     The restored ensemble has a new ID, this server as its only member, and zxids higher than any that clients have \
     seen. Sessions are expired and their ephemeral znodes deleted, because clients may have seen state that is newer \
-    than the backup. Clients are notified of the expiry and must open new sessions.\n\n\
+    than the backup. Clients are notified of the expiry and must open new sessions. Leases of the etcd API are kept.\n\n\
     Stop all servers of the old ensemble first. After the restore, start this server with only its own server.N line \
     and verify the data. Then add the other servers with empty data directories.\n\n\
     Exit codes:\n  \
     0  success\n  \
     2  invalid arguments or configuration, or the system clock is behind; nothing was changed\n  \
-    3  the backup is corrupt, or the directory is not empty; nothing was changed")]
+    3  the backup is corrupt, or the directory is not empty; nothing was changed\n  \
+    6  the moment is not retained; nothing was changed")]
 pub(crate) struct Restore {
-    /// Backup file
+    /// Backup file or archive directory; with --at or --before, also a server's data directory
     #[arg(id = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -102,8 +125,13 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "N", value_parser = value_parser!(u8).range(0..=254))]
     server_id: Option<u8>,
     /// Keep sessions open; safe only if nothing was written after the backup
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["at", "before"])]
     keep_sessions: bool,
+    #[command(flatten)]
+    when: past::When,
+    /// Continue the etcd API above this revision, if clients have seen one that the backup's age does not explain
+    #[arg(long, value_name = "REVISION", value_parser = value_parser!(i64).range(1..))]
+    min_revision: Option<i64>,
     #[command(flatten)]
     form: Form,
 }
@@ -124,29 +152,66 @@ struct Backup<'a> {
     manifest: &'a Manifest,
 }
 
-fn run_save(given: &Save) -> Result<(), Failure> {
+/// Asks a server for a backup: one at a URL, or a local one that responds.
+fn download(given: &Save) -> Result<Option<impl io::Read>, Failure> {
+    let place = &given.place.dir;
+    let command = format!("backup?history={}", given.with_history);
+    let port = AdminPort::find(place, || given.auth.identities());
+    if place.to_string_lossy().contains("://") && !place.exists() {
+        return port?.download(&command, SNAPSHOT_LIMIT).map(Some);
+    }
+    // A copy of a running server's directory has the original's key.
+    let places = given.place.find()?;
+    let is_running = matches!(
+        Folders::lock(&places.data, &places.log),
+        Err(StorageError::Locked { .. })
+    );
+    let port = port.ok().filter(|port| {
+        is_running && !given.with_history && port.ask("GET", "ruok", PROBE_LIMIT).is_ok()
+    });
+    Ok(port.and_then(|port| port.download(&command, SNAPSHOT_LIMIT).ok()))
+}
+
+fn source(given: &Save) -> Result<Source, Failure> {
     let places = given.place.find()?;
     let folders = places.beside_a_server()?;
     files::refuse_old(&places, None)?;
-    let source = Source::open(&folders).map_err(not_saved)?;
+    match given.with_history {
+        true => Source::with_history(&folders),
+        false => Source::open(&folders).and_then(Source::without_history),
+    }
+    .map_err(not_saved)
+}
+
+fn run_save(given: &Save) -> Result<(), Failure> {
     let time_ms = SystemClock::new().wall_ms();
     if given.file.as_os_str() == "-" {
         if io::stdout().is_terminal() {
             bail!(Usage: "refusing to write a backup to a terminal: give a file name, or redirect standard output");
         }
-        let go_on = &mut |_| ControlFlow::Continue(());
-        stream(&source, io::stdout().lock(), time_ms, go_on).map_err(not_saved)?;
-        return Ok(());
+        let mut out = io::stdout().lock();
+        return match download(given)? {
+            Some(input) => copy_whole(input, &mut out)
+                .map_err(|error| failure!(Other: "the backup is incomplete: {error}")),
+            None => stream(&source(given)?, out, time_ms, &mut |_| {
+                ControlFlow::Continue(())
+            })
+            .map(drop)
+            .map_err(not_saved),
+        };
     }
     let options = SaveOptions {
         time_ms,
         force: given.force,
     };
     let mut line = Line::new();
-    let saved = save(&source, &given.file, options, &mut |progress| {
-        line.show(|| bar("saving", progress));
-        ControlFlow::Continue(())
-    });
+    let saved = match download(given)? {
+        Some(input) => receive(input, &given.file, given.force),
+        None => save(&source(given)?, &given.file, options, &mut |progress| {
+            line.show(|| bar("saving", progress));
+            ControlFlow::Continue(())
+        }),
+    };
     drop(line);
     let (path, manifest) = saved.map_err(not_saved)?;
     print::out(|out| match given.form.is_json() {
@@ -159,6 +224,26 @@ fn run_save(given: &Save) -> Result<(), Failure> {
         }
         false => writeln!(out, "{}: {}", path.display(), Words(&manifest)),
     })
+}
+
+/// Copies a backup, and fails if it stops before its end: the manifest, and two blocks of zeros.
+fn copy_whole(mut input: impl io::Read, out: &mut impl Write) -> io::Result<()> {
+    const END_BYTES: usize = 1024;
+    let (mut piece, mut tail) = (vec![0; 256 << 10], Vec::new());
+    loop {
+        let read = input.read(&mut piece)?;
+        if read == 0 {
+            break;
+        }
+        out.write_all(&piece[..read])?;
+        tail.extend_from_slice(&piece[..read]);
+        tail.drain(..tail.len().saturating_sub(2 * END_BYTES));
+    }
+    let zeros = tail.iter().rev().take_while(|byte| **byte == 0).count();
+    match zeros >= END_BYTES && tail[..tail.len() - zeros].ends_with(b"\n}\n") {
+        true => out.flush(),
+        false => Err(io::ErrorKind::UnexpectedEof.into()),
+    }
 }
 
 pub(crate) fn not_saved(error: SaveError) -> Failure {
@@ -212,6 +297,9 @@ struct Verified<'a> {
 }
 
 fn run_verify(given: &Verify) -> Result<Exit, Failure> {
+    if past::is_only_archive(&given.file) {
+        return verify_archive(given);
+    }
     let archive = open(&given.file)?;
     let folders = archive.folders().map_err(files::unusable)?;
     let report = check(&folders).map_err(files::unusable)?;
@@ -246,6 +334,39 @@ fn run_verify(given: &Verify) -> Result<Exit, Failure> {
     })
 }
 
+fn verify_archive(given: &Verify) -> Result<Exit, Failure> {
+    let chain = past::open(&given.file, None)?
+        .verify()
+        .map_err(past::failure)?;
+    let is_sound = chain.problems.is_empty();
+    print::out(|out| {
+        if given.form.is_json() {
+            return files::print_json(
+                out,
+                &serde_json::json!({ "path": given.file, "sound": is_sound, "chain": chain }),
+            );
+        }
+        say!(out: "{}: snapshots: {}, entries: {}", given.file.display(), chain.snapshots, chain.entries);
+        if let Some((oldest, newest)) = chain.oldest.zip(chain.newest) {
+            say!(out: "from {} to {}", past::stamp_text(oldest), past::stamp_text(newest));
+        }
+        chain
+            .problems
+            .iter()
+            .try_for_each(|problem| writeln!(out, "{problem}"))?;
+        writeln!(
+            out,
+            "the archive is {}",
+            if is_sound { "complete" } else { "incomplete" }
+        )
+    })?;
+    Ok(if is_sound {
+        Exit::Graceful
+    } else {
+        Exit::DataDirectory
+    })
+}
+
 /// Opens a backup and compares its checksums.
 pub(crate) fn open(path: &Path) -> Result<Archive, Failure> {
     let unusable = |error: ArchiveError| Failure::new(Exit::DataDirectory, error);
@@ -268,10 +389,35 @@ struct Outcome<'a> {
     first_zxid: i64,
 }
 
+/// What is restored.
+enum Origin {
+    Backup(Archive),
+    /// With a time until which the state has all writes.
+    Moment(Box<(Timeline, Past)>, i64),
+}
+
 fn run_restore(given: &Restore) -> Result<(), Failure> {
-    let archive = open(&given.file)?;
+    let (moment, is_archive) = (given.when.moment(), past::is_only_archive(&given.file));
+    let archive = (moment.is_none() && !is_archive)
+        .then(|| open(&given.file))
+        .transpose()?;
+    let origin = match archive {
+        Some(archive) if given.min_revision.is_none() => Origin::Backup(archive),
+        archive => {
+            let timeline = past::open(&given.file, None)?;
+            let past = past::read(&timeline, moment)?;
+            // Without any known time, the new zxids and revisions allow for a day of writes.
+            let copied_ms = archive.map(|it| it.manifest().time_ms).or(past.time_ms);
+            let copied_ms = copied_ms.unwrap_or_else(|| SystemClock::new().wall_ms() - 86_400_000);
+            Origin::Moment(Box::new((timeline, past)), copied_ms)
+        }
+    };
     let places = given.place.find()?;
-    let was = u8::try_from(archive.manifest().server).unwrap_or_default();
+    let was = match &origin {
+        Origin::Backup(archive) => archive.manifest().server,
+        Origin::Moment(read, _) => read.0.identity().server,
+    };
+    let was = u8::try_from(was).unwrap_or_default();
     let server = given.server_id.or(places.server_id()).unwrap_or(was);
     let mut data_dir = places.open_to_fill()?;
     let (clock, randomness) = (SystemClock::new(), SystemRandomness);
@@ -283,7 +429,20 @@ fn run_restore(given: &Restore) -> Result<(), Failure> {
         true => Sessions::GoOn,
         false => Sessions::End,
     };
-    let restored = restore(&archive, &mut data_dir, sessions, &terms).map_err(|error| {
+    let restored = match origin {
+        Origin::Backup(archive) => restore(&archive, &mut data_dir, sessions, &terms),
+        Origin::Moment(read, copied_ms) => {
+            let ((timeline, past), revision_min) = (*read, given.min_revision.unwrap_or(0));
+            restore_at(
+                (&timeline, past),
+                (copied_ms, revision_min),
+                &mut data_dir,
+                sessions,
+                &terms,
+            )
+        }
+    };
+    let restored = restored.map_err(|error| {
         let exit = match &error {
             RestoreError::Clock { .. } => Exit::Usage,
             _ => Exit::DataDirectory,
@@ -315,9 +474,6 @@ fn print_restored(
     holdings::print_contents(found, out)?;
     if sessions == Sessions::End && found.sessions > 0 {
         say!(out: "these sessions were expired and their ephemeral znodes deleted");
-    }
-    if sessions == Sessions::End && found.store.is_some_and(|store| store.leases > 0) {
-        say!(out: "these leases were revoked and their keys deleted");
     }
     holdings::print_begun(restored.identity, restored.first_zxid, out)?;
     holdings::print_next(restored.identity, places, out)

@@ -10,6 +10,7 @@ mod connection;
 pub(crate) mod console;
 mod contexts;
 mod contexts_command;
+pub(crate) mod counters;
 mod ending;
 pub(crate) mod etcd;
 mod failure;

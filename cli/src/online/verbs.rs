@@ -3,7 +3,7 @@
 use std::pin::Pin;
 
 use super::Cli;
-use super::browse::{cp, diff, du, edit, find, grep, tree, watch};
+use super::browse::{cp, diff, du, edit, find, grep, tree, undo, watch};
 use super::cluster::{health, limits, membership, sessions, status, top};
 use super::etcd::kv;
 use super::lock::{ask, elect, hold, who};
@@ -30,10 +30,11 @@ pub(crate) enum Verb {
     Du(du::Du),
     Cp(cp::Cp),
     Diff(diff::Diff),
+    Undo(Box<undo::Undo>),
     Edit(edit::Edit),
     Watch(watch::Watch),
-    Lock(hold::Hold),
-    Elect(elect::Elect),
+    Lock(Box<hold::Hold>),
+    Elect(Box<elect::Elect>),
     Who(who::Who),
     StepDown(ask::StepDown),
     Transfer(ask::Transfer),
@@ -72,6 +73,7 @@ impl Verb {
                 Self::Du(given) => du::run(cli, given).await?,
                 Self::Cp(given) => cp::run(cli, given).await?,
                 Self::Diff(given) => diff::run(cli, given).await?,
+                Self::Undo(given) => undo::run(cli, given).await?,
                 Self::Edit(given) => edit::run(cli, given).await?.into(),
                 Self::Watch(given) => watch::run(cli, given).await?,
                 Self::Lock(given) => hold::run(cli, given).await?,

@@ -22,4 +22,5 @@ mod snapshot;
 mod supervisor;
 mod takeover;
 mod tutorial;
+mod undo;
 mod zkserver;

@@ -6,11 +6,14 @@ use maud::{Markup, html};
 use quorate_client::{EventType, Zxid};
 use quorate_protocol::Response;
 use quorate_protocol::extension::{Changed, ExtendedRead, GetChanges};
+use quorate_server::locks::describe_client;
+use quorate_server::services::Services;
 use quorate_state::Query;
 
 use crate::failure::Failure;
 use crate::page::Shown;
 use crate::page::{maybe, moment, said, table, znode_link};
+use crate::text::shell_word;
 use crate::visit::Visit;
 
 const SHOWN: usize = 100;
@@ -42,19 +45,47 @@ pub(crate) async fn last(visit: &Visit) -> Shown {
     let is_wanted =
         |change: &Changed| change.path.contains(text) && (kind.is_empty() || word(change) == kind);
     let changes = newest(visit, visit.path()?, SHOWN, is_wanted).await?;
+    let server = visit.may_read()?;
     let rows = changes.iter().map(|it| {
         [
             time(visit, it),
             said(word(it)),
             znode_link(&it.path, &it.path),
             said(format!("{:#x}", it.zxid.0)),
+            maybe(author(&server, it)),
+            undo(it),
         ]
     });
     Ok(table(
-        ["Time", "Event", "Znode", "Zxid"],
+        ["Time", "Event", "Znode", "Zxid", "Client", "Undo"],
         rows,
         "No matching changes in this server's history.",
     ))
+}
+
+fn author(server: &Services, change: &Changed) -> Option<String> {
+    server.replica.inspect(|state| {
+        let (session, identities) = state.author_of(change.zxid)?;
+        Some(format!(
+            "{} (session {session})",
+            describe_client(identities)
+        ))
+    })
+}
+
+/// The command that restores what a change has replaced. A delete may be the last of many, so its command lists them first.
+fn undo(change: &Changed) -> Markup {
+    let moment = match word(change) {
+        "deleted" => String::new(),
+        "changed" => format!(" --before {:#x} --overwrite", change.zxid.0),
+        _ => return html! {},
+    };
+    html! {
+        details {
+            summary { "Command" }
+            code { "quorate undo " (shell_word(&change.path)) " --from zoo.cfg" (moment) }
+        }
+    }
 }
 
 fn word(change: &Changed) -> &'static str {

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use super::super::lines::{Line, LineError, Reader, bad};
 use super::super::progress;
 use super::{Import, ImportError, missing_upto};
+use crate::online::counters::{Budget, Counters};
 use crate::online::writes::{Writes, Written};
 use crate::online::{Cli, below, relative, with_session};
 use crate::print;
@@ -36,7 +37,7 @@ pub(super) fn import(
         let written = tokio::select! {
             biased;
             exit = cli.ending.told() => Err(Failure::new(exit, "interrupted").into()),
-            written = write(&client, lines, given.path.as_ref(), &mut writes, &mut left_out) => written,
+            written = write(&client, lines, (given.path.as_ref(), given.budget), &mut writes, &mut left_out) => written,
         };
         match written {
             Ok(()) => print(&writes.written, &left_out),
@@ -59,9 +60,19 @@ pub(crate) async fn import_text(
     target: Option<&String>,
     overwrites: bool,
 ) -> Result<Written, Failure> {
+    Reader::new(text.as_bytes())
+        .and_then(Reader::check_end)
+        .or_fail(Exit::Usage)?;
     let lines = Reader::new(std::io::Cursor::new(text)).or_fail(Exit::Usage)?;
     let mut writes = Writes::new(client, overwrites);
-    let mut failure = match write(client, lines, target, &mut writes, &mut LeftOut::default()).await
+    let mut failure = match write(
+        client,
+        lines,
+        (target, Budget::DEFAULT),
+        &mut writes,
+        &mut LeftOut::default(),
+    )
+    .await
     {
         Ok(()) => return Ok(writes.written),
         Err(ImportError::Line(error)) => Failure::new(Exit::Usage, error),
@@ -107,7 +118,7 @@ fn print(written: &Written, left_out: &LeftOut) -> Result<(), ImportError> {
             0 => Ok(()),
             _ => writeln!(
                 out,
-                "the imported znodes have new versions, timestamps, zxids and sequence counters"
+                "the imported znodes have new versions, timestamps and zxids"
             ),
         }
     })?;
@@ -117,7 +128,7 @@ fn print(written: &Written, left_out: &LeftOut) -> Result<(), ImportError> {
 async fn write(
     client: &Client,
     lines: Reader<impl BufRead + Send + 'static>,
-    target: Option<&String>,
+    (target, budget): (Option<&String>, Budget),
     writes: &mut Writes,
     left_out: &mut LeftOut,
 ) -> Result<(), ImportError> {
@@ -127,6 +138,7 @@ async fn write(
     let mut progress = progress::Line::new();
     let mut lines = read_ahead(lines);
     let mut is_first = true;
+    let mut counters = Counters::new(budget);
     while let Some(line) = lines.recv().await {
         let (number, line) = line?;
         if std::mem::take(&mut is_first) {
@@ -162,10 +174,18 @@ async fn write(
             .map(AclEntry::from)
             .collect();
         progress.show(|| format!("{} znodes written", writes.written.changed()));
+        counters.note(&path, line.children_created);
         let added = writes.add(path, data.into(), acl, kind).await;
         added.map_err(|error| refused(&error))?;
     }
     writes.settle().await.map_err(|error| refused(&error))?;
+    if let Some(warning) = counters
+        .apply(client)
+        .await
+        .map_err(|error| refused(&error))?
+    {
+        say!(err: "quorate: {warning}");
+    }
     Ok(())
 }
 

@@ -14,6 +14,7 @@ use clap::parser::ValueSource;
 pub(crate) use self::ensemble::import_text;
 use super::lines::{LineError, Reader};
 use crate::Failure;
+use crate::online::counters::Budget;
 use crate::online::{etcd, names_servers, with_session};
 
 /// Import a JSON Lines export, or migrate the keys of a running etcd
@@ -25,7 +26,7 @@ use crate::online::{etcd, names_servers, with_session};
     FILE is the output of 'quorate export --format jsonl'. Ephemeral znodes are skipped, because their sessions do \
     not exist in the target.\n\n\
     Importing into an empty data directory preserves data, ACLs, every stat field and sequence counters. Importing \
-    into a running ensemble preserves data, ACLs and znode types, skips /zookeeper, and is safe to repeat. Without \
+    into a running ensemble preserves data, ACLs, znode types and the sequence counters of queues, skips /zookeeper, and is safe to repeat. Without \
     DIR, the target is the ensemble given by --server, QUORATE_SERVER or the context.\n\n\
     --from-etcd copies keys with their revisions and leases, then replicates changes until you press Ctrl-C, which \
     completes the import. Stop the etcd clients before you press Ctrl-C. This mode uses the exit codes of 'quorate \
@@ -68,6 +69,8 @@ pub(crate) struct Import {
     /// File that contains user:password for digest authentication
     #[arg(long, value_name = "FILE")]
     auth_file: Option<PathBuf>,
+    #[command(flatten)]
+    budget: Budget,
 }
 
 /// `matches` say where the servers are.
@@ -80,6 +83,13 @@ pub(crate) fn run(given: &Import, matches: &ArgMatches) -> Result<(), Failure> {
     };
     let named = |error: &dyn std::fmt::Display| failure!(Usage: "{}: {error}", path.display());
     let goes_to_ensemble = goes_to_ensemble(given, matches)?;
+    // Before anything is written. A pipe can be read only once, so its truncation shows at its end.
+    if goes_to_ensemble && path.is_file() {
+        let file = BufReader::new(File::open(path).map_err(|error| named(&error))?);
+        Reader::new(file)
+            .and_then(Reader::check_end)
+            .map_err(|error| named(&error))?;
+    }
     let input: Box<dyn Read + Send> = match path.as_os_str() == "-" {
         true => Box::new(io::stdin()),
         false => Box::new(File::open(path).map_err(|error| named(&error))?),

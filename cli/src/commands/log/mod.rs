@@ -1,7 +1,7 @@
-//! `quorate log`: what is in the logs of servers that do not run.
+//! `quorate log`: what is in the logs of servers.
 //!
 //! `dump` shows one log, entry by entry; `merge` finds out what several servers agree on. Both only
-//! read, and keep servers out while they do.
+//! read. `merge` needs stopped servers, and keeps them out meanwhile.
 
 mod json;
 mod words;
@@ -10,6 +10,7 @@ use std::io::{self, Write};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use quorate_server::backup;
 use quorate_server::offline::merge::{MergeError, Merged, Source, merge};
 use quorate_server::offline::{Folders, ZxidBase};
 use quorate_server::storage::StorageError;
@@ -18,10 +19,11 @@ use quorate_server::storage::log::{EntryId, LogState, SavedVote};
 use serde::Serialize;
 
 use super::files::{self, Form, Place, Places};
+use super::{past, snapshot};
 use crate::print;
 use crate::{Exit, Failure};
 
-/// Inspect the write-ahead logs of stopped servers
+/// Inspect write-ahead logs
 #[derive(clap::Subcommand)]
 #[command(disable_help_subcommand = true)]
 pub(crate) enum Log {
@@ -29,7 +31,7 @@ pub(crate) enum Log {
     Merge(Merge),
 }
 
-/// Print a server's log, one line per entry
+/// Print the log of a server or a backup, one line per entry
 #[derive(clap::Args)]
 #[command(
     after_help = "Each line shows the index, zxid, Raft term, the leader's timestamp, the session and the request. \
@@ -38,7 +40,7 @@ pub(crate) enum Log {
         Exit codes:\n  \
         0  success\n  \
         2  invalid arguments or configuration\n  \
-        3  the log is corrupt, or a server is using the directory"
+        3  the log is corrupt"
 )]
 pub(crate) struct Dump {
     #[command(flatten)]
@@ -87,7 +89,7 @@ pub(crate) fn run(given: &Log) -> Result<Exit, Failure> {
 }
 
 fn dump(given: &Dump) -> Result<Exit, Failure> {
-    let folders = given.place.find()?.lock()?;
+    let folders = readable(&given.place)?;
     let range = given.from.unwrap_or(0)..=given.to.unwrap_or(u64::MAX);
     if given.all {
         return dump_all(&folders, &range, given.form.is_json());
@@ -112,6 +114,23 @@ fn dump(given: &Dump) -> Result<Exit, Failure> {
         })?;
     }
     Ok(Exit::Graceful)
+}
+
+/// A stopped server's files as they are, damaged or not; a running server's as far as they are complete.
+fn readable(place: &Place) -> Result<Folders, Failure> {
+    if past::is_backup(&place.dir) {
+        return past::folders(&place.dir, None);
+    }
+    let places = place.find()?;
+    places.check()?;
+    match Folders::lock(&places.data, &places.log) {
+        Err(StorageError::Locked { .. }) => {
+            let source =
+                backup::Source::open(&places.beside_a_server()?).map_err(snapshot::not_saved)?;
+            source.folders().map_err(files::unusable)
+        }
+        locked => locked.map_err(files::unusable),
+    }
 }
 
 /// JSON has zxids, not indexes.

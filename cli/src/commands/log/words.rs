@@ -10,7 +10,7 @@ use quorate_server::offline::replay::{self, Contents};
 use quorate_server::storage::log::LogEntry;
 use quorate_state::{Action, Command, Write};
 
-use super::super::lines;
+use super::super::past::time_text;
 
 /// The line without its end.
 pub(super) fn line(entry: &LogEntry, zxids: Option<ZxidBase>) -> String {
@@ -22,18 +22,12 @@ pub(super) fn line(entry: &LogEntry, zxids: Option<ZxidBase>) -> String {
             servers, voters, ..
         }) => format!("members {servers:?}, voters {voters:?}"),
         Ok(Contents::Command(command)) => {
-            format!("{}  {}", time(command.time_ms), described(&command))
+            format!("{}  {}", time_text(command.time_ms), described(&command))
         }
         Err(error) => format!("unreadable: {error}"),
     };
     let (zxid, bytes) = (zxid.as_deref().unwrap_or("-"), entry.payload.len());
     format!("{index:>8}  {zxid}  term {term}  {what}  [{bytes} bytes]")
-}
-
-/// A leader's clock may have said anything.
-fn time(ms: i64) -> String {
-    let time = lines::time(ms).map(humantime::format_rfc3339_millis);
-    time.map_or_else(|| format!("{ms} ms"), |time| time.to_string())
 }
 
 fn described(command: &Command) -> String {

@@ -15,6 +15,7 @@ mod lines;
 mod pattern;
 mod servers;
 pub(super) mod tree;
+pub(super) mod undo;
 mod walk;
 pub(super) mod watch;
 mod words;

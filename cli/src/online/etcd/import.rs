@@ -109,7 +109,7 @@ impl Copy {
 
     async fn copy_keys(&mut self) -> Result<usize, Failure> {
         let (target, id, begun, mut count) = (&self.target, self.id, &mut self.revision, 0);
-        let listed = self.source.list(everything(), async |revision, page| {
+        let listed = self.source.list((everything(), 0), async |revision, page| {
             if *begun == 0 {
                 step(
                     target,

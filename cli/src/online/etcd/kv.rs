@@ -39,7 +39,13 @@ pub(crate) struct Kv {
 #[derive(clap::Subcommand)]
 enum Verb {
     /// Print a key's value, or a table of all keys with a prefix
-    Get(Which),
+    Get {
+        #[command(flatten)]
+        which: Which,
+        /// Read at this past revision, unless it is compacted [default: the current revision]
+        #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
+        rev: Option<i64>,
+    },
     /// Set a key's value and print the revision
     Put {
         #[arg(id = "KEY")]
@@ -128,7 +134,7 @@ columns!(Shown: |it|
 pub(crate) async fn run(cli: &Cli, given: &Kv) -> Result<(), Failure> {
     let etcd = Etcd::connect(&cli.options, given.endpoint.as_deref()).await?;
     match &given.verb {
-        Verb::Get(which) => get(cli, &etcd, which).await,
+        Verb::Get { which, rev } => get(cli, &etcd, which, rev.unwrap_or(0)).await,
         Verb::Put { key, value } => put(cli, &etcd, key, value.as_deref()).await,
         Verb::Del(which) => delete(cli, &etcd, which).await,
         Verb::Watch { which, since } => watch(cli, &etcd, which, since.unwrap_or(0)).await,
@@ -139,8 +145,8 @@ fn no_key(which: &Which) -> Failure {
     failure!(NotFound: "no such key: {}: use --prefix to select all keys with this prefix", escaped(&which.key))
 }
 
-async fn get(cli: &Cli, etcd: &Etcd, which: &Which) -> Result<(), Failure> {
-    let found = etcd.all(which.keys()).await?;
+async fn get(cli: &Cli, etcd: &Etcd, which: &Which, revision: i64) -> Result<(), Failure> {
+    let found = etcd.all(which.keys(), revision).await?;
     match (&found[..], cli.output.format) {
         (_, _) if which.prefix => cli.output.rows(
             &found

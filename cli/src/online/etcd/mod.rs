@@ -20,7 +20,7 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 const PAGE: i64 = 1_000;
 
 /// One of several servers, and the way to the others.
-struct Etcd {
+pub(super) struct Etcd {
     client: Client,
     /// The one that answers is the first.
     urls: Vec<String>,
@@ -29,7 +29,7 @@ struct Etcd {
 
 impl Etcd {
     /// `urls` have commas between them. Without any, the servers of `options` are asked at etcd's usual port.
-    async fn connect(options: &Options, urls: Option<&str>) -> Result<Self, Failure> {
+    pub(super) async fn connect(options: &Options, urls: Option<&str>) -> Result<Self, Failure> {
         let servers = options
             .server
             .split('/')
@@ -74,7 +74,7 @@ impl Etcd {
         bail!(Unavailable: "{}: check that the etcd API is enabled there (etcdPort) and that the TLS settings match", failures.join("; "))
     }
 
-    async fn call<A: Message>(
+    pub(super) async fn call<A: Message>(
         &self,
         path: &'static str,
         request: &impl Message,
@@ -93,16 +93,17 @@ impl Etcd {
         failure
     }
 
-    /// Gives all these keys to `take` in pages, with the revision that they are of. Returns that.
+    /// Gives all these keys to `take` in pages, with the revision that they are of, which is the newest for 0. Returns that.
     async fn list(
         &self,
-        keys: Keys,
+        (keys, revision): (Keys, i64),
         mut take: impl AsyncFnMut(i64, RangeResponse) -> Result<(), Failure>,
     ) -> Result<i64, Failure> {
         let mut request = RangeRequest {
             key: keys.key,
             range_end: keys.end,
             limit: PAGE,
+            revision,
             ..RangeRequest::default()
         };
         loop {
@@ -123,9 +124,9 @@ impl Etcd {
         }
     }
 
-    async fn all(&self, keys: Keys) -> Result<Vec<KeyValue>, Failure> {
+    pub(super) async fn all(&self, keys: Keys, revision: i64) -> Result<Vec<KeyValue>, Failure> {
         let mut all = Vec::new();
-        let listed = self.list(keys, async |_, page| {
+        let listed = self.list((keys, revision), async |_, page| {
             all.extend(page.kvs);
             Ok(())
         });
@@ -178,7 +179,7 @@ pub(super) async fn line(
 ) -> Result<Vec<(KeyValue, Option<i64>)>, Failure> {
     let etcd = Etcd::connect(options, urls).await?;
     let mut keys = etcd
-        .all(Keys::with_prefix(format!("{name}/").into()))
+        .all(Keys::with_prefix(format!("{name}/").into()), 0)
         .await?;
     keys.sort_by_key(|kv| kv.create_revision);
     let mut line = Vec::new();

@@ -14,6 +14,7 @@ use quorate_state::ZnodeKind;
 use super::super::servers::Sessions;
 use super::super::walk::{Walk, below, is_system, relative};
 use super::{Cp, acl, copy};
+use crate::online::counters::{Budget, Counters, counter_of, is_numbered, parent_of};
 use crate::online::verb::*;
 use crate::online::writes::{UNDER_WAY, Writes};
 
@@ -126,7 +127,7 @@ impl Mirror<'_> {
                 _ => None,
             });
             match together.collect() {
-                Some(together) => self.repeat(together).await?,
+                Some(together) => self.repeat(together, given.budget).await?,
                 None => return Ok(()),
             }
         }
@@ -183,7 +184,7 @@ impl Mirror<'_> {
         }
     }
 
-    async fn repeat(&self, mut events: Vec<Event>) -> Result<(), Error> {
+    async fn repeat(&self, mut events: Vec<Event>, budget: Budget) -> Result<(), Error> {
         let (source, target) = (&self.sessions.from, &self.sessions.to);
         events.retain(|event| !is_system(source, &event.path));
         let reads = events.iter().map(|event| {
@@ -245,6 +246,40 @@ impl Mirror<'_> {
                 _ => {}
             }
         }
-        writes.settle().await
+        writes.settle().await?;
+        self.follow_counters(&events, budget).await
+    }
+
+    /// A sequential znode that was ephemeral, or gone before it was read, has not advanced the mirror's counter.
+    async fn follow_counters(&self, events: &[Event], budget: Budget) -> Result<(), Error> {
+        let created = events
+            .iter()
+            .filter(|it| it.kind == EventType::NodeCreated && is_numbered(&it.path));
+        let mut newest = BTreeMap::new();
+        for path in created.map(|event| &event.path) {
+            let number = path
+                .get(path.len() - 10..)
+                .and_then(|digits| digits.parse::<u64>().ok());
+            newest.extend(parent_of(path).zip(number));
+        }
+        let mut counters = Counters::new(budget);
+        for (parent, number) in newest {
+            // The source's counter shows whether the name is a sequence number at all.
+            match (
+                relative(self.from, parent),
+                self.sessions.from.exists(parent).await,
+            ) {
+                (Some(rest), Ok(Some(stat))) if number < counter_of(&stat) => {
+                    counters.note_queue(below(self.to, rest), number + 1);
+                }
+                (_, Err(error)) if error.reason().is_none() => return Err(error),
+                _ => {}
+            }
+        }
+        counters
+            .apply(&self.sessions.to)
+            .await?
+            .inspect(|warning| say(warning));
+        Ok(())
     }
 }

@@ -6,6 +6,7 @@ mod writes;
 
 use std::pin::{Pin, pin};
 
+pub(super) use self::acl::is_masked;
 use self::writes::Copies;
 use super::arguments::path_of;
 use super::contents::Contents;
@@ -14,6 +15,7 @@ use super::servers::Sessions;
 use super::walk::{Walk, below, relative};
 use super::words;
 use crate::commands::progress;
+use crate::online::counters::Budget;
 use crate::online::verb::*;
 use crate::online::writes::Written;
 
@@ -23,7 +25,7 @@ use crate::online::writes::Written;
     quorate cp /app/config /backup/config\n  \
     quorate cp /app /app --to-server staging --dry-run\n  \
     quorate cp /app /app --to-server standby --follow\n\n\
-    Copies data and ACLs. Ephemeral znodes are skipped. Container and TTL znodes become persistent znodes, because \
+    Copies data, ACLs and the sequence counters of queues. Ephemeral znodes are skipped. Container and TTL znodes become persistent znodes, because \
     servers do not report these types to clients; 'quorate export --format jsonl' and 'quorate import' preserve \
     them.\n\n\
     Each znode is read atomically and reflects every write acknowledged before the command started. A znode modified \
@@ -58,6 +60,8 @@ pub(crate) struct Cp {
     /// Keep running and mirror changes from FROM to TO
     #[arg(long, conflicts_with_all = ["missing", "dry_run"])]
     follow: bool,
+    #[command(flatten)]
+    budget: Budget,
 }
 
 /// What has become of the znodes.
@@ -141,7 +145,12 @@ async fn copy(
         target.ensure_path(parent).await?;
     }
     let overwrites = given.overwrite || given.follow;
-    let mut copies = Copies::new(target, overwrites, is_dry.then_some(cli.output)).await?;
+    let mut copies = Copies::new(
+        target,
+        (overwrites, given.budget),
+        is_dry.then_some(cli.output),
+    )
+    .await?;
     let mut counts = Counts::default();
     let mut denied = Denied::default();
     let copying = async {
@@ -158,7 +167,8 @@ async fn copy(
         .await;
         // Also after a failure: what is under way is done, and parents get the ACLs that they are to have.
         let ended = copies.end().await;
-        written.and(ended)
+        written.and(ended)?;
+        copies.advance_counters().await
     };
     let copied = tokio::select! {
         copied = copying => copied,
@@ -208,7 +218,7 @@ async fn write_all(
             counts.ephemeral += 1;
             continue;
         }
-        if content.znode.denied || acl::is_masked(&content.acl) {
+        if content.znode.denied || is_masked(&content.acl) {
             match content.znode.denied {
                 true => denied.add(path),
                 false => denied.add(&format!("the password hashes in the ACL of {path}")),

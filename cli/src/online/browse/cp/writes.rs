@@ -10,6 +10,7 @@ use super::super::contents::Content;
 use super::super::lines::Lines;
 use super::super::walk::relative;
 use super::acl::Identities;
+use crate::online::counters::{Budget, Counters, counter_of};
 use crate::online::verb::*;
 use crate::online::writes::{UNDER_WAY, Writes, Written};
 
@@ -19,6 +20,7 @@ pub(super) struct Copies {
     identities: Identities,
     overwrites: bool,
     writes: Writes,
+    counters: Counters,
     /// Parents of the last znode whose ACL lets us in until their children are there.
     open: Vec<(String, Vec<AclEntry>)>,
     dry: Option<DryRun>,
@@ -28,7 +30,7 @@ impl Copies {
     /// With `dry` it only says there what would be done.
     pub(super) async fn new(
         client: &Client,
-        overwrites: bool,
+        (overwrites, budget): (bool, Budget),
         dry: Option<Output>,
     ) -> Result<Self, Error> {
         Ok(Self {
@@ -36,6 +38,7 @@ impl Copies {
             identities: Identities::ask(client).await?,
             overwrites,
             writes: Writes::new(client, overwrites),
+            counters: Counters::new(budget),
             open: Vec::new(),
             dry: dry.map(|output| DryRun {
                 output,
@@ -60,6 +63,7 @@ impl Copies {
         }
         self.close_until(&path).await?;
         let Content { znode, data, acl } = content;
+        self.counters.note(&path, counter_of(&znode.stat));
         let opened = match path == "/" || znode.children() == 0 {
             true => None,
             false => self.identities.opened(&acl),
@@ -89,6 +93,15 @@ impl Copies {
         let written = self.writes.settle().await;
         let closed = self.close_until("").await;
         Ok(written.and(closed)?)
+    }
+
+    /// After all znodes are written.
+    pub(super) async fn advance_counters(&mut self) -> Result<(), Failure> {
+        self.counters
+            .apply(&self.client)
+            .await?
+            .inspect(|warning| say(warning));
+        Ok(())
     }
 
     /// Gives parents their own ACL once the next path is not below them, also if something fails.

@@ -11,16 +11,22 @@ use super::denied::Denied;
 use super::lines::Lines;
 use super::servers::Sessions;
 use super::walk::in_order;
+use crate::commands::past::When;
+use crate::online::contexts::unless_empty;
 use crate::online::verb::*;
 
-/// Compare two subtrees, from ensembles or export files
+/// Compare two subtrees or key prefixes, from ensembles, export files or a past moment
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     quorate diff /app/blue /app/green\n  \
     quorate diff /app /app --to-server staging --names-only\n  \
-    quorate diff yesterday.jsonl:/app /app\n\n\
+    quorate diff yesterday.jsonl:/app /app\n  \
+    quorate diff zoo.cfg:/app /app --at '1h ago'\n  \
+    quorate diff zoo.cfg:etcd:/app/ etcd:/app/ --before 0x1cfd894926019\n\n\
     An argument that begins with a slash is a znode path. Any other argument is a file, and - is standard input. \
-    Prefix an absolute file path with @. FILE:PATH selects a subtree within a file.\n\n\
+    Prefix an absolute file path with @. FILE:PATH selects a subtree within a file. A file may also be a backup, an \
+    archive directory, or a server's data directory or zoo.cfg; --at and --before select the moment of the first such \
+    argument. etcd:PREFIX selects keys instead of znodes.\n\n\
     Data, ACLs and znode types are compared; versions, timestamps and sessions are not.\n\n\
     Exit codes:\n  \
     0  no differences\n  \
@@ -46,10 +52,23 @@ pub(crate) struct Diff {
     /// Ignore ephemeral znodes
     #[arg(long)]
     no_ephemerals: bool,
+    #[command(flatten)]
+    when: When,
+    /// For etcd:PREFIX, the etcd API endpoints [default: the hosts of --server, port 2379]
+    #[arg(long, value_name = "URL,..", env = unless_empty("QUORATE_ENDPOINT"), hide_env_values = true)]
+    endpoint: Option<String>,
 }
 
 pub(crate) async fn run(cli: &Cli, given: &Diff) -> Result<Exit, Failure> {
     let (a, b) = (side::parse(&given.a)?, side::parse(&given.b)?);
+    if given.when.moment().is_some() && !a.has_history() && !b.has_history() {
+        bail!(Usage: "--at and --before need an argument with a history, such as zoo.cfg:/app");
+    }
+    let moments = (
+        given.when.moment(),
+        given.when.moment().filter(|_| !a.has_history()),
+    );
+    let etcd = (cli, given.endpoint.as_deref());
     let (from, to) = (given.from_server.as_deref(), given.to_server.as_deref());
     // Two files need no server.
     let sessions = match a.is_live() || b.is_live() {
@@ -60,8 +79,10 @@ pub(crate) async fn run(cli: &Cli, given: &Diff) -> Result<Exit, Failure> {
         .as_ref()
         .map(|sessions| (&sessions.from, &sessions.to));
     let done = async {
-        let a = a.open(clients.map(|(from, _)| from)).await?;
-        let b = b.open(clients.map(|(_, to)| to)).await?;
+        let a = a
+            .open(clients.map(|(from, _)| from), etcd, moments.0)
+            .await?;
+        let b = b.open(clients.map(|(_, to)| to), etcd, moments.1).await?;
         compare(cli, given, a, b).await
     };
     let done = done.await;

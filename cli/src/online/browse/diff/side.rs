@@ -2,14 +2,20 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
+use std::path::Path;
 
 use quorate_client::Bytes;
+use quorate_server::locks::ETCD_PREFIX;
+use quorate_server::repair::history::Moment;
 use quorate_state::ZnodeKind;
+use quorate_state::kv::Keys;
 
 use super::super::arguments::path_of;
 use super::super::contents::Contents;
 use super::super::walk::{Walk, in_order, relative};
-use crate::commands::lines::{Reader, entry_text};
+use crate::commands::lines::{self, Reader, entry_text};
+use crate::commands::past;
+use crate::online::etcd::Etcd;
 use crate::online::verb::*;
 
 /// What can be known of a znode's kind.
@@ -64,18 +70,31 @@ pub(super) struct Item {
 /// A side as it was given.
 pub(super) enum Given {
     Live(String),
+    LiveKeys(String),
     File { name: String, top: Option<String> },
+    PastKeys { place: String, prefix: String },
 }
 
 pub(super) fn parse(given: &str) -> Result<Given, Failure> {
     if given.starts_with('/') {
         return Ok(Given::Live(path_of(given)?));
     }
+    // A file may be called `etcd`.
+    if let Some(prefix) = given
+        .strip_prefix(ETCD_PREFIX)
+        .filter(|_| !Path::new("etcd").is_file())
+    {
+        return Ok(Given::LiveKeys(prefix.to_owned()));
+    }
     let given = given.strip_prefix('@').unwrap_or(given);
+    if let Some((place, prefix)) = given.split_once(&format!(":{ETCD_PREFIX}")) {
+        let (place, prefix) = (place.to_owned(), prefix.to_owned());
+        return Ok(Given::PastKeys { place, prefix });
+    }
     // A file may have such a name.
     let parts = given
         .rsplit_once(":/")
-        .filter(|_| !std::path::Path::new(given).exists());
+        .filter(|_| !Path::new(given).exists());
     let (name, top) = match parts {
         Some((name, top)) => (name, Some(path_of(&format!("/{top}"))?)),
         None => (given, None),
@@ -91,8 +110,63 @@ impl Given {
         matches!(self, Self::Live(_))
     }
 
-    pub(super) async fn open(self, client: Option<&Client>) -> Result<Side, Failure> {
+    /// Returns true for a server's files, a backup and an archive.
+    pub(super) fn has_history(&self) -> bool {
+        match self {
+            Self::File { name, .. } => {
+                let place = Path::new(name);
+                place.is_dir()
+                    || name.ends_with(".cfg")
+                    || place.is_file() && past::is_backup(place)
+            }
+            other => matches!(other, Self::PastKeys { .. }),
+        }
+    }
+
+    pub(super) async fn open(
+        self,
+        client: Option<&Client>,
+        (cli, endpoint): (&Cli, Option<&str>),
+        moment: Option<Moment>,
+    ) -> Result<Side, Failure> {
+        let state_at = |place: &str| {
+            Ok::<_, Failure>(past::read(&past::open(Path::new(place), None)?, moment)?.state)
+        };
+        let keys = |prefix: &str| Keys::with_prefix(prefix.to_owned().into());
+        let has_history = self.has_history();
         match (self, client) {
+            (Self::LiveKeys(prefix), _) => {
+                let pairs = Etcd::connect(&cli.options, endpoint)
+                    .await?
+                    .all(keys(&prefix), 0)
+                    .await?;
+                Ok(Side::of_keys(
+                    &prefix,
+                    pairs.into_iter().map(|it| (it.key, it.value, it.lease)),
+                ))
+            }
+            (Self::PastKeys { place, prefix }, _) => {
+                let (state, keys) = (state_at(&place)?, keys(&prefix));
+                let pairs = state.kv().into_iter().flat_map(|store| store.pairs(&keys));
+                Ok(Side::of_keys(
+                    &prefix,
+                    pairs.map(|it| (it.key, it.value, it.lease)),
+                ))
+            }
+            (Self::File { name, top }, _) if has_history => {
+                let (state, top, mut text) = (
+                    state_at(&name)?,
+                    top.unwrap_or_else(|| "/".to_owned()),
+                    Vec::new(),
+                );
+                if lines::write(&state.view(), state.last_zxid(), &top, &mut text)
+                    .or_fail(Exit::Other)?
+                    == 0
+                {
+                    bail!(NotFound: "{}: {} did not exist at that moment", escaped(&name), escaped(&top));
+                }
+                Lines::read(name, Some(top), Box::new(io::Cursor::new(text))).map(Side::File)
+            }
             (Self::Live(top), Some(client)) => {
                 // All that was acknowledged before is compared.
                 client.sync("/").await?;
@@ -118,12 +192,37 @@ pub(super) enum Side {
         contents: Contents,
     },
     File(Lines),
+    Keys(std::vec::IntoIter<Item>),
 }
 
 impl Side {
+    /// Each pair is a key, its value and its lease. A leased key counts as ephemeral.
+    fn of_keys(prefix: &str, pairs: impl Iterator<Item = (Bytes, Bytes, i64)>) -> Self {
+        let item = |(key, data, lease): (Bytes, Bytes, i64)| Item {
+            path: format!("{ETCD_PREFIX}{}", String::from_utf8_lossy(&key)),
+            relative: key
+                .get(prefix.len()..)
+                .unwrap_or_default()
+                .escape_ascii()
+                .to_string(),
+            data,
+            acl: Vec::new(),
+            kind: if lease == 0 {
+                Kind::Persistent
+            } else {
+                Kind::Ephemeral
+            },
+            denied: false,
+        };
+        let mut items: Vec<Item> = pairs.map(item).collect();
+        items.sort_by(|one, other| in_order(&one.relative, &other.relative));
+        Self::Keys(items.into_iter())
+    }
+
     pub(super) async fn next(&mut self) -> Result<Option<Item>, Failure> {
         match self {
             Self::File(lines) => lines.next(),
+            Self::Keys(items) => Ok(items.next()),
             Self::Live {
                 client,
                 top,
@@ -178,7 +277,12 @@ impl Lines {
                 Err(error) => return Err(unusable(&error)),
             },
         };
-        let reader = Reader::new(input).map_err(|error| unusable(&error))?;
+        Self::read(name, top, input)
+    }
+
+    fn read(name: String, top: Option<String>, input: Box<dyn BufRead>) -> Result<Self, Failure> {
+        let reader =
+            Reader::new(input).map_err(|error| failure!(Usage: "{}: {error}", escaped(&name)))?;
         let top = top.unwrap_or_else(|| reader.header().path.clone());
         Ok(Self {
             name,
