@@ -128,6 +128,22 @@ groups:
           summary: "{{ $labels.instance }} cannot write snapshots"
           description: "The disk is probably full. Free some space: the log keeps growing until a snapshot succeeds."
 
+      - alert: QuorateArchiveFails
+        expr: increase(quorate_archive_errors_total{job="zookeeper"}[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot write to its archive"
+          description: "Check that quorate.archiveDir is mounted and has space. The archive gets a gap once the server purges its log."
+
+      - alert: QuorateArchiveGap
+        expr: delta(quorate_archive_gaps{job="zookeeper"}[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The archive of {{ $labels.instance }} has a new gap"
+          description: "Moments in the gap cannot be restored from it. Run quorate snapshot verify on the archive, and raise quorate.historyHours."
+
       - alert: QuorateSessionsNearExpiry
         expr: rate(quorate_sessions_near_expiry_total{job="zookeeper"}[5m]) > 0.1
         for: 10m

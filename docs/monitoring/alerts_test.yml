@@ -175,3 +175,19 @@ tests:
             exp_annotations:
               summary: "The data on a takes 90% of the memory that is left for it"
               description: "The server may be killed when it reaches its memory limit. Add memory, delete data, or compact etcd's history."
+
+  - name: a new gap in the archive is noticed at once, and not for ever
+    interval: 1m
+    input_series:
+      - series: 'quorate_archive_gaps{job="zookeeper",instance="a"}'
+        values: "0x9 1x100"
+    alert_rule_test:
+      - { eval_time: 9m, alertname: QuorateArchiveGap }
+      - eval_time: 10m
+        alertname: QuorateArchiveGap
+        exp_alerts:
+          - exp_labels: { severity: warning, job: zookeeper, instance: a }
+            exp_annotations:
+              summary: "The archive of a has a new gap"
+              description: "Moments in the gap cannot be restored from it. Run quorate snapshot verify on the archive, and raise quorate.historyHours."
+      - { eval_time: 100m, alertname: QuorateArchiveGap }
