@@ -48,6 +48,7 @@ pub use self::host::{Context, Glance, Host, Member};
 use self::logins::Logins;
 use self::page::Shown;
 use self::state::Console;
+pub use self::views::changes::FILLER;
 use self::views::{
     changes, charts, ensemble, keys, lock_history, locks, search, sessions, tree, usage,
 };

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use clap::value_parser;
 use quorate_server::backup::{
-    Archive, ArchiveError, Manifest, RestoreError, Restored, SaveError, SaveOptions, Sessions,
-    Source, receive, restore, restore_at, save, stream,
+    Archive, ArchiveError, Continuation, Manifest, RestoreError, Restored, SaveError, SaveOptions,
+    Sessions, Source, receive, restore, restore_at, save, stream,
 };
 use quorate_server::clock::{Clock, SystemClock};
 use quorate_server::founding::{Holdings, Legacy, Terms};
@@ -107,7 +107,8 @@ pub(crate) struct Verify {
     quorate snapshot restore /archive /srv/copy --at 2026-12-20T14:02:00Z\n\n\
     The restored ensemble has a new ID, this server as its only member, and zxids higher than any that clients have \
     seen. Sessions are expired and their ephemeral znodes deleted, because clients may have seen state that is newer \
-    than the backup. Clients are notified of the expiry and must open new sessions. Leases of the etcd API are kept.\n\n\
+    than the backup. Clients are notified of the expiry and must open new sessions. Leases of the etcd API are kept, except \
+    those that have no keys or a lock's key.\n\n\
     Stop all servers of the old ensemble first. After the restore, start this server with only its own server.N line \
     and verify the data. Then add the other servers with empty data directories.\n\n\
     Exit codes:\n  \
@@ -129,6 +130,9 @@ pub(crate) struct Restore {
     keep_sessions: bool,
     #[command(flatten)]
     when: past::When,
+    /// Revoke all etcd leases, and not only those that have no keys or a lock's key
+    #[arg(long, conflicts_with = "keep_sessions")]
+    end_leases: bool,
     /// Continue the etcd API above this revision, if clients have seen one that the backup's age does not explain
     #[arg(long, value_name = "REVISION", value_parser = value_parser!(i64).range(1..))]
     min_revision: Option<i64>,
@@ -206,7 +210,7 @@ fn run_save(given: &Save) -> Result<(), Failure> {
     };
     let mut line = Line::new();
     let saved = match download(given)? {
-        Some(input) => receive(input, &given.file, given.force),
+        Some(input) => receive(input, &given.place.find()?.data, &given.file, given.force),
         None => save(&source(given)?, &given.file, options, &mut |progress| {
             line.show(|| bar("saving", progress));
             ControlFlow::Continue(())
@@ -402,10 +406,16 @@ fn run_restore(given: &Restore) -> Result<(), Failure> {
         .then(|| open(&given.file))
         .transpose()?;
     let origin = match archive {
-        Some(archive) if given.min_revision.is_none() => Origin::Backup(archive),
+        Some(archive) if given.min_revision.is_none() && !given.end_leases => {
+            Origin::Backup(archive)
+        }
         archive => {
             let timeline = past::open(&given.file, None)?;
             let past = past::read(&timeline, moment)?;
+            if given.min_revision.is_some() && past.state.kv().is_none() {
+                bail!(Usage: "--min-revision cannot be applied, because the etcd API was not enabled at that moment: restore \
+                    without it, and restart all etcd clients");
+            }
             // Without any known time, the new zxids and revisions allow for a day of writes.
             let copied_ms = archive.map(|it| it.manifest().time_ms).or(past.time_ms);
             let copied_ms = copied_ms.unwrap_or_else(|| SystemClock::new().wall_ms() - 86_400_000);
@@ -432,10 +442,13 @@ fn run_restore(given: &Restore) -> Result<(), Failure> {
     let restored = match origin {
         Origin::Backup(archive) => restore(&archive, &mut data_dir, sessions, &terms),
         Origin::Moment(read, copied_ms) => {
-            let ((timeline, past), revision_min) = (*read, given.min_revision.unwrap_or(0));
+            let ((timeline, past), mut continuation) = (*read, Continuation::default());
+            continuation.copied_ms = copied_ms;
+            continuation.revision_min = given.min_revision.unwrap_or(0);
+            continuation.ends_all_leases = given.end_leases;
             restore_at(
                 (&timeline, past),
-                (copied_ms, revision_min),
+                continuation,
                 &mut data_dir,
                 sessions,
                 &terms,
@@ -460,20 +473,27 @@ fn run_restore(given: &Restore) -> Result<(), Failure> {
             };
             files::print_json(out, &outcome)
         }
-        false => print_restored(&restored, sessions, &places, out),
+        false => print_restored(&restored, given, &places, out),
     })
 }
 
 fn print_restored(
     restored: &Restored,
-    sessions: Sessions,
+    given: &Restore,
     places: &Places,
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let found = &restored.found;
     holdings::print_contents(found, out)?;
-    if sessions == Sessions::End && found.sessions > 0 {
+    if !given.keep_sessions && found.sessions > 0 {
         say!(out: "these sessions were expired and their ephemeral znodes deleted");
+    }
+    if !given.keep_sessions && found.store.is_some_and(|store| store.leases > 0) {
+        say!(out: "{}", match given.end_leases {
+            true => "these leases were revoked and their keys deleted",
+            false => "leases without keys or with a lock's key were revoked; the others are kept, so restart clients that take \
+                locks with a lease that has other keys too",
+        });
     }
     holdings::print_begun(restored.identity, restored.first_zxid, out)?;
     holdings::print_next(restored.identity, places, out)

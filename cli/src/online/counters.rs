@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use quorate_client::{Stat, Transaction};
+use quorate_console::FILLER;
 
 use super::below;
 use super::verb::*;
 
-const FILLER: &str = "quorate-filler";
 const STEPS_PER_TRANSACTION: u64 = 500;
 /// Well below the default of `jute.maxbuffer`.
 pub(super) const TRANSACTION_BYTES: usize = 256 << 10;

@@ -1,4 +1,5 @@
 //! Reading and restoring past moments of a running server: `undo`, `export`, `diff`, archives and backups.
+#![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
 
 use std::fs;
 use std::process::Output;

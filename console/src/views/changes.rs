@@ -16,6 +16,9 @@ use crate::page::{maybe, moment, said, table, znode_link};
 use crate::text::shell_word;
 use crate::visit::Visit;
 
+/// The child that the command line creates and deletes to advance a sequence counter. Lists of changes leave it out.
+pub const FILLER: &str = "quorate-filler";
+
 const SHOWN: usize = 100;
 /// Of the history, 10,000 changes each: what is written faster than it is read has no end.
 const PARTS_MAX: usize = 100;
@@ -42,8 +45,11 @@ pub(crate) fn head(visit: &Visit) -> Markup {
 
 pub(crate) async fn last(visit: &Visit) -> Shown {
     let (kind, text) = (visit.text("kind"), visit.text("text"));
-    let is_wanted =
-        |change: &Changed| change.path.contains(text) && (kind.is_empty() || word(change) == kind);
+    let is_wanted = |change: &Changed| {
+        change.path.contains(text)
+            && !change.path.ends_with(FILLER)
+            && (kind.is_empty() || word(change) == kind)
+    };
     let changes = newest(visit, visit.path()?, SHOWN, is_wanted).await?;
     let server = visit.may_read()?;
     let rows = changes.iter().map(|it| {

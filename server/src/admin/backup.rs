@@ -43,8 +43,8 @@ pub(super) async fn prepare(shared: &Shared, server: &Services, query: &Query) -
     let state = match query.value("history") {
         Some("" | "true") => None,
         None | Some("false") => match server.consensus.current_state().await {
-            None => return failed(StatusCode::SERVICE_UNAVAILABLE, &"the server is stopping"),
-            state => state,
+            Err(why) => return failed(StatusCode::SERVICE_UNAVAILABLE, &why),
+            Ok(state) => Some(state),
         },
         Some(_) => return failed(StatusCode::BAD_REQUEST, &"history= must be true or false"),
     };
@@ -56,7 +56,7 @@ pub(super) async fn prepare(shared: &Shared, server: &Services, query: &Query) -
         let folders = Folders::beside_a_server(&data, &log)?;
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
         let source = match state {
-            Some(state) => Source::of_state(&state, &folders, &disk, &data.join(SCRATCH))?,
+            Some(state) => Source::of_current(&state, &folders, &disk, SCRATCH)?,
             None => Source::with_history(&folders)?,
         };
         Ok(Prepared {

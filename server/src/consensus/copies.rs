@@ -2,19 +2,41 @@
 
 use std::sync::Arc;
 
+use quorate_state::kv::Store;
+
 use super::applier::Applier;
 use super::{Consensus, snapshot_io};
+use crate::replica::outbox::OutOfService;
 use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotStore;
 
+/// What a znode takes in a snapshot beside its path and data, at most.
+const ZNODE_BYTES: u64 = 100;
+
+/// A view of the applied state, which later entries do not change.
+pub(crate) struct Current {
+    pub(crate) state: snapshot_io::Source,
+    /// About the size of its snapshot.
+    pub(crate) bytes: u64,
+}
+
 impl Consensus {
-    /// A view of the applied state, which later entries do not change. `None` if the server is stopping.
-    pub(crate) async fn current_state(&self) -> Option<snapshot_io::Source> {
+    /// Fails with the reason why this server's state must not be copied now.
+    pub(crate) async fn current_state(&self) -> Result<Current, &'static str> {
         let state = self.raft.with_state_machine(|applier: &mut Applier| {
             let source = applier.snapshot_source();
             Box::pin(async move { source })
         });
-        state.await.ok()
+        let state = state.await.map_err(|_| "the server is stopping")?;
+        if self.members.out_of_service() == Some(OutOfService::Differs) {
+            return Err("this server's state differs from that of the majority");
+        }
+        let bytes = self.replica.inspect(|state| {
+            state.approximate_data_size()
+                + state.node_count() * ZNODE_BYTES
+                + state.kv().map_or(0, Store::bytes)
+        });
+        Ok(Current { state, bytes })
     }
 
     /// All entries up to this one are committed.

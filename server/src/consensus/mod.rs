@@ -10,7 +10,7 @@ mod backstop;
 mod clock_check;
 pub mod compaction;
 mod compat;
-mod copies;
+pub(crate) mod copies;
 pub mod digest_check;
 mod embedding;
 mod ensemble_view;

@@ -1,7 +1,7 @@
 //! Recognizes locks and elections among etcd's keys: queues of `NAME/LEASE` keys, single leased keys such as Patroni's
 //! `leader`, and Kubernetes Lease objects.
 
-use quorate_state::kv::Pair;
+use quorate_state::kv::{Keys, Pair, Store};
 
 use super::identity::{self, Field};
 use super::layout::{Contender, DATA_BYTES_MAX};
@@ -10,7 +10,8 @@ use super::names::{Kind, Style, single_owner};
 /// Precedes the name of an etcd lock, to distinguish it from a znode path.
 pub const ETCD_PREFIX: &str = "etcd:";
 
-pub(super) const KUBERNETES_LEASES: &str = "/registry/leases/";
+/// The prefix of Kubernetes' Lease objects, which are locks without an etcd lease.
+pub const KUBERNETES_LEASES: &str = "/registry/leases/";
 /// Lease objects that are heartbeats and not elections.
 const HEARTBEATS: [&str; 2] = ["kube-node-lease/", "kube-system/apiserver-"];
 
@@ -32,6 +33,13 @@ pub(super) fn may_contend(key: &[u8]) -> bool {
         single_owner(name).is_some() || is_kubernetes_election(key)
     };
     name_and_lease(key).is_some() || str::from_utf8(key).is_ok_and(is_lock)
+}
+
+/// Returns true if a key of this lease holds a lock or waits for one.
+pub(crate) fn has_lock(store: &Store, lease: i64) -> bool {
+    let keys = store.keys_of(lease).filter(|key| may_contend(key));
+    let mut pairs = keys.flat_map(|key| store.pairs(&Keys::one(key.clone())));
+    pairs.any(|pair| contender_of(&pair, 0).is_some())
 }
 
 /// Returns the lock and the contender that a pair represents.

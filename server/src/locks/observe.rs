@@ -109,7 +109,8 @@ pub fn describe(identities: &[Id]) -> String {
         _ if id.id.is_empty() => id.scheme.clone(),
         _ => id.id.clone(),
     };
-    let users = shortened(&users.iter().map(user).collect::<Vec<_>>().join(", "));
+    let users: BTreeSet<String> = users.iter().map(user).collect();
+    let users = shortened(&Vec::from_iter(users).join(", "));
     match addresses.first() {
         Some(address) if users.is_empty() => address.id.clone(),
         Some(address) => format!("{users} at {}", address.id),

@@ -247,12 +247,16 @@ fn members_are_listed_where_clients_reach_them_and_a_token_of_one_counts_at_anot
 }
 
 #[test]
-fn a_restored_backup_has_the_keys_and_leases_and_no_revision_that_was_given_out_before() {
+fn a_restored_backup_has_the_keys_the_leases_of_no_lock_and_no_revision_that_was_given_out_before()
+{
     let mut ensemble = started(ensemble(1));
     let one = Gateway::of(&ensemble, 1);
     one.put("kept", "1");
-    one.succeed("lease/grant", &json!({ "ID": 1, "TTL": 600 }));
+    for id in 1..=3 {
+        one.succeed("lease/grant", &json!({ "ID": id, "TTL": 600 }));
+    }
     one.succeed("lock/lock", &json!({ "name": base64("door"), "lease": 1 }));
+    one.succeed("kv/put", &json!({ "key": base64("event"), "lease": 2 }));
     let quorate = |ensemble: &quorate_tests::ensemble::Ensemble, words: &str| {
         let mut command =
             std::process::Command::new(quorate_tests::server::quorate_binary().unwrap());
@@ -266,7 +270,7 @@ fn a_restored_backup_has_the_keys_and_leases_and_no_revision_that_was_given_out_
     ensemble.stop(1).unwrap();
     assert_has(
         &quorate(&ensemble, "check zoo.cfg"),
-        "2 etcd keys at revision 3",
+        "3 etcd keys at revision 4",
     );
     assert_has(
         &quorate(&ensemble, "log dump zoo.cfg"),
@@ -279,7 +283,7 @@ fn a_restored_backup_has_the_keys_and_leases_and_no_revision_that_was_given_out_
     ensemble.kill(1);
     ensemble.lose_data(1).unwrap();
     let restored = quorate(&ensemble, "snapshot restore backup.tar zoo.cfg");
-    assert_names(&restored, &["2 etcd keys", "revision 3", "leases: 1"]);
+    assert_names(&restored, &["3 etcd keys", "revision 4", "leases: 3"]);
     ensemble.start().unwrap();
     one.until_healthy();
 
@@ -291,8 +295,10 @@ fn a_restored_backup_has_the_keys_and_leases_and_no_revision_that_was_given_out_
         (&all["count"], &all["kvs"][1]["key"]),
         (&json!("2"), &json!(base64("kept")))
     );
-    let lease = one.call("lease/keepalive", &json!({ "ID": all["kvs"][0]["lease"] }));
-    assert!(number(&lease["result"]["TTL"]) > 0, "{lease}");
+    // The first holds a lock, and the third may have taken one after the backup.
+    let lives =
+        |id: i64| one.call("lease/keepalive", &json!({ "ID": id }))["result"]["TTL"] == "600";
+    assert_eq!([1, 2, 3].map(lives), [false, true, false]);
     assert!((seen + 1..10_i64.pow(14)).contains(&revision(&all)));
     let ended = one
         .watch(&json!({ "key": base64("lost"), "start_revision": seen + 1 }))

@@ -96,6 +96,9 @@ fn dump(given: &Dump) -> Result<Exit, Failure> {
     }
     let outlook = folders.whole_log().map_err(files::unusable)?;
     let zxids = folders.zxids(&outlook.state).map_err(files::unusable)?;
+    if outlook.entries.is_empty() && past::is_backup(&given.place.dir) {
+        say!(err: "quorate: this backup has no log entries: only one saved with --with-history has them");
+    }
     let wanted = outlook.entries.iter();
     let wanted = wanted.filter(|entry| range.contains(&entry.id.index));
     if given.form.is_json() {
@@ -118,6 +121,9 @@ fn dump(given: &Dump) -> Result<Exit, Failure> {
 
 /// A stopped server's files as they are, damaged or not; a running server's as far as they are complete.
 fn readable(place: &Place) -> Result<Folders, Failure> {
+    if past::is_only_archive(&place.dir) {
+        bail!(Usage: "{} is an archive, which has no log to dump: list its changes with 'quorate undo / --from'", place.dir.display());
+    }
     if past::is_backup(&place.dir) {
         return past::folders(&place.dir, None);
     }

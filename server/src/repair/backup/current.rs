@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::save::SaveError;
 use super::source::Source;
+use crate::consensus::copies::Current;
 use crate::consensus::log_store::to_entry_id;
 use crate::consensus::snapshot_io;
 use crate::repair::founding::{self, Legacy, RenewError};
@@ -39,9 +40,28 @@ impl Source {
         )
     }
 
+    /// Like [`Source::of_state`] in the server's own data directory, where as much space again must stay free.
+    pub(crate) fn of_current(
+        current: &Current,
+        folders: &Folders,
+        disk: &Arc<dyn Disk>,
+        name: &str,
+    ) -> Result<Self, SaveError> {
+        let (folder, needed) = (folders.data().to_owned(), current.bytes);
+        match disk.room(&folder).map(|room| room.free) {
+            Some(free) if free < needed.saturating_mul(2) => Err(SaveError::NoRoom {
+                folder,
+                needed,
+                free,
+                is_with_data: true,
+            }),
+            _ => Self::of_state(&current.state, folders, disk, &folder.join(name)),
+        }
+    }
+
     /// Writes a snapshot of the server that owns `folders` to the directory `scratch`, which is removed again. The files stay
     /// open.
-    pub(crate) fn of_state(
+    fn of_state(
         state: &snapshot_io::Source,
         folders: &Folders,
         disk: &Arc<dyn Disk>,

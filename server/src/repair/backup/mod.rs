@@ -23,6 +23,8 @@ mod tests;
 pub use self::archive::{Archive, ArchiveError};
 pub use self::manifest::{FORMAT_VERSION, Manifest, StoredFile};
 pub use self::reader::Progress;
-pub use self::restore::{RestoreError, Restored, Sessions, begin_with, restore, restore_at};
+pub use self::restore::{
+    Continuation, RestoreError, Restored, Sessions, begin_with, restore, restore_at,
+};
 pub use self::save::{SaveError, SaveOptions, receive, save, stream};
 pub use self::source::Source;

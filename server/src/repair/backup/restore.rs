@@ -3,8 +3,8 @@
 //! A backup is from an earlier time, and clients have gone on since: they may have released a lock that
 //! they hold in it, and their watches know nothing of the way back. So all sessions end, unless nothing was
 //! written after the backup: clients are told that theirs has expired, and begin anew. For that, as for
-//! anything else, they have to be let in, so zxids go on above all that they can have seen. Leases of the etcd API
-//! stay, as they do in etcd: clients keep them alive, or they expire.
+//! anything else, they have to be let in, so zxids go on above all that they can have seen. For the same reason,
+//! the etcd leases that may belong to a lock are revoked. The others stay, with their keys, as they do in etcd.
 
 use std::path::PathBuf;
 
@@ -76,28 +76,46 @@ pub fn restore(
 ) -> Result<Restored, RestoreError> {
     refuse_occupied(data_dir)?;
     let folders = archive.folders()?;
-    let copied = (folders.continued(), archive.manifest().time_ms);
+    let copied_ms = archive.manifest().time_ms;
+    let copied = (
+        folders.continued(),
+        Continuation {
+            copied_ms,
+            ..Continuation::default()
+        },
+    );
     begin(Legacy::read(&folders)?, copied, data_dir, sessions, terms)
 }
 
-/// Makes a new ensemble with one server of a moment that was [read](Timeline::read) from `timeline`. Revisions of the etcd
-/// API continue above `revision_min`. `copied_ms` is a time until which `past` has all writes.
+/// How a new ensemble continues from a past moment.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Continuation {
+    /// A time until which the state has all writes, in milliseconds since 1970.
+    pub copied_ms: i64,
+    /// Revisions of the etcd API continue above this one.
+    pub revision_min: i64,
+    /// With [`Sessions::End`], revoke all leases, and not only those that may belong to a lock.
+    pub ends_all_leases: bool,
+}
+
+/// Makes a new ensemble with one server of a moment that was [read](Timeline::read) from `timeline`.
 ///
 /// # Errors
 ///
 /// [`RestoreError`].
 pub fn restore_at(
     (timeline, past): (&Timeline, Past),
-    (copied_ms, revision_min): (i64, i64),
+    continuation: Continuation,
     data_dir: &mut DataDir,
     sessions: Sessions,
     terms: &Terms<'_>,
 ) -> Result<Restored, RestoreError> {
     refuse_occupied(data_dir)?;
-    let legacy = Legacy::of_past(timeline, past, revision_min);
+    let legacy = Legacy::of_past(timeline, past, continuation.revision_min);
     begin(
         legacy,
-        (timeline.continued, copied_ms),
+        (timeline.continued, continuation),
         data_dir,
         sessions,
         terms,
@@ -106,18 +124,19 @@ pub fn restore_at(
 
 fn begin(
     mut legacy: Legacy,
-    (continued, copied_ms): (Continued, i64),
+    (continued, continuation): (Continued, Continuation),
     data_dir: &mut DataDir,
     sessions: Sessions,
     terms: &Terms<'_>,
 ) -> Result<Restored, RestoreError> {
+    let copied_ms = continuation.copied_ms;
     let behind_ms = copied_ms.saturating_sub(terms.clock.wall_ms());
     if behind_ms > CLOCK_SLACK_MS {
         return Err(RestoreError::Clock { behind_ms });
     }
     let found = legacy.holdings().clone();
     if sessions == Sessions::End {
-        legacy.end_sessions(terms.clock.wall_ms());
+        legacy.end_sessions(terms.clock.wall_ms(), continuation.ends_all_leases);
     }
     let (identity, first_zxid) = legacy.begin_in(data_dir, continued, copied_ms, terms)?;
     Ok(Restored {

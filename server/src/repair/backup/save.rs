@@ -142,16 +142,18 @@ pub fn stream(
 }
 
 /// Stores a backup that [`stream`] has written elsewhere, like [`save`]: it gets its name only once it is verified.
+/// `origin` names the server. If it is a path on the target's disk, as much space stays free there as the backup takes.
 ///
 /// # Errors
 ///
 /// [`SaveError`]. Then nothing is left of it.
 pub fn receive(
     mut input: impl io::Read,
+    origin: &Path,
     target: &Path,
     force: bool,
 ) -> Result<(PathBuf, Manifest), SaveError> {
-    let is_free = |path: &Path| match path.is_file() && !force {
+    let is_free = |path: &Path| match path.exists() && !path.is_dir() && !force {
         true => Err(SaveError::Exists {
             path: path.to_owned(),
         }),
@@ -164,14 +166,35 @@ pub fn receive(
     is_free(target)?;
     let is_folder = target.is_dir();
     let temporary = Temporary::create(&match is_folder {
-        true => target.join(format!("quorate-download-{}.tar", std::process::id())),
+        // The same for the next attempt, which takes over what a killed process has left.
+        true => target.join(format!(
+            "quorate-download-{:08x}.tar",
+            crc32c::crc32c(origin.as_os_str().as_encoded_bytes())
+        )),
         false => target.to_owned(),
     })?;
     let mut file = Synced {
         file: &temporary.file,
         unsynced: 0,
     };
-    io::copy(&mut BufReader::with_capacity(PIECE, &mut input), &mut file).map_err(failed)?;
+    let is_with_data = is_on_one_disk(origin, &temporary.path);
+    let mut received = 0;
+    while let read @ 1.. =
+        io::copy(&mut io::Read::take(&mut input, PIECE as u64), &mut file).map_err(failed)?
+    {
+        received += read;
+        if let Some(free) =
+            free_bytes(&temporary.path).filter(|free| is_with_data && *free < received)
+        {
+            let (folder, free) = (target.to_owned(), free + received);
+            return Err(SaveError::NoRoom {
+                folder,
+                needed: received,
+                free,
+                is_with_data,
+            });
+        }
+    }
     temporary.file.sync_all().map_err(failed)?;
     let archive = Archive::open(&temporary.path)?;
     archive.check(&mut |_| ControlFlow::Continue(()))?;
@@ -192,15 +215,14 @@ pub fn receive(
 /// server whose disk is full refuses writes.
 fn check_room(source: &Source, folder: &Path) -> Result<(), SaveError> {
     // Whoever cannot say how much is free finds out by writing.
-    let Ok(disk) = rustix::fs::statvfs(folder) else {
+    let Some(free) = free_bytes(folder) else {
         return Ok(());
     };
-    let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
-    let here = device(folder);
-    let mut places = source.files.iter().map(|file| &file.path);
-    let is_with_data = here.is_some() && places.any(|path| device(path) == here);
+    let is_with_data = source
+        .files
+        .iter()
+        .any(|file| is_on_one_disk(&file.path, folder));
     let needed = source.bytes() + OVERHEAD_BYTES;
-    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
     if free < needed.saturating_mul(if is_with_data { 2 } else { 1 }) {
         return Err(SaveError::NoRoom {
             folder: folder.to_owned(),
@@ -210,6 +232,16 @@ fn check_room(source: &Source, folder: &Path) -> Result<(), SaveError> {
         });
     }
     Ok(())
+}
+
+fn free_bytes(path: &Path) -> Option<u64> {
+    let disk = rustix::fs::statvfs(path).ok()?;
+    Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+fn is_on_one_disk(one: &Path, other: &Path) -> bool {
+    let device = |path| fs::metadata(path).ok().map(|found| found.dev());
+    device(one).is_some() && device(one) == device(other)
 }
 
 /// Copies the files into an archive. `path` is for errors.

@@ -18,7 +18,8 @@ use super::name;
 use super::save::{SaveError, SaveOptions, save};
 use super::source::Source;
 use super::temporary;
-use crate::consensus::{Consensus, snapshot_io};
+use crate::consensus::Consensus;
+use crate::consensus::copies::Current;
 use crate::repair::offline::Folders;
 use crate::storage::file::Disk;
 use crate::storage::{DataDir, Identity, StorageError};
@@ -79,8 +80,13 @@ impl Schedule {
             let state = match &consensus {
                 Some(consensus) => {
                     match stop.run_until_cancelled(consensus.current_state()).await {
-                        Some(Some(state)) => Some(state),
-                        _ => return,
+                        Some(Ok(state)) => Some(state),
+                        Some(Err(error)) => {
+                            tracing::error!(error, "scheduled backup failed");
+                            pause = schedule.interval.min(RETRY_MAX);
+                            continue;
+                        }
+                        None => return,
                     }
                 }
                 None => None,
@@ -126,12 +132,12 @@ impl Schedule {
     /// Makes one backup, and then deletes those that are not to be kept.
     pub(super) fn make(
         &self,
-        state: Option<snapshot_io::Source>,
+        state: Option<Current>,
         is_stopped: &dyn Fn() -> bool,
     ) -> Result<(PathBuf, Manifest), SaveError> {
-        let (folders, scratch) = (self.folders()?, self.data.join(SCRATCH));
+        let folders = self.folders()?;
         let source = match state {
-            Some(state) => Source::of_state(&state, &folders, &self.disk, &scratch)?,
+            Some(state) => Source::of_current(&state, &folders, &self.disk, SCRATCH)?,
             None => Source::with_history(&folders)?,
         };
         let identity = source.identity();

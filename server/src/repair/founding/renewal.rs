@@ -23,6 +23,7 @@ use crate::config::{Member, Role};
 use crate::consensus::log_store::{to_entry_id, to_log_id};
 use crate::consensus::snapshot_io;
 use crate::consensus::types::{LogId, Membership, PeerNode, Stage, StoredMembership};
+use crate::locks;
 use crate::repair::history::{Past, Timeline};
 use crate::repair::offline::replay::{self, Contents, Unreadable};
 use crate::repair::offline::{Folders, ZxidBase};
@@ -403,8 +404,10 @@ impl Legacy {
         self.state
     }
 
-    /// Ends all sessions and deletes their ephemerals, as if they had expired.
-    pub(crate) fn end_sessions(&mut self, time_ms: i64) {
+    /// Ends all sessions and deletes their ephemerals, as if they had expired. Unless `ends_all_leases`, it revokes only
+    /// the leases that may belong to a lock: those with a lock's key, and those without keys, whose clients may have taken a
+    /// lock since.
+    pub(crate) fn end_sessions(&mut self, time_ms: i64, ends_all_leases: bool) {
         let sessions = self
             .state
             .sessions()
@@ -413,7 +416,17 @@ impl Legacy {
                 attached_at: open.attached_at,
                 next_sequence: None,
             });
-        for action in sessions.collect::<Vec<_>>() {
+        let leases = self.state.kv().into_iter().flat_map(|store| {
+            let is_due = move |id: &&i64| {
+                ends_all_leases
+                    || store.keys_of(**id).next().is_none()
+                    || locks::has_lock(store, **id)
+            };
+            store.leases().keys().filter(is_due)
+        });
+        let leases =
+            leases.map(|id| Action::Kv(kv::Command::of_server(kv::Request::Revoke { id: *id })));
+        for action in sessions.chain(leases).collect::<Vec<_>>() {
             let zxid = Zxid(self.state.last_zxid().0.saturating_add(1));
             let expire = Command {
                 time_ms,

@@ -23,6 +23,8 @@ use crate::storage::snapshots::{self, SnapshotFile, SnapshotStore};
 use crate::storage::{Identity, StorageError};
 use crate::system::tasks;
 
+/// A round that takes this long counts as an error, because a mount that hangs never reports one.
+const OVERDUE: Duration = Duration::from_secs(300);
 const CHUNK_BYTES: usize = 8 << 20;
 /// A snapshot is archived this often, which bounds the replay for one moment.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -55,6 +57,7 @@ impl Archiver {
         metrics: Arc<Metrics>,
         interval: Duration,
     ) {
+        let mut has_failed = false;
         loop {
             if let Some(applied) = consensus.applied_index() {
                 let (log, snapshots) = consensus.files();
@@ -62,13 +65,36 @@ impl Archiver {
                     let done = self.round(&log, &snapshots, applied);
                     (self.gaps(&log), done, self)
                 });
-                let Ok((gaps, done, archiver)) = round.await else {
+                let mut round = std::pin::pin!(round);
+                let ended = loop {
+                    if let Ok(ended) = tokio::time::timeout(OVERDUE, &mut round).await {
+                        break ended;
+                    }
+                    metrics.archive_errors.fetch_add(1, Relaxed);
+                    tracing::error!(
+                        error = "the disk is very slow or hangs",
+                        "cannot write to quorate.archiveDir"
+                    );
+                };
+                let Ok((gaps, done, archiver)) = ended else {
                     return;
                 };
                 self = archiver;
+                if std::mem::replace(&mut has_failed, done.is_err()) && done.is_ok() {
+                    tracing::info!("the archive is being written again");
+                }
                 if let Err(error) = done {
                     metrics.archive_errors.fetch_add(1, Relaxed);
-                    tracing::error!(%error, "cannot write to quorate.archiveDir");
+                    // The advice of a storage error is for the server's own files.
+                    let error = match error {
+                        StorageError::Io {
+                            operation,
+                            path,
+                            source,
+                        } => format!("cannot {operation} {}: {source}", path.display()),
+                        error => error.to_string(),
+                    };
+                    tracing::error!(error, "cannot write to quorate.archiveDir");
                 }
                 if metrics.archive_gaps.swap(gaps, Relaxed) < gaps {
                     tracing::error!(archive = %self.folder.display(), "the archive has a gap: this server has purged log \

@@ -18,7 +18,7 @@ use super::{HistoryError, Moment, Timeline};
 use crate::repair::backup::Source;
 use crate::repair::offline::Folders;
 use crate::repair::offline::check::check;
-use crate::repair::offline::maker::{Maker, NORMAL, data};
+use crate::repair::offline::maker::{BLANK, Maker, NORMAL, data};
 use crate::storage::snapshots::{self, SnapshotStore};
 use crate::storage::{Identity, StorageError};
 
@@ -254,6 +254,21 @@ fn an_archive_keeps_the_newest_snapshot_beyond_its_retention_and_all_after_it() 
     }
     assert_eq!(scene.readable(&scene.archived()), [2, 3]);
     assert_eq!(archiver.gaps(&scene.maker.log), 0);
+}
+
+#[test]
+fn a_chunk_without_commands_does_not_make_an_earlier_time_readable() {
+    let mut scene = Scene::new();
+    let mut archiver = scene.archiver(1);
+    scene.maker.add(1, BLANK, bytes::Bytes::new());
+    scene.round(&mut archiver, 1).unwrap();
+    scene.write([100, 200]);
+    scene.round(&mut archiver, 3).unwrap();
+    assert!(matches!(
+        zxid_at(&scene.archived(), 99),
+        Err(HistoryError::TooOld { .. })
+    ));
+    assert_eq!(zxid_at(&scene.archived(), 100).unwrap(), 2);
 }
 
 #[test]

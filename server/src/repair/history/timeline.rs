@@ -324,10 +324,14 @@ impl Timeline {
             .chunks
             .iter()
             .take_while(|chunk| chunk.newest_ms < time_ms);
+        let from = earlier
+            .filter(|chunk| chunk.newest_ms > 0)
+            .last()
+            .map_or(0, |chunk| chunk.first);
         // The last command at or before the time, and the end of the run of entries that follows it.
-        let mut reach = earlier.map(|chunk| chunk.last).max();
+        let mut reach: Option<u64> = None;
         let (mut is_exact, mut cut, mut backdated) = (false, None, None);
-        self.visit(reach.map_or(0, |last| last + 1), |entry| {
+        self.visit(from, |entry| {
             let (index, time) = (entry.id.index, time_of(entry));
             match (cut, time) {
                 (None, Some(time)) if time > time_ms => cut = Some(index),

@@ -62,7 +62,8 @@ pub(crate) struct Diff {
 pub(crate) async fn run(cli: &Cli, given: &Diff) -> Result<Exit, Failure> {
     let (a, b) = (side::parse(&given.a)?, side::parse(&given.b)?);
     if given.when.moment().is_some() && !a.has_history() && !b.has_history() {
-        bail!(Usage: "--at and --before need an argument with a history, such as zoo.cfg:/app");
+        bail!(Usage: "--at and --before need an argument with a history, such as zoo.cfg:/app; prefix an absolute file \
+            path with @");
     }
     let moments = (
         given.when.moment(),

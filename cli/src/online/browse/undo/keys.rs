@@ -6,11 +6,11 @@ use bytes::Bytes;
 use quorate_etcd::wire::{
     Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, TxnResponse,
 };
-use quorate_server::locks::ETCD_PREFIX;
+use quorate_server::locks::{ETCD_PREFIX, KUBERNETES_LEASES};
 use quorate_state::State;
 use quorate_state::kv::Keys;
 
-use super::{ADDED, Action, CHANGED, Step, Undo};
+use super::{ADDED, Action, CHANGED, RACED, Step, Undo};
 use crate::online::counters::TRANSACTION_BYTES;
 use crate::online::etcd::Etcd;
 use crate::online::verb::*;
@@ -36,6 +36,11 @@ pub(super) struct Plan {
 pub(super) fn name(key: &[u8]) -> String {
     let text = str::from_utf8(key).map_or_else(|_| key.escape_ascii().to_string(), str::to_owned);
     format!("{ETCD_PREFIX}{text}")
+}
+
+/// Returns true if a client may rely on being the only writer of the key.
+fn is_leased(key: &[u8], lease: i64) -> bool {
+    lease != 0 || key.starts_with(KUBERNETES_LEASES.as_bytes())
 }
 
 pub(super) async fn plan(
@@ -64,7 +69,9 @@ pub(super) async fn plan(
     for old in olds {
         let now = live.remove(&old.key);
         let verdict = match &now {
-            _ if old.lease != 0 => (Action::Skip, "leased: only its client can put it again"),
+            _ if is_leased(&old.key, old.lease) => {
+                (Action::Skip, "leased: only its client can put it again")
+            }
             None => (Action::Create, ""),
             Some(now) if now.lease != 0 => (Action::Conflict, "it has a lease now"),
             Some(now) if now.value == old.value => continue,
@@ -82,7 +89,7 @@ pub(super) async fn plan(
     }
     for (key, now) in live {
         let verdict = match given.delete {
-            _ if now.lease != 0 => (Action::Keep, "leased"),
+            _ if is_leased(&key, now.lease) => (Action::Keep, "leased"),
             true => (Action::Delete, ""),
             false => (Action::Keep, ADDED),
         };
@@ -121,11 +128,7 @@ impl Plan {
             }
             for write in batch {
                 if !self.commit(std::slice::from_ref(write)).await? {
-                    rejected.push(Step::new(
-                        Action::Conflict,
-                        &name(&write.key),
-                        "another client wrote it during the restore",
-                    ));
+                    rejected.push(Step::new(Action::Conflict, &name(&write.key), RACED));
                 }
             }
         }

@@ -128,6 +128,7 @@ impl Step {
 }
 
 const CHANGED: &str = "changed since; --overwrite restores it";
+const RACED: &str = "another client wrote it after the plan was made";
 const ADDED: &str = "added since; --delete removes it";
 
 enum Work {
@@ -180,7 +181,14 @@ pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
         .map(|ms| format!(", last written {}", past::time_text(ms)))
         .unwrap_or_default();
     drop(past);
-    say(&format!("plan for {top} as of zxid {zxid}{time}:"));
+    let target = given
+        .endpoint
+        .as_ref()
+        .filter(|_| prefix.is_some())
+        .unwrap_or(&cli.options.server);
+    say(&format!(
+        "plan to restore {top} on {target} to zxid {zxid}{time}:"
+    ));
     summarize(&steps, if given.dry_run { 0 } else { NAMED_MAX });
     if given.dry_run {
         return cli.output.rows(&steps).map(|()| Exit::Graceful);

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use quorate_console::FILLER;
 use quorate_protocol::Zxid;
 use quorate_server::locks::{ETCD_PREFIX, describe_client};
 use quorate_server::repair::history::Timeline;
@@ -13,10 +14,11 @@ use quorate_state::{Action, Applied, ChangeKind, Command, Reply, State, Write};
 use super::super::walk::relative;
 use super::keys;
 use crate::commands::past;
+use crate::online::counters::parent_of;
 use crate::online::verb::*;
 
-/// Writes of one client with no longer pause between them count as one event.
-const PAUSE_MS: i64 = 5_000;
+/// A client's consecutive writes of one kind count as one event, unless it pauses for longer than this.
+const PAUSE_MS: i64 = 1_000;
 /// So many are listed of the newest deletes, the largest deletes and the newest changes.
 const LISTED: usize = 10;
 /// Beyond this many events in memory, those that have ended and would not be listed are dropped.
@@ -30,30 +32,50 @@ struct Event {
     time: String,
     event: &'static str,
     count: u64,
-    /// The shortest of the paths.
+    /// The subtree or key prefix that has all the paths.
     path: String,
     client: String,
     /// That of the first write.
     zxid: String,
     #[serde(skip)]
     first: Zxid,
-    #[serde(skip)]
+    #[serde(rename = "until", serialize_with = "as_time")]
     last_ms: i64,
 }
 
 columns!(Event: |it|
     "TIME" => it.time,
+    "UNTIL" => past::time_text(it.last_ms),
     "ZXID" => it.zxid,
     "EVENT" => it.event,
     "COUNT" => it.count,
     "PATH" => it.path,
     "CLIENT" => it.client);
 
+fn as_time<S: serde::Serializer>(ms: &i64, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&past::time_text(*ms))
+}
+
+/// Shortens `top` until it is a subtree, or a prefix of keys, that has `path`.
+fn widen(top: &mut String, path: &str) {
+    let is_key = path.starts_with(ETCD_PREFIX);
+    while !if is_key {
+        path.starts_with(&**top)
+    } else {
+        relative(top, path).is_some()
+    } {
+        match parent_of(top).filter(|_| !is_key).map(str::len) {
+            Some(length) => top.truncate(length),
+            None => drop(top.pop()),
+        }
+    }
+}
+
 #[derive(Default)]
 struct Events {
     ended: Vec<Event>,
-    /// By client and kind.
-    open: HashMap<(String, &'static str), Event>,
+    /// By client.
+    open: HashMap<String, Event>,
     /// Their deletion cannot be undone, and locks delete many.
     ephemerals: HashSet<Arc<str>>,
     revision: i64,
@@ -118,11 +140,9 @@ impl Events {
             _ => None,
         };
         let mut paths = Vec::new();
-        for change in applied
-            .changes
-            .iter()
-            .filter(|change| relative(top, &change.path).is_some())
-        {
+        for change in applied.changes.iter().filter(|change| {
+            relative(top, &change.path).is_some() && !change.path.ends_with(FILLER)
+        }) {
             match change.kind {
                 ChangeKind::Created
                     if state
@@ -195,17 +215,12 @@ impl Events {
             first: zxid,
             last_ms: time_ms,
         };
-        let event = self
-            .open
-            .entry((client.to_owned(), kind))
-            .or_insert_with(new);
-        if time_ms.saturating_sub(event.last_ms) > PAUSE_MS {
+        let event = self.open.entry(client.to_owned()).or_insert_with(new);
+        if event.event != kind || time_ms.saturating_sub(event.last_ms) > PAUSE_MS {
             self.ended.push(std::mem::replace(event, new()));
         }
         (event.count, event.last_ms) = (event.count + 1, time_ms);
-        if path.len() < event.path.len() {
-            path.clone_into(&mut event.path);
-        }
+        widen(&mut event.path, path);
     }
 
     /// Ends the events that have paused by `now_ms`, and keeps those to be listed, the oldest first.
@@ -226,5 +241,44 @@ impl Events {
         self.ended
             .retain(|event| listed.contains(&(event.first, event.event)));
         self.ended.reverse();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_or_another_kind_of_write_ends_an_event() {
+        let mut events = Events::default();
+        let writes = [
+            (DELETED, "/w/q/1", 0),
+            (CHANGED, "/w/cfg2", 10),
+            (CHANGED, "/w/cfg", 20),
+            (DELETED, "/w/q/2", 30),
+            (DELETED, "/w/q/3", 2_000),
+            (DELETED, "/w/q", 2_001),
+            (CHANGED, "etcd:/k/é1", 2_002),
+            (CHANGED, "etcd:/k/è2", 2_003),
+        ];
+        for (zxid, (kind, path, time_ms)) in (1..).zip(writes) {
+            events.add(("client", kind), path, Zxid(zxid), time_ms);
+        }
+        events.end(i64::MAX);
+        let found: Vec<_> = events
+            .ended
+            .iter()
+            .map(|it| (it.first.0, it.count, &*it.path))
+            .collect();
+        assert_eq!(
+            found,
+            [
+                (1, 1, "/w/q/1"),
+                (2, 2, "/w"),
+                (4, 1, "/w/q/2"),
+                (5, 2, "/w/q"),
+                (7, 2, "etcd:/k/")
+            ]
+        );
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use quorate_client::{AclEntry, Bytes};
+use quorate_client::{AclEntry, Bytes, Zxid};
 use quorate_state::{State, StateView, StoredZnode, ZnodeKind};
 
 use super::super::contents::{Content, Contents};
@@ -47,6 +47,8 @@ pub(super) struct Plan {
     pub(super) restores: Vec<Restore>,
     /// With their versions, children first.
     pub(super) deletes: Vec<(String, i32)>,
+    /// The creation of each live znode that was compared. A version does not show that a znode was deleted and created again.
+    pub(super) czxids: HashMap<String, Zxid>,
 }
 
 pub(super) async fn plan(
@@ -140,6 +142,10 @@ fn compare(
     mut live: BTreeMap<String, Content>,
     is_inheriting: bool,
 ) -> (Vec<Step>, Plan) {
+    let czxids = live
+        .iter()
+        .map(|(path, it)| (path.clone(), it.znode.stat.czxid))
+        .collect();
     let ephemerals = live.values().filter(|it| it.znode.is_ephemeral());
     let in_use: BTreeSet<String> = ephemerals
         .filter_map(|it| parent_of(&it.znode.path).map(str::to_owned))
@@ -223,7 +229,14 @@ fn compare(
     }
     let restores = spend(given.budget, wanted, &mut steps);
     let deletes = added_since(given, live, &mut steps);
-    (steps, Plan { restores, deletes })
+    (
+        steps,
+        Plan {
+            restores,
+            deletes,
+            czxids,
+        },
+    )
 }
 
 /// How far a znode's numbers are behind those of its past.

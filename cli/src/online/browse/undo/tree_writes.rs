@@ -10,7 +10,7 @@ use quorate_client::Transaction;
 use quorate_state::ZnodeKind;
 
 use super::tree::{Old, Plan, Restore, is_same_acl};
-use super::{Action, Step};
+use super::{Action, RACED, Step};
 use crate::commands::progress;
 use crate::online::counters::{self, OPERATION_BYTES, TRANSACTION_BYTES};
 use crate::online::verb::*;
@@ -130,22 +130,6 @@ pub(super) async fn apply(
         .chain(deletes)
         .peekable();
     let (mut failed, mut line) = (BTreeSet::new(), progress::Line::new());
-    let mut reject = |path: &str, error: Error| {
-        let Some(reason) = error.reason() else {
-            return Err(error);
-        };
-        let detail = match reason {
-            Reason::NodeExists | Reason::BadVersion | Reason::NotEmpty => {
-                "another client wrote it during the restore".to_owned()
-            }
-            Reason::NoAuth => {
-                format!("{error}: run the command again as the superuser, with --auth")
-            }
-            _ => error.to_string(),
-        };
-        rejected.push(Step::new(Action::Conflict, path, detail));
-        Ok(())
-    };
     while let Some(first) = units.next() {
         let (mut batch, mut bytes) = (vec![first], first.bytes());
         while let Some(unit) = units.next_if(|unit| bytes + unit.bytes() <= TRANSACTION_BYTES) {
@@ -153,6 +137,14 @@ pub(super) async fn apply(
             batch.push(unit);
         }
         line.show(|| format!("restoring {}", escaped(first.path())));
+        let paths = batch
+            .iter()
+            .map(|unit| unit.path())
+            .filter(|path| !failed.contains(path));
+        for path in replaced(client, &plan, paths.collect()).await? {
+            failed.insert(path);
+            rejected.push(Step::new(Action::Conflict, path, RACED));
+        }
         batch.retain(|unit| !failed.contains(unit.path()));
         match batch
             .iter()
@@ -171,7 +163,28 @@ pub(super) async fn apply(
                 && let Err(error) = unit.add_to(client.transaction()).await
             {
                 failed.insert(unit.path());
-                reject(unit.path(), error)?;
+                let mut step = conflict(unit.path(), &error)?;
+                // A znode that we may create but not write gets its data, at version 0.
+                if let (
+                    Unit::Write {
+                        old,
+                        version: None,
+                        sets: 1..,
+                    },
+                    true,
+                ) = (unit, error.is(Reason::NoAuth))
+                    && (Unit::Write {
+                        old,
+                        version: None,
+                        sets: 0,
+                    })
+                    .add_to(client.transaction())
+                    .await
+                    .is_ok()
+                {
+                    step.detail = "restored at version 0: run the command again as the superuser to advance it".to_owned();
+                }
+                rejected.push(step);
             }
         }
     }
@@ -180,11 +193,50 @@ pub(super) async fn apply(
         .iter()
         .filter(|it| !failed.contains(&*it.old.path))
     {
-        if let Err(error) = restore_acl(client, restore).await {
-            reject(&restore.old.path, error)?;
+        let path = &*restore.old.path;
+        if restore.acl_sets > 0
+            && !replaced(client, &plan, BTreeSet::from([path]))
+                .await?
+                .is_empty()
+        {
+            rejected.push(Step::new(Action::Conflict, path, RACED));
+        } else if let Err(error) = restore_acl(client, restore).await {
+            rejected.push(conflict(path, &error)?);
         }
     }
     Ok(())
+}
+
+/// Returns those of `paths` that have been deleted, or created again, since the plan saw them.
+async fn replaced<'a>(
+    client: &Client,
+    plan: &Plan,
+    paths: BTreeSet<&'a str>,
+) -> Result<Vec<&'a str>, Error> {
+    let look = |path| Some((path, *plan.czxids.get(path)?, client.exists(path).send()));
+    let mut replaced = Vec::new();
+    for (path, czxid, stat) in paths.into_iter().filter_map(look).collect::<Vec<_>>() {
+        match stat.await {
+            Ok(Some(stat)) if stat.czxid == czxid => {}
+            Err(error) if error.reason().is_none() => return Err(error),
+            _ => replaced.push(path),
+        }
+    }
+    Ok(replaced)
+}
+
+/// Turns a refusal into a conflict. Other errors end the restore.
+fn conflict(path: &str, error: &Error) -> Result<Step, Error> {
+    let detail = match error.reason() {
+        None => return Err(error.clone()),
+        Some(Reason::NodeExists | Reason::BadVersion | Reason::NotEmpty) => RACED.to_owned(),
+        Some(Reason::NoNode) => "its parent is missing".to_owned(),
+        Some(Reason::NoAuth) => {
+            format!("{error}: run the command again as the superuser, with --auth")
+        }
+        Some(_) => error.to_string(),
+    };
+    Ok(Step::new(Action::Conflict, path, detail))
 }
 
 async fn restore_acl(client: &Client, restore: &Restore) -> Result<(), Error> {
