@@ -356,10 +356,12 @@ fn holders_of_other_libraries_are_shown_and_waited_for() {
 fn of_several_readers_only_the_one_that_is_named_is_asked_to_give_back() {
     each_product_shared(|server| {
         let client = Client::connect(&server.address().to_string()).unwrap();
-        client.create("/readers", "").unwrap();
+        client
+            .create("/readers", r#"{"recipe":"read-write-lock"}"#)
+            .unwrap();
+        let name = "/readers/_c_00112233445566778899aabbccddeeff-__READ__";
         let seats = ["ann", "bob"].map(|who| {
-            let seat =
-                client.wait(|c| c.create("/readers/a__READ__", who).ephemeral().sequential());
+            let seat = client.wait(|c| c.create(name, who).ephemeral().sequential());
             seat.unwrap().path
         });
         said(&server, "revoke /readers --id bob --wait 0");

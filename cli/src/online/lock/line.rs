@@ -1,7 +1,7 @@
 //! Reads a lock, semaphore or election of any library through a client, for [`quorate_server::locks`] to interpret.
 
 use quorate_client::{SessionId, Stat};
-use quorate_server::locks::{Contender, KAZOO_GATE_SUFFIX, Lock, Record, lock_of};
+use quorate_server::locks::{Contender, KAZOO_GATE_SUFFIX, Kind, Lock, Record, lock_of};
 
 use crate::online::below;
 use crate::online::verb::*;
@@ -16,6 +16,12 @@ const READS_MAX: usize = 64;
 /// There is no such znode, or it is no lock: then the message says what it is.
 pub(super) async fn read(client: &Client, path: &str) -> Result<Lock, Failure> {
     let mut path = path.to_owned();
+    // Not all of a Curator semaphore's leases are granted, which only its second directory shows.
+    if let Some(semaphore) = path.strip_suffix("/leases").filter(|it| !it.is_empty())
+        && matches!(client.exists(&below(semaphore, "locks")).await, Ok(Some(_)))
+    {
+        path.truncate(semaphore.len());
+    }
     let (data, stat, record) = loop {
         let (data, stat) = match client.get(&path).await {
             Err(error) if error.is(Reason::NoNode) => {
@@ -37,6 +43,15 @@ pub(super) async fn read(client: &Client, path: &str) -> Result<Lock, Failure> {
     }
     let (names, _) = client.children(&path).await?;
     let contenders = contenders(client, &path, &names).await?;
+    let has = |kind| {
+        contenders
+            .iter()
+            .any(|it| Lock::new(&path, None, vec![it.clone()]).kind == kind)
+    };
+    if has(Kind::Election) && has(Kind::ReadWriteLock) {
+        bail!(Conflict: "{} is used both as an election and as a read-write lock, whose clients do not exclude each other",
+            escaped(&path));
+    }
     // Other libraries leave their directories without a record.
     let is_semaphore =
         names.iter().any(|name| name == "leases") && names.iter().any(|name| name == "locks");
