@@ -87,10 +87,7 @@ fn undo(change: &Changed) -> Markup {
         _ => return html! {},
     };
     html! {
-        details {
-            summary { "Command" }
-            code { "quorate undo " (shell_word(&change.path)) " --from zoo.cfg" (moment) }
-        }
+        code { "quorate undo " (shell_word(&change.path)) " --from zoo.cfg" (moment) }
     }
 }
 

@@ -68,7 +68,7 @@ impl History {
             ]
         });
         html! {
-            p.none { "Current and past holders, newest first." }
+            p.none { "Who came and left: current and past holders, newest first." }
             (table(["Path", "Holder", "Token", "Since", "Until", "Held for", "Outcome"], rows, "No holders are on record."))
             @if self.tenures.len() > TENURES_SHOWN { p.none { code { "quorate who --history" } " lists older ones." } }
             @for server in &self.missing_servers {
