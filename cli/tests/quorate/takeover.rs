@@ -354,3 +354,24 @@ mod ci_tier {
         }
     }
 }
+
+#[test]
+fn an_etcd_data_directory_is_not_served_as_an_empty_store() {
+    let folder = TempDir::new().expect("a folder");
+    let (member, port) = (folder.path().join("member"), reserve_port().to_string());
+    fs::create_dir_all(member.join("snap")).expect("a folder");
+    fs::write(member.join("snap/db"), "keys").expect("a file");
+    for data in [folder.path(), &member] {
+        // A server that did start would stop at the end of its input, with code 0.
+        let output = quorate(&[
+            "serve",
+            "--data-dir",
+            text(data),
+            "--client-port",
+            &port,
+            "--stop-with-stdin",
+        ]);
+        assert_names(&said(&output, 3), &["snap/db", "--from-etcd"]);
+        assert_eq!(fs::read_dir(data).expect("a folder").count(), 1);
+    }
+}
