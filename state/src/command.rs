@@ -19,10 +19,12 @@ use serde::{Deserialize, Serialize};
 use crate::kv;
 
 /// The version in front of a stored command: the lowest that can hold it, so that earlier releases read all that they
-/// can apply. The second is for the key-value store, the third for [extended writes](Write::is_extended).
+/// can apply. The second is for the key-value store, the third for [extended writes](Write::is_extended), and the fourth
+/// for [extended requests](kv::Request::is_extended) to the key-value store.
 const VERSION: u8 = 1;
 const VERSION_KV: u8 = 2;
 const VERSION_EXTENDED: u8 = 3;
+const VERSION_KV_EXTENDED: u8 = 4;
 /// The time follows the version, little-endian.
 const TIME: std::ops::Range<usize> = 1..9;
 
@@ -246,7 +248,7 @@ pub enum CommandError {
     #[error("the entry ends inside its timestamp")]
     Short,
     #[error(
-        "the entry has format version {0}, but this release reads up to {VERSION_EXTENDED}: run a newer release"
+        "the entry has format version {0}, but this release reads up to {VERSION_KV_EXTENDED}: run a newer release"
     )]
     Version(u8),
     #[error("cannot decode the entry: {0}")]
@@ -266,6 +268,7 @@ impl Command {
         let mut out = Vec::with_capacity(OVERHEAD_BYTES + payload_bytes);
         out.put_u8(match &self.action {
             Action::Write { write, .. } if write.is_extended() => VERSION_EXTENDED,
+            Action::Kv(command) if command.request.is_extended() => VERSION_KV_EXTENDED,
             Action::Kv(_) => VERSION_KV,
             _ => VERSION,
         });
@@ -328,7 +331,7 @@ impl CommandDecoder {
 fn split(stored: &[u8]) -> Result<(i64, &[u8]), CommandError> {
     match stored.split_first() {
         None => Err(CommandError::Empty),
-        Some((&(VERSION..=VERSION_EXTENDED), rest)) => {
+        Some((&(VERSION..=VERSION_KV_EXTENDED), rest)) => {
             let (time, body) = rest.split_first_chunk().ok_or(CommandError::Short)?;
             Ok((i64::from_le_bytes(*time), body))
         }

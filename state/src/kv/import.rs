@@ -27,13 +27,29 @@ pub enum Step {
     Events(Vec<Pair>),
     /// Ids, and times to live.
     Leases(Vec<(i64, i64)>),
-    /// The store is at this revision at least, and clients are served.
+    /// The store is at this revision at least, and clients are served. A negative one is a [compaction](Step::compaction).
     Finish {
         revision: i64,
     },
 }
 
 impl Step {
+    /// Compacts the imported history before `revision`, and continues the import.
+    pub fn compaction(revision: i64) -> Self {
+        // This enum is released, so it cannot gain a variant.
+        Self::Finish {
+            revision: -revision.clamp(1, REVISION_MAX),
+        }
+    }
+
+    /// The revision of a [compaction](Step::compaction).
+    pub fn compacts_to(&self) -> Option<i64> {
+        match self {
+            Self::Finish { revision } if *revision < 0 => Some(revision.saturating_neg()),
+            _ => None,
+        }
+    }
+
     pub(super) fn bytes_put(&self) -> u64 {
         match self {
             Self::Keys(pairs) | Self::Events(pairs) => {
@@ -115,6 +131,12 @@ impl Store {
                 }
                 self.change_settings(|settings| settings.import = None);
                 Ok(Done::Imported)
+            }
+            Step::Finish { revision } if revision < 0 => {
+                match self.versions.compact(revision.saturating_neg().min(now)) {
+                    Ok(()) | Err(Error::Compacted) => Ok(Done::Nothing),
+                    Err(error) => Err(error),
+                }
             }
             Step::Begin { .. } | Step::Finish { .. } => Err(Error::ImportOutOfOrder),
         }

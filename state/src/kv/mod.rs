@@ -8,6 +8,7 @@ mod answer;
 mod auth;
 mod import;
 mod keys;
+mod notes;
 mod reading;
 mod request;
 mod snapshot;
@@ -28,9 +29,11 @@ pub use self::answer::{Answer, Done, Error, Found, Pair};
 pub use self::auth::{Access, Auth, AuthChange, Caller, Permission, ROOT, Secret};
 pub use self::import::{Import, Step};
 pub use self::keys::Keys;
+pub use self::notes::Note;
 pub use self::reading::{Cost, Frozen};
 pub use self::request::{
-    Command, Compare, Delete, Op, Put, Range, Relation, Request, Sort, SortBy, Target, Txn,
+    Command, Compare, Delete, Op, Put, Range, Relation, Request, Sort, SortBy, TXN_OPS_LIMIT,
+    Target, Txn,
 };
 pub use self::snapshot::View;
 pub use self::versions::Event;

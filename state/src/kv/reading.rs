@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use super::{Answer, Caller, Error, Keys, Op, Range, Sort, SortBy, Store};
+use crate::runs::RUN_MAX;
 
 /// Counting this many keys in the index takes about as long as looking up one version.
 pub(super) const KEYS_PER_STEP: usize = 16;
@@ -181,15 +182,22 @@ impl Estimate<'_> {
         self.cost.sorts_values |= range.sort.by == SortBy::Value && span > 1;
         let stops_at_limit = range.sort == Sort::default()
             && (range.mod_revisions, range.create_revisions) == ((0, 0), (0, 0));
-        let looked_up = if stops_at_limit { pairs } else { span };
-        self.add_steps(looked_up + (span - looked_up).div_ceil(KEYS_PER_STEP))?;
         // A range at a compacted or future revision fails without reading.
-        let mut revision = self.store.revision();
-        if (self.store.compacted().max(1)..revision).contains(&range.revision) {
-            revision = range.revision;
+        let (versions, newest) = (&self.store.versions, self.store.revision());
+        let is_old = (self.store.compacted().max(1)..newest).contains(&range.revision);
+        let revision = if is_old { range.revision } else { newest };
+        if stops_at_limit && pairs < span {
+            // The read passes two more keys before it counts the rest.
+            let steps_left = self.steps_max - self.cost.steps;
+            let steps = versions.page_steps(&range.keys, revision, pairs + 2, steps_left);
+            // A put of the same transaction can make the count visit one more run.
+            let changed = (span - pairs).min(self.puts.saturating_mul(RUN_MAX));
+            self.add_steps(steps.saturating_add(pairs + changed / KEYS_PER_STEP))?;
+        } else {
+            self.add_steps(span)?;
             let links_max = (self.steps_max - self.cost.steps).saturating_add(1);
-            let links = self.store.versions.links(&range.keys, revision, links_max);
-            if links > 0 {
+            let links = is_old.then(|| versions.links(&range.keys, revision, links_max));
+            if let Some(links @ 1..) = links {
                 self.add_steps(links)?;
             }
         }

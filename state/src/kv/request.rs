@@ -1,6 +1,6 @@
 //! What is asked of the store. All of this is stored in the log, by the names of variants and the order of fields.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_protocol::Zxid;
@@ -11,6 +11,8 @@ use super::{AuthChange, Caller, Error, Import, Keys, Secret};
 
 /// Comparisons, and operations of each branch, that a transaction may have with those that it is nested in.
 const OPS_MAX: usize = 128;
+/// The highest limit that a server can set in its place. Replicas apply any transaction within it.
+pub const TXN_OPS_LIMIT: usize = 32_768;
 
 /// One entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,6 +163,15 @@ impl Command {
 }
 
 impl Request {
+    /// Returns true if this request needs version 4 of the command format, which releases before 0.2 cannot apply.
+    pub fn is_extended(&self) -> bool {
+        match self {
+            Self::Op(op) => op.validate_within(OPS_MAX) == Err(Error::TooManyOps),
+            Self::Import(import) => import.step.compacts_to().is_some(),
+            _ => false,
+        }
+    }
+
     /// The most that it adds to the store by puts.
     pub fn bytes_put(&self) -> u64 {
         match self {
@@ -181,48 +192,49 @@ impl Txn {
 /// What a run of operations may write.
 #[derive(Default)]
 struct Written<'a> {
-    puts: BTreeSet<&'a [u8]>,
+    puts: Vec<&'a [u8]>,
     deletes: Vec<&'a Keys>,
 }
 
 impl<'a> Written<'a> {
-    fn deletes_any_of(&self, other: &Self) -> bool {
-        let is_put = |keys: &&Keys| other.puts.range::<[u8], _>(keys.bounds()).next().is_some();
-        self.deletes.iter().any(is_put)
-    }
-
-    fn add(&mut self, mut other: Self) {
-        self.puts.append(&mut other.puts);
-        self.deletes.append(&mut other.deletes);
-    }
-
-    fn of(op: &'a Op) -> Result<Self, Error> {
-        let mut written = Self::default();
+    fn add(&mut self, op: &'a Op) -> Result<(), Error> {
         match op {
             Op::Range(_) => {}
-            Op::Put(put) => drop(written.puts.insert(&put.key)),
-            Op::Delete(delete) => written.deletes.push(&delete.keys),
+            Op::Put(put) => self.puts.push(&put.key),
+            Op::Delete(delete) => self.deletes.push(&delete.keys),
             Op::Txn(txn) => {
-                written = Self::of_all(&txn.success)?;
-                written.add(Self::of_all(&txn.failure)?);
+                self.add_branch(&txn.success)?;
+                self.add_branch(&txn.failure)?;
             }
         }
-        Ok(written)
+        Ok(())
     }
 
-    fn of_all(ops: &'a [Op]) -> Result<Self, Error> {
-        let mut all = Self::default();
-        for op in ops {
-            let next = Self::of(op)?;
-            if !all.puts.is_disjoint(&next.puts)
-                || all.deletes_any_of(&next)
-                || next.deletes_any_of(&all)
-            {
+    /// Two operations of one branch must not write the same key, unless both delete it.
+    fn add_branch(&mut self, ops: &'a [Op]) -> Result<(), Error> {
+        if let [op] = ops {
+            return self.add(op);
+        }
+        let (mut putter, mut deletes) = (BTreeMap::new(), Vec::new());
+        for (index, op) in ops.iter().enumerate() {
+            let mut own = Self::default();
+            own.add(op)?;
+            for key in own.puts {
+                if *putter.entry(key).or_insert(index) != index {
+                    return Err(Error::DuplicateKey);
+                }
+            }
+            deletes.extend(own.deletes.into_iter().map(|keys| (keys, index)));
+        }
+        for (keys, deleter) in deletes {
+            let mut covered = putter.range::<[u8], _>(keys.bounds());
+            if covered.any(|(_, index)| *index != deleter) {
                 return Err(Error::DuplicateKey);
             }
-            all.add(next);
+            self.deletes.push(keys);
         }
-        Ok(all)
+        self.puts.extend(putter.into_keys());
+        Ok(())
     }
 }
 
@@ -242,9 +254,18 @@ impl Op {
     ///
     /// A key is empty or written twice, or there are too many operations.
     pub fn validate(&self) -> Result<(), Error> {
-        self.validate_within(OPS_MAX)?;
+        self.validate_with(OPS_MAX)
+    }
+
+    /// Like [`Op::validate`], with a limit of `ops_max` operations instead of 128.
+    ///
+    /// # Errors
+    ///
+    /// As [`Op::validate`].
+    pub fn validate_with(&self, ops_max: usize) -> Result<(), Error> {
+        self.validate_within(ops_max.min(TXN_OPS_LIMIT))?;
         match self {
-            Self::Txn(_) => Written::of(self).map(drop),
+            Self::Txn(_) => Written::default().add(self),
             _ => Ok(()),
         }
     }

@@ -1,5 +1,8 @@
 //! The store against a model that keeps a whole copy of all keys for each revision.
 
+mod extended;
+mod pages;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -845,7 +848,7 @@ fn the_cost_of_a_range_counts_every_key_that_it_sorts() {
         })
     };
     let steps_and_pairs = |op| cost(&op).map(|cost| (cost.steps, cost.pairs));
-    assert_eq!(steps_and_pairs(first(SortBy::Key)), Ok((101, 1)));
+    assert_eq!(steps_and_pairs(first(SortBy::Key)), Ok((8, 1)));
     assert_eq!(steps_and_pairs(first(SortBy::Value)), Ok((1_600, 1)));
     assert_eq!(steps_and_pairs(get(keys("k", "l"), 0)), Ok((1_600, 1_600)));
     let nested = |by| txn(vec![txn(vec![first(by); 64], vec![]); 64], vec![]);

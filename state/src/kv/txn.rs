@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 use super::versions::Version;
 use super::{
     Access, Answer, Caller, Compare, Delete, Done, Error, Found, Keys, Op, Pair, Put, Range,
-    Relation, Sort, SortBy, Store, Target, Txn,
+    Relation, Sort, SortBy, Store, TXN_OPS_LIMIT, Target, Txn,
 };
 
 /// How much more than the store holds the ranges of one transaction may return. Every replica makes the answer to a
@@ -43,7 +43,7 @@ impl<'a> Chosen<'a> {
 impl Store {
     /// Whether it is well-formed, and the caller may do all of it, whichever branches are taken.
     pub(super) fn check(&self, caller: &Caller, op: &Op) -> Result<(), Error> {
-        op.validate()?;
+        op.validate_with(TXN_OPS_LIMIT)?;
         let Some(rights) = self.auth().rights_of(caller)? else {
             return Ok(());
         };
@@ -241,10 +241,14 @@ impl Store {
             |(min, max), revision| (min == 0 || revision >= min) && (max == 0 || revision <= max);
         let (mut found, mut count) = (Vec::new(), 0);
         for version in self.versions.at(&range.keys, revision) {
+            if found.len() >= needed {
+                let all = self.versions.count_at(&range.keys, revision);
+                count = i64::try_from(all).unwrap_or(i64::MAX);
+                break;
+            }
             count += 1;
-            if found.len() < needed
-                && let version = version()
-                && is_within(range.mod_revisions, version.mod_revision)
+            let version = version();
+            if is_within(range.mod_revisions, version.mod_revision)
                 && is_within(range.create_revisions, version.create_revision)
             {
                 found.push(version);

@@ -2,11 +2,14 @@
 //!
 //! Each version names the one before it. Only the slots are in a view; index and history follow from them.
 
+mod counting;
+
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use self::counting::LiveKeys;
 use super::reading::KEYS_PER_STEP;
 use super::{Error, Keys, Pair};
 use crate::digest::{Fact, Fingerprint};
@@ -60,7 +63,7 @@ pub(super) struct Versions {
     pub(super) slots: Pages<Option<Version>>,
     indexes: Indexes,
     /// By key, which is in the slot.
-    index: Runs<Newest>,
+    index: Runs<Newest, LiveKeys>,
     /// The slots of the events, in order.
     history: VecDeque<u32>,
     pub(super) counters: Counters,
@@ -155,7 +158,7 @@ impl Versions {
         Self {
             slots: Pages::new(),
             indexes: Indexes::default(),
-            index: Runs::of(&[]),
+            index: Runs::new(),
             history: VecDeque::new(),
             counters: Counters {
                 revision: 1,
@@ -297,16 +300,19 @@ impl Versions {
     /// Counts the links to older versions that [`Self::at`] follows, up to `links_max`.
     pub(super) fn links(&self, keys: &Keys, revision: i64, links_max: usize) -> usize {
         let (from, to) = self.places(keys);
-        let older = |slot: &u32| {
+        let keys = self.index.between(from, to);
+        let links = keys.flat_map(|newest| self.links_of(newest, revision));
+        links.take(links_max).count()
+    }
+
+    /// The older versions that a lookup of one key at a revision passes.
+    fn links_of(&self, newest: Newest, revision: i64) -> impl Iterator<Item = u32> {
+        let older = move |slot: &u32| {
             let version = self.slot(*slot);
             version.previous.filter(|_| version.mod_revision > revision)
         };
-        let changed = self
-            .index
-            .between(from, to)
-            .filter(|newest| newest.revision > revision);
-        let links = changed.flat_map(|newest| std::iter::successors(older(&newest.slot), older));
-        links.take(links_max).count()
+        let first = (newest.revision > revision).then(|| older(&newest.slot));
+        std::iter::successors(first.flatten(), older)
     }
 
     /// The keys as they were at a revision that is not compacted, in order. Each is looked up when it is called for.
@@ -325,17 +331,20 @@ impl Versions {
             ),
         };
         let all = self.index.between(from, to).take(at_most);
-        let slots = all.filter_map(move |newest| {
-            if newest.revision <= revision {
-                return newest.is_live.then_some(newest.slot);
-            }
-            let mut slot = newest.slot;
-            while self.slot(slot).mod_revision > revision {
-                slot = self.slot(slot).previous?;
-            }
-            self.slot(slot).is_live().then_some(slot)
-        });
+        let slots = all.filter_map(move |newest| self.live_slot(newest, revision));
         slots.map(move |slot| move || self.slot(slot))
+    }
+
+    /// The version that a key had at a revision, unless it did not exist then.
+    fn live_slot(&self, newest: Newest, revision: i64) -> Option<u32> {
+        if newest.revision <= revision {
+            return newest.is_live.then_some(newest.slot);
+        }
+        let mut slot = newest.slot;
+        while self.slot(slot).mod_revision > revision {
+            slot = self.slot(slot).previous?;
+        }
+        self.slot(slot).is_live().then_some(slot)
     }
 
     fn event(&self, slot: u32) -> Event<'_> {

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use super::{AuthChange, Keys, Op, Request, Step};
+use super::{AuthChange, Keys, Note, Op, Request, Step};
 
 impl Display for Keys {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -90,13 +90,19 @@ impl Display for Request {
                 Step::Keys(pairs) => write!(f, "import {} keys", pairs.len()),
                 Step::Events(pairs) => write!(f, "import {} events", pairs.len()),
                 Step::Leases(leases) => write!(f, "import {} leases", leases.len()),
-                Step::Finish { revision } => write!(f, "finish an import at revision {revision}"),
+                step @ Step::Finish { revision } => match step.compacts_to() {
+                    Some(revision) => write!(f, "compact an import before revision {revision}"),
+                    None => write!(f, "finish an import at revision {revision}"),
+                },
             },
             Self::Sweep => write!(f, "free compacted revisions"),
             Self::Alarm { is_full: true } => write!(f, "raise the NOSPACE alarm"),
             Self::Alarm { is_full: false } => write!(f, "disarm the NOSPACE alarm"),
             Self::Open { .. } => write!(f, "open the store"),
-            Self::Announce { server, url } => write!(f, "server {server} is at {url}"),
+            Self::Announce { server, url } => match Note::in_slot(*server) {
+                Some(note) => write!(f, "set {note} to {url:?}"),
+                None => write!(f, "server {server} is at {url}"),
+            },
         }
     }
 }
