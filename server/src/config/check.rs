@@ -74,7 +74,7 @@ pub(super) fn check(
         client_handshake_timeout_ms: set.number("nio.sessionlessCnxnTimeout"),
         connections_per_address_max: match (set.last("maxClientCnxns"), set.last("etcdPort")) {
             (Some(_), _) => set.limit("maxClientCnxns"),
-            (None, Some(_)) => NonZeroU32::new(2_000),
+            (None, Some(_)) => NonZeroU32::new(20_000),
             (None, None) => NonZeroU32::new(60),
         },
         connections_max: set.limit("maxCnxns"),

@@ -1,12 +1,17 @@
 //! The port for etcd's clients: `etcdPort`, `etcd.*`.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::time::Duration;
 
 use super::Config;
 use super::error::ConfigError;
 use super::kind::{Checked, Value};
 use super::properties::Entry;
 use super::settings::Settings;
+use super::value::list;
+
+/// The highest value of `etcd.requestBytesMax`: a quarter of the largest log entry.
+pub(super) const REQUEST_BYTES_LIMIT: i64 = 64 << 20;
 
 /// Where etcd's clients are answered, and what they may store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +67,97 @@ impl EtcdConfig {
             revisions_kept: set.bound("etcd.revisionsKept"),
             progress_interval_ms: set.number("etcd.progressIntervalMs"),
         })
+    }
+}
+
+/// The settings of the etcd API that were added after [`EtcdConfig`] was frozen.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EtcdOptions {
+    /// `etcd.name`.
+    pub name: Option<String>,
+    /// `etcd.reconfigEnabled`: whether etcd clients may change the members.
+    pub reconfig_enabled: bool,
+    /// `etcd.listenUrls`: further addresses for clients.
+    pub listeners: Vec<EtcdListener>,
+    /// `etcd.metricsUrls`: addresses for probes and scrapes only.
+    pub metrics_listeners: Vec<EtcdListener>,
+    /// `etcd.corsOrigins`.
+    pub cors_origins: Vec<String>,
+    /// `etcd.retentionMs`. `None` leaves compaction to clients.
+    pub retention: Option<Duration>,
+    /// `etcd.txnOpsMax`.
+    pub txn_ops_max: usize,
+    /// `etcd.requestBytesMax`.
+    pub request_bytes_max: usize,
+    /// `etcd.tokenTtlMs`.
+    pub token_ttl: Duration,
+}
+
+/// An address that the etcd API listens on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EtcdListener {
+    pub address: SocketAddr,
+    /// Whether it accepts only TLS, configured by the `ssl.*` keys.
+    pub tls: bool,
+}
+
+impl EtcdOptions {
+    pub(super) fn new(set: &Settings) -> Result<Self, ConfigError> {
+        const RECONFIG: &str = "etcd.reconfigEnabled";
+        if set.is(RECONFIG) && !set.is("reconfigEnabled") {
+            return Err(set.place(RECONFIG).invalid("requires reconfigEnabled=true"));
+        }
+        let name = set.set_text("etcd.name").filter(|name| !name.is_empty());
+        Ok(Self {
+            name: name.map(str::to_owned),
+            reconfig_enabled: set.is(RECONFIG),
+            listeners: listeners(set, "etcd.listenUrls")?,
+            metrics_listeners: listeners(set, "etcd.metricsUrls")?,
+            cors_origins: list(set.set_text("etcd.corsOrigins").unwrap_or_default()).collect(),
+            retention: set.bound("etcd.retentionMs").map(Duration::from_millis),
+            txn_ops_max: set.number("etcd.txnOpsMax"),
+            request_bytes_max: set.number("etcd.requestBytesMax"),
+            token_ttl: Duration::from_millis(set.number("etcd.tokenTtlMs")),
+        })
+    }
+}
+
+fn listeners(set: &Settings, key: &'static str) -> Result<Vec<EtcdListener>, ConfigError> {
+    let listener = |url: String| {
+        let invalid = |why: &str| set.place(key).invalid(format!("{url} {why}"));
+        let (tls, authority) = split_url(&url).ok_or_else(|| invalid("is not a valid URL"))?;
+        if set.last("etcdPort").is_none() {
+            return Err(invalid("requires etcdPort"));
+        }
+        if tls && !set.is("etcd.tls") {
+            return Err(invalid("requires etcd.tls=true"));
+        }
+        let resolved = authority.to_socket_addrs().into_iter().flatten();
+        let address = resolved.min_by_key(SocketAddr::is_ipv6);
+        let address =
+            address.ok_or_else(|| invalid("does not resolve: check the host and the port"))?;
+        Ok(EtcdListener { address, tls })
+    };
+    list(set.set_text(key).unwrap_or_default())
+        .map(listener)
+        .collect()
+}
+
+/// Returns whether the scheme is `https`, and `host:port`.
+fn split_url(url: &str) -> Option<(bool, &str)> {
+    let (scheme, authority) = url.trim_end_matches('/').split_once("://")?;
+    authority.rsplit_once(':')?.1.parse::<u16>().ok()?;
+    matches!(scheme, "http" | "https").then_some((scheme == "https", authority))
+}
+
+pub(super) fn listen_urls(entry: &Entry) -> Checked {
+    match list(&entry.value).find(|url| split_url(url).is_none()) {
+        None => Ok((Value::Text(entry.value.clone()), None)),
+        Some(url) => Err(entry.invalid(format!(
+            "{url:?} is not a URL with a port, such as http://127.0.0.1:2379"
+        ))),
     }
 }
 

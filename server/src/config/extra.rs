@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::error::{ConfigError, ConfigWarning};
 use super::settings::Settings;
-use super::{Config, Override, check, exposure, value};
+use super::{Config, EtcdOptions, Override, check, exposure, value};
 
 /// The settings that were added after [`Config`] was frozen. Later versions add fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +32,8 @@ pub struct ExtraConfig {
     pub archive_interval: Duration,
     /// `quorate.archiveHours`: how far back the archive reaches, at least.
     pub archive_retention: Duration,
+    /// The `etcd.*` settings that [`EtcdConfig`](super::EtcdConfig) has no field for.
+    pub etcd: EtcdOptions,
 }
 
 impl ExtraConfig {
@@ -48,6 +50,7 @@ impl ExtraConfig {
             archive_dir: set.path("quorate.archiveDir"),
             archive_interval: Duration::from_millis(set.number("quorate.archiveIntervalMs")),
             archive_retention: hours("quorate.archiveHours"),
+            etcd: EtcdOptions::new(set)?,
         })
     }
 }

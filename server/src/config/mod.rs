@@ -45,7 +45,7 @@ use std::path::{Path, PathBuf};
 pub use self::admin::{AdminConfig, DEFAULT_ADMIN_PORT};
 pub use self::authentication::{AuditConfig, AuthenticationConfig, DigestAlgorithm};
 pub use self::error::{ConfigError, ConfigWarning, Note, Place};
-pub use self::etcd::EtcdConfig;
+pub use self::etcd::{EtcdConfig, EtcdListener, EtcdOptions};
 pub use self::extra::{ExtraConfig, FullConfig};
 pub use self::member::{ClientAddress, Member, PeerAddress, Role};
 pub use self::monitoring::MonitoringConfig;

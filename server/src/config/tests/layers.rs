@@ -30,7 +30,7 @@ fn a_file_that_says_little_gets_zookeepers_defaults() {
     assert_eq!(config.session_timeout_max_ms, 60_000);
     assert_eq!(config.connections_per_address_max, some(60));
     let with_etcd = Files::with("etcdPort=2379\n").config();
-    assert_eq!(with_etcd.connections_per_address_max, some(2000));
+    assert_eq!(with_etcd.connections_per_address_max, some(20_000));
     assert_eq!(config.connections_max, None);
     assert_eq!(config.client_listen_backlog, None);
     assert_eq!(config.client_handshake_timeout_ms, 10_000);

@@ -60,6 +60,15 @@ quorate.archiveDir=/a => archive_dir: Some("/a")
 quorate.archiveIntervalMs=777 => archive_interval: 777ms
 quorate.archiveHours=2 => archive_retention: 7200s
 quorate.bulkWritesMin=77 => bulk_writes_min: 77
+etcd.retentionMs=77 => retention: Some(77ms)
+etcd.txnOpsMax=77 => txn_ops_max: 77
+etcd.requestBytesMax=77 => request_bytes_max: 77
+etcd.tokenTtlMs=7000 => token_ttl: 7s
+etcd.name=a => name: Some("a")
+etcd.reconfigEnabled=true => requires reconfigEnabled=true
+etcd.listenUrls=http://127.0.0.2:7, http://localhost:8 => listeners: [EtcdListener { address: 127.0.0.2:7, tls: false }, EtcdListener { address: 127.0.0.1:8
+etcd.metricsUrls=https://127.0.0.1:7 => requires etcd.tls=true
+etcd.corsOrigins=https://a, * => cors_origins: ["https://a", "*"]
 etcd.revisionsKept=77 => revisions_kept: Some(77)
 etcd.progressIntervalMs=777 => progress_interval_ms: 777
 leaderServes=no => leader_serves: false

@@ -1,0 +1,1 @@
+//! Kerberos authentication (SASL GSSAPI) for Quorate servers and clients.
