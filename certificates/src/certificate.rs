@@ -72,6 +72,8 @@ impl Purpose {
 /// One certificate, as it was read.
 #[derive(Clone, Copy, Debug)]
 pub struct Certificate<'a> {
+    /// The complete encoding.
+    pub(crate) whole: &'a [u8],
     /// What the issuer has signed.
     pub(crate) signed: &'a [u8],
     /// With which algorithm, as in the TLS library's `AlgorithmIdentifier`.
@@ -87,7 +89,8 @@ pub struct Certificate<'a> {
     pub not_before: i64,
     pub not_after: i64,
     pub(crate) key: PublicKey<'a>,
-    extensions: Option<&'a [u8]>,
+    /// Validated by `parse`.
+    extensions: Reader<'a>,
 }
 
 /// A `SubjectPublicKeyInfo`.
@@ -134,13 +137,21 @@ impl<'a> Certificate<'a> {
         fields.take_if(tag::context_bytes(1))?;
         fields.take_if(tag::context_bytes(2))?;
         let extensions = match fields.take_if(tag::context(3))? {
-            Some(extensions) => Some(Reader::new(extensions).take(tag::SEQUENCE)?),
-            None => None,
+            Some(extensions) => Reader::new(extensions).enter(tag::SEQUENCE)?,
+            None => Reader::new(&[]),
         };
         if !fields.is_empty() || !(1..=3).contains(&version) {
             return Err(Malformed);
         }
-        let certificate = Self {
+        // One that is there twice could mean one thing here and another elsewhere.
+        let mut seen = BTreeSet::new();
+        for extension in extensions.each(Extension::read)? {
+            if version < 3 || !seen.insert(extension.id) {
+                return Err(Malformed);
+            }
+        }
+        Ok(Self {
+            whole: bytes,
             signed: signed.whole,
             signature_algorithm,
             signature,
@@ -151,15 +162,7 @@ impl<'a> Certificate<'a> {
             not_after,
             key,
             extensions,
-        };
-        // One that is there twice could mean one thing here and another elsewhere.
-        let mut seen = BTreeSet::new();
-        for extension in certificate.extensions() {
-            if version < 3 || !seen.insert(extension?.id) {
-                return Err(Malformed);
-            }
-        }
-        Ok(certificate)
+        })
     }
 
     /// Whether it may sign others as one that somebody shows. Before version 3 no certificate says so.
@@ -174,10 +177,7 @@ impl<'a> Certificate<'a> {
 
     /// `None`: it is no authority's. Otherwise how many more may follow it, if it says so.
     pub(crate) fn authority(&self) -> Result<Option<Option<u32>>, Malformed> {
-        let Some(constraints) = self.extension(extension::BASIC_CONSTRAINTS)? else {
-            return Ok(None);
-        };
-        let mut constraints = Reader::new(constraints).enter(tag::SEQUENCE)?;
+        let mut constraints = self.sequence(extension::BASIC_CONSTRAINTS)?;
         let is_authority = constraints.take_if(tag::BOOLEAN)?;
         let length = match constraints.is_empty() {
             true => None,
@@ -200,7 +200,7 @@ impl<'a> Certificate<'a> {
     ///
     /// [`Malformed`]: what it says of that is damaged.
     pub fn is_for(&self, purpose: Purpose) -> Result<bool, Malformed> {
-        let is_of_kind = match self.critical(extension::NETSCAPE_TYPE)? {
+        let is_of_kind = match self.critical(extension::NETSCAPE_TYPE) {
             Some(kinds) => bit(kinds, purpose.netscape_bit())?,
             None => true,
         };
@@ -209,7 +209,7 @@ impl<'a> Certificate<'a> {
 
     /// One that names no purpose is for all.
     pub(crate) fn has_purpose(&self, purpose: Purpose) -> Result<bool, Malformed> {
-        let Some(purposes) = self.extension(extension::PURPOSES)? else {
+        let Some(purposes) = self.extension(extension::PURPOSES) else {
             return Ok(true);
         };
         let mut purposes = Reader::new(purposes).enter(tag::SEQUENCE)?;
@@ -223,55 +223,45 @@ impl<'a> Certificate<'a> {
     }
 
     fn key_usage(&self, number: usize) -> Result<bool, Malformed> {
-        match self.extension(extension::KEY_USAGE)? {
+        match self.extension(extension::KEY_USAGE) {
             Some(usage) => bit(usage, number),
             None => Ok(true),
         }
     }
 
     /// The name of an extension that has to be understood, and is not.
-    pub(crate) fn not_understood(&self) -> Result<Option<&'a [u8]>, Malformed> {
-        for extension in self.extensions() {
-            let extension = extension?;
-            if extension.is_critical && !extension::UNDERSTOOD.contains(&extension.id) {
-                return Ok(Some(extension.id));
-            }
-        }
-        Ok(None)
+    pub(crate) fn not_understood(&self) -> Option<&'a [u8]> {
+        let mut critical = self
+            .extensions()
+            .filter(|it| it.is_critical)
+            .map(|it| it.id);
+        critical.find(|id| !extension::UNDERSTOOD.contains(id))
     }
 
-    pub(crate) fn extension(&self, id: &[u8]) -> Result<Option<&'a [u8]>, Malformed> {
-        Ok(self.find(id)?.map(|extension| extension.value))
+    pub(crate) fn extension(&self, id: &[u8]) -> Option<&'a [u8]> {
+        Some(self.extensions().find(|it| it.id == id)?.value)
     }
 
     /// An extension that nobody may pass over.
-    pub(crate) fn critical(&self, id: &[u8]) -> Result<Option<&'a [u8]>, Malformed> {
-        let found = self.find(id)?.filter(|extension| extension.is_critical);
-        Ok(found.map(|extension| extension.value))
+    pub(crate) fn critical(&self, id: &[u8]) -> Option<&'a [u8]> {
+        Some(
+            self.extensions()
+                .find(|it| it.id == id && it.is_critical)?
+                .value,
+        )
     }
 
-    fn find(&self, id: &[u8]) -> Result<Option<Extension<'a>>, Malformed> {
-        for extension in self.extensions() {
-            let extension = extension?;
-            if extension.id == id {
-                return Ok(Some(extension));
-            }
+    /// The elements of an extension whose value is a sequence. An absent extension has none.
+    pub(crate) fn sequence(&self, id: &[u8]) -> Result<Reader<'a>, Malformed> {
+        match self.extension(id) {
+            Some(value) => Reader::new(value).enter(tag::SEQUENCE),
+            None => Ok(Reader::new(&[])),
         }
-        Ok(None)
     }
 
-    fn extensions(&self) -> impl Iterator<Item = Result<Extension<'a>, Malformed>> + use<'a> {
-        let mut rest = Reader::new(self.extensions.unwrap_or_default());
-        std::iter::from_fn(move || {
-            if rest.is_empty() {
-                return None;
-            }
-            let extension = Extension::read(&mut rest);
-            if extension.is_err() {
-                rest = Reader::new(&[]);
-            }
-            Some(extension)
-        })
+    fn extensions(&self) -> impl Iterator<Item = Extension<'a>> + use<'a> {
+        let mut rest = self.extensions;
+        std::iter::from_fn(move || Extension::read(&mut rest).ok())
     }
 }
 
@@ -300,19 +290,13 @@ fn bit(string: &[u8], number: usize) -> Result<bool, Malformed> {
     Ok(byte & (0x80 >> (number % 8)) != 0)
 }
 
-/// Algorithm and bits of what is in a `SubjectPublicKeyInfo`.
-fn key_fields(bytes: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
-    let mut fields = Reader::new(bytes);
-    Ok((fields.take(tag::SEQUENCE)?, fields.bit_string()?))
-}
-
 impl<'a> PublicKey<'a> {
     fn parse(whole: &'a [u8]) -> Result<Self, Malformed> {
-        let (algorithm, bits) = key_fields(Reader::new(whole).take(tag::SEQUENCE)?)?;
+        let mut fields = Reader::new(whole).enter(tag::SEQUENCE)?;
         Ok(Self {
             whole,
-            algorithm,
-            bits,
+            algorithm: fields.take(tag::SEQUENCE)?,
+            bits: fields.bit_string()?,
         })
     }
 }

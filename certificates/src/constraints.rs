@@ -13,7 +13,7 @@ const EMAIL: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1];
 const COMPARISONS_MAX: usize = 250_000;
 
 /// What an authority's certificate says of those below it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Constraints<'a> {
     permitted: Vec<GeneralName<'a>>,
     excluded: Vec<GeneralName<'a>>,
@@ -21,10 +21,7 @@ pub(crate) struct Constraints<'a> {
 
 impl<'a> Constraints<'a> {
     pub(crate) fn of(authority: &Certificate<'a>) -> Result<Self, Malformed> {
-        let Some(constraints) = authority.extension(extension::NAME_CONSTRAINTS)? else {
-            return Ok(Self::default());
-        };
-        let mut constraints = Reader::new(constraints).enter(tag::SEQUENCE)?;
+        let mut constraints = authority.sequence(extension::NAME_CONSTRAINTS)?;
         Ok(Self {
             permitted: subtrees(constraints.take_if(tag::context(0))?)?,
             excluded: subtrees(constraints.take_if(tag::context(1))?)?,
@@ -58,18 +55,16 @@ impl<'a> Constraints<'a> {
 }
 
 fn subtrees(all: Option<&[u8]>) -> Result<Vec<GeneralName<'_>>, Malformed> {
-    let mut all = Reader::new(all.unwrap_or_default());
-    let mut found = Vec::new();
-    while !all.is_empty() {
+    Reader::new(all.unwrap_or_default()).each(|all| {
         let mut subtree = all.enter(tag::SEQUENCE)?;
-        found.push(GeneralName::read(subtree.element()?)?);
+        let base = GeneralName::read(subtree.element()?)?;
         // A minimum of 0 is the default; nobody uses others, nor a maximum.
         let minimum = subtree.take_if(tag::context_bytes(0))?;
         if !subtree.is_empty() || minimum.is_some_and(|minimum| minimum != [0]) {
             return Err(Malformed);
         }
-    }
-    Ok(found)
+        Ok(base)
+    })
 }
 
 /// All names by which somebody may take the certificate for somebody's.

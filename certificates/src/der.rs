@@ -1,6 +1,13 @@
 //! DER, as far as certificates, keys and key stores need it (ITU-T X.690).
 //!
 //! [`Reader`] cuts elements off a slice and copies nothing. Lengths are definite, as DER demands.
+//!
+//! The `der` crate does the bounds checks, bit strings and calendar. Its header, integer and time decoders reject
+//! encodings that occur in certificates and key stores, so this module adds padded lengths and integers, tags such as
+//! `UniversalString`, and dates before 1970. Input longer than 256 MiB is malformed.
+
+use der::asn1::{AnyRef, BitStringRef};
+use der::{DateTime, Reader as _, SliceReader, Tag};
 
 /// The tags that appear in certificates and key stores.
 pub mod tag {
@@ -57,24 +64,8 @@ impl<'a> Reader<'a> {
 
     /// The next element, whatever it is.
     pub fn element(&mut self) -> Result<Element<'a>, Malformed> {
-        let (&tag, after_tag) = self.rest.split_first().ok_or(Malformed)?;
-        let (&first, mut after_length) = after_tag.split_first().ok_or(Malformed)?;
-        let length = match first {
-            0..=0x7f => usize::from(first),
-            // More than four bytes would be more than any file that is read here.
-            0x81..=0x84 => {
-                let (digits, rest) = after_length
-                    .split_at_checked(usize::from(first & 0x7f))
-                    .ok_or(Malformed)?;
-                after_length = rest;
-                digits
-                    .iter()
-                    .fold(0, |length, digit| length << 8 | usize::from(*digit))
-            }
-            _ => return Err(Malformed),
-        };
-        let (value, rest) = after_length.split_at_checked(length).ok_or(Malformed)?;
-        let whole = &self.rest[..self.rest.len() - rest.len()];
+        let (tag, value, end) = first_element(self.rest).map_err(|_| Malformed)?;
+        let (whole, rest) = self.rest.split_at_checked(end).ok_or(Malformed)?;
         self.rest = rest;
         Ok(Element { tag, value, whole })
     }
@@ -105,20 +96,42 @@ impl<'a> Reader<'a> {
     pub fn number(&mut self) -> Result<u32, Malformed> {
         let digits = self.take(tag::INTEGER)?;
         let digits = digits.strip_prefix(&[0]).unwrap_or(digits);
-        if digits.len() > 4 {
-            return Err(Malformed);
-        }
-        Ok(digits
-            .iter()
-            .fold(0, |number, digit| number << 8 | u32::from(*digit)))
+        unsigned(digits).ok_or(Malformed)
     }
 
     /// The whole bytes of a bit string.
     pub fn bit_string(&mut self) -> Result<&'a [u8], Malformed> {
-        self.take(tag::BIT_STRING)?
-            .strip_prefix(&[0])
-            .ok_or(Malformed)
+        let bits = AnyRef::new(Tag::BitString, self.take(tag::BIT_STRING)?)
+            .and_then(AnyRef::decode_as::<BitStringRef<'a>>);
+        bits.ok().and_then(|bits| bits.as_bytes()).ok_or(Malformed)
     }
+
+    /// Calls `read`, which must consume an element, until no input is left.
+    pub(crate) fn each<T>(
+        mut self,
+        mut read: impl FnMut(&mut Self) -> Result<T, Malformed>,
+    ) -> Result<Vec<T>, Malformed> {
+        std::iter::from_fn(|| (!self.is_empty()).then(|| read(&mut self))).collect()
+    }
+}
+
+/// Returns the tag, contents and end offset of the first element.
+fn first_element(bytes: &[u8]) -> der::Result<(u8, &[u8], usize)> {
+    let mut reader = SliceReader::new(bytes)?;
+    let tag = reader.read_byte()?;
+    let length = match reader.read_byte()? {
+        short @ 0..=0x7f => Some(short.into()),
+        long @ 0x81..=0x84 => unsigned(reader.read_slice((long & 0x7f).into())?),
+        _ => None,
+    };
+    let value = reader.read_slice(length.ok_or(der::ErrorKind::Overlength)?.try_into()?)?;
+    Ok((tag, value, reader.position().try_into()?))
+}
+
+/// Decodes up to four big-endian bytes.
+fn unsigned(digits: &[u8]) -> Option<u32> {
+    let append = |number, digit: &u8| number << 8 | u32::from(*digit);
+    (digits.len() <= 4).then(|| digits.iter().fold(0, append))
 }
 
 /// An element with these bytes in it.
@@ -145,37 +158,25 @@ pub fn seconds(time: Element<'_>) -> Result<i64, Malformed> {
     if !text.iter().all(u8::is_ascii_digit) {
         return Err(Malformed);
     }
-    let number = |digits: &[u8]| {
-        digits
-            .iter()
-            .fold(0, |number, digit| number * 10 + i64::from(digit - b'0'))
-    };
-    let (year, rest) = match (time.tag, text.len()) {
-        (tag::UTC_TIME, 12) => match number(&text[..2]) {
-            year @ 0..50 => (2000 + year, &text[2..]),
-            year => (1900 + year, &text[2..]),
-        },
-        (tag::GENERALIZED_TIME, 14) => (number(&text[..4]), &text[4..]),
+    let pairs = text.as_chunks::<2>().0.iter();
+    let pairs: Vec<u8> = pairs
+        .map(|[tens, ones]| (tens - b'0') * 10 + (ones - b'0'))
+        .collect();
+    let (century, rest) = match (time.tag, text.len(), &pairs[..]) {
+        (tag::UTC_TIME, 12, rest @ [0..50, ..]) => (20, rest),
+        (tag::UTC_TIME, 12, rest) => (19, rest),
+        (tag::GENERALIZED_TIME, 14, [century, rest @ ..]) => (*century, rest),
         _ => return Err(Malformed),
     };
-    let [month, day, hour, minute, second] =
-        [0, 2, 4, 6, 8].map(|begin| number(&rest[begin..begin + 2]));
-    if !(1..=12).contains(&month) || !(1..=31).contains(&day) || hour > 23 || minute > 59 {
+    let &[year, month, day @ 1..=31, hour, minute, second] = rest else {
         return Err(Malformed);
-    }
-    Ok(((days(year, month, day) * 24 + hour) * 60 + minute) * 60 + second)
-}
-
-/// Days since 1970. Years are counted from March, so that the day that comes and goes is the last one.
-fn days(year: i64, month: i64, day: i64) -> i64 {
-    let (year, month) = match month {
-        1 | 2 => (year - 1, month + 9),
-        _ => (year, month - 3),
     };
-    /// From the first of March of the year 0.
-    const UNTIL_1970: i64 = 719_468;
-    let leap_days = year / 4 - year / 100 + year / 400;
-    365 * year + leap_days + (153 * month + 2) / 5 + day - 1 - UNTIL_1970
+    // `DateTime` starts in 1970, and the calendar repeats every 400 years. Excess days and seconds carry over.
+    const CYCLE_DAYS: i64 = 146_097;
+    let year = 2000 + u16::from(century % 4) * 100 + u16::from(year);
+    let start = DateTime::new(year, month, 1, hour, minute, 0).map_err(|_| Malformed)?;
+    let days = (i64::from(century / 4) - 5) * CYCLE_DAYS + i64::from(day) - 1;
+    Ok(start.unix_duration().as_secs().cast_signed() + days * 86_400 + i64::from(second))
 }
 
 #[cfg(test)]

@@ -80,15 +80,8 @@ impl<'a> Certificate<'a> {
     }
 
     pub(crate) fn alternative_names(&self) -> Result<Vec<GeneralName<'a>>, Malformed> {
-        let Some(names) = self.extension(extension::ALTERNATIVE_NAMES)? else {
-            return Ok(Vec::new());
-        };
-        let mut names = Reader::new(names).enter(tag::SEQUENCE)?;
-        let mut found = Vec::new();
-        while !names.is_empty() {
-            found.push(GeneralName::read(names.element()?)?);
-        }
-        Ok(found)
+        let names = self.sequence(extension::ALTERNATIVE_NAMES)?;
+        names.each(|names| GeneralName::read(names.element()?))
     }
 
     pub(crate) fn common_names(&self) -> Vec<&'a [u8]> {
@@ -135,39 +128,32 @@ pub(crate) struct Attribute<'a> {
     pub(crate) value: Element<'a>,
 }
 
+impl<'a> Attribute<'a> {
+    pub(crate) fn read(set: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let mut fields = set.enter(tag::SEQUENCE)?;
+        let (kind, value) = (fields.take(tag::OID)?, fields.element()?);
+        fields
+            .is_empty()
+            .then_some(Self { kind, value })
+            .ok_or(Malformed)
+    }
+}
+
 /// How many attributes a name may have. Nobody's has half of that, and comparing long ones costs more than strangers may
 /// ask for.
 const ATTRIBUTES_MAX: usize = 32;
 
 /// The parts of a name, from the general to the specific. Nearly all have one attribute.
 pub(crate) fn parts(name: &[u8]) -> Result<Vec<Vec<Attribute<'_>>>, Malformed> {
-    let mut name = Reader::new(name);
-    let mut parts = Vec::new();
-    let mut attributes = 0;
-    while !name.is_empty() {
-        let mut set = name.enter(tag::SET)?;
+    let mut attributes_left = ATTRIBUTES_MAX;
+    Reader::new(name).each(|name| {
+        let part = name.enter(tag::SET)?.each(|set| {
+            attributes_left = attributes_left.checked_sub(1).ok_or(Malformed)?;
+            Attribute::read(set)
+        })?;
         // There is no part without attributes.
-        if set.is_empty() {
-            return Err(Malformed);
-        }
-        let mut part = Vec::new();
-        while !set.is_empty() {
-            attributes += 1;
-            if attributes > ATTRIBUTES_MAX {
-                return Err(Malformed);
-            }
-            let mut attribute = set.enter(tag::SEQUENCE)?;
-            part.push(Attribute {
-                kind: attribute.take(tag::OID)?,
-                value: attribute.element()?,
-            });
-            if !attribute.is_empty() {
-                return Err(Malformed);
-            }
-        }
-        parts.push(part);
-    }
-    Ok(parts)
+        (!part.is_empty()).then_some(part).ok_or(Malformed)
+    })
 }
 
 /// Whether two names are the same. Authorities write their own as another kind of string in what they sign, or with

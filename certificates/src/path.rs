@@ -132,11 +132,10 @@ fn check_any(rules: Rules, certificate: &Certificate<'_>) -> Result<(), Refusal>
         });
     }
     match certificate.not_understood() {
-        Ok(None) => Ok(()),
-        Ok(Some(extension)) => refuse(Reason::NotUnderstood {
+        None => Ok(()),
+        Some(extension) => refuse(Reason::NotUnderstood {
             extension: number(extension),
         }),
-        Err(Malformed) => refuse(Reason::Malformed),
     }
 }
 

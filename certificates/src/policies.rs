@@ -33,11 +33,8 @@ struct State<'a> {
 /// Whether the policies of a path are in order, from the certificate below the trusted one to the last. Where nothing about
 /// them is critical, they may be passed over, as other libraries do it.
 pub(crate) fn are_in_order(path: &[Certificate<'_>]) -> Result<bool, Malformed> {
-    let mut is_critical = false;
-    for (certificate, id) in path.iter().flat_map(|it| EXTENSIONS.map(|id| (it, id))) {
-        is_critical |= certificate.critical(id)?.is_some();
-    }
-    if !is_critical {
+    let is_critical = |it: &Certificate<'_>| EXTENSIONS.iter().any(|id| it.critical(id).is_some());
+    if !path.iter().any(is_critical) {
         return Ok(true);
     }
     let mut state = State {
@@ -78,16 +75,12 @@ impl<'a> State<'a> {
     /// Keeps the policies that the certificate has, too.
     fn take(&mut self, certificate: &Certificate<'a>, counts: bool) -> Result<(), Malformed> {
         let mut kept = BTreeSet::new();
-        if let Some(policies) = certificate.extension(extension::POLICIES)? {
-            let mut policies = Reader::new(policies).enter(tag::SEQUENCE)?;
-            while !policies.is_empty() {
-                let policy = policies.enter(tag::SEQUENCE)?.take(tag::OID)?;
-                if policy != ANY && (self.expected.contains(policy) || self.expected.contains(ANY))
-                {
-                    kept.insert(policy);
-                } else if policy == ANY && (self.any_ends != Some(0) || !counts) {
-                    kept.extend(&self.expected);
-                }
+        let policies = certificate.sequence(extension::POLICIES)?;
+        for policy in policies.each(|it| it.enter(tag::SEQUENCE)?.take(tag::OID))? {
+            if policy != ANY && (self.expected.contains(policy) || self.expected.contains(ANY)) {
+                kept.insert(policy);
+            } else if policy == ANY && (self.any_ends != Some(0) || !counts) {
+                kept.extend(&self.expected);
             }
         }
         self.expected = kept;
@@ -96,11 +89,8 @@ impl<'a> State<'a> {
 
     /// Has the names of another authority stand for its own.
     fn map(&mut self, certificate: &Certificate<'a>) -> Result<(), Malformed> {
-        let Some(mappings) = certificate.extension(extension::POLICY_MAPPINGS)? else {
-            return Ok(());
-        };
         let before = self.expected.clone();
-        let mut mappings = Reader::new(mappings).enter(tag::SEQUENCE)?;
+        let mut mappings = certificate.sequence(extension::POLICY_MAPPINGS)?;
         let mut mapped = BTreeSet::new();
         while !mappings.is_empty() {
             let mut mapping = mappings.enter(tag::SEQUENCE)?;
@@ -119,14 +109,12 @@ impl<'a> State<'a> {
 
     /// Takes the rules for those that follow.
     fn constrain(&mut self, certificate: &Certificate<'a>) -> Result<(), Malformed> {
-        if let Some(constraints) = certificate.extension(extension::POLICY_CONSTRAINTS)? {
-            let mut constraints = Reader::new(constraints).enter(tag::SEQUENCE)?;
-            let demanded = constraints.take_if(tag::context_bytes(0))?;
-            let mapping_ends = constraints.take_if(tag::context_bytes(1))?;
-            sooner(&mut self.demanded, demanded)?;
-            sooner(&mut self.mapping_ends, mapping_ends)?;
-        }
-        if let Some(skipped) = certificate.extension(extension::INHIBIT_ANY_POLICY)? {
+        let mut constraints = certificate.sequence(extension::POLICY_CONSTRAINTS)?;
+        let demanded = constraints.take_if(tag::context_bytes(0))?;
+        let mapping_ends = constraints.take_if(tag::context_bytes(1))?;
+        sooner(&mut self.demanded, demanded)?;
+        sooner(&mut self.mapping_ends, mapping_ends)?;
+        if let Some(skipped) = certificate.extension(extension::INHIBIT_ANY_POLICY) {
             let skipped = Reader::new(skipped).take(tag::INTEGER)?;
             sooner(&mut self.any_ends, Some(skipped))?;
         }

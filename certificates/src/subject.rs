@@ -5,6 +5,7 @@
 use std::fmt::Write as _;
 
 use crate::der::{Element, Malformed, Reader, tag};
+use crate::names::Attribute;
 
 /// Attributes that are printed by name, and whose values are text.
 const KEYWORDS: [(&str, &str); 9] = [
@@ -43,34 +44,16 @@ fn subject(certificate: &[u8]) -> Result<String, Malformed> {
 
 /// A name, given without its tag and length.
 pub(crate) fn printed(name: &[u8]) -> Result<String, Malformed> {
-    let mut parts = each(Reader::new(name), relative)?;
+    let relative = |name: &mut Reader<'_>| Ok(name.enter(tag::SET)?.each(attribute)?.join("+"));
+    let mut parts = Reader::new(name).each(relative)?;
     // The last part comes first.
     parts.reverse();
     Ok(parts.join(","))
 }
 
-fn each(
-    mut all: Reader<'_>,
-    print: fn(&mut Reader<'_>) -> Result<String, Malformed>,
-) -> Result<Vec<String>, Malformed> {
-    let mut printed = Vec::new();
-    while !all.is_empty() {
-        printed.push(print(&mut all)?);
-    }
-    Ok(printed)
-}
-
-fn relative(names: &mut Reader<'_>) -> Result<String, Malformed> {
-    Ok(each(names.enter(tag::SET)?, attribute)?.join("+"))
-}
-
 fn attribute(set: &mut Reader<'_>) -> Result<String, Malformed> {
-    let mut pair = set.enter(tag::SEQUENCE)?;
-    let key = dotted(pair.take(tag::OID)?).ok_or(Malformed)?;
-    let value = pair.element()?;
-    if !pair.is_empty() {
-        return Err(Malformed);
-    }
+    let Attribute { kind, value } = Attribute::read(set)?;
+    let key = dotted(kind).ok_or(Malformed)?;
     let keyword = KEYWORDS.iter().find(|(number, _)| *number == key);
     Ok(match (keyword, text(value)) {
         (Some((_, keyword)), Some(text)) => format!("{keyword}={}", escaped(&text)),
