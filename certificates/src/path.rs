@@ -3,6 +3,15 @@
 //! The rules are those of Java's PKIX validator, as ZooKeeper's servers and clients use it. Where Java believes what is
 //! not safe, [`Rules::takes_unsafe`] decides: signatures that others can forge; an authority that signs for what its
 //! own certificate is not for; names that a trusted authority may not vouch for by its own certificate.
+//!
+//! `rustls-webpki` builds and verifies the path first. A path that it accepts must also pass the `check_` functions,
+//! because webpki ignores, for example, a CA's `keyUsage` and name constraints on a common name. [`Search`] handles the
+//! remaining chains: it finds the paths that only Java accepts, and the reason for a refusal.
+
+use std::time::Duration;
+
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
+use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use crate::algorithms::{self, Signature};
 use crate::certificate::{Certificate, Purpose};
@@ -34,6 +43,15 @@ pub(crate) fn find<'a>(
     trusted: &[Certificate<'a>],
 ) -> Result<(), Refusal> {
     check_last(rules, &shown)?;
+    if let Some((root, path)) = webpki_path(rules, shown, others, trusted)
+        && path
+            .iter()
+            .skip(1)
+            .all(|it| check_authority(rules, it).is_ok())
+        && check_path(rules, &root, &path).is_ok()
+    {
+        return Ok(());
+    }
     let mut search = Search {
         rules,
         others,
@@ -41,6 +59,66 @@ pub(crate) fn find<'a>(
         signatures: 0,
     };
     search.climb(&mut vec![shown])
+}
+
+/// Returns the trusted certificate and the path, starting with `shown`, if webpki accepts the chain.
+///
+/// webpki allows 200,000 search steps, too many for an unauthenticated peer. It therefore gets only chains that do not
+/// branch and that are within the limits of [`Search`].
+pub(crate) fn webpki_path<'a>(
+    rules: Rules,
+    shown: Certificate<'a>,
+    others: &[Certificate<'a>],
+    trusted: &[Certificate<'a>],
+) -> Option<(Certificate<'a>, Vec<Certificate<'a>>)> {
+    if others.len() > AUTHORITIES_MAX {
+        return None;
+    }
+    let mut roots: Vec<Certificate<'a>> = Vec::new();
+    for certificate in others.iter().chain([&shown]) {
+        let is_issuer = |it: &&Certificate<'a>| are_same(it.subject, certificate.issuer);
+        roots.extend(trusted.iter().filter(is_issuer));
+        if others.iter().filter(is_issuer).count() > 1
+            || roots.len() + others.len() > SIGNATURES_MAX
+        {
+            return None;
+        }
+    }
+    let encoded = |it: &Certificate<'a>| CertificateDer::from(it.whole);
+    let encoded_roots: Vec<_> = roots.iter().map(encoded).collect();
+    let (anchors, roots): (Vec<_>, Vec<_>) = encoded_roots
+        .iter()
+        .zip(roots)
+        .filter_map(|(encoded, root)| Some((anchor_from_trusted_cert(encoded).ok()?, root)))
+        .unzip();
+    let intermediates: Vec<_> = others.iter().map(encoded).collect();
+    let now = UnixTime::since_unix_epoch(Duration::from_secs(rules.now.try_into().ok()?));
+    let usage = match rules.purpose {
+        Purpose::Server => KeyUsage::server_auth(),
+        Purpose::Client => KeyUsage::client_auth(),
+    };
+    let leaf = encoded(&shown);
+    let leaf = EndEntityCert::try_from(&leaf).ok()?;
+    let verified = leaf
+        .verify_for_usage(
+            algorithms::KNOWN.all,
+            &anchors,
+            &intermediates,
+            now,
+            usage,
+            None,
+            None,
+        )
+        .ok()?;
+    let mut path = vec![shown];
+    for intermediate in verified.intermediate_certificates() {
+        path.push(*others.iter().find(|it| *it.whole == *intermediate.der())?);
+    }
+    let (_, root) = anchors
+        .iter()
+        .zip(roots)
+        .find(|(it, _)| *it == verified.anchor())?;
+    Some((root, path))
 }
 
 struct Search<'a, 's> {
