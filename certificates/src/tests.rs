@@ -11,7 +11,10 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::der::{element, tag};
+use crate::path::{Rules, webpki_path};
 use crate::{Certificate, Purpose, Reason, Refusal, Trust, Unsafe};
+
+mod encodings;
 
 /// The beginning of 2030, when those have expired that should have.
 const NOW: u64 = 1_893_456_000;
@@ -82,6 +85,43 @@ fn java_and_we_believe_the_same_certificates() {
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+#[test]
+fn webpki_verifies_ordinary_chains_but_cannot_override_a_refusal() {
+    fn parse<'a>(all: &'a [CertificateDer<'_>]) -> Vec<Certificate<'a>> {
+        all.iter()
+            .map(|it| Certificate::parse(it).unwrap())
+            .collect()
+    }
+    let samples = Samples::read();
+    let rules = Rules {
+        purpose: Purpose::Server,
+        now: NOW.cast_signed(),
+        takes_unsafe: false,
+    };
+    for (names, by_webpki, is_accepted) in [
+        ("plain", true, true),
+        ("by-further+middle+further", true, true),
+        ("by-middle+root+middle", true, true),
+        ("version-1", false, true),
+        ("authority", false, true),
+        // A chain that branches never reaches webpki.
+        ("by-middle+middle+middle", false, true),
+        ("by-no-signer+no-signer", true, false),
+        ("key-448", true, false),
+        ("expired", false, false),
+    ] {
+        let (chain, trusted) = (samples.named(names), samples.named("root"));
+        let chain = parse(&chain);
+        let path = webpki_path(rules, chain[0], &chain[1..], &parse(&trusted));
+        let verdict = samples.judge(names, "root", Purpose::Server, false);
+        assert_eq!(
+            (path.is_some(), verdict.is_ok()),
+            (by_webpki, is_accepted),
+            "{names}"
+        );
+    }
 }
 
 #[test]
