@@ -24,6 +24,7 @@ bootstrap:
       memory: 32Mi
 
 # Additional zoo.cfg keys, such as {maxClientCnxns: 0, tickTime: 2000}. Values must not contain spaces.
+# Quote integers of 2^53 and more, which Helm would round.
 config: {}
 
 # The Secret, and the key in it, that holds the superuser's digest: user:base64(sha1(user:password)).

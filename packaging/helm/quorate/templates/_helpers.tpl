@@ -60,6 +60,41 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end -}}
 {{- end -}}
 
+{{/*
+A scalar as text. Takes a list of its name, for errors, and its value. Helm reads the numbers of a values file as
+floats: toString would write 1000000 as 1e+06, and integers from 2^53 may already have been rounded.
+*/}}
+{{- define "quorate.text" -}}
+{{- $value := last . -}}
+{{- if not (kindIs "float64" $value) -}}
+{{- toString $value -}}
+{{- else if or (ge $value 9007199254740992.0) (le $value -9007199254740992.0) -}}
+{{- fail (printf "%s is too large for Helm to read exactly: put the number in quotes" (first .)) -}}
+{{- else -}}
+{{- toJson $value -}}
+{{- end -}}
+{{- end -}}
+
+{{/* A map as YAML with string values, which Kubernetes requires of labels, annotations and node selectors. */}}
+{{- define "quorate.strings" -}}
+{{- $strings := dict -}}
+{{- range $key, $value := . -}}
+{{- $_ := set $strings $key (ternary $value (include "quorate.text" (list $key $value)) (kindIs "invalid" $value)) -}}
+{{- end -}}
+{{- toYaml $strings -}}
+{{- end -}}
+
+{{/* extraEnv as YAML, with each value as a string. */}}
+{{- define "quorate.extraEnv" -}}
+{{- $entries := deepCopy . -}}
+{{- range $entry := $entries -}}
+{{- if not (kindIs "invalid" $entry.value) -}}
+{{- $_ := set $entry "value" (include "quorate.text" (list (printf "extraEnv %s" $entry.name) $entry.value)) -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $entries -}}
+{{- end -}}
+
 {{/* Whatever else would be in zoo.cfg, as key=value with spaces between them. What people set comes last, and counts. */}}
 {{- define "quorate.config" -}}
 {{- /* One server alone has to be reachable for those that join it. */ -}}
@@ -88,8 +123,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- $_ := set $config "ssl.quorum.trustStore.location" "/tls/ca.crt" -}}
 {{- end -}}
 {{- range $key, $value := .Values.config -}}
-{{- /* Numbers from a values file are floats, and toString would write 1000000 as 1e+06. */ -}}
-{{- $_ := set $config $key (ternary (toJson $value) (toString $value) (kindIs "float64" $value)) -}}
+{{- $_ := set $config $key (include "quorate.text" (list (printf "config.%s" $key) $value)) -}}
 {{- end -}}
 {{- $entries := list -}}
 {{- range $key, $value := $config -}}
@@ -113,7 +147,7 @@ metadata:
     app.kubernetes.io/name: {{ default .Chart.Name .Values.nameOverride | trunc 53 }}-bootstrap
     app.kubernetes.io/instance: {{ .Release.Name }}
     {{- with .Values.podLabels }}
-    {{- toYaml . | nindent 4 }}
+    {{- include "quorate.strings" . | nindent 4 }}
     {{- end }}
 spec:
   restartPolicy: OnFailure
@@ -145,7 +179,7 @@ spec:
           mountPath: /bootstrap
           readOnly: true
   {{- with .Values.nodeSelector }}
-  nodeSelector: {{- toYaml . | nindent 4 }}
+  nodeSelector: {{- include "quorate.strings" . | nindent 4 }}
   {{- end }}
   {{- with .Values.tolerations }}
   tolerations: {{- toYaml . | nindent 4 }}

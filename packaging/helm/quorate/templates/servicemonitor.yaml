@@ -6,7 +6,7 @@ metadata:
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
     {{- with .Values.metrics.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
+    {{- include "quorate.strings" . | nindent 4 }}
     {{- end }}
 spec:
   selector:

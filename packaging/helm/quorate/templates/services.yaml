@@ -27,7 +27,7 @@ metadata:
   name: {{ include "quorate.fullname" . }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
   {{- with .Values.service.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
+  annotations: {{- include "quorate.strings" . | nindent 4 }}
   {{- end }}
 spec:
   type: {{ .Values.service.type }}

@@ -22,10 +22,10 @@ spec:
       labels:
         {{- include "quorate.selector" . | nindent 8 }}
         {{- with .Values.podLabels }}
-        {{- toYaml . | nindent 8 }}
+        {{- include "quorate.strings" . | nindent 8 }}
         {{- end }}
       {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
+      annotations: {{- include "quorate.strings" . | nindent 8 }}
       {{- end }}
     spec:
       automountServiceAccountToken: false
@@ -55,11 +55,11 @@ spec:
             - name: QUORATE_SUPER_DIGEST
               valueFrom:
                 secretKeyRef:
-                  name: {{ .Values.superDigest.secretName }}
-                  key: {{ .Values.superDigest.key }}
+                  name: {{ quote .Values.superDigest.secretName }}
+                  key: {{ quote .Values.superDigest.key }}
             {{- end }}
             {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
+            {{- include "quorate.extraEnv" . | nindent 12 }}
             {{- end }}
           ports:
             {{- if include "quorate.hasPlainPort" . | eq "true" }}
@@ -146,13 +146,13 @@ spec:
       topologySpreadConstraints: {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
+      nodeSelector: {{- include "quorate.strings" . | nindent 8 }}
       {{- end }}
       {{- with .Values.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
+      priorityClassName: {{ quote . }}
       {{- end }}
       volumes:
         - name: servers
@@ -181,7 +181,7 @@ spec:
       spec:
         accessModes: {{- toYaml .Values.persistence.accessModes | nindent 10 }}
         {{- with .Values.persistence.storageClass }}
-        storageClassName: {{ . }}
+        storageClassName: {{ quote . }}
         {{- end }}
         resources:
           requests:
