@@ -297,6 +297,30 @@ impl Auth {
         Ok(())
     }
 
+    pub(super) fn restore_user(
+        &mut self,
+        name: String,
+        hash: Option<Secret>,
+        roles: BTreeSet<String>,
+    ) {
+        let user = User {
+            hash,
+            roles,
+            password_set_at: 0,
+        };
+        self.users.insert(name, user);
+    }
+
+    pub(super) fn restore_role(&mut self, name: String, permissions: BTreeMap<Keys, Access>) {
+        self.roles.insert(name, permissions);
+    }
+
+    /// `revision` is at least 1.
+    pub(super) fn restore_status(&mut self, is_enabled: bool, revision: u64) {
+        self.enabled_at = is_enabled.then_some(revision);
+        self.changes = revision - 1;
+    }
+
     fn user(&mut self, name: &str) -> Result<&mut User, Error> {
         self.users.get_mut(name).ok_or(Error::UserNotFound)
     }

@@ -6,6 +6,7 @@
 
 mod answer;
 mod auth;
+mod builder;
 mod import;
 mod keys;
 mod notes;
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::answer::{Answer, Done, Error, Found, Pair};
 pub use self::auth::{Access, Auth, AuthChange, Caller, Permission, ROOT, Secret};
+pub use self::builder::{BuildError, Builder};
 pub use self::import::{Import, Step};
 pub use self::keys::Keys;
 pub use self::notes::Note;

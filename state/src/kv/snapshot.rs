@@ -9,7 +9,7 @@ use rmp_serde::decode::ReadReader;
 use serde::{Deserialize, Serialize};
 
 use super::versions::{Counters, Version};
-use super::{Error, Keys, Lease, Settings, Store};
+use super::{Auth, Error, Keys, Lease, Pair, Settings, Store};
 use crate::pages::Pages;
 use crate::snapshot::SnapshotError;
 
@@ -88,6 +88,49 @@ impl Store {
 }
 
 impl View {
+    /// As [`Store::revision`].
+    pub fn revision(&self) -> i64 {
+        self.header.counters.revision
+    }
+
+    /// As [`Store::compacted`].
+    pub fn compacted(&self) -> i64 {
+        self.header.counters.compacted
+    }
+
+    /// As [`Store::leases`].
+    pub fn leases(&self) -> &BTreeMap<i64, Lease> {
+        &self.header.leases
+    }
+
+    /// As [`Store::auth`].
+    pub fn auth(&self) -> &Auth {
+        &self.header.settings.auth
+    }
+
+    /// As [`Store::is_full`].
+    pub fn is_full(&self) -> bool {
+        self.header.settings.is_full
+    }
+
+    /// Returns all versions that a read or a watch can reach, oldest first. A deletion has the version 0.
+    ///
+    /// The result does not depend on how far the store has swept. Keys and values share their memory with the store.
+    pub fn versions(&self) -> impl ExactSizeIterator<Item = Pair> {
+        let compacted = self.compacted();
+        let all = self.slots.iter().flatten();
+        let old = all.filter(|version| version.mod_revision <= compacted);
+        let replaced: BTreeSet<u32> = old.filter_map(|version| version.previous).collect();
+        let reachable = self.slots.iter().zip(0..).filter_map(|(version, slot)| {
+            version.as_ref().filter(|version| {
+                version.mod_revision >= compacted || version.is_live() && !replaced.contains(&slot)
+            })
+        });
+        let mut versions: Vec<&Version> = reachable.collect();
+        versions.sort_unstable_by_key(|version| (version.mod_revision, version.position));
+        versions.into_iter().map(Version::pair)
+    }
+
     pub(crate) fn write(&self, out: &mut impl Write) -> Result<(), SnapshotError> {
         let mut versions: Vec<&Version> = self.slots.iter().flatten().collect();
         versions.sort_unstable_by_key(|version| (version.mod_revision, version.position));

@@ -545,6 +545,14 @@ impl Versions {
         }
     }
 
+    /// Sweeps all that is left, in a history from elsewhere, which may lack any event before the compacted revision.
+    pub(super) fn finish_compaction(&mut self) {
+        while self.needs_sweep() {
+            self.sweep();
+        }
+        self.counters.forgotten = self.counters.forgotten.max(self.counters.compacted - 1);
+    }
+
     fn free(&mut self, slot: u32) {
         let version = self.slots.get_mut(slot).take();
         let version = version.expect("a version is freed once");
