@@ -1,0 +1,304 @@
+//! Applies the entries of the WAL that the database does not contain yet.
+//!
+//! The log also has the requests that failed, so each is checked as etcd checks it when it applies one. The files do not name
+//! etcd's patch release. If releases disagree about a request, its outcome is unknown and the replay fails.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use quorate_state::State;
+use quorate_state::kv::{self, Access, Builder, Keys, Relation, Target};
+
+use crate::Error;
+use crate::auth::Accounts;
+use crate::database::MINOR_MAX;
+use crate::proto::{
+    Alarm, AlarmChange, Compare, Entry, Header, Op, Operand, Proposal, Request, Txn,
+};
+
+/// Why the outcome of an entry cannot be determined.
+pub(crate) type Unknown = &'static str;
+
+pub(crate) const UNKNOWN_REQUEST: Unknown =
+    "its request is of an unknown kind or nested too deeply";
+const DISPUTED: Unknown = "its request succeeds in some etcd releases and fails in others";
+
+/// etcd's state, apart from its members.
+pub(crate) struct Machine {
+    pub(crate) store: Builder,
+    pub(crate) accounts: Accounts,
+    /// The kind of each, and its member.
+    pub(crate) alarms: BTreeSet<(i32, u64)>,
+    /// The x of the oldest etcd 3.x that can have written the database.
+    pub(crate) minor_min: u32,
+    /// Whether other members can have served clients.
+    pub(crate) has_peers: bool,
+}
+
+/// Whether a request passes a check.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Verdict {
+    Passes,
+    /// It depends on the release.
+    Disputed,
+    Fails,
+}
+
+impl Verdict {
+    /// For a check that older releases do not make.
+    fn if_checked(self) -> Self {
+        self.min(Self::Disputed)
+    }
+
+    fn passes(self) -> Result<bool, Unknown> {
+        match self {
+            Self::Disputed => Err(DISPUTED),
+            verdict => Ok(verdict == Self::Passes),
+        }
+    }
+}
+
+impl Txn {
+    fn ops(&self) -> impl Iterator<Item = &Op> {
+        let all = self.success.iter().chain(&self.failure);
+        all.filter_map(|op| op.op.as_ref())
+    }
+}
+
+impl Op {
+    /// Returns true if the condition holds for this operation or one within it, in either branch.
+    fn any(&self, condition: fn(&Self) -> bool) -> bool {
+        condition(self) || matches!(self, Self::Txn(txn) if txn.ops().any(|op| op.any(condition)))
+    }
+
+    fn is_put(&self) -> bool {
+        matches!(self, Self::Put(_))
+    }
+}
+
+impl Machine {
+    pub(crate) fn apply(&mut self, entry: &Entry) -> Result<(), Unknown> {
+        if entry.kind != Entry::NORMAL {
+            return Ok(());
+        }
+        let proposal = Proposal::decode(&entry.data).ok_or(UNKNOWN_REQUEST)?;
+        let Proposal::V3(caller, request) = proposal else {
+            return Ok(());
+        };
+        match request {
+            Request::Put(_)
+            | Request::Delete(_)
+            | Request::Txn(_)
+            | Request::Compact(_)
+            | Request::Grant(_)
+            | Request::Revoke(_)
+                if self.alarm(Alarm::CORRUPT).is_some() => {}
+            Request::Put(put) => self.write(&caller, Op::Put(put))?,
+            Request::Delete(delete) => self.write(&caller, Op::Delete(delete))?,
+            Request::Txn(txn) => self.write(&caller, Op::Txn(txn))?,
+            Request::Compact(compact) => self.attempt(kv::Request::Compact {
+                revision: compact.revision,
+            }),
+            Request::Grant(grant) => {
+                if grant.id != 0 && self.alarm(Alarm::NO_SPACE).is_none() {
+                    let (id, ttl_s) = (grant.id, grant.ttl_s);
+                    self.attempt(kv::Request::Grant { id, ttl_s });
+                }
+            }
+            Request::Revoke(revoke) => {
+                if self.check_lease(&caller, revoke.id).passes()? {
+                    self.attempt(kv::Request::Revoke { id: revoke.id });
+                }
+            }
+            Request::Alarm(change) => {
+                let alarm = (change.kind, change.member_id);
+                match change.action {
+                    AlarmChange::ACTIVATE => self.alarms.insert(alarm),
+                    AlarmChange::DEACTIVATE => self.alarms.remove(&alarm),
+                    _ => false,
+                };
+            }
+            // A checkpoint only shortens a lease, and every lease restarts with its full TTL.
+            Request::Checkpoint(_) => {}
+            other => self.accounts.apply(&caller, other, self.minor_min)?,
+        }
+        Ok(())
+    }
+
+    /// `path` is that of the database.
+    pub(crate) fn finish(mut self, path: &Path) -> Result<State, Error> {
+        if let Some(member) = self.alarm(Alarm::CORRUPT) {
+            let path = path.to_owned();
+            return Err(Error::CorruptAlarm { path, member });
+        }
+        let is_full = self.alarm(Alarm::NO_SPACE).is_some();
+        self.attempt(kv::Request::Alarm { is_full });
+        let added = self.accounts.add_to(&mut self.store);
+        added.map_err(|error| Error::damaged(path, error))?;
+        Ok(self.store.finish())
+    }
+
+    /// A member that has raised this alarm.
+    fn alarm(&self, wanted: i32) -> Option<u64> {
+        let found = self.alarms.iter().find(|(kind, _)| *kind == wanted);
+        found.map(|(_, member)| *member)
+    }
+
+    /// For a request that the store rejects exactly when etcd does.
+    fn attempt(&mut self, request: kv::Request) {
+        self.store.apply(request).ok();
+    }
+
+    fn write(&mut self, caller: &Header, op: Op) -> Result<(), Unknown> {
+        if !op.any(|op| matches!(op, Op::Put(_) | Op::Delete(_))) {
+            return Ok(());
+        }
+        let verdict = self.check_space(&op).max(self.check_rights(caller, &op, 0));
+        if !verdict.passes()? {
+            return Ok(());
+        }
+        let reads_negative = op.any(|op| matches!(op, Op::Range(range) if range.revision < 0));
+        let op = convert(op).ok_or(UNKNOWN_REQUEST)?;
+        match self.store.apply(kv::Request::Op(op)) {
+            Ok(_) | Err(kv::Error::LeaseNotFound | kv::Error::KeyNotFound) => Ok(()),
+            Err(kv::Error::Compacted | kv::Error::FutureRevision) => {
+                let is_certain = self.checks_ranges() && !reads_negative;
+                is_certain.then_some(()).ok_or(DISPUTED)
+            }
+            Err(_) => Err("its transaction has too many operations"),
+        }
+    }
+
+    /// Before 3.7, only the member that serves the client may check the ranges of a transaction. If one fails, that member
+    /// rejects the transaction and its peers apply it.
+    fn checks_ranges(&self) -> bool {
+        self.minor_min == MINOR_MAX || !self.has_peers
+    }
+
+    fn check_space(&self, op: &Op) -> Verdict {
+        match op {
+            _ if self.alarm(Alarm::NO_SPACE).is_none() || !op.any(Op::is_put) => Verdict::Passes,
+            // Older releases overlook the puts of nested transactions.
+            Op::Txn(txn) if !txn.ops().any(Op::is_put) => Verdict::Disputed,
+            _ => Verdict::Fails,
+        }
+    }
+
+    /// `depth` counts the transactions around the operation.
+    fn check_rights(&self, caller: &Header, op: &Op, depth: usize) -> Verdict {
+        let check = |key: &[u8], end: &[u8], access| self.accounts.check(caller, key, end, access);
+        let check_previous = |is_wanted, key: &[u8], end: &[u8]| match is_wanted {
+            true => check(key, end, Access::Read),
+            false => Verdict::Passes,
+        };
+        match op {
+            Op::Range(range) if self.checks_ranges() => check(&range.key, &range.end, Access::Read),
+            Op::Range(range) => check(&range.key, &range.end, Access::Read).if_checked(),
+            Op::Put(put) => {
+                let previous = check_previous(put.wants_previous, &put.key, &[]);
+                let more = previous.max(self.check_lease(caller, put.lease));
+                let more = if depth > 0 { more.if_checked() } else { more };
+                check(&put.key, &[], Access::Write).max(more)
+            }
+            Op::Delete(delete) => check(&delete.key, &delete.end, Access::Write).max(
+                check_previous(delete.wants_previous, &delete.key, &delete.end),
+            ),
+            Op::Txn(txn) => {
+                let compared = txn.compare.iter();
+                let compared = compared.map(|it| check(&it.key, &it.end, Access::Read));
+                let ops = txn.ops().map(|op| self.check_rights(caller, op, depth + 1));
+                let worst = compared.chain(ops).max().unwrap_or(Verdict::Passes);
+                if depth > 0 { worst.if_checked() } else { worst }
+            }
+        }
+    }
+
+    /// Attaching a key to a lease, or revoking it, takes the right to write all of its keys.
+    fn check_lease(&self, caller: &Header, id: i64) -> Verdict {
+        // This spares each put a visit of all keys of its lease.
+        if !self.accounts.is_enabled {
+            return Verdict::Passes;
+        }
+        let keys = self.store.store().keys_of(id);
+        let verdicts = keys.map(|key| self.accounts.check(caller, key, &[], Access::Write));
+        let verdict = verdicts.max().unwrap_or(Verdict::Passes);
+        // Newer releases exempt an administrator, even one whose token is outdated.
+        match self.accounts.is_admin(caller) {
+            true => verdict.if_checked(),
+            false => verdict,
+        }
+    }
+}
+
+/// Leaves out what affects only the response.
+fn convert(op: Op) -> Option<kv::Op> {
+    Some(match op {
+        Op::Range(range) => kv::Op::Range(kv::Range {
+            keys: Keys::one(range.key),
+            // The store reads the newest revision for a negative one, which etcd may reject.
+            revision: if range.revision < 0 {
+                i64::MAX
+            } else {
+                range.revision
+            },
+            count_only: true,
+            ..kv::Range::default()
+        }),
+        Op::Put(put) => kv::Op::Put(kv::Put {
+            key: put.key,
+            value: (!put.keeps_value).then_some(put.value),
+            lease: (!put.keeps_lease).then_some(put.lease),
+            wants_previous: false,
+        }),
+        Op::Delete(delete) => kv::Op::Delete(kv::Delete {
+            keys: Keys {
+                key: delete.key,
+                end: delete.end,
+            },
+            wants_previous: false,
+        }),
+        Op::Txn(txn) => {
+            let [success, failure] = [txn.success, txn.failure].map(|ops| {
+                ops.into_iter()
+                    .map(|op| convert(op.op?))
+                    .collect::<Option<_>>()
+            });
+            let compare = txn.compare.into_iter().map(convert_compare);
+            kv::Op::Txn(kv::Txn {
+                compare: compare.collect::<Option<_>>()?,
+                success: success?,
+                failure: failure?,
+            })
+        }
+    })
+}
+
+fn convert_compare(compare: Compare) -> Option<kv::Compare> {
+    let relation = match compare.relation {
+        Compare::EQUAL => Relation::Equal,
+        Compare::GREATER => Relation::Greater,
+        Compare::LESS => Relation::Less,
+        Compare::NOT_EQUAL => Relation::NotEqual,
+        _ => return None,
+    };
+    // An operand that is missing, or meant for another target, counts as zero.
+    let target = match (compare.target, compare.operand) {
+        (Compare::VERSION, Some(Operand::Version(it))) => Target::Version(it),
+        (Compare::VERSION, _) => Target::Version(0),
+        (Compare::CREATE, Some(Operand::Create(it))) => Target::Create(it),
+        (Compare::CREATE, _) => Target::Create(0),
+        (Compare::MOD, Some(Operand::Mod(it))) => Target::Mod(it),
+        (Compare::MOD, _) => Target::Mod(0),
+        (Compare::VALUE, Some(Operand::Value(it))) => Target::Value(it),
+        (Compare::VALUE, _) => Target::Value(Default::default()),
+        (Compare::LEASE, Some(Operand::Lease(it))) => Target::Lease(it),
+        (Compare::LEASE, _) => Target::Lease(0),
+        _ => return None,
+    };
+    let (key, end) = (compare.key, compare.end);
+    Some(kv::Compare {
+        keys: Keys { key, end },
+        relation,
+        target,
+    })
+}

@@ -1,0 +1,277 @@
+//! The files of `etcdctl snapshot save`: a database, followed by its SHA-256.
+
+use std::fmt;
+use std::fs::File;
+use std::io::{self, BufReader, Read};
+use std::path::Path;
+
+use prost::Message;
+use quorate_state::State;
+use quorate_state::kv::{Access, Auth, Pair, View};
+use sha2::{Digest, Sha256};
+
+use crate::Error;
+use crate::bolt::{self, Record, Writer};
+use crate::database::{
+    ALARMS, AUTH, AUTH_ENABLED, AUTH_REVISION, CLUSTER, Database, FINISHED_COMPACTION, KEYS,
+    LEASES, MEMBERS, META, REMOVED_MEMBERS, ROLES, Revision, SCHEDULED_COMPACTION, USERS,
+    open_locked,
+};
+use crate::proto::{Alarm, KeyValue, Lease, Permission, Role, User, UserOptions};
+
+const HASH_BYTES: u64 = 32;
+/// A database is a multiple of this, so the length of a file shows whether it has a hash.
+const SECTOR_BYTES: u64 = 512;
+
+/// Returns true if the file starts like an etcd snapshot or database. It may still be damaged.
+pub fn is_snapshot(path: &Path) -> bool {
+    path.is_file() && File::open(path).is_ok_and(|file| bolt::has_magic(&file))
+}
+
+/// Loads a file from `etcdctl snapshot save`, or a copy of a member's `member/snap/db`.
+///
+/// A copy has no checksum, and lacks the writes that were only in the member's WAL. The store has a new secret, so clients
+/// must authenticate again.
+///
+/// # Errors
+///
+/// [`Error`].
+pub fn load_snapshot(path: &Path) -> Result<State, Error> {
+    let file = open_locked(path)?;
+    let bytes = file.metadata().map_err(Error::io(path))?.len();
+    match bytes % SECTOR_BYTES {
+        0 => {}
+        HASH_BYTES if has_valid_hash(&file, bytes).map_err(Error::io(path))? => {}
+        HASH_BYTES => return Err(Error::damaged(path, "it fails its SHA-256 check")),
+        _ => return Err(Error::damaged(path, "it is truncated")),
+    }
+    Database::open(path, file)?.load()?.finish(path)
+}
+
+fn has_valid_hash(file: &File, bytes: u64) -> io::Result<bool> {
+    let mut input = BufReader::with_capacity(1 << 16, file);
+    let (mut hasher, mut stored) = (Sha256::new(), [0; 32]);
+    io::copy(&mut input.by_ref().take(bytes - HASH_BYTES), &mut hasher)?;
+    input.read_exact(&mut stored)?;
+    Ok(hasher.finalize()[..] == stored)
+}
+
+/// A key-value store as a snapshot file that etcd 3.4 to 3.7 can restore. [Read](Read) it to get the file.
+///
+/// It shares the keys and values with the store, and adds about 120 bytes of memory per version.
+pub struct Snapshot {
+    writer: Writer<Stored>,
+    /// Taken when the database has ended.
+    hasher: Option<Sha256>,
+    buffer: Vec<u8>,
+    /// The bytes of the buffer that were already read.
+    consumed: usize,
+}
+
+enum Stored {
+    /// With its place in its revision.
+    Version(Pair, i64),
+    Encoded(Vec<u8>, Vec<u8>),
+}
+
+impl Snapshot {
+    /// Lays out the file. This visits and sorts all versions, but reads no values.
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "the view is released here, so that later writes need not copy its pages"
+    )]
+    pub fn new(view: View) -> Self {
+        let auth = view.auth();
+        let no_space = Alarm {
+            member_id: 0,
+            kind: Alarm::NO_SPACE,
+        };
+        let alarm = view.is_full().then(|| (no_space.encode_to_vec(), vec![]));
+        let status = [
+            (AUTH_ENABLED.into(), vec![auth.is_enabled().into()]),
+            (AUTH_REVISION.into(), auth.revision().to_be_bytes().into()),
+        ];
+        let leases = view.leases().iter().map(|(&id, lease)| {
+            let ttl_s = lease.ttl_s;
+            (id.to_be_bytes().into(), Lease { id, ttl_s }.encode_to_vec())
+        });
+        let compaction = [FINISHED_COMPACTION, SCHEDULED_COMPACTION]
+            .map(|name| (name.into(), revision_key(view.compacted())));
+        let compaction = compaction.into_iter().filter(|_| view.compacted() > 0);
+        // A restore sets the members and the consistent index. Without a storage version, every etcd accepts the file.
+        let writer = Writer::new(vec![
+            (ALARMS, sorted(alarm)),
+            (AUTH, sorted(status)),
+            (ROLES, sorted(auth.roles().map(|name| role(auth, name)))),
+            (USERS, sorted(auth.users().map(|name| user(auth, name)))),
+            (CLUSTER, Vec::new()),
+            (KEYS, history(&view)),
+            (LEASES, sorted(leases)),
+            (MEMBERS, Vec::new()),
+            (REMOVED_MEMBERS, Vec::new()),
+            (META, sorted(compaction)),
+        ]);
+        Self {
+            writer,
+            hasher: Some(Sha256::new()),
+            buffer: Vec::new(),
+            consumed: 0,
+        }
+    }
+
+    /// The length of the file without the 32 bytes of its hash.
+    pub fn database_bytes(&self) -> u64 {
+        self.writer.file_bytes()
+    }
+
+    /// Leaves the buffer empty at the end of the file.
+    fn refill(&mut self) {
+        self.consumed = 0;
+        if !self.writer.next_page(&mut self.buffer) {
+            let hash = self.hasher.take().map(Sha256::finalize);
+            self.buffer.extend(hash.into_iter().flatten());
+        } else if let Some(hasher) = &mut self.hasher {
+            hasher.update(&self.buffer);
+        }
+    }
+}
+
+impl Read for Snapshot {
+    /// Never fails, and fills `out` unless the file ends.
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let mut filled = 0;
+        while filled < out.len() {
+            if self.consumed == self.buffer.len() {
+                self.refill();
+            }
+            let count = (&self.buffer[self.consumed..]).read(&mut out[filled..])?;
+            if count == 0 {
+                break;
+            }
+            self.consumed += count;
+            filled += count;
+        }
+        Ok(filled)
+    }
+}
+
+impl fmt::Debug for Snapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Snapshot")
+            .field("database_bytes", &self.database_bytes())
+            .finish_non_exhaustive()
+    }
+}
+
+impl Record for Stored {
+    fn key(&self) -> Vec<u8> {
+        match self {
+            Self::Version(pair, sub) => Revision {
+                main: pair.mod_revision,
+                sub: *sub,
+                is_deletion: pair.version == 0,
+            }
+            .encode(),
+            Self::Encoded(key, _) => key.clone(),
+        }
+    }
+
+    fn value_bytes(&self) -> usize {
+        match self {
+            Self::Version(pair, _) => key_value(pair).encoded_len(),
+            Self::Encoded(_, value) => value.len(),
+        }
+    }
+
+    fn write_value(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Version(pair, _) => key_value(pair).encode(out).expect("a vector can grow"),
+            Self::Encoded(_, value) => out.extend(value),
+        }
+    }
+}
+
+fn key_value(pair: &Pair) -> KeyValue {
+    KeyValue {
+        key: pair.key.clone(),
+        create_revision: pair.create_revision,
+        mod_revision: if pair.version > 0 {
+            pair.mod_revision
+        } else {
+            0
+        },
+        version: pair.version,
+        value: pair.value.clone(),
+        lease: pair.lease,
+    }
+}
+
+fn revision_key(main: i64) -> Vec<u8> {
+    let revision = Revision {
+        main,
+        ..Revision::default()
+    };
+    revision.encode()
+}
+
+fn sorted(records: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Vec<Stored> {
+    let mut records = Vec::from_iter(records);
+    records.sort_unstable();
+    let encoded = |(key, value)| Stored::Encoded(key, value);
+    records.into_iter().map(encoded).collect()
+}
+
+/// etcd takes its revision from the last record or the compaction. An import can have skipped revisions, so the last one of
+/// each such gap gets an empty record, which no client can see.
+fn history(view: &View) -> Vec<Stored> {
+    let versions = view.versions();
+    let mut records = Vec::with_capacity(versions.len());
+    let mark = |revision, last: i64| {
+        let is_skipped = revision > last.max(view.compacted()).max(1);
+        is_skipped.then(|| Stored::Encoded(revision_key(revision), Vec::new()))
+    };
+    let (mut last, mut sub) = (0, 0);
+    for pair in versions {
+        records.extend(mark(pair.mod_revision - 1, last));
+        sub = if pair.mod_revision == last {
+            sub + 1
+        } else {
+            0
+        };
+        last = pair.mod_revision;
+        records.push(Stored::Version(pair, sub));
+    }
+    records.extend(mark(view.revision(), last));
+    records
+}
+
+fn user(auth: &Auth, name: &str) -> (Vec<u8>, Vec<u8>) {
+    let hash = auth.hash_of(name);
+    let user = User {
+        name: name.to_owned(),
+        hash: hash.map(|hash| hash.0.clone()).unwrap_or_default(),
+        roles: auth.roles_of(name).into_iter().flatten().cloned().collect(),
+        options: Some(UserOptions {
+            no_password: hash.is_none(),
+        }),
+    };
+    (name.into(), user.encode_to_vec())
+}
+
+fn role(auth: &Auth, name: &str) -> (Vec<u8>, Vec<u8>) {
+    let permissions = auth.permissions_of(name).into_iter().flatten();
+    let permissions = permissions.map(|(keys, access)| Permission {
+        kind: match access {
+            Access::Read => Permission::READ,
+            Access::Write => Permission::WRITE,
+            Access::Both => Permission::READ_WRITE,
+        },
+        key: keys.key.clone(),
+        end: keys.end.clone(),
+    });
+    let role = Role {
+        name: name.to_owned(),
+        permissions: permissions.collect(),
+    };
+    (name.into(), role.encode_to_vec())
+}

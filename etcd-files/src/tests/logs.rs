@@ -1,0 +1,330 @@
+//! Logs of followers and deposed leaders, written record by record.
+
+use bytes::Bytes;
+use prost::Message;
+use serde_json::json;
+
+use super::*;
+use crate::bolt::Writer;
+use crate::database::{ALARMS, AUTH, KEYS, LEASES, MEMBERS, META, REMOVED_MEMBERS, ROLES, USERS};
+use crate::proto::*;
+
+/// A data directory.
+struct Files {
+    dir: TempDir,
+    segments: Vec<Vec<u8>>,
+    crc: u32,
+}
+
+impl Files {
+    /// Its database is empty.
+    fn new(version: &str) -> Self {
+        let mut files = Self {
+            dir: tempfile::tempdir().unwrap(),
+            segments: Vec::new(),
+            crc: 0,
+        };
+        for name in ["member/snap", "member/wal"] {
+            fs::create_dir_all(files.dir.path().join(name)).unwrap();
+        }
+        files.database("db", 0, version).cut();
+        files
+    }
+
+    fn database(&mut self, name: &str, index: u64, version: &str) -> &mut Self {
+        let names = [
+            ALARMS,
+            AUTH,
+            ROLES,
+            USERS,
+            KEYS,
+            LEASES,
+            MEMBERS,
+            REMOVED_MEMBERS,
+        ];
+        let mut buckets = Vec::from(names.map(|name| (name, Vec::new())));
+        let meta: Vec<(Vec<u8>, Vec<u8>)> = vec![
+            ("consistent_index".into(), index.to_be_bytes().into()),
+            ("storageVersion".into(), version.into()),
+        ];
+        buckets.push((META, meta));
+        let (mut writer, mut page, mut file) = (Writer::new(buckets), Vec::new(), Vec::new());
+        while writer.next_page(&mut page) {
+            file.append(&mut page);
+        }
+        fs::write(self.dir.path().join("member/snap").join(name), file).unwrap();
+        self
+    }
+
+    fn record(&mut self, kind: i64, message: &impl Message) -> &mut Self {
+        let data = Bytes::from(message.encode_to_vec());
+        self.crc = crc32c::crc32c_append(self.crc, &data);
+        let crc = self.crc;
+        let record = Record { kind, crc, data }.encode_to_vec();
+        let padding = record.len().next_multiple_of(8) - record.len();
+        let top = if padding > 0 { 0x80 | padding } else { 0 };
+        let segment = self.segments.last_mut().unwrap();
+        segment.extend(((top as u64) << 56 | record.len() as u64).to_le_bytes());
+        segment.extend(record.into_iter().chain(vec![0; padding]));
+        self
+    }
+
+    fn cut(&mut self) -> &mut Self {
+        self.segments.push(Vec::new());
+        let metadata = Metadata {
+            member_id: 1,
+            cluster_id: 2,
+        };
+        self.record(Record::CRC, &Ignored {})
+            .record(Record::METADATA, &metadata)
+    }
+
+    fn entry(&mut self, (term, index): (u64, u64), kind: i32, data: &impl Message) -> &mut Self {
+        let entry = Entry {
+            kind,
+            term,
+            index,
+            data: data.encode_to_vec().into(),
+        };
+        self.record(Record::ENTRY, &entry)
+    }
+
+    fn request(&mut self, id: (u64, u64), request: Request) -> &mut Self {
+        let request = RaftRequest {
+            header: None,
+            request: Some(request),
+        };
+        self.entry(id, Entry::NORMAL, &request)
+    }
+
+    fn put(&mut self, id: (u64, u64), key: &'static str) -> &mut Self {
+        self.request(id, Request::Put(put(key)))
+    }
+
+    fn alarm(&mut self, id: (u64, u64), action: i32, kind: i32) -> &mut Self {
+        let change = AlarmChange {
+            action,
+            member_id: 0xabc,
+            kind,
+        };
+        self.request(id, Request::Alarm(change))
+    }
+
+    fn change(&mut self, index: u64, kind: i32, member_id: u64, url: &str) -> &mut Self {
+        let context = json!({ "id": member_id, "peerURLs": [url], "isPromote": url == "promote",
+            "isLearner": kind == ConfChange::ADD_LEARNER });
+        let change = ConfChange {
+            kind,
+            member_id,
+            context: context.to_string().into(),
+        };
+        self.entry((1, index), Entry::CONF_CHANGE, &change)
+    }
+
+    fn commit(&mut self, term: u64, commit: u64) -> &mut Self {
+        self.record(Record::HARD_STATE, &HardState { term, commit })
+    }
+
+    fn snapshot(&mut self, term: u64, index: u64) -> &mut Self {
+        self.record(Record::SNAPSHOT, &WalSnapshot { index, term })
+    }
+
+    fn open(&self) -> Result<StoppedMember, Error> {
+        for (number, segment) in self.segments.iter().enumerate() {
+            let name = format!("member/wal/{number:016x}-{:016x}.wal", 0);
+            let path = self.dir.path().join(name);
+            match segment.is_empty() {
+                true => fs::remove_file(path).unwrap(),
+                false => fs::write(path, segment).unwrap(),
+            }
+        }
+        StoppedMember::open(self.dir.path())
+    }
+
+    /// The keys of all versions, concatenated.
+    fn keys(&self) -> Result<String, Error> {
+        let versions = history(&self.open()?.load()?).into_iter();
+        Ok(versions.map(|pair| char::from(pair.key[0])).collect())
+    }
+}
+
+fn put(key: &'static str) -> Put {
+    Put {
+        key: key.into(),
+        ..Put::default()
+    }
+}
+
+fn txn(ops: Vec<Op>) -> Txn {
+    Txn {
+        success: ops.into_iter().map(|op| TxnOp { op: Some(op) }).collect(),
+        ..Txn::default()
+    }
+}
+
+#[test]
+fn uncommitted_entries_are_applied_unless_a_later_leader_overwrote_them() {
+    let mut files = Files::new("3.7.0");
+    files.put((1, 1), "a").commit(1, 1);
+    files.put((1, 2), "b").put((1, 3), "c").put((1, 4), "d");
+    assert_eq!(files.keys().unwrap(), "abcd");
+    files.cut().put((2, 3), "e").commit(2, 2);
+    assert_eq!(files.keys().unwrap(), "abe");
+    assert_eq!(files.open().unwrap().last_entry(), (2, 3));
+}
+
+#[test]
+fn a_missing_wal_file_or_entry_is_refused() {
+    let mut files = Files::new("3.7.0");
+    files.put((1, 1), "a").cut().put((1, 2), "b");
+    files.cut().put((1, 3), "c");
+    assert_eq!(files.keys().unwrap(), "abc");
+    let second = std::mem::take(&mut files.segments[1]);
+    assert!(matches!(files.keys(), Err(Error::Damaged { .. })));
+    (files.segments[0], files.segments[1]) = (Vec::new(), second);
+    assert!(matches!(files.keys(), Err(Error::Gap { .. })));
+    let load = |files: &mut Files, index| load(files.database("db", index, "3.7.0").dir.path());
+    assert_eq!(history(&load(&mut files, 1).unwrap()).len(), 2);
+    assert!(matches!(load(&mut files, 4), Err(Error::Gap { .. })));
+
+    let mut files = Files::new("3.7.0");
+    files.put((1, 1), "a").put((1, 3), "c");
+    assert!(matches!(files.keys(), Err(Error::Damaged { .. })));
+}
+
+#[test]
+fn a_snapshot_from_the_leader_replaces_the_database_and_a_conflicting_log() {
+    for index in [2, 9] {
+        let mut files = Files::new("3.7.0");
+        files.put((1, 1), "a").put((1, 2), "b").put((1, 3), "c");
+        // It does not count before the hard state is written.
+        assert_eq!(files.snapshot(2, index).keys().unwrap(), "abc");
+        files.commit(2, index);
+        assert!(matches!(files.keys(), Err(Error::Gap { .. })));
+        files.database(&format!("{index:016x}.snap.db"), index, "3.7.0");
+        assert_eq!(files.keys().unwrap(), "");
+        assert_eq!(files.open().unwrap().last_entry(), (2, index));
+        assert_eq!(files.put((2, index + 1), "d").keys().unwrap(), "d");
+    }
+}
+
+#[test]
+fn alarms_reject_writes_and_an_active_corrupt_alarm_refuses_the_member() {
+    let mut files = Files::new("3.7.0");
+    files.alarm((1, 1), AlarmChange::ACTIVATE, Alarm::CORRUPT);
+    let error = files.put((1, 2), "a").keys().unwrap_err();
+    assert!(matches!(error, Error::CorruptAlarm { member: 0xabc, .. }));
+    files.alarm((1, 3), AlarmChange::DEACTIVATE, Alarm::CORRUPT);
+    files.put((1, 4), "b");
+    files.alarm((1, 5), AlarmChange::ACTIVATE, Alarm::NO_SPACE);
+    assert_eq!(files.put((1, 6), "c").keys().unwrap(), "b");
+    assert!(store(&files.open().unwrap().load().unwrap()).is_full());
+}
+
+#[test]
+fn an_entry_whose_outcome_depends_on_the_release_is_refused() {
+    let future = Op::Range(Range {
+        key: "a".into(),
+        revision: 100,
+        ..Range::default()
+    });
+    let request = Request::Txn(txn(vec![future, Op::Put(put("a"))]));
+    let keys = |version| Files::new(version).request((1, 1), request.clone()).keys();
+    assert_eq!(keys("3.7.0").unwrap(), "");
+    assert!(matches!(
+        keys(""),
+        Err(Error::Unreplayable { index: 1, .. })
+    ));
+    assert!(matches!(keys("3.8.0"), Err(Error::TooNew { .. })));
+
+    // Without peers, the member that rejected it is the only one that clients have seen.
+    let mut standalone = Files::new("");
+    standalone.change(1, ConfChange::ADD, 1, "one");
+    assert_eq!(standalone.request((1, 2), request).keys().unwrap(), "");
+
+    let nested = (0..60).fold(txn(vec![]), |inner, _| txn(vec![Op::Txn(inner)]));
+    let keys = Files::new("").request((1, 1), Request::Txn(nested)).keys();
+    assert!(matches!(keys, Err(Error::Unreplayable { .. })));
+}
+
+#[test]
+fn a_transaction_that_puts_and_deletes_one_key_is_replayed_in_order() {
+    // etcd's check for duplicate keys overlooks a range without an end.
+    let delete = Op::Delete(Delete {
+        key: "a".into(),
+        end: "\0".into(),
+        wants_previous: false,
+    });
+    let request = Request::Txn(txn(vec![Op::Put(put("b")), delete, Op::Put(put("c"))]));
+    let mut files = Files::new("3.7.0");
+    let state = files
+        .request((1, 1), request)
+        .open()
+        .unwrap()
+        .load()
+        .unwrap();
+    let versions = history(&import(&export(&state)).unwrap()).into_iter();
+    let versions = versions.map(|it| (it.key[0], it.mod_revision, it.version));
+    assert!(versions.eq([(b'b', 2, 1), (b'b', 2, 0), (b'c', 2, 1)]));
+}
+
+#[test]
+fn a_write_with_a_token_older_than_the_last_change_of_users_is_not_applied() {
+    let mut files = Files::new("3.7.0");
+    let root = AddUser {
+        name: "root".into(),
+        options: Some(UserOptions { no_password: true }),
+        ..AddUser::default()
+    };
+    let grant = UserRole {
+        user: "root".into(),
+        role: "root".into(),
+    };
+    files.request((1, 1), Request::AddUser(root));
+    files.request((1, 2), Request::GrantRole(grant));
+    files.request((1, 3), Request::EnableAuth(Ignored {}));
+    for (index, auth_revision, key) in [(4, 2, "a"), (5, 3, "b")] {
+        let user = "root".into();
+        let request = RaftRequest {
+            header: Some(Header {
+                user,
+                auth_revision,
+            }),
+            request: Some(Request::Put(put(key))),
+        };
+        files.entry((1, index), Entry::NORMAL, &request);
+    }
+    assert_eq!(files.put((1, 6), "c").keys().unwrap(), "b");
+}
+
+#[test]
+fn membership_changes_that_etcd_rejects_have_no_effect() {
+    let mut files = Files::new("");
+    let changes = [
+        (ConfChange::ADD, 1, "one"),
+        (ConfChange::ADD, 1, "same ID"),
+        (ConfChange::ADD, 2, "one"),
+        (ConfChange::ADD, 3, "three"),
+        (ConfChange::REMOVE, 3, ""),
+        (ConfChange::ADD, 3, "removed"),
+        (ConfChange::ADD_LEARNER, 4, "four"),
+        (ConfChange::ADD_LEARNER, 5, "second learner"),
+        (ConfChange::ADD, 4, "promote"),
+        (ConfChange::ADD, 6, "promote"),
+        (ConfChange::UPDATE, 4, "one"),
+        (ConfChange::UPDATE, 1, "moved"),
+    ];
+    for ((kind, id, url), index) in changes.into_iter().zip(1..) {
+        files.change(index, kind, id, url);
+    }
+    let v2_key = V2Request {
+        method: "PUT".into(),
+        path: "/1/key".into(),
+        value: "value".into(),
+    };
+    let member = files.entry((1, 13), Entry::NORMAL, &v2_key).open().unwrap();
+    let members = member.members().iter();
+    let members = members.map(|it| (it.id, it.peer_urls[0].as_str(), it.is_learner));
+    assert!(members.eq([(1, "moved", false), (4, "four", false)]));
+    assert_eq!(member.warnings().len(), 1);
+}
