@@ -1,33 +1,42 @@
 //! `quorate snapshot restore`
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use clap::value_parser;
 use quorate_server::backup::{
-    Archive, Continuation, RestoreError, Restored, Sessions, restore, restore_at,
+    Archive, Continuation, RestoreError, Restored, Sessions, migrate_etcd_snapshot, restore,
+    restore_at, restore_etcd_snapshot,
 };
 use quorate_server::clock::{Clock, SystemClock};
 use quorate_server::founding::{Holdings, Terms};
 use quorate_server::random::SystemRandomness;
 use quorate_server::repair::history::{Past, Timeline};
+use quorate_state::State;
 use serde::Serialize;
 
 use super::super::files::{self, Form, Place, Places};
 use super::super::{holdings, past};
 use super::open;
-use crate::{Exit, Failure, print};
+use crate::{Exit, Failure, OrFail as _, print};
+
+/// Without any known time, the new zxids and revisions allow for a day of writes.
+const ASSUMED_AGE_MS: i64 = 86_400_000;
 
 /// Restore a backup into an empty data directory, as a new ensemble
 #[derive(clap::Args)]
 #[command(mut_arg("DIR", |dir| dir.help("Empty data directory to restore into, or the zoo.cfg that names it")), after_help = "Examples:\n  \
     quorate snapshot restore /backups/quorate-210cebda1f211be5-1-20261220T113417Z.tar zoo.cfg\n  \
     quorate snapshot restore backup.tar /srv/copy\n  \
-    quorate snapshot restore /archive /srv/copy --at 2026-12-20T14:02:00Z\n\n\
+    quorate snapshot restore /archive /srv/copy --at 2026-12-20T14:02:00Z\n  \
+    quorate snapshot restore etcd-snapshot.db zoo.cfg --keep-revisions\n\n\
     The restored ensemble has a new ID, this server as its only member, and zxids higher than any that clients have \
     seen. Sessions are expired and their ephemeral znodes deleted, because clients may have seen state that is newer \
     than the backup. Clients are notified of the expiry and must open new sessions. Leases of the etcd API are kept, except \
     those that have no keys or a lock's key.\n\n\
+    FILE can also be a snapshot from `etcdctl snapshot save`. Its revisions jump ahead and its history is compacted, as for \
+    any backup, unless you pass --keep-revisions.\n\n\
     Stop all servers of the old ensemble first. After the restore, start this server with only its own server.N line \
     and verify the data. Then add the other servers with empty data directories.\n\n\
     Exit codes:\n  \
@@ -36,7 +45,7 @@ use crate::{Exit, Failure, print};
     3  the backup is corrupt, or the directory is not empty; nothing was changed\n  \
     6  the moment is not retained; nothing was changed")]
 pub(crate) struct Restore {
-    /// Backup file or archive directory; with --at or --before, also a server's data directory
+    /// Backup file, etcd snapshot or archive directory; with --at or --before, also a server's data directory
     #[arg(id = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -55,6 +64,9 @@ pub(crate) struct Restore {
     /// Continue the etcd API above this revision, if clients have seen one that the backup's age does not explain
     #[arg(long, value_name = "REVISION", value_parser = value_parser!(i64).range(1..))]
     min_revision: Option<i64>,
+    /// Keep an etcd snapshot's revisions, history and leases; safe only if nothing was written after the snapshot
+    #[arg(long, conflicts_with_all = ["at", "before", "end_leases", "min_revision"])]
+    keep_revisions: bool,
     #[command(flatten)]
     form: Form,
 }
@@ -73,14 +85,27 @@ enum Origin {
     Backup(Archive),
     /// With a time until which the state has all writes.
     Moment(Box<(Timeline, Past)>, i64),
+    EtcdSnapshot(Box<State>),
 }
 
-pub(super) fn run(given: &Restore) -> Result<(), Failure> {
+fn read(given: &Restore) -> Result<Origin, Failure> {
     let (moment, is_archive) = (given.when.moment(), past::is_only_archive(&given.file));
+    if quorate_etcd_files::is_snapshot(&given.file) {
+        if moment.is_some() {
+            bail!(Usage: "--at and --before cannot be applied, because {} is an etcd snapshot, which has no log: restore \
+                without them", given.file.display());
+        }
+        let state = quorate_etcd_files::load_snapshot(&given.file).or_fail(Exit::DataDirectory)?;
+        return Ok(Origin::EtcdSnapshot(Box::new(state)));
+    }
     let archive = (moment.is_none() && !is_archive)
         .then(|| open(&given.file))
         .transpose()?;
-    let origin = match archive {
+    if given.keep_revisions {
+        bail!(Usage: "--keep-revisions cannot be applied, because {} is not an etcd snapshot: restore without it, or use a \
+            file from `etcdctl snapshot save`", given.file.display());
+    }
+    Ok(match archive {
         Some(archive) if given.min_revision.is_none() && !given.end_leases => {
             Origin::Backup(archive)
         }
@@ -91,16 +116,30 @@ pub(super) fn run(given: &Restore) -> Result<(), Failure> {
                 bail!(Usage: "--min-revision cannot be applied, because the etcd API was not enabled at that moment: restore \
                     without it, and restart all etcd clients");
             }
-            // Without any known time, the new zxids and revisions allow for a day of writes.
             let copied_ms = archive.map(|it| it.manifest().time_ms).or(past.time_ms);
-            let copied_ms = copied_ms.unwrap_or_else(|| SystemClock::new().wall_ms() - 86_400_000);
+            let copied_ms =
+                copied_ms.unwrap_or_else(|| SystemClock::new().wall_ms() - ASSUMED_AGE_MS);
             Origin::Moment(Box::new((timeline, past)), copied_ms)
         }
-    };
+    })
+}
+
+/// An etcd snapshot does not record its time, and a copy of the file can look newer than it is.
+fn saved_ms(file: &Path, wall_ms: i64) -> i64 {
+    let modified = file.metadata().and_then(|it| it.modified()).ok();
+    let modified = modified.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+    let modified_ms = modified.and_then(|since| i64::try_from(since.as_millis()).ok());
+    modified_ms.unwrap_or(wall_ms).min(wall_ms - ASSUMED_AGE_MS)
+}
+
+pub(super) fn run(given: &Restore) -> Result<(), Failure> {
+    let origin = read(given)?;
+    let is_from_etcd = matches!(origin, Origin::EtcdSnapshot(_));
     let places = given.place.find()?;
     let was = match &origin {
         Origin::Backup(archive) => archive.manifest().server,
         Origin::Moment(read, _) => read.0.identity().server,
+        Origin::EtcdSnapshot(_) => 1,
     };
     let was = u8::try_from(was).unwrap_or_default();
     let server = given.server_id.or(places.server_id()).unwrap_or(was);
@@ -114,21 +153,35 @@ pub(super) fn run(given: &Restore) -> Result<(), Failure> {
         true => Sessions::GoOn,
         false => Sessions::End,
     };
+    let continuation = |copied_ms| {
+        let mut continuation = Continuation::default();
+        continuation.copied_ms = copied_ms;
+        continuation.revision_min = given.min_revision.unwrap_or(0);
+        continuation.ends_all_leases = given.end_leases;
+        continuation
+    };
     let restored = match origin {
         Origin::Backup(archive) => restore(&archive, &mut data_dir, sessions, &terms),
         Origin::Moment(read, copied_ms) => {
-            let ((timeline, past), mut continuation) = (*read, Continuation::default());
-            continuation.copied_ms = copied_ms;
-            continuation.revision_min = given.min_revision.unwrap_or(0);
-            continuation.ends_all_leases = given.end_leases;
+            let (timeline, past) = *read;
             restore_at(
                 (&timeline, past),
-                continuation,
+                continuation(copied_ms),
                 &mut data_dir,
                 sessions,
                 &terms,
             )
         }
+        Origin::EtcdSnapshot(state) if given.keep_revisions => {
+            migrate_etcd_snapshot((&given.file, *state), &mut data_dir, &terms)
+        }
+        Origin::EtcdSnapshot(state) => restore_etcd_snapshot(
+            (&given.file, *state),
+            continuation(saved_ms(&given.file, clock.wall_ms())),
+            &mut data_dir,
+            sessions,
+            &terms,
+        ),
     };
     let restored = restored.map_err(|error| {
         let exit = match &error {
@@ -148,22 +201,35 @@ pub(super) fn run(given: &Restore) -> Result<(), Failure> {
             };
             files::print_json(out, &outcome)
         }
-        false => print_restored(&restored, given, &places, out),
+        false => print_restored(&restored, given, is_from_etcd, &places, out),
     })
 }
 
 fn print_restored(
     restored: &Restored,
     given: &Restore,
+    is_from_etcd: bool,
     places: &Places,
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let found = &restored.found;
-    holdings::print_contents(found, out)?;
+    match found.store.filter(|_| is_from_etcd) {
+        Some(store) => {
+            say!(out: "{} etcd keys at revision {}, leases: {}", store.keys, store.revision, store.leases);
+            say!(out: "{}", match given.keep_revisions {
+                true => "revisions, history and leases are kept",
+                false => "revisions jump ahead and the history is compacted, so clients list their keys again",
+            });
+        }
+        None => holdings::print_contents(found, out)?,
+    }
     if !given.keep_sessions && found.sessions > 0 {
         say!(out: "these sessions were expired and their ephemeral znodes deleted");
     }
-    if !given.keep_sessions && found.store.is_some_and(|store| store.leases > 0) {
+    if !given.keep_sessions
+        && !given.keep_revisions
+        && found.store.is_some_and(|store| store.leases > 0)
+    {
         say!(out: "{}", match given.end_leases {
             true => "these leases were revoked and their keys deleted",
             false => "leases without keys or with a lock's key were revoked; the others are kept, so restart clients that take \
@@ -171,5 +237,8 @@ fn print_restored(
         });
     }
     holdings::print_begun(restored.identity, restored.first_zxid, out)?;
+    if is_from_etcd {
+        say!(out: "next: set etcdPort in zoo.cfg, unless it is already set");
+    }
     holdings::print_next(restored.identity, places, out)
 }

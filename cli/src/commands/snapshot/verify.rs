@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate_server::founding::{Holdings, Legacy};
+use quorate_server::founding::{Holdings, Legacy, StoreSummary};
 use quorate_server::offline::check::{Report, check};
 use serde::Serialize;
 
@@ -21,7 +21,7 @@ use crate::{Exit, Failure, OrFail as _, print};
         3  the file is corrupt, incomplete, or not a backup; or the archive has a gap"
 )]
 pub(crate) struct Verify {
-    /// Backup file, or archive directory
+    /// Backup file, etcd snapshot, or archive directory
     #[arg(id = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -41,6 +41,9 @@ struct Verified<'a> {
 pub(super) fn run(given: &Verify) -> Result<Exit, Failure> {
     if past::is_only_archive(&given.file) {
         return verify_archive(given);
+    }
+    if quorate_etcd_files::is_snapshot(&given.file) {
+        return verify_etcd_snapshot(given);
     }
     let archive = open(&given.file)?;
     let folders = archive.folders().map_err(files::unusable)?;
@@ -74,6 +77,28 @@ pub(super) fn run(given: &Verify) -> Result<Exit, Failure> {
     } else {
         Exit::DataDirectory
     })
+}
+
+fn verify_etcd_snapshot(given: &Verify) -> Result<Exit, Failure> {
+    let state = quorate_etcd_files::load_snapshot(&given.file).or_fail(Exit::DataDirectory)?;
+    let store = state.kv().expect("an etcd snapshot has a store");
+    let (keys, revision, leases) = (store.key_count(), store.revision(), store.leases().len());
+    print::out(|out| {
+        if given.form.is_json() {
+            let store = StoreSummary {
+                keys,
+                revision,
+                leases,
+            };
+            return files::print_json(
+                out,
+                &serde_json::json!({ "path": given.file, "sound": true, "found": { "store": store } }),
+            );
+        }
+        say!(out: "{}: {keys} etcd keys at revision {revision}, leases: {leases}", given.file.display());
+        writeln!(out, "the etcd snapshot is valid")
+    })?;
+    Ok(Exit::Graceful)
 }
 
 fn verify_archive(given: &Verify) -> Result<Exit, Failure> {

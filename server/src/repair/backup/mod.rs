@@ -24,7 +24,8 @@ pub use self::archive::{Archive, ArchiveError};
 pub use self::manifest::{FORMAT_VERSION, Manifest, StoredFile};
 pub use self::reader::Progress;
 pub use self::restore::{
-    Continuation, RestoreError, Restored, Sessions, begin_with, restore, restore_at,
+    Continuation, RestoreError, Restored, Sessions, begin_with, migrate_etcd_snapshot, restore,
+    restore_at, restore_etcd_snapshot,
 };
 pub use self::save::{SaveError, SaveOptions, receive, save, stream};
 pub use self::source::Source;

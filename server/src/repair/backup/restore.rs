@@ -6,7 +6,7 @@
 //! anything else, they have to be let in, so zxids go on above all that they can have seen. For the same reason,
 //! the etcd leases that may belong to a lock are revoked. The others stay, with their keys, as they do in etcd.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use quorate_protocol::Zxid;
 use quorate_state::State;
@@ -120,6 +120,48 @@ pub fn restore_at(
         sessions,
         terms,
     )
+}
+
+/// Makes a new ensemble with one server of an etcd snapshot, whose `state` was loaded from `file`. As for any backup, revisions
+/// continue above those that clients can have seen.
+///
+/// # Errors
+///
+/// [`RestoreError`].
+pub fn restore_etcd_snapshot(
+    (file, state): (&Path, State),
+    continuation: Continuation,
+    data_dir: &mut DataDir,
+    sessions: Sessions,
+    terms: &Terms<'_>,
+) -> Result<Restored, RestoreError> {
+    refuse_occupied(data_dir)?;
+    let mut legacy = Legacy::of_foreign(state, file);
+    legacy.raise_revision(continuation.revision_min);
+    let copied = (Continued::default(), continuation);
+    begin(legacy, copied, data_dir, sessions, terms)
+}
+
+/// Like [`restore_etcd_snapshot`], but keeps the revisions, the history and all leases. This is safe only if nothing was written
+/// to etcd after the snapshot.
+///
+/// # Errors
+///
+/// [`RestoreError`].
+pub fn migrate_etcd_snapshot(
+    (file, state): (&Path, State),
+    data_dir: &mut DataDir,
+    terms: &Terms<'_>,
+) -> Result<Restored, RestoreError> {
+    refuse_occupied(data_dir)?;
+    let legacy = Legacy::of_foreign(state, file);
+    let found = legacy.holdings().clone();
+    let (identity, first_zxid) = legacy.move_to(data_dir, terms)?;
+    Ok(Restored {
+        identity,
+        first_zxid,
+        found,
+    })
 }
 
 fn begin(

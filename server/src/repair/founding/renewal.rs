@@ -39,6 +39,13 @@ use crate::system::random::Randomness;
 /// clock: an ensemble founded within that time could begin with lower zxids.
 const ZXIDS_LEFT_OUT: i64 = 1 << 28;
 
+/// Stands for the server of a state that no Quorate server has written.
+const NO_SERVER: Identity = Identity {
+    cluster: 0,
+    server: 1,
+    incarnation: 0,
+};
+
 /// Why no new ensemble was made. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum RenewError {
@@ -323,7 +330,7 @@ impl Legacy {
     /// A past state, whose key-value store is to continue above `revision_min`.
     pub(crate) fn of_past(timeline: &Timeline, past: Past, revision_min: i64) -> Self {
         let Past {
-            mut state,
+            state,
             members,
             time_ms,
             ..
@@ -332,10 +339,7 @@ impl Legacy {
             written_ms: time_ms,
             ..Holdings::of(&timeline.place, timeline.identity, &members, &state)
         };
-        if let Some(secret) = state.kv().map(|store| store.secret().clone()) {
-            state.renew_kv(revision_min, secret);
-        }
-        Self {
+        let mut legacy = Self {
             identity: timeline.identity,
             holdings,
             last_change: state.last_zxid(),
@@ -346,6 +350,32 @@ impl Legacy {
             last_client_write: None,
             is_log_complete: false,
             damage: None,
+        };
+        legacy.raise_revision(revision_min);
+        legacy
+    }
+
+    /// A state that was loaded from another program's file at `place`.
+    pub(crate) fn of_foreign(state: State, place: &Path) -> Self {
+        let members = Membership::default();
+        Self {
+            identity: NO_SERVER,
+            holdings: Holdings::of(place, NO_SERVER, &members, &state),
+            last_change: state.last_zxid(),
+            state,
+            members,
+            last_applied: None,
+            members_set_by: None,
+            last_client_write: None,
+            is_log_complete: false,
+            damage: None,
+        }
+    }
+
+    /// Makes the key-value store continue above `revision_min`, and compacts its history.
+    pub(crate) fn raise_revision(&mut self, revision_min: i64) {
+        if let Some(secret) = self.state.kv().map(|store| store.secret().clone()) {
+            self.state.renew_kv(revision_min, secret);
         }
     }
 
@@ -461,7 +491,8 @@ impl Legacy {
         let wall_ms = terms.clock.wall_ms();
         let continued = data_dir.continued();
         let mut successor =
-            Successor::new(self.state, &self.members, old, continued, wall_ms, terms);
+            Successor::new(self.state, &self.members, old, continued, wall_ms, terms)
+                .with_new_revisions(wall_ms, terms);
         if !descent.fences() {
             successor.continued = continued.and_fork(old.cluster, successor.first_zxid.0);
         }
@@ -495,7 +526,22 @@ impl Legacy {
             members,
             ..
         } = self;
-        let successor = Successor::new(state, &members, identity, continued, copied_ms, terms);
+        let successor = Successor::new(state, &members, identity, continued, copied_ms, terms)
+            .with_new_revisions(copied_ms, terms);
+        let begun = (successor.identity, successor.first_zxid);
+        successor.begin(data_dir, terms)?;
+        Ok(begun)
+    }
+
+    /// Like [`Legacy::begin_in`], for data that have every write: the key-value store keeps its revisions and history.
+    pub(crate) fn move_to(
+        self,
+        data_dir: &mut DataDir,
+        terms: &Terms<'_>,
+    ) -> Result<(Identity, Zxid), StorageError> {
+        let (continued, wall_ms) = (Continued::default(), terms.clock.wall_ms());
+        let (state, members) = (self.state, &self.members);
+        let successor = Successor::new(state, members, self.identity, continued, wall_ms, terms);
         let begun = (successor.identity, successor.first_zxid);
         successor.begin(data_dir, terms)?;
         Ok(begun)
@@ -520,14 +566,10 @@ pub(crate) fn begin_with(
     data_dir: &mut DataDir,
     terms: &Terms<'_>,
 ) -> Result<(Identity, Zxid), StorageError> {
-    let nobody = Identity {
-        cluster: 0,
-        server: 1,
-        incarnation: 0,
-    };
     let (members, wall_ms) = (Membership::default(), terms.clock.wall_ms());
     let continued = Continued::default();
-    let successor = Successor::new(state, &members, nobody, continued, wall_ms, terms);
+    let successor = Successor::new(state, &members, NO_SERVER, continued, wall_ms, terms)
+        .with_new_revisions(wall_ms, terms);
     let begun = (successor.identity, successor.first_zxid);
     successor.begin(data_dir, terms)?;
     Ok(begun)
@@ -545,7 +587,7 @@ struct Successor {
 impl Successor {
     /// `members` and `old` are those of the data, which had all that was written until `copied_ms`.
     fn new(
-        mut state: State,
+        state: State,
         members: &Membership,
         old: Identity,
         continued: Continued,
@@ -571,14 +613,6 @@ impl Successor {
             by_clock if by_clock > last => by_clock,
             _ => Zxid(last.0.saturating_add(ZXIDS_LEFT_OUT)),
         };
-        if let Some(store) = state.kv() {
-            let revision = first_revision(store.revision(), copied_ms, wall_ms);
-            // The original of a copy is not to take its tokens.
-            state.renew_kv(
-                revision,
-                kv::Secret::drawn(|bytes| terms.randomness.fill(bytes)),
-            );
-        }
 
         let node = node_of(members, server).or_else(|| terms.member.map(PeerNode::of));
         // A server listens where a `reconfig` has put it. These data may be a copy, beside the server that was
@@ -597,6 +631,17 @@ impl Successor {
             // The old ensemble's other servers may be started again.
             continued: continued.and(old.cluster, zxid.0),
         }
+    }
+
+    /// Continues the key-value store above all revisions that clients can have seen since `copied_ms`.
+    fn with_new_revisions(mut self, copied_ms: i64, terms: &Terms<'_>) -> Self {
+        if let Some(store) = self.state.kv() {
+            let revision = first_revision(store.revision(), copied_ms, terms.clock.wall_ms());
+            // The original of a copy is not to take its tokens.
+            let secret = kv::Secret::drawn(|bytes| terms.randomness.fill(bytes));
+            self.state.renew_kv(revision, secret);
+        }
+        self
     }
 
     fn begin(self, data_dir: &mut DataDir, terms: &Terms<'_>) -> Result<(), StorageError> {
