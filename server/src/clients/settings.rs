@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::config::Config;
 use crate::security::authentication::Authentication;
+use crate::security::authentication::kerberos::Kerberos;
 
 /// So many of the longest requests of one connection may be under way.
 const FRAMES_UNDER_WAY: usize = 4;
@@ -28,6 +29,8 @@ pub(super) struct Settings {
     pub(super) reconfig_enabled: bool,
     pub(super) zookeeper_passwords: bool,
     pub(super) authentication: Arc<Authentication>,
+    /// One for all client ports, because it contains the replay cache.
+    pub(super) kerberos: Option<Arc<Kerberos>>,
 }
 
 impl Settings {
@@ -48,6 +51,7 @@ impl Settings {
             reconfig_enabled: config.reconfig_enabled,
             zookeeper_passwords: config.zookeeper_session_passwords,
             authentication,
+            kerberos: None,
         }
     }
 

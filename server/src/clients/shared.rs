@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::behind_warning::BehindWarning;
 use super::settings::Settings;
 use crate::replica::budget::{ReceiveBudget, SendBudget};
+use crate::security::authentication::kerberos::Kerberos;
 use crate::serving::memory::in_memory;
 use crate::serving::services::Services;
 use crate::system::log_limit::LogLimit;
@@ -31,7 +32,10 @@ impl fmt::Debug for Shared {
 impl Shared {
     pub(super) fn new(server: Arc<Services>, randomness: Arc<dyn Randomness>) -> Self {
         let config = &server.config;
-        let settings = Settings::new(config, Arc::clone(&server.authentication));
+        let settings = Settings {
+            kerberos: server.extra_config().kerberos.as_ref().map(Kerberos::new),
+            ..Settings::new(config, Arc::clone(&server.authentication))
+        };
         let memory = server.memory_budget();
         Self {
             send_budget: Arc::new(SendBudget::new(in_memory(memory.responses))),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use super::error::{ConfigError, Note, Place, quotable};
-use super::jaas_file;
+use super::jaas_file::{self, KEY as JAAS_FILE};
 use super::kind::{Checked, Value, idle};
 use super::properties::Entry;
 use super::secret::Secret;
@@ -12,7 +12,6 @@ use super::settings::{Setting, Settings};
 use super::tls::TlsConfig;
 use super::value::list;
 
-const JAAS_FILE: &str = "java.security.auth.login.config";
 const NO_SASL_FILE: &str = "set java.security.auth.login.config to a JAAS file that defines users";
 
 const NO_TLS: &str = "no client could authenticate with x509 because no client port uses TLS: add secureClientPort=2281";
@@ -96,14 +95,14 @@ impl AuthenticationConfig {
     /// Checks the settings together, and reads the file with the users.
     pub(super) fn new(set: &mut Settings, tls: &TlsConfig) -> Result<Self, ConfigError> {
         let mut warnings = Vec::new();
-        let mut lack = NO_SASL_FILE.to_owned();
+        let mut lack = Some(NO_SASL_FILE.to_owned());
         let mut sasl_users = None;
         if let Some(path) = set.path(JAAS_FILE) {
             let place = set.place(JAAS_FILE);
-            let users = jaas_file::users(&path, &place, &set.text("sasl.serverconfig"))?;
+            let users = jaas_file::users(&path, &set.text("sasl.serverconfig"))?;
             warnings.extend(users.notes.into_iter().map(|note| (place.clone(), note)));
+            lack = (users.lack.as_ref()).map(|why| format!("{}: {why}", path.display()));
             if let Some(why) = users.lack {
-                lack = format!("{}: {why}", path.display());
                 warnings.push((
                     place,
                     format!("no client can authenticate with SASL: {why}"),
@@ -146,19 +145,19 @@ impl AuthenticationConfig {
                 files_kept: set.number("quorate.auditLogsKept"),
             }),
         };
-        warnings.extend(config.require(set, &lack, tls)?);
+        warnings.extend(config.require(set, lack.as_deref(), tls)?);
         for (place, note) in warnings {
             set.warn(&place, Note::Advice(note));
         }
         Ok(config)
     }
 
-    /// Finds out which schemes are required. One that nobody can have would lock everybody out. `sasl_lack`: why there may
-    /// be no users of SASL. Returns what there is to say of a line.
+    /// Finds out which schemes are required. One that nobody can have would lock everybody out. `sasl_lack`: why no client
+    /// can log in with SASL, if that is so. Returns what there is to say of a line.
     fn require(
         &mut self,
         set: &Settings,
-        sasl_lack: &str,
+        sasl_lack: Option<&str>,
         tls: &TlsConfig,
     ) -> Result<Option<(Place, String)>, ConfigError> {
         let older = "sessionRequireClientSASLAuth";
@@ -170,12 +169,10 @@ impl AuthenticationConfig {
             ),
             (false, false) => return Ok(None),
         };
-        let users = self.sasl_users.as_ref();
-        let has_users = users.is_some_and(|users| !users.is_empty());
         let served = [
             ("digest", !self.digest_disabled),
             ("ip", true),
-            ("sasl", has_users),
+            ("sasl", sasl_lack.is_none()),
             ("x509", tls.certificates_are_asked_for()),
         ];
         let is_served = |scheme: &String| served.contains(&(&**scheme, true));
@@ -185,7 +182,10 @@ impl AuthenticationConfig {
         let mut note = None;
         for scheme in schemes.iter().filter(|scheme| !is_served(scheme)) {
             let reason = match (&**scheme, &tls.client) {
-                ("sasl", _) => format!("no client could authenticate with SASL: {sasl_lack}"),
+                ("sasl", _) => format!(
+                    "no client could authenticate with SASL: {}",
+                    sasl_lack.unwrap_or_default()
+                ),
                 ("x509", Some(_)) => NO_CERTIFICATES_ASKED.to_owned(),
                 ("x509", None) => NO_TLS.to_owned(),
                 _ => format!(

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::error::{ConfigError, ConfigWarning};
+use super::kerberos::KerberosConfig;
 use super::settings::Settings;
 use super::{Config, EtcdOptions, Override, check, exposure, value};
 
@@ -34,6 +35,8 @@ pub struct ExtraConfig {
     pub archive_retention: Duration,
     /// The `etcd.*` settings that [`EtcdConfig`](super::EtcdConfig) has no field for.
     pub etcd: EtcdOptions,
+    /// Set by [`FullConfig::load`] if the JAAS file has a `Krb5LoginModule` for the server.
+    pub(crate) kerberos: Option<KerberosConfig>,
 }
 
 impl ExtraConfig {
@@ -51,6 +54,7 @@ impl ExtraConfig {
             archive_interval: Duration::from_millis(set.number("quorate.archiveIntervalMs")),
             archive_retention: hours("quorate.archiveHours"),
             etcd: EtcdOptions::new(set)?,
+            kerberos: None,
         })
     }
 }
@@ -103,7 +107,8 @@ impl FullConfig {
             settings.set_override(setting)?;
         }
         settings.read_dynamic_file()?;
-        let extra = ExtraConfig::new(&settings)?;
+        let mut extra = ExtraConfig::new(&settings)?;
+        extra.kerberos = KerberosConfig::new(&mut settings)?;
         let (config, warnings) = check::check(settings, file)?;
         let file = file.map(Path::to_owned);
         Ok((

@@ -1,11 +1,14 @@
-//! Reads the users of SASL from the file that `java.security.auth.login.config` names.
+//! Reads the SASL users and the Kerberos module from the file that `java.security.auth.login.config` names.
 
 use std::path::Path;
 
-use super::error::{ConfigError, Place, quotable};
+use super::error::{ConfigError, quotable};
 use super::properties::{malformed, read_text};
 use super::secret::Secret;
-use crate::config::jaas::{self, JaasError};
+use super::settings::Settings;
+use crate::config::jaas::{self, JaasError, Module, Section};
+
+pub(super) const KEY: &str = "java.security.auth.login.config";
 
 /// An option `user_bob="secret"` lets `bob` in.
 const USER: &str = "user_";
@@ -21,14 +24,32 @@ pub(super) struct Users {
     pub(super) lack: Option<String>,
 }
 
-/// The users of one section.
-pub(super) fn users(path: &Path, place: &Place, section: &str) -> Result<Users, ConfigError> {
-    let sections = jaas::parse(&read_text(path)?)
-        .map_err(|JaasError { line, reason }| malformed(path, line, reason))?;
-    let mut users = Users {
-        notes: readable_by_all(path).into_iter().collect(),
-        ..Users::default()
+fn sections(path: &Path) -> Result<Vec<Section>, ConfigError> {
+    jaas::parse(&read_text(path)?)
+        .map_err(|JaasError { line, reason }| malformed(path, line, reason))
+}
+
+fn is_kerberos(module: &Module) -> bool {
+    module.class.ends_with("Krb5LoginModule")
+}
+
+/// The `Krb5LoginModule` of the server's section.
+pub(super) fn kerberos_module(set: &Settings) -> Result<Option<Module>, ConfigError> {
+    let Some(path) = set.path(KEY) else {
+        return Ok(None);
     };
+    let name = set.text("sasl.serverconfig");
+    let section = sections(&path)?.into_iter().find(|it| it.name == name);
+    Ok(section.and_then(|section| section.modules.into_iter().find(is_kerberos)))
+}
+
+/// The users of one section.
+pub(super) fn users(path: &Path, section: &str) -> Result<Users, ConfigError> {
+    let sections = sections(path)?;
+    let mut users = Users::default();
+    if !sections.iter().flat_map(|it| &it.modules).all(is_kerberos) {
+        users.notes.extend(readable_by_all(path, "passwords"));
+    }
     let names: Vec<String> = sections.iter().map(|found| quotable(&found.name)).collect();
     let found = sections.into_iter().find(|found| found.name == section);
     let section = quotable(section);
@@ -42,16 +63,10 @@ pub(super) fn users(path: &Path, place: &Place, section: &str) -> Result<Users, 
         users.lack = Some(format!("the file has no section {section}{others}"));
         return Ok(users);
     };
-    let mut modules = found.modules.iter();
-    if modules.any(|module| module.class.ends_with("Krb5LoginModule")) {
-        return Err(place.invalid(format!(
-            "section {section} configures Kerberos, which is not supported: use \
-             org.apache.zookeeper.server.auth.DigestLoginModule with a user_NAME=\"password\" option for each \
-             user, or use client certificates"
-        )));
-    }
+    let has_kerberos = found.modules.iter().any(is_kerberos);
     let mut passwords: Vec<(String, Secret)> = Vec::new();
-    for (key, password) in found.modules.into_iter().flat_map(|module| module.options) {
+    let modules = found.modules.into_iter().filter(|it| !is_kerberos(it));
+    for (key, password) in modules.flat_map(|module| module.options) {
         match key.strip_prefix(USER) {
             Some(name) => {
                 // Of a user who is there twice the last password counts, as in ZooKeeper.
@@ -64,7 +79,7 @@ pub(super) fn users(path: &Path, place: &Place, section: &str) -> Result<Users, 
             )),
         }
     }
-    if passwords.is_empty() {
+    if passwords.is_empty() && !has_kerberos {
         users.lack = Some(format!(
             "section {section} defines no users: add user_NAME=\"password\""
         ));
@@ -73,13 +88,13 @@ pub(super) fn users(path: &Path, place: &Place, section: &str) -> Result<Users, 
     Ok(users)
 }
 
-fn readable_by_all(path: &Path) -> Option<String> {
+pub(super) fn readable_by_all(path: &Path, secrets: &str) -> Option<String> {
     use std::os::unix::fs::PermissionsExt as _;
     const OTHERS_READ: u32 = 0o004;
     let mode = std::fs::metadata(path).ok()?.permissions().mode();
     (mode & OTHERS_READ != 0).then(|| {
         format!(
-            "the passwords in {} are world-readable: restrict the file (chmod o-r)",
+            "the {secrets} in {} are world-readable: restrict the file (chmod o-r)",
             path.display()
         )
     })

@@ -21,6 +21,8 @@ mod half_done;
 pub mod jaas;
 mod jaas_file;
 mod java_format;
+#[cfg_attr(not(feature = "kerberos"), path = "without_kerberos.rs")]
+pub(crate) mod kerberos;
 mod keys;
 mod kind;
 mod member;

@@ -575,6 +575,11 @@ impl Core {
         Ok(Some(Step::Judged(attempt)))
     }
 
+    /// Returns true if `token` is the first one of a Kerberos login.
+    pub(super) fn starts_kerberos(&self, token: &[u8]) -> bool {
+        self.sasl.starts_kerberos(token)
+    }
+
     /// Takes the next token of SASL. `random` must be new each time. Returns what has come of it at the end of an
     /// exchange.
     pub(super) fn log_in(
@@ -582,6 +587,7 @@ impl Core {
         received: Received,
         token: &[u8],
         random: &[u8; 24],
+        wall_ms: i64,
     ) -> Option<Attempt> {
         let settings = Arc::clone(&self.settings);
         let rules = &settings.authentication;
@@ -592,10 +598,13 @@ impl Core {
             has_failed: true,
             fault: None,
         };
-        let evaluated = match &rules.sasl_users {
+        let evaluated = match (&rules.sasl_users, &settings.kerberos) {
             _ if self.stays_as_nobody => Err(SaslError::Again),
-            None => Err(SaslError::NoUsers),
-            Some(users) => self.sasl.evaluate(users, token, random),
+            (_, Some(kerberos)) if self.sasl.is_kerberos(token) => {
+                self.sasl.evaluate_kerberos(kerberos, token, wall_ms)
+            }
+            (None, _) => Err(SaslError::NoUsers),
+            (Some(users), _) => self.sasl.evaluate(users, token, random),
         };
         let reason = match evaluated {
             Ok(answer) => {
@@ -603,7 +612,7 @@ impl Core {
                 let identities = user.map(|user| rules.sasl_identities(user));
                 match self.add_identities(identities.unwrap_or_default()) {
                     Ok(()) => {
-                        self.answer_sasl(received, Some(answer.token));
+                        self.answer_sasl(received, answer.token);
                         attempt.user = Some(answer.user?);
                         attempt.has_failed = false;
                         return Some(attempt);
@@ -614,9 +623,7 @@ impl Core {
             Err(error) => {
                 // As in ZooKeeper, which has no other answer where there are no users.
                 let may_stay = rules.tolerates_sasl_failures() || error == SaslError::NoUsers;
-                if let SaslError::WrongPassword { user } = &error {
-                    attempt.user = Some(user.clone());
-                }
+                attempt.user = error.user();
                 attempt.fault = Some(error);
                 if may_stay && !self.stays_as_nobody {
                     self.stays_as_nobody = true;
@@ -634,7 +641,7 @@ impl Core {
         Some(attempt)
     }
 
-    fn answer_sasl(&mut self, received: Received, token: Option<String>) {
+    fn answer_sasl(&mut self, received: Received, token: Option<Vec<u8>>) {
         let answer = Response::Sasl(token.map(Bytes::from));
         self.answer(received, Some(OpCode::Sasl), LocalRequest::Known(answer));
     }

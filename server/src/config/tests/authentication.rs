@@ -50,6 +50,42 @@ fn the_users_are_those_of_the_section_that_counts() {
     assert_eq!(users(&mine.config()), [("super", "6")]);
 }
 
+#[cfg(feature = "kerberos")]
+#[test]
+fn kerberos_satisfies_required_sasl_and_its_mistakes_stop_startup() {
+    let keys = Files::with("");
+    let entry = [
+        0, 1, 0, 1, b'R', 0, 1, b'z', 0, 0, 0, 1, 0, 0, 0, 0, 1, 0, 17, 0, 16,
+    ];
+    keys.write(
+        "keytab",
+        &[&[5, 2, 0, 0, 0, 37][..], &entry, &[9; 16]].concat(),
+    );
+    keys.write("krb5.conf", b"[libdefaults]\ndefault_realm = R");
+    fs::set_permissions(keys.path("keytab"), fs::Permissions::from_mode(0o600)).unwrap();
+    let files = |keytab: &str, principal: &str, line: &str| {
+        let (keytab, conf) = (keys.path(keytab), keys.path("krb5.conf"));
+        let jaas = format!(
+            "Server {{ a.Krb5LoginModule required storeKey=true keyTab=\"{}\" principal=\"{principal}\"; }};",
+            keytab.display()
+        );
+        with_jaas(
+            &jaas,
+            &format!("java.security.krb5.conf={}\n{line}\n", conf.display()),
+        )
+    };
+    for principal in ["z", "z@R", "*"] {
+        let good = files("keytab", principal, "sessionRequireClientSASLAuth=true");
+        let (full, warnings) = good.load_full().unwrap();
+        assert!(warnings.is_empty() && full.config.authentication.sasl_enabled);
+        assert!(full.extra.kerberos.unwrap().could_authenticate("alice@R"));
+    }
+    has(&files("absent", "z", "").error(), "absent");
+    names(&files("keytab", "y", "").error(), &["y@R", "z@R"]);
+    let rule = files("keytab", "z", "security.auth_to_local=RULE:[1");
+    has(&rule.error(), "security.auth_to_local");
+}
+
 #[test]
 fn the_file_may_be_named_as_java_has_it() {
     let files = with_jaas(&format!("Server {{ {DIGEST} user_a=\"b\"; }};"), "");

@@ -7,6 +7,8 @@
 pub mod certificate;
 mod digest_md5;
 pub mod failures;
+#[cfg_attr(not(feature = "kerberos"), path = "without_kerberos.rs")]
+pub(crate) mod kerberos;
 pub(crate) mod sasl;
 mod scram;
 

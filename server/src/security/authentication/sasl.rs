@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::ControlFlow;
 use std::sync::OnceLock;
 
 use base64::Engine as _;
@@ -12,6 +13,7 @@ use quorate_protocol::sasl::TOKEN_BYTES_MAX;
 use quorate_protocol::sasl::scram::hmac_sha256;
 
 use super::digest_md5::DigestMd5;
+use super::kerberos::{Kerberos, Pending, Rejection};
 use super::scram::{ClientFirst, Keys, Scram};
 use crate::config::Secret;
 
@@ -23,15 +25,28 @@ pub(crate) enum SaslError {
     #[error("the client's message is not valid DIGEST-MD5 or SCRAM-SHA-256")]
     Malformed,
     #[error(
-        "the client requested Kerberos, which is not supported: configure it with a user name and password"
+        "the client requested Kerberos, but this server has no keytab: add a Krb5LoginModule to its JAAS file"
     )]
-    Kerberos,
+    NoKeytab,
+    #[error(transparent)]
+    Kerberos(Box<Rejection>),
     #[error(
         "no SASL users are defined: set java.security.auth.login.config to a JAAS file that defines them"
     )]
     NoUsers,
     #[error("authentication has already failed on this connection")]
     Again,
+}
+
+impl SaslError {
+    /// The user or principal that the client has named, for the audit log.
+    pub(crate) fn user(&self) -> Option<String> {
+        match self {
+            Self::WrongPassword { user } => Some(user.clone()),
+            Self::Kerberos(rejection) => rejection.principal(),
+            _ => None,
+        }
+    }
 }
 
 /// Who may log in, and with what.
@@ -84,7 +99,8 @@ impl Users {
 /// What to send to the client, and who it is if that is now known.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
-    pub(crate) token: String,
+    /// `None` is the null token that ends a Kerberos login. Java's client waits for it.
+    pub(crate) token: Option<Vec<u8>>,
     pub(crate) user: Option<String>,
 }
 
@@ -96,6 +112,7 @@ pub(crate) enum Exchange {
     Idle,
     DigestMd5(DigestMd5),
     Scram(Box<Scram>),
+    Kerberos(Pending),
 }
 
 impl fmt::Debug for Exchange {
@@ -104,18 +121,56 @@ impl fmt::Debug for Exchange {
             Self::Idle => "Idle",
             Self::DigestMd5(_) => "DigestMd5",
             Self::Scram(_) => "Scram",
+            Self::Kerberos(_) => "Kerberos",
         })
     }
 }
 
 impl Exchange {
-    /// Takes the client's next token. `random` must be unpredictable, and new each time.
+    /// Returns true if `token` is the first one of a Kerberos login.
+    pub(crate) fn starts_kerberos(&self, token: &[u8]) -> bool {
+        /// The tag of the first token of GSSAPI.
+        const TAG: u8 = 0x60;
+        matches!(self, Self::Idle) && token.first() == Some(&TAG)
+    }
+
+    /// Returns true if `token` is for [`Exchange::evaluate_kerberos`].
+    pub(crate) fn is_kerberos(&self, token: &[u8]) -> bool {
+        matches!(self, Self::Kerberos(_)) || self.starts_kerberos(token)
+    }
+
+    /// Takes the client's next token of a Kerberos login.
+    pub(crate) fn evaluate_kerberos(
+        &mut self,
+        kerberos: &Kerberos,
+        token: &[u8],
+        wall_ms: i64,
+    ) -> Result<Answer, SaslError> {
+        let pending = match std::mem::take(self) {
+            Self::Kerberos(pending) => Some(pending),
+            _ => None,
+        };
+        let (token, user) = match kerberos.step(pending, token, wall_ms) {
+            Ok(ControlFlow::Continue((challenge, pending))) => {
+                *self = Self::Kerberos(pending);
+                (Some(challenge), None)
+            }
+            Ok(ControlFlow::Break(user)) => (None, Some(user)),
+            Err(rejection) => return Err(SaslError::Kerberos(Box::new(rejection))),
+        };
+        Ok(Answer { token, user })
+    }
+
+    /// Takes the client's next token of a password login. `random` must be unpredictable, and new each time.
     pub(crate) fn evaluate(
         &mut self,
         users: &Users,
         token: &[u8],
         random: &[u8; 24],
     ) -> Result<Answer, SaslError> {
+        if self.starts_kerberos(token) {
+            return Err(SaslError::NoKeytab);
+        }
         if token.len() > TOKEN_BYTES_MAX {
             return Err(SaslError::Malformed);
         }
@@ -133,17 +188,14 @@ impl Exchange {
                 let (user, proof) = exchange.verify(token, keys)?;
                 (proof, Some(user))
             }
+            Self::Kerberos(_) => return Err(SaslError::NoKeytab),
         };
+        let token = Some(token.into_bytes());
         Ok(Answer { token, user })
     }
 
     /// Finds out which mechanism a first token is of, and returns the challenge.
     fn begin(&mut self, users: &Users, token: &[u8], nonce: &str) -> Result<String, SaslError> {
-        /// The tag of the first token of GSSAPI.
-        const KERBEROS: u8 = 0x60;
-        if token.first() == Some(&KERBEROS) {
-            return Err(SaslError::Kerberos);
-        }
         if DigestMd5::is_meant(token) {
             let exchange = DigestMd5::new(nonce.to_owned());
             let challenge = exchange.challenge();
@@ -177,14 +229,15 @@ mod tests {
                 Ok("realm=\"zk-sasl-md5\",nonce=\""),
             ),
             ("n,,n=bob,r=abc", Ok("r=abc")),
-            ("\x60\x28", Err(SaslError::Kerberos)),
+            ("\x60\x28", Err(SaslError::NoKeytab)),
             ("\0bob\0secret", Err(SaslError::Malformed)),
             ("p=tls-exporter,,n=bob,r=abc", Err(SaslError::Malformed)),
         ] {
             let answered = Exchange::default().evaluate(&users(), token.as_bytes(), &[1; 24]);
             match (answered, answer) {
                 (Ok(answered), Ok(begin)) => {
-                    assert!(answered.token.starts_with(begin), "{token}");
+                    let challenge = answered.token.unwrap();
+                    assert!(challenge.starts_with(begin.as_bytes()), "{token}");
                     assert_eq!(answered.user, None);
                 }
                 (answered, answer) => assert_eq!(answered.err(), answer.err(), "{token}"),

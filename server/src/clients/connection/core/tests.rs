@@ -31,6 +31,7 @@ fn settings() -> Settings {
         reconfig_enabled: false,
         zookeeper_passwords: false,
         authentication: Arc::default(),
+        kerberos: None,
     }
 }
 
@@ -361,7 +362,7 @@ fn log_in(core: &mut Core, token: &'static [u8]) -> Option<Attempt> {
         token: Some(token.into()),
     })]);
     match next(core, &mut input) {
-        Some(Step::Sasl { received, token }) => core.log_in(received, &token, &[0; 24]),
+        Some(Step::Sasl { received, token }) => core.log_in(received, &token, &[0; 24], 0),
         step => panic!("{step:?}"),
     }
 }
@@ -487,7 +488,7 @@ fn every_request_is_answered_or_leads_to_an_answer_or_ends_the_connection() {
                 // Of those alone whose proof of who they are makes no sense.
                 Err(Disconnect::Malformed) if [100, 102].contains(&op) => 1,
                 Ok(Some(Step::Sasl { received, token })) => {
-                    core.log_in(received, &token, &[0; 24]);
+                    core.log_in(received, &token, &[0; 24], 0);
                     core.replies.len()
                 }
                 Ok(Some(Step::Judged(_)) | None) => core.replies.len(),

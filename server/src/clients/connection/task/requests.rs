@@ -125,8 +125,15 @@ impl Connection {
                     Ok(())
                 }
                 Step::Sasl { received, token } => {
+                    if let Some(kerberos) = &self.shared.settings.kerberos
+                        && self.core.starts_kerberos(&token)
+                    {
+                        // Boxed, so that the task of every other connection stays small.
+                        Box::pin(Arc::clone(kerberos).reload_keytab()).await;
+                    }
                     let random = self.shared.random_bytes();
-                    if let Some(attempt) = self.core.log_in(received, &token, &random) {
+                    let wall_ms = self.shared.server.clock.wall_ms();
+                    if let Some(attempt) = self.core.log_in(received, &token, &random, wall_ms) {
                         self.on_attempt(attempt).await;
                     }
                     Ok(())
