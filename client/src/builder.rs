@@ -408,10 +408,7 @@ impl ClientBuilder {
             dialer = dialer.with_connector(connector);
         }
         if let Some(sasl) = self.sasl {
-            dialer = dialer.with_login(Login {
-                sasl,
-                randomness: self.randomness.clone(),
-            });
+            dialer = dialer.with_login(Login::new(sasl, self.randomness.clone()));
         }
         #[cfg(feature = "tls")]
         if let Some(tls) = self.tls {

@@ -8,6 +8,8 @@
 
 mod error;
 pub(crate) mod hosts;
+#[cfg(feature = "kerberos")]
+mod kerberos;
 pub(crate) mod login;
 mod stream;
 #[cfg(test)]
@@ -166,11 +168,18 @@ impl Dialer {
                 }
                 opened => opened?,
             };
+            let login = match &self.login {
+                Some(login) => {
+                    progress.enter(Step::Login);
+                    Some(login.prepare(host).await?)
+                }
+                None => None,
+            };
             progress.enter(Step::Answer);
             let exchanged = exchange(&mut stream, frame, address).await;
             let (response, mut rest) =
                 exchanged.map_err(|broken| self.why(host, address, broken))?;
-            let login = match &self.login {
+            let login = match login {
                 Some(login) if response.session_id.is_some() && response.timeout_ms > 0 => {
                     progress.enter(Step::Login);
                     let done = login.log_in(&mut stream, &mut rest, address).await;

@@ -98,6 +98,8 @@
 //! No feature is enabled by default.
 //!
 //! - `tls`: TLS through rustls, with PEM files that are reloaded when they change.
+//! - `kerberos`: Kerberos (SASL GSSAPI) logins, from a credential cache or a keytab. It needs no
+//!   system libraries.
 //! - `blocking`: a blocking client for code without `async`.
 //! - `metrics`: reports client metrics to the `metrics` crate, which can export to Prometheus.
 //!
@@ -153,6 +155,8 @@ pub use error::{Error, Outcome, Reason, Target};
 pub use follow_children::{ChildrenChange, FollowChildren, FollowedChildren};
 pub use four_letter::FourLetterWords;
 pub use pages::ChildPages;
+#[cfg(feature = "kerberos")]
+pub use quorate_kerberos::{KerberosLogin, TicketError as KerberosError};
 pub use quorate_protocol::types::PathError;
 pub use quorate_protocol::{AclEntry, EventType, Perms, SessionId, Stat, Zxid, digest_id};
 pub use read_many::{Read, ReadMany};

@@ -8,6 +8,8 @@ use std::num::NonZeroU32;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+#[cfg(feature = "kerberos")]
+use quorate_kerberos::KerberosLogin;
 use quorate_protocol::sasl::SERVICE;
 use quorate_protocol::sasl::digest_md5::{self, Directives, Exchange, Side, hashed_form, quoted};
 use quorate_protocol::sasl::scram::{self, HASH_BYTES, Keys, escaped, hmac_sha256, xor};
@@ -17,10 +19,21 @@ const SCRAM_HEADER: &str = "n,,";
 /// A server could have a client compute for hours otherwise. This is some ten milliseconds.
 const ITERATIONS_MAX: u32 = 100_000;
 
-/// A user and a password, for [`ClientBuilder::sasl`](crate::ClientBuilder::sasl). `Debug` does not show the
-/// password.
+/// The credentials for [`ClientBuilder::sasl`](crate::ClientBuilder::sasl). `Debug` does not show the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SaslLogin {
+    pub(crate) method: Method,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Method {
+    Password(Password),
+    #[cfg(feature = "kerberos")]
+    Kerberos(KerberosLogin),
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Password {
     mechanism: Mechanism,
     user: String,
     password: String,
@@ -38,33 +51,60 @@ impl SaslLogin {
     /// An eavesdropper can run an offline dictionary attack on the exchange, so use TLS or a strong
     /// random password.
     pub fn digest_md5(user: impl Into<String>, password: impl Into<String>) -> Self {
-        Self {
-            mechanism: Mechanism::DigestMd5,
-            user: user.into(),
-            password: password.into(),
-        }
+        Self::with_password(Mechanism::DigestMd5, user.into(), password.into())
     }
 
     /// Creates a SCRAM-SHA-256 login, which is stronger than DIGEST-MD5 but supported only by
     /// Quorate.
     pub fn scram_sha_256(user: impl Into<String>, password: impl Into<String>) -> Self {
-        Self {
-            mechanism: Mechanism::ScramSha256,
-            ..Self::digest_md5(user, password)
-        }
+        Self::with_password(Mechanism::ScramSha256, user.into(), password.into())
     }
 
-    /// Returns the user name.
+    /// Creates a Kerberos (GSSAPI) login, which both Apache ZooKeeper and Quorate support.
+    ///
+    /// Tickets are obtained when the client connects. A failure to obtain one is a
+    /// [`DialError::Kerberos`](crate::DialError::Kerberos); an established session keeps retrying.
+    ///
+    /// ```
+    /// # use quorate_client::{KerberosLogin, SaslLogin};
+    /// let login = SaslLogin::kerberos(KerberosLogin::from_keytab("/etc/app.keytab").principal("app@EXAMPLE.COM"));
+    /// ```
+    #[cfg(feature = "kerberos")]
+    #[doc(alias = "gssapi")]
+    pub fn kerberos(login: KerberosLogin) -> Self {
+        let method = Method::Kerberos(login);
+        Self { method }
+    }
+
+    fn with_password(mechanism: Mechanism, user: String, password: String) -> Self {
+        let method = Method::Password(Password {
+            mechanism,
+            user,
+            password,
+        });
+        Self { method }
+    }
+
+    /// Returns the user name. For Kerberos this is the principal, or empty if none was set.
     pub fn user(&self) -> &str {
-        &self.user
+        match &self.method {
+            Method::Password(login) => &login.user,
+            #[cfg(feature = "kerberos")]
+            Method::Kerberos(login) => login.principal_name().unwrap_or_default(),
+        }
     }
 }
 
 impl fmt::Debug for SaslLogin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mechanism: &dyn fmt::Debug = match &self.method {
+            Method::Password(login) => &login.mechanism,
+            #[cfg(feature = "kerberos")]
+            Method::Kerberos(login) => login,
+        };
         f.debug_struct("SaslLogin")
-            .field("mechanism", &self.mechanism)
-            .field("user", &self.user)
+            .field("mechanism", mechanism)
+            .field("user", &self.user())
             .finish_non_exhaustive()
     }
 }
@@ -101,6 +141,19 @@ pub enum LoginFault {
          check that this is the intended server"
     )]
     Unproved,
+    /// The server did not accept the Kerberos ticket. Only its log has the reason.
+    #[error(
+        "the server rejected the Kerberos login; its log has the reason, such as clock skew, a wrong \
+         service name, an outdated keytab, or no Kerberos configuration"
+    )]
+    KerberosRejected,
+    /// The server did not prove that it has the service's Kerberos key, or it requires a SASL
+    /// security layer.
+    #[error(
+        "Kerberos mutual authentication failed: the server did not prove that it has the service's \
+         key, or requires a QOP other than auth; check that this is the intended server"
+    )]
+    KerberosUnproved,
 }
 
 /// What comes next.
@@ -111,9 +164,9 @@ pub(crate) enum Next {
     Done,
 }
 
-/// One login on one connection.
+/// One password login on one connection.
 pub(crate) struct Conversation<'a> {
-    login: &'a SaslLogin,
+    login: &'a Password,
     /// New each time, of letters and digits.
     nonce: String,
     /// The proof that the server has to give; `None` before its challenge.
@@ -121,7 +174,7 @@ pub(crate) struct Conversation<'a> {
 }
 
 impl<'a> Conversation<'a> {
-    pub(crate) fn new(login: &'a SaslLogin, random: u128) -> Self {
+    pub(crate) fn new(login: &'a Password, random: u128) -> Self {
         Self {
             login,
             nonce: format!("{random:032x}"),
@@ -174,7 +227,7 @@ impl<'a> Conversation<'a> {
         if !qops.split(',').any(|qop| qop.trim() == "auth") {
             return None;
         }
-        let SaslLogin { user, password, .. } = self.login;
+        let Password { user, password, .. } = self.login;
         // Whatever the host is called.
         let uri = format!("{SERVICE}/{}", digest_md5::REALM);
         let exchange = Exchange {
@@ -234,6 +287,11 @@ mod tests {
     use super::*;
 
     fn conversation(login: &SaslLogin) -> Conversation<'_> {
+        let login = match &login.method {
+            Method::Password(login) => login,
+            #[cfg(feature = "kerberos")]
+            Method::Kerberos(_) => panic!("these tests use passwords"),
+        };
         Conversation {
             login,
             nonce: "rOprNGfwEbeRWgbNEkqO".to_owned(),

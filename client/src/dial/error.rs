@@ -127,6 +127,16 @@ pub enum DialError {
     /// The connect request could not be encoded because its session password is too long.
     #[error("cannot encode the connect request: {0}")]
     Request(#[source] jute::Error),
+    /// No Kerberos ticket could be obtained for the server.
+    #[cfg(feature = "kerberos")]
+    #[error("{host}: cannot obtain a Kerberos ticket: {source}")]
+    #[non_exhaustive]
+    Kerberos {
+        /// The host of the connect string.
+        host: Host,
+        /// The cause.
+        source: Box<quorate_kerberos::TicketError>,
+    },
 }
 
 impl DialError {
@@ -146,6 +156,8 @@ impl DialError {
                     | TlsFault::ClientCertificateRequired
             ),
             Self::NotZooKeeper { what, .. } => *what == Stranger::Tls,
+            #[cfg(feature = "kerberos")]
+            Self::Kerberos { source, .. } => !source.is_transient(),
             _ => false,
         }
     }

@@ -1,7 +1,9 @@
 //! The login that comes before everything else on a connection.
 
-use std::io;
 use std::net::SocketAddr;
+#[cfg(feature = "kerberos")]
+use std::sync::Arc;
+use std::{fmt, io};
 
 use bytes::{Bytes, BytesMut};
 use quorate_protocol::frame::{FrameCodec, write_frame};
@@ -10,9 +12,12 @@ use quorate_protocol::sasl::TOKEN_BYTES_MAX;
 use quorate_protocol::{OpCode, ReplyHeader, Request, RequestHeader, Response, Xid, jute};
 use tokio::io::{AsyncRead, AsyncWrite};
 
+#[cfg(feature = "kerberos")]
+use super::kerberos::KerberosExchange;
 use super::{Broken, DialError, read_some, send};
+use crate::connect_string::Host;
 use crate::environment::Randomness;
-use crate::sasl::{Conversation, LoginFault, Next, SaslLogin};
+use crate::sasl::{Conversation, LoginFault, Method, Next, Password, SaslLogin};
 
 /// The length of a reply header on the wire.
 const HEADER_BYTES: usize = 16;
@@ -20,22 +25,85 @@ const HEADER_BYTES: usize = 16;
 const FRAME_BYTES_MAX: usize = TOKEN_BYTES_MAX + 1024;
 
 /// Who logs in on every connection.
-#[derive(Clone, Debug)]
-pub(crate) struct Login {
-    pub(crate) sasl: SaslLogin,
-    pub(crate) randomness: Randomness,
+pub(crate) enum Login {
+    Password(Password, Randomness),
+    #[cfg(feature = "kerberos")]
+    Kerberos(Arc<quorate_kerberos::Credentials>),
 }
 
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Login").finish_non_exhaustive()
+    }
+}
+
+/// The client's side of a SASL mechanism.
+pub(super) trait Exchange: Send {
+    fn begin(&self) -> Vec<u8>;
+
+    /// Takes the server's next token, which may be null.
+    fn next(&mut self, token: Option<&[u8]>) -> Result<Next, LoginFault>;
+
+    /// The server has rejected the last token.
+    fn refused(&self) -> LoginFault;
+}
+
+impl Exchange for Conversation<'_> {
+    fn begin(&self) -> Vec<u8> {
+        Conversation::begin(self)
+    }
+
+    fn next(&mut self, token: Option<&[u8]>) -> Result<Next, LoginFault> {
+        Conversation::next(self, token)
+    }
+
+    fn refused(&self) -> LoginFault {
+        Conversation::refused(self)
+    }
+}
+
+/// A login that has everything it needs, for one connection.
+pub(super) struct Prepared<'a>(Box<dyn Exchange + 'a>);
+
 impl Login {
+    pub(crate) fn new(sasl: SaslLogin, randomness: Randomness) -> Self {
+        match sasl.method {
+            Method::Password(password) => Self::Password(password, randomness),
+            #[cfg(feature = "kerberos")]
+            Method::Kerberos(login) => {
+                Self::Kerberos(Arc::new(quorate_kerberos::Credentials::new(login)))
+            }
+        }
+    }
+
+    /// Runs before a session is requested, so that a client without a ticket leaves none behind.
+    #[cfg_attr(
+        not(feature = "kerberos"),
+        expect(unused_variables, reason = "only tickets depend on the host")
+    )]
+    pub(super) async fn prepare(&self, host: &Host) -> Result<Prepared<'_>, DialError> {
+        Ok(Prepared(match self {
+            Self::Password(password, randomness) => {
+                Box::new(Conversation::new(password, randomness.number()))
+            }
+            #[cfg(feature = "kerberos")]
+            Self::Kerberos(credentials) => {
+                Box::new(KerberosExchange::start(Arc::clone(credentials), host).await?)
+            }
+        }))
+    }
+}
+
+impl Prepared<'_> {
     /// Logs in on a connection that has a session, and on which nothing else was asked. `input` is what was read and not
     /// looked at.
     pub(super) async fn log_in(
-        &self,
+        self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         input: &mut BytesMut,
         address: SocketAddr,
     ) -> Result<Result<(), LoginFault>, Broken> {
-        let mut conversation = Conversation::new(&self.sasl, self.randomness.number());
+        let Self(mut conversation) = self;
         let mut token = conversation.begin();
         let mut xid = Xid(1);
         loop {
