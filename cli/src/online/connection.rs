@@ -1,6 +1,7 @@
 //! Where the servers are, and who asks: from arguments, then the environment, then a named context.
 
 mod credentials;
+mod kerberos;
 
 use std::time::Duration;
 
@@ -123,7 +124,10 @@ impl Options {
         adjust: impl FnOnce(ClientBuilder) -> ClientBuilder,
     ) -> Result<Client, Failure> {
         let connected = adjust(self.builder()).connect().await;
-        connected.map_err(|error| failure::of_connecting(&self.server, &error))
+        connected.map_err(|error| {
+            kerberos::failure(&error)
+                .unwrap_or_else(|| failure::of_connecting(&self.server, &error))
+        })
     }
 
     pub(super) fn builder(&self) -> ClientBuilder {

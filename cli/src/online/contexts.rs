@@ -77,8 +77,8 @@ pub(super) struct Context {
 #[derive(Clone, Debug, Default, Serialize, clap::Args)]
 #[serde(transparent)]
 pub(crate) struct Auth {
-    /// Credentials: digest:user:password, sasl:user:password, or @FILE with such lines or a JAAS Client section. A
-    /// file keeps passwords out of the process list
+    /// Credentials: digest:user:password, sasl:user:password, kerberos, or @FILE with such lines or a JAAS Client
+    /// section. A file keeps passwords out of the process list
     #[arg(long, value_name = "SCHEME:PROOF", env = unless_empty("QUORATE_AUTH"), hide_env_values = true, help_heading = "Connection")]
     pub(super) auth: Vec<String>,
 }

@@ -1,13 +1,18 @@
 //! Who asks: what `--auth` says, and the files that it names.
 //!
 //! No error repeats what stands there: it may be a password.
+//!
+//! A server accepts any `digest` credentials, so a stray space would only show later as a missing permission. Lines of a
+//! file are therefore trimmed, and whitespace at the edge of a user name or password that remains causes a warning.
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Once;
 
 use quorate_client::SaslLogin;
 use quorate_server::authentication::jaas::{self, Section};
 
+use super::kerberos;
 use crate::online::contexts;
 use crate::{Exit, Failure};
 
@@ -26,16 +31,37 @@ impl Credentials {
     pub(super) fn read(given: &[String]) -> Result<Self, Failure> {
         let mut credentials = Self::default();
         for text in given {
-            match text.strip_prefix('@') {
-                None => credentials.add(text)?,
+            match trimmed(text).strip_prefix('@') {
+                // A variable that was filled from a file often keeps the file's last line break.
+                None => credentials.add_unquoted(
+                    text.trim_start_matches(is_blank)
+                        .trim_end_matches(['\r', '\n']),
+                )?,
                 Some(path) => credentials.add_file(path)?,
             }
         }
         Ok(credentials)
     }
 
+    fn add_unquoted(&mut self, text: &str) -> Result<(), Failure> {
+        static WARNING: Once = Once::new();
+        self.add(text)?;
+        if has_stray_blank(text) {
+            WARNING.call_once(|| {
+                say!(err: "warning: --auth: a user name or password begins or ends with whitespace, which counts as \
+                    part of it: remove it, or if it is intended, put the line in double quotes in an @FILE");
+            });
+        }
+        Ok(())
+    }
+
     fn add(&mut self, text: &str) -> Result<(), Failure> {
-        let parts = text.split_once(':').filter(|(_, proof)| !proof.is_empty());
+        let (scheme, rest) = text.split_once(':').unwrap_or((text, ""));
+        let scheme = trimmed(scheme);
+        if scheme == kerberos::SCHEME {
+            return self.log_in(kerberos::from_options(rest)?);
+        }
+        let parts = Some((scheme, rest)).filter(|(_, proof)| !proof.is_empty());
         let Some((scheme, proof)) = parts else {
             return Err(usage(
                 "--auth: expected a scheme and credentials, such as digest:user:password",
@@ -90,12 +116,45 @@ impl Credentials {
             Err(error) if text.contains("LoginModule") => {
                 Err(usage(&format!("{}: {error}", path.display())))
             }
-            _ => {
-                let mut lines = text.lines().filter(|line| !line.trim().is_empty());
-                lines.try_for_each(|line| self.add(line))
-            }
+            _ => self.add_lines(&path, &text),
         }
     }
+
+    /// Double quotes around a line preserve its whitespace.
+    fn add_lines(&mut self, path: &Path, text: &str) -> Result<(), Failure> {
+        let path = path.display();
+        let lines = (1..).zip(text.lines().map(trimmed));
+        let mut lines = lines
+            .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+            .peekable();
+        if lines.peek().is_none() {
+            bail!(Usage: "{path} contains no credentials: add a line such as digest:user:password");
+        }
+        lines.try_for_each(|(number, line): (usize, &str)| {
+            let added = match line.strip_prefix('"').and_then(|it| it.strip_suffix('"')) {
+                Some(quoted) => self.add(quoted),
+                None => self.add_unquoted(line),
+            };
+            added.map_err(|failure| usage(&format!("{path}: line {number}: {}", failure.message)))
+        })
+    }
+}
+
+/// Whitespace, and the zero-width characters that come with text copied from a web page.
+fn is_blank(c: char) -> bool {
+    c.is_whitespace() || matches!(c, '\u{200b}' | '\u{2060}' | '\u{feff}')
+}
+
+fn trimmed(text: &str) -> &str {
+    text.trim_matches(is_blank)
+}
+
+fn has_stray_blank(text: &str) -> bool {
+    !text.starts_with(kerberos::SCHEME)
+        && text
+            .splitn(3, ':')
+            .skip(1)
+            .any(|part| part != trimmed(part))
 }
 
 /// Who logs in by a section of a JAAS file.
@@ -108,7 +167,7 @@ fn login_of(path: &Path, sections: Vec<Section>, wanted: &str) -> Result<SaslLog
     let options: BTreeMap<String, String> = options.collect();
     let why = match (options.get("username"), options.get("password")) {
         (Some(user), Some(password)) => return Ok(SaslLogin::digest_md5(user, password)),
-        _ if is_kerberos => "uses Kerberos, which is not supported: log in with a password",
+        _ if is_kerberos => return Ok(kerberos::from_jaas(&options)),
         _ => "has no username and password",
     };
     Err(usage(&format!(
@@ -124,6 +183,8 @@ fn usage(message: &str) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use quorate_client::KerberosLogin;
+
     use super::*;
 
     fn of(given: &[&str]) -> Result<Credentials, String> {
@@ -153,6 +214,58 @@ mod tests {
                 error.contains(words) && !error.contains("secret"),
                 "{error}"
             );
+        }
+    }
+
+    #[test]
+    fn stray_whitespace_is_trimmed_from_lines_unless_they_are_quoted() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("credentials");
+        let read = |text: &str| {
+            std::fs::write(&path, text).expect("it is written");
+            of(&[&format!("@{} ", path.display())])
+        };
+        let bob = |proof: &str| vec![("digest".to_owned(), proof.to_owned())];
+        for (text, proof) in [
+            ("digest:bob:a b  \n", "bob:a b"),
+            ("# note: for bob\r\n\t digest:bob:x\t\r\n \r\n", "bob:x"),
+            ("digest :bob:x\u{a0}\u{200b}", "bob:x"),
+            ("\"digest:bob:x \" \n", "bob:x "),
+        ] {
+            assert_eq!(read(text).expect(text).identities, bob(proof));
+        }
+        assert!(
+            read(" \n")
+                .expect_err("it is empty")
+                .contains("credentials")
+        );
+        assert!(
+            read("\nsecret")
+                .expect_err("it has no scheme")
+                .contains("line 2")
+        );
+        assert_eq!(
+            of(&["digest:bob:x\r\n"]).expect("it is good").identities,
+            bob("bob:x")
+        );
+        assert!(
+            ["digest:bob:x ", "digest: bob:x", "sasl:bob: x"]
+                .into_iter()
+                .all(has_stray_blank)
+        );
+        assert!(!has_stray_blank("digest:bob:a: b"));
+    }
+
+    #[test]
+    fn kerberos_takes_known_options_only() {
+        let login = KerberosLogin::from_keytab("/k")
+            .principal("a@R")
+            .service("zk");
+        let found = of(&["kerberos:keytab=/k, principal=a@R,service=zk"]).expect("it is good");
+        assert_eq!(found.login, Some(SaslLogin::kerberos(login)));
+        assert!(of(&["kerberos"]).expect("it is good").login.is_some());
+        for wrong in ["kerberos:alice:secret", "kerberos:keytab=/k,cache=/c"] {
+            assert!(!of(&[wrong]).expect_err(wrong).contains("secret"));
         }
     }
 
