@@ -1,6 +1,7 @@
 //! Settings for ZooKeeper that people give to its JVM: `-Dzookeeper.snapCount=10000` in `SERVER_JVMFLAGS`.
 
-use std::env;
+use std::path::Path;
+use std::{env, fs};
 
 use quorate_server::config::Override;
 
@@ -10,9 +11,29 @@ pub(crate) const NO_NEW_FOLDERS: &str = "ZOO_DATADIR_AUTOCREATE_DISABLE";
 /// In the order in which ZooKeeper's scripts join them.
 const VARIABLES: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
 
+/// Variables from which a JVM, or the scripts of Kafka and HBase, pass flags to ZooKeeper. They are not read, because
+/// they are often set for other programs on the same host.
+const UNREAD_VARIABLES: [&str; 10] = [
+    "KAFKA_OPTS",
+    "EXTRA_ARGS",
+    "ZOOKEEPER_OPTS",
+    "ZOOKEEPER_SERVER_OPTS",
+    "HBASE_OPTS",
+    "HBASE_ZOOKEEPER_OPTS",
+    "JAVA_OPTS",
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "_JAVA_OPTIONS",
+];
+
+/// Shell scripts next to `zoo.cfg` that ZooKeeper's scripts run. `quorate serve` does not.
+const UNREAD_FILES: [&str; 2] = ["java.env", "zookeeper-env.sh"];
+
 /// Properties without the prefix `zookeeper.` that ZooKeeper reads.
-const OTHERS: [&str; 6] = [
+const OTHERS: [&str; 8] = [
     "java.security.auth.login.config",
+    "java.security.krb5.conf",
+    "java.security.krb5.realm",
     "jute.maxbuffer",
     "readonlymode.enabled",
     "znode.container.checkIntervalMs",
@@ -25,7 +46,7 @@ pub(crate) fn overrides() -> Vec<Override> {
     let mut overrides = Vec::new();
     for variable in VARIABLES {
         for (key, value) in properties(variable) {
-            if key.starts_with("zookeeper.") || OTHERS.contains(&key.as_str()) {
+            if is_setting(&key) {
                 let name = format!("{variable}: -D{key}");
                 overrides.push(Override {
                     // They are few, and the process has them to its end.
@@ -44,6 +65,59 @@ pub(crate) fn overrides() -> Vec<Override> {
         });
     }
     overrides
+}
+
+fn is_setting(key: &str) -> bool {
+    key.starts_with("zookeeper.") || OTHERS.contains(&key)
+}
+
+/// Warns of settings that ZooKeeper's JVM may have had, but that a server with `zoo_cfg` and `overrides` lacks. Values
+/// are not shown, because they may be passwords.
+pub(crate) fn unread(zoo_cfg: &Path, overrides: &[Override]) -> Vec<String> {
+    fn plain(key: &str) -> &str {
+        key.strip_prefix("zookeeper.").unwrap_or(key)
+    }
+    let text_of =
+        |path: &Path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
+    let configured = text_of(zoo_cfg);
+    let configured = configured
+        .lines()
+        .filter_map(|line| line.trim().split(['=', ':', ' ', '\t']).next());
+    let configured: Vec<&str> = configured
+        .chain(overrides.iter().map(|it| it.key))
+        .map(plain)
+        .collect();
+    let variables =
+        UNREAD_VARIABLES.map(|name| (name.to_owned(), env::var(name).unwrap_or_default()));
+    let files = UNREAD_FILES.map(|name| {
+        let path = zoo_cfg.with_file_name(name);
+        (path.display().to_string(), text_of(&path))
+    });
+    let warning = |(source, text): (String, String)| {
+        let lines = text
+            .lines()
+            .filter(|line| !line.trim_start().starts_with('#'));
+        let words = lines.flat_map(|line| line.split([' ', '\t', '"', '\'', '=']));
+        let keys: Vec<&str> = words
+            .filter_map(|word| word.strip_prefix("-D"))
+            // The JVM's logging has no equivalent.
+            .filter(|key| !key.starts_with("zookeeper.log.") && *key != "zookeeper.root.logger")
+            .filter(|key| is_setting(key) && !configured.contains(&plain(key)))
+            .collect();
+        (!keys.is_empty()).then(|| {
+            format!(
+                "{source} sets {}, but 'quorate serve' does not read it: if ZooKeeper ran with these properties, \
+                 add them to {}",
+                keys.join(", "),
+                zoo_cfg.display()
+            )
+        })
+    };
+    variables
+        .into_iter()
+        .chain(files)
+        .filter_map(warning)
+        .collect()
 }
 
 /// What a variable with flags of a JVM sets by `-DKEY=VALUE`.

@@ -10,16 +10,20 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use clap::{Args as _, FromArgMatches as _};
+use quorate_server::config::{FullConfig, Override};
 use quorate_server::offline::Folders;
-use quorate_server::offline::check::{At, LogSummary, Report, Start, StateSummary, check};
+use quorate_server::offline::check::{
+    At, LogSummary, Report, SaslAcls, Start, StateSummary, check, check_against,
+};
 use quorate_server::offline::configuration::{self, Verdict};
 use quorate_server::storage::StorageError;
 use serde::Serialize;
 use tracing_subscriber::filter::LevelFilter;
 
 use super::files::{self, Form, Place};
-use crate::print;
-use crate::{Exit, Failure, online};
+use super::serve::{self, Serve};
+use crate::{Exit, Failure, jvm_flags, online, print};
 
 /// A verb of `check`, and perhaps the name of a folder.
 const PERF: &str = "perf";
@@ -50,16 +54,20 @@ pub(crate) fn with_folders(arguments: impl Iterator<Item = OsString>) -> Vec<OsS
     after_help = "Examples:\n  \
         quorate check /var/lib/quorate\n  \
         quorate check zoo.cfg --format json\n  \
+        quorate check zoo.cfg -- --client-port 2182\n  \
         quorate check perf --dir /var/lib/quorate\n\n\
         Given a zoo.cfg, the command runs the same validation as server startup: keys, values, ports, server.N lines, \
-        and TLS and password files. It ignores the flags and environment variables of 'quorate serve'.\n\n\
+        and TLS and password files. It reads the same environment variables as 'quorate serve', including \
+        SERVER_JVMFLAGS, and takes that command's flags after --. It warns of ZooKeeper settings that the server \
+        would not read, such as those in KAFKA_OPTS, and fails if ACLs in the data name only SASL users that \
+        cannot log in.\n\n\
         It then verifies every checksum, loads every snapshot, and replays the log from each snapshot to the next. \
         Nothing is modified. An incomplete final write after a crash is not an error: that write was never \
         acknowledged, and the server discards it at startup. If the server is running, only its configuration is \
         checked.\n\n\
         Exit codes:\n  \
         0  no problems found; there may be warnings\n  \
-        2  invalid arguments or configuration\n  \
+        2  invalid arguments or configuration, or the configuration lacks the SASL users of the data\n  \
         3  the data files have problems, or DIR is a data directory that a server is using"
 )]
 pub(crate) struct Check {
@@ -71,6 +79,9 @@ pub(crate) struct Check {
     log_dir: Option<PathBuf>,
     #[command(flatten)]
     form: Form,
+    /// Flags that the server will be started with (only with a zoo.cfg)
+    #[arg(last = true, value_name = "SERVE_FLAGS")]
+    serve_flags: Vec<OsString>,
     #[command(subcommand)]
     pub(crate) verb: Option<Verb>,
 }
@@ -87,7 +98,10 @@ pub(crate) fn run(given: &Check) -> Result<Exit, Failure> {
         log_dir: given.log_dir.clone(),
     };
     if place.dir.is_file() {
-        return check_configuration(&place, &given.form);
+        return check_configuration(&place, &overrides(&given.serve_flags)?, &given.form);
+    }
+    if !given.serve_flags.is_empty() {
+        bail!(Usage: "flags after -- require a zoo.cfg, but {} is not a file", place.dir.display());
     }
     let report = check(&place.find()?.lock()?).map_err(files::unusable)?;
     print::out(|out| {
@@ -98,6 +112,20 @@ pub(crate) fn run(given: &Check) -> Result<Exit, Failure> {
         }
     })?;
     Ok(exit_of(&report))
+}
+
+/// The settings that `quorate serve` takes from these flags and this environment.
+fn overrides(flags: &[OsString]) -> Result<Vec<Override>, Failure> {
+    let command = Serve::augment_args(clap::Command::new("serve")).no_binary_name(true);
+    let given = command
+        .try_get_matches_from(flags)
+        .and_then(|it| Serve::from_arg_matches(&it));
+    let given =
+        given.map_err(|error| Failure::new(Exit::Usage, crate::one_line("serve", &error)))?;
+    if let Some(extra) = &given.zoo_cfg {
+        bail!(Usage: "{} is not a flag: pass zoo.cfg before --, and only flags after it", extra.display());
+    }
+    serve::overrides(&given)
 }
 
 fn exit_of(report: &Report) -> Exit {
@@ -118,17 +146,27 @@ struct Findings {
     files: Option<Report>,
 }
 
-fn check_configuration(place: &Place, form: &Form) -> Result<Exit, Failure> {
-    let configuration = judge(&place.dir);
+fn check_configuration(
+    place: &Place,
+    overrides: &[Override],
+    form: &Form,
+) -> Result<Exit, Failure> {
+    let (mut configuration, full) = judge(&place.dir, overrides);
+    configuration
+        .warnings
+        .extend(jvm_flags::unread(&place.dir, overrides));
+    let full = full.filter(|_| configuration.error.is_none());
+    let files = full.map(|full| check_files(&full, place.log_dir.as_deref()));
+    let (files, unchecked) = match files.transpose()? {
+        None => (None, None),
+        Some(Ok((report, acls))) => {
+            configuration.error = acls.error;
+            configuration.warnings.extend(acls.warning);
+            (Some(report), None)
+        }
+        Some(Err(why)) => (None, Some(why)),
+    };
     let error = configuration.error.clone();
-    let files = match error {
-        Some(_) => Ok(None),
-        None => check_files(place)?.map(Some),
-    };
-    let (files, unchecked) = match files {
-        Ok(files) => (files, None),
-        Err(why) => (None, Some(why)),
-    };
     let findings = Findings {
         configuration,
         unchecked,
@@ -146,7 +184,7 @@ fn check_configuration(place: &Place, form: &Form) -> Result<Exit, Failure> {
 }
 
 /// What a start would say of it, log lines included.
-fn judge(file: &Path) -> Verdict {
+fn judge(file: &Path, overrides: &[Override]) -> (Verdict, Option<FullConfig>) {
     let lines = Arc::new(Lines::default());
     let log = tracing_subscriber::fmt()
         .with_max_level(LevelFilter::WARN)
@@ -156,12 +194,13 @@ fn judge(file: &Path) -> Verdict {
         .with_target(false)
         .without_time()
         .finish();
-    let mut verdict = tracing::subscriber::with_default(log, || configuration::check(file));
+    let (mut verdict, full) =
+        tracing::subscriber::with_default(log, || configuration::check_with(file, overrides));
     let lines = lines.0.lock().unwrap_or_else(PoisonError::into_inner);
     let lines = String::from_utf8_lossy(&lines);
     let lines = lines.lines().map(|line| line.trim().to_owned());
     verdict.warnings.extend(lines);
-    verdict
+    (verdict, full)
 }
 
 /// Log lines of this command, kept for its own output.
@@ -180,21 +219,24 @@ impl Write for &Lines {
 }
 
 /// The files that a configuration names; or why they cannot be looked at, which is no fault.
-fn check_files(place: &Place) -> Result<Result<Report, String>, Failure> {
-    let places = place.find()?;
-    if !places.data.exists() {
+fn check_files(
+    full: &FullConfig,
+    log_dir: Option<&Path>,
+) -> Result<Result<(Report, SaslAcls), String>, Failure> {
+    let data_dir = &full.config.data_dir;
+    if !data_dir.exists() {
         let what = format!(
             "{} does not exist yet: the server creates it at startup",
-            places.data.display()
+            data_dir.display()
         );
         return Ok(Err(what));
     }
-    match Folders::lock(&places.data, &places.log) {
+    match Folders::lock(data_dir, log_dir.unwrap_or(&full.config.log_dir)) {
         Err(StorageError::Locked { path, holder }) => {
             Ok(Err(format!("{} is in use by {holder}", path.display())))
         }
         folders => {
-            let report = folders.and_then(|folders| check(&folders));
+            let report = folders.and_then(|folders| check_against(&folders, full));
             report.map(Ok).map_err(files::unusable)
         }
     }

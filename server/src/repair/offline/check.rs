@@ -16,7 +16,9 @@ use serde::Serialize;
 
 use super::disk::TEMPORARY_SUFFIX;
 use super::replay::{self, Contents};
+pub use super::sasl_acls::SaslAcls;
 use super::{Folders, ZxidBase};
+use crate::config::FullConfig;
 use crate::consensus::log_store::to_entry_id;
 use crate::consensus::snapshot_io;
 use crate::repair::takeover;
@@ -210,6 +212,27 @@ impl Report {
 ///
 /// [`StorageError`]: the directories cannot be read at all. Problems in them are no errors here.
 pub fn check(folders: &Folders) -> Result<Report, StorageError> {
+    check_and_inspect(folders, &mut |_| {})
+}
+
+/// Runs [`check`], and compares the `sasl` ACLs in the data with the users that `config` lets log in.
+///
+/// # Errors
+///
+/// As for [`check`].
+pub fn check_against(
+    folders: &Folders,
+    config: &FullConfig,
+) -> Result<(Report, SaslAcls), StorageError> {
+    let mut acls = SaslAcls::default();
+    let report = check_and_inspect(folders, &mut |state| acls = SaslAcls::of(state, config))?;
+    Ok((report, acls))
+}
+
+/// Its last call has the state that a server would start with.
+type Inspect<'a> = &'a mut dyn FnMut(&State);
+
+fn check_and_inspect(folders: &Folders, inspect: Inspect<'_>) -> Result<Report, StorageError> {
     let mut report = Report {
         data_dir: folders.data().to_owned(),
         log_dir: folders.log().to_owned(),
@@ -224,7 +247,7 @@ pub fn check(folders: &Folders) -> Result<Report, StorageError> {
     };
     note_temporaries(folders, &mut report.notes);
     if folders.identity().is_none() {
-        check_nobodys(folders, &mut report)?;
+        check_nobodys(folders, &mut report, inspect)?;
         return Ok(report);
     }
     let scanned = folders.scan(|_| {})?;
@@ -233,7 +256,10 @@ pub fn check(folders: &Folders) -> Result<Report, StorageError> {
     let states = check_snapshots(&snapshots, &mut report)?;
     match folders.outlook() {
         Ok(Some(outlook)) => {
-            check_log(folders, &snapshots, &outlook, &scanned, states, &mut report);
+            let state = check_log(folders, &snapshots, &outlook, &scanned, states, &mut report);
+            if let Some(state) = state {
+                inspect(&state);
+            }
         }
         Ok(None) => refuse(
             &mut report,
@@ -249,7 +275,7 @@ pub fn check(folders: &Folders) -> Result<Report, StorageError> {
             refuse(&mut report, &error);
         }
     }
-    check_return(folders, &mut report);
+    check_return(folders, &mut report, inspect);
     if let Ok(Some(strays)) = takeover::find_strays(folders.data(), folders.log()) {
         report.notes.push(strays.to_string());
     }
@@ -257,21 +283,22 @@ pub fn check(folders: &Folders) -> Result<Report, StorageError> {
 }
 
 /// ZooKeeper may have gone on from these data.
-fn check_return(folders: &Folders, report: &mut Report) {
+fn check_return(folders: &Folders, report: &mut Report, inspect: Inspect<'_>) {
     let last = report.state.map_or(Zxid::ZERO, |state| Zxid(state.zxid));
     let gone_on = takeover::gone_on(folders.data(), folders.log(), last);
     if !matches!(gone_on, Ok(Some(_))) {
         return;
     }
     if let Ok(Some(left)) = takeover::preview(folders.data(), folders.log()) {
-        takes_over(&left, report);
+        takes_over(&left, report, inspect);
         let note = "this data is out of date because ZooKeeper has run since it was exported: the next startup sets it \
              aside";
         report.notes.push(note.to_owned());
     }
 }
 
-fn takes_over(left: &Restored, report: &mut Report) {
+fn takes_over(left: &Restored, report: &mut Report, inspect: Inspect<'_>) {
+    inspect(&left.state);
     report.start = Start::TakesOver {
         last_zxid: left.summary.last_zxid.0,
         znodes: left.state.node_count(),
@@ -286,7 +313,11 @@ fn takes_over(left: &Restored, report: &mut Report) {
 }
 
 /// Checks directories without an identity: a start begins without data, unless there are some.
-fn check_nobodys(folders: &Folders, report: &mut Report) -> Result<(), StorageError> {
+fn check_nobodys(
+    folders: &Folders,
+    report: &mut Report,
+    inspect: Inspect<'_>,
+) -> Result<(), StorageError> {
     if let Some(path) = folders.stray_snapshot()? {
         let what = "this snapshot holds data, but the directory's identity file is missing";
         refuse(report, &StorageError::damaged(&path, 0, what));
@@ -298,7 +329,7 @@ fn check_nobodys(folders: &Folders, report: &mut Report) -> Result<(), StorageEr
     }
     match takeover::preview(folders.data(), folders.log()) {
         Ok(None) => {}
-        Ok(Some(left)) => takes_over(&left, report),
+        Ok(Some(left)) => takes_over(&left, report, inspect),
         // Nothing is wrong with this server's own files, of which there are none.
         Err(error) => {
             report.start = Start::Refuses {
@@ -354,7 +385,7 @@ fn check_log(
     scanned: &[Scanned],
     states: BTreeMap<u64, (SnapshotFile, State)>,
     report: &mut Report,
-) {
+) -> Option<State> {
     let log = &outlook.state;
     report.log = Some(LogSummary {
         purged: log.purged.map(at),
@@ -388,9 +419,12 @@ fn check_log(
                 applied,
                 upto,
                 report,
-            );
+            )
         }
-        Err(error) => refuse(report, &error),
+        Err(error) => {
+            refuse(report, &error);
+            None
+        }
     }
 }
 
@@ -514,15 +548,12 @@ fn check_end(
     applied: Option<EntryId>,
     committed: Option<u64>,
     report: &mut Report,
-) {
+) -> Option<State> {
     let index = applied.map_or(0, |applied| applied.index);
     let zxids = ZxidBase::after(&state, index);
     let from = applied.map(|applied| applied.index);
     if let Some(upto) = committed {
-        let replayed = replay::apply_range(&mut state, zxids, entries, from, upto);
-        if replayed.is_err() {
-            return;
-        }
+        replay::apply_range(&mut state, zxids, entries, from, upto).ok()?;
         audit(&state, folders.log(), report);
     }
     report.state = Some(summarize(&state));
@@ -534,6 +565,7 @@ fn check_end(
             "the last {unknown} entries are not known to be committed: the ensemble decides their outcome"
         ));
     }
+    Some(state)
 }
 
 /// Whether all of `first..=last` exist.

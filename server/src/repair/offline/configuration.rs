@@ -16,7 +16,7 @@ use crate::cluster::MemberRules;
 use crate::cluster::formation::FormationError;
 use crate::cluster::rules::ownership::{LoneStart, lone_start};
 use crate::cluster::server_lines::known_addresses;
-use crate::config::{Config, FullConfig};
+use crate::config::{Config, FullConfig, Override};
 use crate::repair::founding::Legacy;
 use crate::repair::founding::first_start::{check_data, check_folders, has_data};
 use crate::security::tls::ServerTls;
@@ -37,37 +37,43 @@ pub struct Verdict {
 
 /// Looks at a `zoo.cfg`, and at what it names.
 pub fn check(file: &Path) -> Verdict {
+    check_with(file, &[]).0
+}
+
+/// Runs [`check`] with the flags and variables of a server. Also returns the configuration, if it could be loaded.
+pub fn check_with(file: &Path, overrides: &[Override]) -> (Verdict, Option<FullConfig>) {
     let mut verdict = Verdict {
         file: file.to_owned(),
         error: None,
         warnings: Vec::new(),
     };
-    let (config, extra) = match FullConfig::load(Some(file), &[]) {
-        Ok((FullConfig { config, extra, .. }, warnings)) => {
+    let full = match FullConfig::load(Some(file), overrides) {
+        Ok((full, warnings)) => {
             verdict.warnings = warnings.iter().map(ToString::to_string).collect();
-            (config, extra)
+            full
         }
         Err(error) => {
             verdict.error = Some(error.to_string());
-            return verdict;
+            return (verdict, None);
         }
     };
-    let addresses = addresses_of_names(&config);
-    verdict.warnings.extend(unknown_names(&config, &addresses));
-    let ports = ports(&config, extra.zookeeper_port_enabled, &addresses);
+    let FullConfig { config, extra, .. } = &full;
+    let addresses = addresses_of_names(config);
+    verdict.warnings.extend(unknown_names(config, &addresses));
+    let ports = ports(config, extra.zookeeper_port_enabled, &addresses);
     let mut errors = Vec::new();
-    if let Err(error) = ServerTls::load(&config, &known_addresses(&config)) {
+    if let Err(error) = ServerTls::load(config, &known_addresses(config)) {
         errors.push(error.to_string());
     }
-    if let Err(error) = check_folders(&config) {
+    if let Err(error) = check_folders(config) {
         errors.push(error.to_string());
     }
-    if !has_data(&config) {
+    if !has_data(config) {
         verdict
             .warnings
-            .extend(check_data(&config).err().map(|error| error.to_string()));
+            .extend(check_data(config).err().map(|error| error.to_string()));
     }
-    errors.extend(refused_lone_start(&config).map(|error| error.to_string()));
+    errors.extend(refused_lone_start(config).map(|error| error.to_string()));
     for (is_needed, what) in clashes(&ports).chain(ports.iter().filter_map(not_ours)) {
         match is_needed {
             true => errors.push(what),
@@ -81,7 +87,7 @@ pub fn check(file: &Path) -> Verdict {
         ));
     }
     verdict.error = errors.into_iter().next();
-    verdict
+    (verdict, Some(full))
 }
 
 /// The error of a server that lists only itself, has data of a larger ensemble, and may not run standalone with them.

@@ -11,6 +11,7 @@ mod disk;
 pub(crate) mod maker;
 pub mod merge;
 pub mod replay;
+mod sasl_acls;
 #[cfg(test)]
 mod tests;
 
