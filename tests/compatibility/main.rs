@@ -8,6 +8,7 @@ mod cli;
 mod client;
 mod etcd;
 mod interop;
+mod kerberos;
 mod migration;
 mod monitoring;
 mod recipes;
