@@ -19,6 +19,6 @@ mod tests;
 mod wal;
 
 pub use self::error::Error;
-pub use self::member::{StoppedMember, is_data_dir};
+pub use self::member::{StoppedMember, find_wal_dir, is_data_dir};
 pub use self::membership::Member;
 pub use self::snapshot::{Snapshot, is_snapshot, load_snapshot};

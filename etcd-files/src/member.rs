@@ -1,6 +1,6 @@
 //! The data directory of an etcd member that is not running.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorate_state::State;
 
@@ -17,6 +17,16 @@ const DATABASE: &str = "db";
 /// Returns true if `dir` is the `--data-dir` of an etcd member.
 pub fn is_data_dir(dir: &Path) -> bool {
     dir.join(SNAP_DIR).join(DATABASE).exists()
+}
+
+/// The directory of a member's WAL: `log_dir` if it has WAL files, because etcd ran with `--wal-dir`, or else the default.
+pub fn find_wal_dir(data_dir: &Path, log_dir: &Path) -> PathBuf {
+    let mut files = log_dir.read_dir().into_iter().flatten().flatten();
+    if files.any(|file| file.path().extension().is_some_and(|it| it == "wal")) {
+        log_dir.to_owned()
+    } else {
+        data_dir.join(WAL_DIR)
+    }
 }
 
 /// The files of a stopped etcd member, locked so that etcd cannot start until this is dropped.

@@ -4,6 +4,7 @@ use std::any::TypeId;
 use std::marker::PhantomData;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -11,7 +12,9 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use http::HeaderMap;
+use quorate_server::config::EtcdOptions;
 use quorate_server::consensus::leadership::Leadership;
+use quorate_server::metrics::GrpcMethod;
 use quorate_server::services::Services;
 use quorate_server::serving::kv::KvError;
 use quorate_server::serving::kv_client::{AdmittedWrite, KvClient};
@@ -19,6 +22,7 @@ use quorate_server::system::log_limit::LogLimit;
 use quorate_server::tasks;
 use quorate_state::kv::{self, Answer, Caller, Op, Request, Store};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status};
@@ -26,17 +30,20 @@ use tonic::{Code, Status};
 use crate::budget::{Account, Budget, Charge, SMALL_BYTES};
 use crate::errors::{self, failed, limited, refused};
 use crate::outgoing::{BUFFERED_BYTES_MAX, Outgoing, Responses};
+use crate::services::METHODS;
 use crate::tokens::Tokens;
 use crate::turns::Turns;
 use crate::watches::Watches;
 use crate::wire::{Acknowledgement, Encoding, Format, ResponseHeader, Shape, TxnRequest};
 
-/// etcd's default for `--max-request-bytes`.
-const REQUEST_BYTES_MAX: usize = 1536 << 10;
-/// Of a message that is read at all, and of a part of a watch's response: that and half a MiB.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 2 << 20;
-/// The most that decoding one request may allocate: tens of thousands of nested operations.
+/// A message that is read at all may exceed the limit for requests by this much, as in etcd.
+const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
+/// An import copies values that clients could not write here, up to the highest `etcd.requestBytesMax`.
+const IMPORT_BYTES_MAX: usize = 64 << 20;
+const IMPORT_PATH: &str = "/quorate.Import/Step";
+/// The most that decoding one request may allocate: tens of thousands of nested operations. Higher limits add to it.
 const DECODED_BYTES_MAX: usize = 16 << 20;
+const DECODED_BYTES_PER_OP: usize = 2 << 10;
 /// What a call holds apart from its messages.
 const CALL_BYTES: usize = 2 << 10;
 /// Large reads that run concurrently, each on its own thread. With two, one long read does not delay all others.
@@ -44,6 +51,7 @@ const LARGE_READS_MAX: usize = 2;
 /// The keep-alive calls of one connection that the budget never refuses. A client normally has one for all its leases. The
 /// number is limited because each call can hold unread responses.
 pub(crate) const KEEP_ALIVE_CALLS_MAX: usize = 8;
+const SNAPSHOTS_MAX: usize = 2;
 const KEEP_ALIVE_PATH: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 /// How often it is looked whether there is a leader, and how many looks without one end streams that ask for one:
@@ -60,6 +68,10 @@ pub(crate) struct Api {
     pub(crate) scans: Turns,
     pub(crate) large_reads: Turns,
     pub(crate) budget: Arc<Budget>,
+    /// A snapshot keeps the values that are overwritten while it is sent.
+    pub(crate) snapshots: Arc<Semaphore>,
+    /// In the order of [`METHODS`].
+    method_metrics: Vec<Arc<GrpcMethod>>,
     budget_warnings: LogLimit,
     /// Whether there has been no leader for a while.
     is_leaderless: watch::Sender<bool>,
@@ -92,6 +104,9 @@ pub(crate) struct Call {
     pub(crate) format: Format,
     needs_leader: bool,
     streams: bool,
+    request_bytes_max: usize,
+    /// Of a keep-alive call, whose requests renew it.
+    token: Option<Arc<str>>,
     /// With this permit, small charges are never refused.
     keep_alive: Option<Arc<OwnedSemaphorePermit>>,
     _charge: Arc<Charge>,
@@ -106,6 +121,8 @@ pub(crate) struct Method {
     pub(crate) path: &'static str,
     pub(crate) gateway: &'static [&'static str],
     pub(crate) handler: Handler,
+    /// Its place in [`METHODS`].
+    pub(crate) index: usize,
 }
 
 type Unary = dyn Fn(Call, Bytes) -> BoxFuture<'static, Result<Outgoing, Status>> + Send + Sync;
@@ -158,7 +175,7 @@ impl Handler {
         Self::Unary(Box::new(move |call, request| {
             Box::pin(async move {
                 let (request, _request_charge) = call.decode::<Q>(request)?;
-                if request.encoded_len() > REQUEST_BYTES_MAX {
+                if request.encoded_len() > call.request_bytes_max {
                     return Err(errors::too_large());
                 }
                 let response = answer(call.clone(), request).await?;
@@ -243,9 +260,9 @@ impl Method {
         call: Call,
         mut requests: Messages,
     ) -> Result<Responses, Status> {
-        let count = self.counter(&call);
+        let tally = CallTally::begin(&call, self);
         if call.needs_leader && call.leadership() == Leadership::Unknown {
-            return count(Err(errors::no_leader())).map(|()| stream::empty().boxed());
+            return tally.end(Err(errors::no_leader()));
         }
         match &self.handler {
             Handler::Unary(answer) => {
@@ -258,34 +275,54 @@ impl Method {
                         )),
                     }
                 };
-                let response = response.await;
-                count(response.as_ref().map(drop).map_err(Status::clone))?;
-                Ok(stream::iter([response]).boxed())
+                let response = tally.end(response.await)?;
+                Ok(stream::iter([Ok(response)]).boxed())
             }
             Handler::Streaming(answer) => {
                 let (responses, unsent) = mpsc::channel(1);
                 let answering = answer(call.clone(), requests.fuse().boxed(), responses);
-                let answering = async move { count(call.while_served(answering).await) };
+                let answering = async move { tally.end(call.while_served(answering).await) };
                 Ok(drive(Box::pin(answering), unsent))
             }
         }
     }
+}
 
-    fn counter(&self, call: &Call) -> impl Fn(Result<(), Status>) -> Result<(), Status> + use<> {
-        let (metrics, path, is_unary) = (
-            Arc::clone(&call.server().metrics),
-            self.path,
-            !self.streams(),
-        );
-        move |result| {
-            let code = result.as_ref().map_or_else(Status::code, |()| Code::Ok);
-            *metrics
-                .grpc_calls
-                .lock()
-                .entry((path, is_unary, errors::name_of(code)))
-                .or_default() += 1;
-            result
+/// Counts one call. If it is dropped before it has ended, the client has cancelled the call.
+struct CallTally {
+    peer: Arc<Peer>,
+    method: &'static Method,
+    began: Instant,
+    code: Code,
+}
+
+impl CallTally {
+    fn begin(call: &Call, method: &'static Method) -> Self {
+        let metrics = &call.api().method_metrics[method.index];
+        metrics.started.fetch_add(1, Relaxed);
+        Self {
+            peer: Arc::clone(&call.peer),
+            method,
+            began: Instant::now(),
+            code: Code::Cancelled,
         }
+    }
+
+    fn end<T>(mut self, result: Result<T, Status>) -> Result<T, Status> {
+        self.code = result.as_ref().map_or_else(Status::code, |_| Code::Ok);
+        result
+    }
+}
+
+impl Drop for CallTally {
+    fn drop(&mut self) {
+        let (api, is_unary) = (&self.peer.api, !self.method.streams());
+        if is_unary {
+            let metrics = &api.method_metrics[self.method.index];
+            metrics.handling.record_span(self.began.elapsed());
+        }
+        let key = (self.method.path, is_unary, errors::name_of(self.code));
+        *api.server.metrics.grpc_calls.lock().entry(key).or_default() += 1;
     }
 }
 
@@ -307,9 +344,12 @@ fn drive(
 
 impl Api {
     pub(crate) fn new(server: Arc<Services>) -> Self {
+        let register = |it: &Method| server.metrics.grpc.method(it.path, !it.streams());
         Self {
             watches: Watches::new(Arc::clone(&server.replica)),
-            tokens: Tokens::default(),
+            tokens: Tokens::new(server.extra_config().etcd.token_ttl),
+            snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
+            method_metrics: METHODS.iter().map(register).collect(),
             scans: Turns::new(1),
             large_reads: Turns::new(LARGE_READS_MAX),
             budget: Budget::new(server.kv_memory_budget_bytes()),
@@ -317,6 +357,10 @@ impl Api {
             is_leaderless: watch::Sender::new(false),
             server,
         }
+    }
+
+    pub(crate) fn options(&self) -> &EtcdOptions {
+        &self.server.extra_config().etcd
     }
 
     /// Tells streams when there has been no leader for a while. It never ends.
@@ -371,13 +415,12 @@ impl Call {
             .map_err(|_| peer.over_budget(method.streams()))?;
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let token = header("token")
+            .or(header("grpc-metadata-token"))
             .or(header("authorization"))
-            .filter(|token| !token.is_empty());
+            .filter(|token| !token.is_empty())
+            .map(|token| token.strip_prefix("Bearer ").unwrap_or(token));
         let caller = match (token, &peer.name) {
-            (Some(token), _) => {
-                let token = token.strip_prefix("Bearer ").unwrap_or(token);
-                peer.api.tokens.caller(&peer.api.server, token)
-            }
+            (Some(token), _) => peer.api.tokens.caller(&peer.api.server, token),
             // Not at the gateway, where a browser would show its certificate for any page that asks.
             (None, Some(user)) if format == Format::Protobuf => {
                 Caller::Certificate { user: user.clone() }
@@ -388,6 +431,13 @@ impl Call {
         let needs_leader =
             header("hasleader").or(header("grpc-metadata-hasleader")) == Some("true");
         Ok(Self {
+            request_bytes_max: match method.path {
+                IMPORT_PATH => IMPORT_BYTES_MAX,
+                _ => peer.api.options().request_bytes_max,
+            },
+            token: token
+                .filter(|_| method.path == KEEP_ALIVE_PATH)
+                .map(Arc::from),
             peer,
             caller,
             format,
@@ -396,6 +446,18 @@ impl Call {
             keep_alive: keep_alive.map(Arc::new),
             _charge: Arc::new(charge),
         })
+    }
+
+    /// The size of the largest message that is read at all, and above which a watch's response is split into fragments.
+    pub(crate) fn message_bytes_max(&self) -> usize {
+        self.request_bytes_max + MESSAGE_OVERHEAD_BYTES
+    }
+
+    /// Counts as a use of the call's token.
+    pub(crate) fn renew_token(&self) {
+        if let Some(token) = &self.token {
+            self.api().tokens.caller(self.server(), token);
+        }
     }
 
     /// Charges memory to this call's connection.
@@ -417,7 +479,12 @@ impl Call {
     /// Decodes a request, if the result is within the limit and the budget.
     fn decode<Q: Shape>(&self, request: Bytes) -> Result<(Q, Charge), Status> {
         let decoded_bytes = self.format.decoded_bytes::<Q>(&request)?;
-        if decoded_bytes > DECODED_BYTES_MAX {
+        let received = &self.server().metrics.grpc.received_bytes;
+        received.fetch_add(request.len() as u64, Relaxed);
+        // The defaults are within the fixed limit.
+        let by_limits = 2 * self.request_bytes_max
+            + 3 * self.api().options().txn_ops_max * DECODED_BYTES_PER_OP;
+        if decoded_bytes > DECODED_BYTES_MAX.max(by_limits) {
             return Err(match TypeId::of::<Q>() == TypeId::of::<TxnRequest>() {
                 true => refused(kv::Error::TooManyOps),
                 false => errors::too_large(),
@@ -429,6 +496,8 @@ impl Call {
 
     fn outgoing(&self, response: impl Shape, charge: Charging) -> Result<Outgoing, Status> {
         let length = response.encoded_len();
+        let sent = &self.server().metrics.grpc.sent_bytes;
+        sent.fetch_add(length as u64, Relaxed);
         Ok(Outgoing {
             length: u32::try_from(length).map_err(|_| {
                 Status::resource_exhausted(

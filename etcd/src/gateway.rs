@@ -6,21 +6,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use http::{Request, Response, StatusCode, header};
+use http::{HeaderMap, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::Frame;
 use serde_json::json;
+use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::budget::Charge;
-use crate::call::{Call, MESSAGE_BYTES_MAX, Peer};
+use crate::call::{Call, Method, Peer};
 use crate::outgoing::{self, Framing, PIECE_BYTES};
 use crate::services;
 use crate::wire::{Format, first_json_object};
 
-/// A message in base64, and some more.
-const BODY_BYTES_MAX: usize = MESSAGE_BYTES_MAX * 3 / 2;
 const BODY_PATIENCE: Duration = Duration::from_secs(30);
 
 pub(crate) const JSON: &str = "application/json";
@@ -31,22 +30,82 @@ pub(crate) fn call_of(path: &str) -> Option<&str> {
     prefixes.iter().find_map(|prefix| path.strip_prefix(prefix))
 }
 
-pub(crate) async fn answer(peer: Arc<Peer>, request: Request<Body>) -> Response<Body> {
-    answered(peer, request).await.unwrap_or_else(|status| {
-        let (text, code) = (status.message(), status.code() as i32);
-        let error = json!({ "error": text, "message": text, "code": code });
-        response(http_status(status.code()), JSON, error.to_string())
-    })
+pub(crate) fn method_of(path: &str) -> Result<&'static Method, Status> {
+    let name = call_of(path).unwrap_or(path);
+    let mut methods = services::METHODS.iter();
+    let method = methods.find(|method| method.gateway.contains(&name));
+    method.ok_or_else(|| services::unimplemented(path))
 }
 
-async fn answered(peer: Arc<Peer>, request: Request<Body>) -> Result<Response<Body>, Status> {
+/// The size of a message in base64, and some more.
+pub(crate) fn json_bytes_max(call: &Call) -> usize {
+    call.message_bytes_max() * 3 / 2
+}
+
+pub(crate) async fn answer(peer: Arc<Peer>, request: Request<Body>) -> Response<Body> {
+    let answered = async {
+        let deadline = deadline_of(request.headers())?;
+        until(deadline, answered(peer, request, deadline)).await?
+    };
+    answered
+        .await
+        .unwrap_or_else(|status| error_response(&status))
+}
+
+pub(crate) fn error_response(status: &Status) -> Response<Body> {
+    response(http_status(status.code()), JSON, error_object(status))
+}
+
+pub(crate) fn error_object(status: &Status) -> String {
+    let (text, code) = (status.message(), status.code() as i32);
+    json!({ "error": text, "message": text, "code": code }).to_string()
+}
+
+/// Reads the header `Grpc-Timeout`: a number and a unit, such as `500m`.
+fn deadline_of(headers: &HeaderMap) -> Result<Option<Instant>, Status> {
+    let Some(value) = headers.get("grpc-timeout") else {
+        return Ok(None);
+    };
+    let parse = |text: &str| {
+        let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+        let unit = match unit {
+            "H" => Duration::from_secs(3600),
+            "M" => Duration::from_secs(60),
+            "S" => Duration::from_secs(1),
+            "m" => Duration::from_millis(1),
+            "u" => Duration::from_micros(1),
+            "n" => Duration::from_nanos(1),
+            _ => return None,
+        };
+        unit.checked_mul(number.parse().ok()?)
+    };
+    let timeout = value.to_str().ok().and_then(parse).ok_or_else(|| {
+        Status::invalid_argument(
+            "invalid grpc-timeout: expected a number and one of the units H, M, S, m, u and n",
+        )
+    })?;
+    // Zero means no deadline.
+    Ok(Instant::now()
+        .checked_add(timeout)
+        .filter(|_| !timeout.is_zero()))
+}
+
+async fn until<T>(deadline: Option<Instant>, work: impl Future<Output = T>) -> Result<T, Status> {
+    let Some(deadline) = deadline else {
+        return Ok(work.await);
+    };
+    let done = timeout_at(deadline, work).await;
+    done.map_err(|_| Status::deadline_exceeded("context deadline exceeded"))
+}
+
+async fn answered(
+    peer: Arc<Peer>,
+    request: Request<Body>,
+    deadline: Option<Instant>,
+) -> Result<Response<Body>, Status> {
     let (head, body) = request.into_parts();
     let path = head.uri.path();
-    let name = call_of(path).unwrap_or(path);
-    let method = services::METHODS
-        .iter()
-        .find(|method| method.gateway.contains(&name));
-    let method = method.ok_or_else(|| services::unimplemented(path))?;
+    let method = method_of(path)?;
     if head.method != http::Method::POST {
         return Err(Status::unimplemented(format!(
             "{path} requires the POST method"
@@ -65,16 +124,28 @@ async fn answered(peer: Arc<Peer>, request: Request<Body>) -> Result<Response<Bo
         Framing::None
     };
     let mut pieces = outgoing::pieces(responses, framing, account);
-    let mut first = None;
-    if !method.streams() {
-        first = pieces.next().await.transpose()?;
+    // The status waits for the first response, also of a stream: clients judge a keep-alive by it.
+    let first = match pieces.next().await {
+        Some(Err(status)) if method.streams() => {
+            return Ok(response(
+                http_status(status.code()),
+                JSON,
+                error_line(&status),
+            ));
+        }
         // A response that is complete in one piece is sent with its length.
-        if let Some(whole) = first.take_if(|first| first.len() < PIECE_BYTES) {
+        Some(Ok(whole)) if !method.streams() && whole.len() < PIECE_BYTES => {
             return Ok(response(StatusCode::OK, JSON, whole));
         }
-    }
+        first => first.transpose()?,
+    };
+    let deadline = deadline.filter(|_| method.streams());
+    let rest = stream::try_unfold(pieces, move |mut pieces| async move {
+        let next = until(deadline, pieces.next()).await?.transpose()?;
+        Ok(next.map(|piece| (piece, pieces)))
+    });
     let pieces = stream::iter(first)
-        .chain(pieces.map(|piece| piece.unwrap_or_else(|status| error_line(&status))));
+        .chain(rest.map(|piece| piece.unwrap_or_else(|status| error_line(&status))));
     let frames = pieces.map(|piece| Ok::<_, Infallible>(Frame::data(piece)));
     Ok(with_body(
         StatusCode::OK,
@@ -91,9 +162,10 @@ async fn read(call: &Call, mut body: Body) -> Result<(Bytes, Charge), Status> {
             Status::invalid_argument(format!("cannot read the request body: {}", error.message()))
         })?;
         let part = frame.into_data().unwrap_or_default();
-        if whole.len() + part.len() > BODY_BYTES_MAX {
+        let bytes_max = json_bytes_max(call);
+        if whole.len() + part.len() > bytes_max {
             return Err(Status::resource_exhausted(format!(
-                "the request body exceeds {BODY_BYTES_MAX} bytes"
+                "the request body exceeds {bytes_max} bytes"
             )));
         }
         whole.extend_from_slice(&part);
@@ -115,7 +187,7 @@ fn messages(mut body: Bytes, charge: Charge) -> impl Iterator<Item = Bytes> {
     })
 }
 
-fn error_line(status: &Status) -> Bytes {
+pub(crate) fn error_line(status: &Status) -> Bytes {
     let (code, http) = (status.code() as i32, http_status(status.code()).as_u16());
     let error =
         json!({ "code": code, "grpc_code": code, "http_code": http, "message": status.message() });

@@ -4,9 +4,11 @@
 //! response in one buffer. See <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>.
 
 use std::convert::Infallible;
+use std::io::Read as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use flate2::bufread::GzDecoder;
 use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use http_body_util::{BodyExt as _, StreamBody};
@@ -14,7 +16,7 @@ use hyper::body::Frame;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::call::{Call, MESSAGE_BYTES_MAX, Peer};
+use crate::call::{Call, Peer};
 use crate::outgoing::{self, Framing};
 use crate::services;
 use crate::wire::Format;
@@ -33,18 +35,15 @@ async fn answered(peer: Arc<Peer>, request: Request<Body>) -> Result<Response<Bo
     let path = head.uri.path();
     let method = services::METHODS.iter().find(|method| method.path == path);
     let method = method.ok_or_else(|| services::unimplemented(path))?;
-    if head
-        .headers
-        .get("grpc-encoding")
-        .is_some_and(|it| it != "identity")
-    {
-        let mut status = Status::unimplemented(
-            "quorate: compressed requests are not supported: turn off gRPC compression",
-        );
-        let identity = tonic::metadata::MetadataValue::from_static("identity");
+    let encoding = head.headers.get("grpc-encoding");
+    let is_gzip = encoding.is_some_and(|it| it == "gzip");
+    if !is_gzip && encoding.is_some_and(|it| it != "identity") {
+        let mut status =
+            Status::unimplemented("quorate: requests can be compressed only with gzip");
+        let accepted = tonic::metadata::MetadataValue::from_static("identity,gzip");
         status
             .metadata_mut()
-            .insert("grpc-accept-encoding", identity);
+            .insert("grpc-accept-encoding", accepted);
         return Err(status);
     }
     let account = Arc::clone(&peer.account);
@@ -54,6 +53,7 @@ async fn answered(peer: Arc<Peer>, request: Request<Body>) -> Result<Response<Bo
         call: call.clone(),
         body,
         chunk: Bytes::new(),
+        is_gzip,
     };
     let requests = stream::try_unfold(reader, |mut reader| async {
         Ok(reader.message().await?.map(|message| (message, reader)))
@@ -78,12 +78,37 @@ fn trailers(status: &Status) -> Frame<Bytes> {
     Frame::trailers(trailers)
 }
 
+/// Charges the result as it grows, and yields between slices: a small message can expand a thousandfold.
+async fn decompress(call: Call, message: Bytes) -> Result<Bytes, Status> {
+    const SLICE_BYTES: u64 = 64 << 10;
+    let (mut whole, mut charge) = (Vec::new(), call.charge(message.len())?);
+    let mut decoder = GzDecoder::new(&message[..]);
+    loop {
+        let read = decoder.by_ref().take(SLICE_BYTES).read_to_end(&mut whole);
+        let read = read
+            .map_err(|error| Status::internal(format!("cannot decompress the request: {error}")))?;
+        if whole.len() > call.message_bytes_max() {
+            return Err(Status::resource_exhausted(format!(
+                "the decompressed request message exceeds {} bytes",
+                call.message_bytes_max()
+            )));
+        }
+        if (read as u64) < SLICE_BYTES {
+            return Ok(whole.into());
+        }
+        call.resize(&mut charge, message.len() + whole.capacity())?;
+        tokio::task::yield_now().await;
+    }
+}
+
 /// Splits a request body into messages.
 struct Reader {
     call: Call,
     body: Body,
     /// Received, and not yet part of a message.
     chunk: Bytes,
+    /// Whether messages may be compressed. Responses never are.
+    is_gzip: bool,
 }
 
 impl Reader {
@@ -91,18 +116,27 @@ impl Reader {
         if !self.has_more().await? {
             return Ok(None);
         }
-        let [0, a, b, c, d] = self.take(PREFIX_BYTES).await?[..] else {
-            return Err(Status::internal(
-                "a request message is compressed, but the call has no grpc-encoding",
-            ));
+        let (is_compressed, length) = match self.take(PREFIX_BYTES).await?[..] {
+            [flag, a, b, c, d] if flag <= u8::from(self.is_gzip) => {
+                (flag == 1, u32::from_be_bytes([a, b, c, d]) as usize)
+            }
+            _ => {
+                return Err(Status::internal(
+                    "a request message is compressed, but the call has no grpc-encoding",
+                ));
+            }
         };
-        let length = u32::from_be_bytes([a, b, c, d]) as usize;
-        if length > MESSAGE_BYTES_MAX {
+        let bytes_max = self.call.message_bytes_max();
+        if length > bytes_max {
             return Err(Status::resource_exhausted(format!(
-                "the request message has {length} bytes, and the limit is {MESSAGE_BYTES_MAX} bytes"
+                "the request message has {length} bytes, and the limit is {bytes_max} bytes"
             )));
         }
-        self.take(length).await.map(Some)
+        let message = self.take(length).await?;
+        match is_compressed {
+            true => decompress(self.call.clone(), message).await.map(Some),
+            false => Ok(Some(message)),
+        }
     }
 
     async fn has_more(&mut self) -> Result<bool, Status> {

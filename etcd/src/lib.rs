@@ -11,6 +11,7 @@ mod authority;
 mod budget;
 mod call;
 pub mod client;
+mod cors;
 mod errors;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
@@ -21,14 +22,16 @@ mod http2;
 mod outgoing;
 mod pages;
 pub mod port;
+mod probes;
 mod reads;
 mod services;
 mod tokens;
 mod turns;
 mod watches;
+mod websocket;
 pub mod wire;
 
 pub use self::port::EtcdPort;
 
 /// The version of etcd whose calls are answered. Clients choose by it what they use.
-const VERSION: &str = "3.7.0";
+pub const VERSION: &str = "3.7.0";

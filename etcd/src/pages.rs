@@ -1,4 +1,4 @@
-//! What is no call: `/version`, `/health` and its kin, `/metrics`.
+//! What is no call: `/version`, `/health`, `/metrics`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use quorate_server::services::Services;
 use serde_json::json;
 use tonic::body::Body;
 
-use crate::VERSION;
 use crate::call::Api;
 use crate::gateway::{JSON, response};
+use crate::{VERSION, probes};
 
-const TEXT: &str = "text/plain; charset=utf-8";
+pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
 /// Probes do not wait for as long as a read may take.
 const READ_PATIENCE: Duration = Duration::from_secs(3);
 
@@ -27,6 +27,9 @@ pub(crate) async fn answer(api: &Api, uri: &Uri) -> Response<Body> {
         None => StatusCode::OK,
         Some(_) => StatusCode::SERVICE_UNAVAILABLE,
     };
+    if let Some(response) = probes::answer(api, uri).await {
+        return response;
+    }
     match uri.path() {
         "/version" => {
             let versions =
@@ -43,15 +46,6 @@ pub(crate) async fn answer(api: &Api, uri: &Uri) -> Response<Body> {
             let reason = problem.as_deref().unwrap_or_default();
             let health = json!({ "health": problem.is_none().to_string(), "reason": reason });
             response(status(&problem), JSON, health.to_string())
-        }
-        "/livez" => response(StatusCode::OK, TEXT, "ok\n"),
-        "/readyz" => {
-            let problem = problem(&api.server, true, false).await;
-            response(
-                status(&problem),
-                TEXT,
-                format!("{}\n", problem.as_deref().unwrap_or("ok")),
-            )
         }
         "/metrics" => {
             let (server, wanted) = (Arc::clone(&api.server), prometheus::Wanted::by(uri.query()));
@@ -73,7 +67,11 @@ pub(crate) async fn answer(api: &Api, uri: &Uri) -> Response<Body> {
 }
 
 /// Why this server is not healthy.
-async fn problem(server: &Services, needs_majority: bool, needs_space: bool) -> Option<String> {
+pub(crate) async fn problem(
+    server: &Services,
+    needs_majority: bool,
+    needs_space: bool,
+) -> Option<String> {
     match server.inspect_kv(|store| store.check_served().map(|()| store.is_full())) {
         Ok(Err(error)) => return Some(error.to_string()),
         Err(error) => return Some(error.to_string()),

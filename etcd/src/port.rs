@@ -11,13 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures_util::future::join_all;
 use http::{HeaderMap, Request, Response, header};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use quorate_server::clients::socket;
-use quorate_server::config::Config;
+use quorate_server::config::{Config, EtcdOptions, ExtraConfig};
 use quorate_server::network::tls::PlainClients;
 use quorate_server::network::{Listener, Network, ReadHalf, Stream};
 use quorate_server::services::Services;
@@ -35,7 +37,7 @@ use tonic::body::Body;
 use crate::authority::{AnyAuthority, PREFACE};
 use crate::call::{Api, Peer};
 use crate::turns::Turns;
-use crate::{gateway, grpc, http2, pages};
+use crate::{cors, gateway, grpc, http2, pages, websocket};
 
 /// How long a connection with HTTP/1.1 may be without a request.
 const IDLE: Duration = Duration::from_secs(300);
@@ -58,15 +60,49 @@ impl EtcdPort {
     ///
     /// The address, and why it cannot be had.
     pub fn open(network: &dyn Network, config: &Config) -> Result<Self, (SocketAddr, io::Error)> {
+        Self::open_with(network, config, &ExtraConfig::default().etcd)
+    }
+
+    /// Like [`EtcdPort::open`], and also binds the further addresses in `options`.
+    ///
+    /// # Errors
+    ///
+    /// As [`EtcdPort::open`].
+    pub fn open_with(
+        network: &dyn Network,
+        config: &Config,
+        options: &EtcdOptions,
+    ) -> Result<Self, (SocketAddr, io::Error)> {
         let (server, servers) = watch::channel(None);
-        let listen = |address| {
+        let Some(address) = config.etcd.address else {
+            return Ok(Self { server, task: None });
+        };
+        let bind = |address, tls, scope| {
             let listener = socket::listen(network, config, address);
             let bound = listener.and_then(|listener| Ok((listener.local_addr()?, listener)));
             let (address, listener) = bound.map_err(|error| (address, error))?;
-            tracing::info!(%address, "serving the etcd API");
-            Ok(tasks::spawn(serve(listener, address.port(), servers)))
+            match scope {
+                Scope::Calls => tracing::info!(%address, "serving the etcd API"),
+                Scope::Pages => tracing::info!(%address, "serving etcd's probes and metrics"),
+            }
+            let port = address.port();
+            Ok(Socket {
+                listener,
+                port,
+                tls,
+                scope,
+            })
         };
-        let task = config.etcd.address.map(listen).transpose()?;
+        let mut sockets = vec![bind(address, config.etcd.tls, Scope::Calls)?];
+        for (listeners, scope) in [
+            (&options.listeners, Scope::Calls),
+            (&options.metrics_listeners, Scope::Pages),
+        ] {
+            for listener in listeners {
+                sockets.push(bind(listener.address, listener.tls, scope)?);
+            }
+        }
+        let task = Some(tasks::spawn(serve(sockets, servers)));
         Ok(Self { server, task })
     }
 
@@ -86,20 +122,44 @@ impl EtcdPort {
     }
 }
 
-async fn serve(listener: Listener, port: u16, mut servers: watch::Receiver<Option<Arc<Services>>>) {
+/// One of the addresses, and what is served there.
+struct Socket {
+    listener: Listener,
+    port: u16,
+    tls: bool,
+    scope: Scope,
+}
+
+/// The first socket is the one that clients are told of.
+async fn serve(sockets: Vec<Socket>, mut servers: watch::Receiver<Option<Arc<Services>>>) {
     let connections = TaskTracker::new();
     loop {
         let server = servers.borrow_and_update().clone();
         let serving = async {
             let Some(server) = server else {
-                loop {
-                    accept(&listener).await;
-                }
+                let close_all = async |socket: &Socket| {
+                    loop {
+                        accept(&socket.listener).await;
+                    }
+                };
+                let _: Vec<()> = join_all(sockets.iter().map(close_all)).await;
+                return;
             };
             let api = Arc::new(Api::new(server));
+            let enlist = async {
+                api.server.open_kv(sockets[0].port).await;
+                tokio::join!(
+                    api.server.settle_kv_member(),
+                    api.server.prepare_large_kv_transactions()
+                );
+            };
             tokio::join!(
-                admit(&listener, &api, &connections),
-                api.server.open_kv(port),
+                join_all(
+                    sockets
+                        .iter()
+                        .map(|socket| admit(socket, &api, &connections))
+                ),
+                enlist,
                 api.watches.follow(),
                 api.watch_leader(),
             );
@@ -111,7 +171,7 @@ async fn serve(listener: Listener, port: u16, mut servers: watch::Receiver<Optio
             },
         }
     }
-    drop(listener);
+    drop(sockets);
     connections.close();
     connections.wait().await;
 }
@@ -127,7 +187,7 @@ async fn accept(listener: &Listener) -> (Stream, SocketAddr) {
 }
 
 /// Serves connections until it is dropped, which tells them to end.
-async fn admit(listener: &Listener, api: &Arc<Api>, connections: &TaskTracker) {
+async fn admit(socket: &Socket, api: &Arc<Api>, connections: &TaskTracker) {
     let server = &api.server;
     let refusals = Arc::new(LogLimit::default());
     let mut leave = CancellationToken::new();
@@ -138,7 +198,7 @@ async fn admit(listener: &Listener, api: &Arc<Api>, connections: &TaskTracker) {
     let mut looks = interval(LOOK);
     loop {
         let (stream, address) = tokio::select! {
-            accepted = accept(listener) => accepted,
+            accepted = accept(&socket.listener) => accepted,
             _ = looks.tick() => {
                 if server.admission().is_err() {
                     leave = CancellationToken::new();
@@ -150,14 +210,15 @@ async fn admit(listener: &Listener, api: &Arc<Api>, connections: &TaskTracker) {
         let Some(slot) = server.connections.take(address) else {
             continue;
         };
-        let (scope, leave, awaited) = match server.admission() {
-            Ok(_) => (Scope::Calls, &leave, Some(server.drain.await_connection())),
-            Err(_) => (Scope::Pages, &stop, None),
+        let (scope, leave, awaited) = match (socket.scope, server.admission()) {
+            (Scope::Calls, Ok(_)) => (Scope::Calls, &leave, Some(server.drain.await_connection())),
+            _ => (Scope::Pages, &stop, None),
         };
+        let tls = socket.tls;
         let (api, leave, refusals) = (Arc::clone(api), leave.child_token(), Arc::clone(&refusals));
         connections.spawn(on_this_host(async move {
             let _held = (slot, awaited);
-            match converse(stream, address, api, scope, leave).await {
+            match converse(stream, address, api, (scope, tls), leave).await {
                 Err(error) if scope == Scope::Calls && error.kind() == io::ErrorKind::InvalidData => {
                     if let Some(left_out) = refusals.next() {
                         tracing::info!(peer = %address, %error, left_out, "rejected a client on the etcd port");
@@ -183,12 +244,12 @@ async fn converse(
     mut stream: Stream,
     address: SocketAddr,
     api: Arc<Api>,
-    scope: Scope,
+    (scope, tls): (Scope, bool),
     leave: CancellationToken,
 ) -> io::Result<()> {
     let server = &api.server;
     stream.prepare_for_client()?;
-    if let (true, Some(credentials)) = (server.config.etcd.tls, &server.tls.clients) {
+    if let (true, Some(credentials)) = (tls, &server.tls.clients) {
         let mut tls = Arc::unwrap_or_clone(credentials.acceptor());
         tls.alpn_protocols = match scope {
             Scope::Calls => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
@@ -258,26 +319,37 @@ async fn first_words(reader: &mut ReadHalf) -> io::Result<BytesMut> {
 }
 
 async fn serve_http1(
-    io: impl AsyncRead + AsyncWrite + Unpin,
+    io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     peer: &Arc<Peer>,
     scope: Scope,
 ) -> io::Result<()> {
-    let service = service_fn(|request: Request<Incoming>| {
-        let is_call =
-            is_grpc(request.headers()) || gateway::call_of(request.uri().path()).is_some();
-        let response = route(Arc::clone(peer), request.map(Body::new));
-        async move {
-            match scope {
-                // An error closes the connection without a response.
-                Scope::Pages if is_call => Err(io::Error::from(io::ErrorKind::ConnectionRefused)),
-                _ => Ok(response.await),
-            }
+    let upgrade = &Mutex::new(None);
+    let service = service_fn(|request: Request<Incoming>| async move {
+        let mut request = request.map(Body::new);
+        let is_gateway = gateway::call_of(request.uri().path()).is_some();
+        // An error closes the connection without a response.
+        if scope == Scope::Pages && (is_gateway || is_grpc(request.headers())) {
+            return Err(io::Error::from(io::ErrorKind::ConnectionRefused));
         }
+        if !is_gateway || !websocket::is_requested(request.headers()) {
+            return Ok(route(Arc::clone(peer), request).await);
+        }
+        Ok(match websocket::accept(Arc::clone(peer), &mut request) {
+            Ok((response, accepted)) => {
+                *upgrade.lock() = Some(accepted);
+                response
+            }
+            Err(status) => gateway::error_response(&status),
+        })
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE);
     builder.keep_alive(scope == Scope::Calls);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
+    let mut connection = pin!(
+        builder
+            .serve_connection(TokioIo::new(io), service)
+            .with_upgrades()
+    );
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         () = peer.leave.cancelled() => {
@@ -285,7 +357,12 @@ async fn serve_http1(
             connection.await
         }
     };
-    ended.map_err(io::Error::other)
+    ended.map_err(io::Error::other)?;
+    let upgrade = upgrade.lock().take();
+    match upgrade {
+        Some(upgrade) => Box::pin(upgrade.serve()).await,
+        None => Ok(()),
+    }
 }
 
 fn is_grpc(headers: &HeaderMap) -> bool {
@@ -294,9 +371,17 @@ fn is_grpc(headers: &HeaderMap) -> bool {
 }
 
 async fn route(peer: Arc<Peer>, request: Request<Body>) -> Response<Body> {
-    match gateway::call_of(request.uri().path()) {
-        _ if is_grpc(request.headers()) => grpc::answer(peer, request).await,
+    if is_grpc(request.headers()) {
+        return grpc::answer(peer, request).await;
+    }
+    let origin = cors::allowed_origin(&peer.api.options().cors_origins, request.headers());
+    let mut response = match gateway::call_of(request.uri().path()) {
+        _ if request.method() == http::Method::OPTIONS => Response::new(Body::empty()),
         Some(_) => Box::pin(gateway::answer(peer, request)).await,
         None => Box::pin(pages::answer(&peer.api, request.uri())).await,
+    };
+    if let Some(origin) = origin {
+        cors::allow(origin, response.headers_mut());
     }
+    response
 }

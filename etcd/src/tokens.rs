@@ -1,10 +1,11 @@
 //! Passwords, and the tokens that are given for them.
 //!
 //! A token is `time.revision.user.signature`, signed with the store's secret, so every server can check it. It lasts
-//! for five minutes after it was made, and at each server for as long after its last use there. Whether its user
+//! for `etcd.tokenTtlMs` after it was made, and at each server for as long after its last use there. Whether its user
 //! still has that password is judged by the store.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD as BASE64};
@@ -17,7 +18,6 @@ use tonic::{Code, Status};
 use crate::errors;
 use crate::turns::Turns;
 
-const LIFE_MS: i64 = 5 * 60 * 1000;
 /// Tokens whose last use is remembered. Others last from when they were made.
 const REMEMBERED_MAX: usize = 50_000;
 /// bcrypt's, as in etcd; and the most for a hash that a client has made: each step doubles the time of a login.
@@ -32,20 +32,11 @@ pub(crate) struct Tokens {
     hashing: Turns,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Used {
     tokens: HashMap<String, (Caller, i64)>,
     pruned_ms: i64,
-}
-
-impl Default for Tokens {
-    fn default() -> Self {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        Self {
-            used: Mutex::default(),
-            hashing: Turns::new(cores.div_ceil(4)),
-        }
-    }
+    life_ms: i64,
 }
 
 pub(crate) fn sign(secret: &Secret, user: &str, revision: u64, now_ms: i64) -> String {
@@ -69,6 +60,15 @@ fn verify(secret: &Secret, token: &str) -> Option<(Caller, i64)> {
 }
 
 impl Tokens {
+    pub(crate) fn new(life: Duration) -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let life_ms = i64::try_from(life.as_millis()).unwrap_or(i64::MAX);
+        Self {
+            used: Mutex::new(Used::new(life_ms)),
+            hashing: Turns::new(cores.div_ceil(4)),
+        }
+    }
+
     pub(crate) fn caller(&self, server: &Services, token: &str) -> Caller {
         let secret = || server.inspect_kv(|store| store.secret().clone()).ok();
         let caller = self
@@ -118,13 +118,22 @@ impl Tokens {
 }
 
 impl Used {
+    fn new(life_ms: i64) -> Self {
+        Self {
+            tokens: HashMap::new(),
+            pruned_ms: 0,
+            life_ms,
+        }
+    }
+
     fn caller(
         &mut self,
         token: &str,
         now_ms: i64,
         secret: impl FnOnce() -> Option<Secret>,
     ) -> Option<Caller> {
-        let lives = |since_ms: i64| now_ms.saturating_sub(since_ms) <= LIFE_MS;
+        let life_ms = self.life_ms;
+        let lives = |since_ms: i64| now_ms.saturating_sub(since_ms) <= life_ms;
         if !lives(self.pruned_ms) {
             self.tokens.retain(|_, (_, used_ms)| lives(*used_ms));
             self.pruned_ms = now_ms;
@@ -150,6 +159,8 @@ impl Used {
 mod tests {
     use super::*;
 
+    const LIFE_MS: i64 = 5 * 60 * 1000;
+
     fn secret(text: &'static str) -> impl Fn() -> Option<Secret> + Copy {
         move || Some(Secret(text.into()))
     }
@@ -161,7 +172,7 @@ mod tests {
             user: "a.b".to_owned(),
             revision: 7,
         });
-        let (mut here, mut elsewhere) = (Used::default(), Used::default());
+        let (mut here, mut elsewhere) = (Used::new(LIFE_MS), Used::new(LIFE_MS));
         for now_ms in [1_000 + LIFE_MS, 1_000 + 2 * LIFE_MS] {
             assert_eq!(here.caller(&token, now_ms, secret("s")), caller);
         }
@@ -175,7 +186,7 @@ mod tests {
         let as_root = token.replace(&BASE64.encode("bob"), &BASE64.encode("root"));
         for (token, signed_by) in [(&*token, "t"), (&as_root, "s"), ("", "s"), ("...", "s")] {
             assert_eq!(
-                Used::default().caller(token, 1_000, secret(signed_by)),
+                Used::new(LIFE_MS).caller(token, 1_000, secret(signed_by)),
                 None,
                 "{token}"
             );

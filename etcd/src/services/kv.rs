@@ -1,5 +1,7 @@
 //! The service KV: requests in the store's words, and its answers in etcd's.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_state::kv::{
     Answer, Compare, Delete, Done, Error, Found, Keys, Op, Pair, Put, Range, Relation, Request,
@@ -59,13 +61,21 @@ fn is_serializable(request: &TxnRequest) -> bool {
         })
 }
 
-/// What is compacted cannot be read from now on. Its memory is freed within moments, whether that is waited for or not.
+/// What is compacted cannot be read from now on. With `physical`, the call waits until its memory is freed.
 pub(super) async fn compact(
     call: Call,
     request: CompactionRequest,
 ) -> Result<Acknowledgement, Status> {
+    const POLL_INTERVAL: Duration = Duration::from_millis(10);
     let revision = request.revision;
-    call.acknowledge(Request::Compact { revision }).await
+    let done = call.acknowledge(Request::Compact { revision }).await?;
+    let freed = async {
+        while request.physical && call.look(|store| Ok(store.needs_sweep()))? {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(done)
+    };
+    call.while_served(freed).await
 }
 
 async fn run(
@@ -73,7 +83,8 @@ async fn run(
     op: Op,
     is_serializable: bool,
 ) -> Result<(Option<ResponseHeader>, ResponseOp), Status> {
-    op.validate().map_err(refused)?;
+    op.validate_with(call.api().options().txn_ops_max)
+        .map_err(refused)?;
     let (answer, _charge) = if op.is_read() {
         call.admit_read(Some(&op)).await?;
         if !is_serializable {

@@ -35,7 +35,10 @@ pub(super) async fn keep_alive(
     loop {
         tokio::select! {
             next = streams.next(), if has_more && under_way.len() < KEEP_ALIVES_AT_ONCE => match next? {
-                Some(LeaseId { id }) => under_way.push_back(renew(&call, id)),
+                Some(LeaseId { id }) => {
+                    call.renew_token();
+                    under_way.push_back(renew(&call, id));
+                }
                 None => has_more = false,
             },
             Some(response) = under_way.next() => streams.send(response?).await?,

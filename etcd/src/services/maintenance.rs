@@ -1,11 +1,12 @@
-//! The services Cluster, Maintenance and Health: what operators and their tools ask.
+//! The services Maintenance and Health: what operators and their tools ask.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_server::consensus::Role;
 use quorate_server::consensus::hand_over::HandOverError;
 use quorate_server::consensus::leadership::Leadership;
-use quorate_state::kv::{Request, Store};
+use quorate_state::kv::{Note, Request, Store};
 use tonic::{Code, Status};
 
 use crate::VERSION;
@@ -13,42 +14,14 @@ use crate::call::{Call, Streams, member_id};
 use crate::errors::{etcd, refused};
 use crate::wire::*;
 
+const GET: i32 = 0;
+const ACTIVATE: i32 = 1;
+const DEACTIVATE: i32 = 2;
 const NOSPACE: i32 = 1;
+const CORRUPT: i32 = 2;
+const ALARMED_MEMBERS_MAX: usize = 255;
 const SERVING: i32 = 1;
 const SERVICE_UNKNOWN: i32 = 3;
-
-pub(super) async fn member_list(
-    call: Call,
-    request: MemberListRequest,
-) -> Result<MemberListResponse, Status> {
-    if request.linearizable {
-        call.catch_up().await?;
-    }
-    let listed = call.server().consensus.members().listed();
-    let members = call.look(|store| {
-        store.auth().check_user(&call.caller)?;
-        let members = listed.into_iter().map(|member| Member {
-            id: member_id(member.server),
-            name: format!("server.{}", member.server),
-            peer_urls: member
-                .address
-                .iter()
-                .map(|address| format!("quorate://{address}"))
-                .collect(),
-            client_urls: store
-                .url_of(member.server)
-                .map(str::to_owned)
-                .into_iter()
-                .collect(),
-            is_learner: !member.votes,
-        });
-        Ok(members.collect())
-    })?;
-    Ok(MemberListResponse {
-        header: call.header(0),
-        members,
-    })
-}
 
 pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse, Status> {
     let server = call.server();
@@ -87,43 +60,77 @@ pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse, Statu
     })
 }
 
-/// There is one alarm, for all members, as they have the same keys.
+/// NOSPACE stops the whole ensemble, as in etcd, until it is disarmed for every member that it was raised for.
 pub(super) async fn alarm(call: Call, request: AlarmRequest) -> Result<AlarmResponse, Status> {
     call.catch_up().await?;
-    let (revision, was_full) = call.look(|store| {
+    let (revision, is_full, mut named) = call.look(|store| {
         store.auth().check_user(&call.caller)?;
-        Ok((store.revision(), store.is_full()))
+        let named = store.note(Note::AlarmedMembers).filter(|_| store.is_full());
+        let named = named.unwrap_or_default().split(',');
+        let named: BTreeSet<u64> = named.filter_map(|id| id.parse().ok()).collect();
+        Ok((store.revision(), store.is_full(), named))
     })?;
-    let is_told = match (request.action, request.alarm) {
-        (0, 0 | NOSPACE) => was_full,
-        (action @ (1 | 2), NOSPACE) => {
-            call.write(Request::Alarm {
-                is_full: action == 1,
-            })
-            .await?;
-            action == 1 || was_full
+    // The quota raises the alarm for no member in particular.
+    let is_by_quota = is_full && named.is_empty();
+    let member = request.member_id;
+    let reported = match (request.action, request.alarm) {
+        (GET, 0 | NOSPACE) if is_by_quota => vec![own_id(&call)],
+        (GET, 0 | NOSPACE) => named.into_iter().collect(),
+        (ACTIVATE, NOSPACE) => {
+            named.insert(member);
+            set_alarm(&call, &named).await?;
+            vec![member]
         }
-        (1, 2) => {
+        (DEACTIVATE, NOSPACE) => {
+            let disarmed = match is_by_quota {
+                true => vec![if member == 0 { own_id(&call) } else { member }],
+                false => named
+                    .extract_if(.., |id| [0, *id].contains(&member))
+                    .collect(),
+            };
+            set_alarm(&call, &named).await?;
+            disarmed
+        }
+        (ACTIVATE, CORRUPT) => {
             return Err(Status::unimplemented(
                 "quorate: raising the CORRUPT alarm is not supported: a server whose state diverges stops serving \
                  automatically",
             ));
         }
-        _ => false,
+        _ => Vec::new(),
     };
-    let alarm = is_told.then(|| AlarmMember {
-        member_id: own_id(&call),
+    let alarms = reported.into_iter().map(|member_id| AlarmMember {
+        member_id,
         alarm: NOSPACE,
     });
     Ok(AlarmResponse {
         header: call.header(revision),
-        alarms: alarm.into_iter().collect(),
+        alarms: alarms.collect(),
     })
+}
+
+async fn set_alarm(call: &Call, members: &BTreeSet<u64>) -> Result<(), Status> {
+    if members.len() > ALARMED_MEMBERS_MAX {
+        return Err(Status::resource_exhausted(
+            "quorate: the alarm is already raised for 255 members: disarm it first",
+        ));
+    }
+    // First, because the store checks the caller's permission only for this request.
+    let is_full = !members.is_empty();
+    call.write(Request::Alarm { is_full }).await?;
+    let ids: Vec<String> = members.iter().map(u64::to_string).collect();
+    call.write(Note::AlarmedMembers.set(ids.join(","))).await?;
+    Ok(())
 }
 
 /// There is no file that would have holes.
 pub(super) async fn defragment(call: Call, _: Empty) -> Result<Acknowledgement, Status> {
     as_root(&call)
+}
+
+pub(super) async fn hash(call: Call, _: Empty) -> Result<HashResponse, Status> {
+    let HashKvResponse { header, hash, .. } = hash_kv(call, HashKvRequest::default()).await?;
+    Ok(HashResponse { header, hash })
 }
 
 pub(super) async fn hash_kv(call: Call, request: HashKvRequest) -> Result<HashKvResponse, Status> {

@@ -6,7 +6,9 @@ mod import;
 pub(crate) mod kv;
 mod lease;
 mod maintenance;
+mod members;
 mod range_stream;
+mod snapshot;
 mod watch;
 
 use std::sync::LazyLock;
@@ -17,11 +19,12 @@ use crate::call::{Handler, Method};
 
 macro_rules! methods {
     ($($service:literal { $($name:literal $($gateway:literal)* => $kind:ident($answer:path),)* })*) => {
-        vec![$($(Method {
+        [$($(Method {
             path: concat!("/", $service, "/", $name),
             gateway: &[$($gateway),*],
             handler: Handler::$kind($answer),
-        },)*)*]
+            index: 0,
+        },)*)*].into_iter().enumerate().map(|(index, method)| Method { index, ..method }).collect()
     };
 }
 
@@ -58,12 +61,18 @@ pub(crate) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
             "Resign" "election/resign" => unary(election::resign),
         }
         "etcdserverpb.Cluster" {
-            "MemberList" "cluster/member/list" => unary(maintenance::member_list),
+            "MemberList" "cluster/member/list" => unary(members::list),
+            "MemberAdd" "cluster/member/add" => unary(members::add),
+            "MemberRemove" "cluster/member/remove" => unary(members::remove),
+            "MemberUpdate" "cluster/member/update" => unary(members::update),
+            "MemberPromote" "cluster/member/promote" => unary(members::promote),
         }
         "etcdserverpb.Maintenance" {
             "Status" "maintenance/status" => unary(maintenance::status),
             "Alarm" "maintenance/alarm" => unary(maintenance::alarm),
             "Defragment" "maintenance/defragment" => unary(maintenance::defragment),
+            "Snapshot" "maintenance/snapshot" => streaming(snapshot::snapshot),
+            "Hash" "maintenance/hash" => unary(maintenance::hash),
             "HashKV" "maintenance/hashkv" => unary(maintenance::hash_kv),
             "MoveLeader" "maintenance/transfer-leadership" => unary(maintenance::move_leader),
         }
@@ -96,15 +105,7 @@ pub(crate) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
     }
 });
 
-/// The answer to any other call, with what does its job here.
+/// The response to any other call.
 pub(crate) fn unimplemented(path: &str) -> Status {
-    let has = |word| path.to_ascii_lowercase().contains(word);
-    let instead = match () {
-        () if has("member") => ": change the membership with the server.N lines or with reconfig",
-        () if has("snapshot") => {
-            ": use 'quorate snapshot save', which backs up both keys and znodes"
-        }
-        () => "",
-    };
-    Status::unimplemented(format!("quorate: {path} is not implemented{instead}"))
+    Status::unimplemented(format!("quorate: {path} is not implemented"))
 }

@@ -15,7 +15,7 @@ use tonic::Status;
 
 use super::kv::{key_value, keys};
 use crate::budget::{ALLOWANCE_BYTES, Charge};
-use crate::call::{Call, MESSAGE_BYTES_MAX, Streams};
+use crate::call::{Call, Streams};
 use crate::errors::{limited, name_of, refused};
 use crate::watches::{Turn, Watcher};
 use crate::wire::*;
@@ -285,7 +285,7 @@ impl Stream<'_> {
                 options.had_events |= !events.is_empty();
                 options.fragment
             });
-            let is_long = may_split && bytes >= MESSAGE_BYTES_MAX;
+            let is_long = may_split && bytes >= self.call.message_bytes_max();
             let is_due = match end {
                 Some(_) => has_sent_fragment || !events.is_empty(),
                 None => is_long || may_split && events.len() >= batch,
@@ -315,9 +315,9 @@ impl Stream<'_> {
         charge: &mut Charge,
     ) -> Result<(), Status> {
         if is_long {
-            let mut bytes = 0;
+            let (mut bytes, bytes_max) = (0, BYTES_MAX.min(self.call.message_bytes_max() / 2));
             for event in std::mem::take(&mut response.events) {
-                if bytes > 0 && bytes + event.encoded_len() > BYTES_MAX {
+                if bytes > 0 && bytes + event.encoded_len() > bytes_max {
                     let events = std::mem::take(&mut response.events);
                     self.streams.ready().await?;
                     charge.force(charge.bytes() - size_of_val(events.as_slice()));

@@ -56,8 +56,11 @@ fn number<T: std::str::FromStr>(value: Value) -> Result<T, String> {
         Value::String(text) => text,
         other => other.to_string(),
     };
-    let number = text.parse();
-    number.map_err(|_| "expected an integer".to_owned())
+    // Languages without integers write 10 as `10.0`, and large numbers with an exponent.
+    let whole = || text.parse::<f64>().ok()?.to_string().parse().ok();
+    let is_real = text.contains(['.', 'e', 'E']);
+    let number = if is_real { whole() } else { text.parse().ok() };
+    number.ok_or_else(|| "expected an integer".to_owned())
 }
 
 impl Json for i64 {

@@ -160,6 +160,13 @@ messages! {
         5 is_learner("isLearner"): bool
     }
     MemberListResponse { 1 header: ResponseHeader, 2 members: [Member] }
+    MemberAddRequest { 1 peer_urls("peerURLs"): [string], 2 is_learner("isLearner"): bool }
+    MemberAddResponse { 1 header: ResponseHeader, 2 member: Member, 3 members: [Member] }
+    /// To remove or promote a member. The response is a [`MemberListResponse`].
+    MemberId { 1 id("ID"): uint64 }
+    MemberUpdateRequest { 1 id("ID"): uint64, 2 peer_urls("peerURLs"): [string] }
+    SnapshotResponse { 1 header: ResponseHeader, 2 remaining_bytes: uint64, 3 blob: bytes, 4 version: string }
+    HashResponse { 1 header: ResponseHeader, 2 hash: uint32 }
     StatusResponse {
         1 header: ResponseHeader, 2 version: string, 3 db_size("dbSize"): int64, 4 leader: uint64,
         5 raft_index("raftIndex"): uint64, 6 raft_term("raftTerm"): uint64, 7 raft_applied_index("raftAppliedIndex"): uint64,

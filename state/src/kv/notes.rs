@@ -22,6 +22,8 @@ pub enum Note {
     EtcdCluster,
     /// Set once all members have confirmed that they can apply [extended requests](Request::is_extended).
     ExtendedRequests,
+    /// The IDs of the members for which a client has raised the NOSPACE alarm, separated by commas.
+    AlarmedMembers,
 }
 
 impl Note {
@@ -40,6 +42,7 @@ impl Note {
             Self::AwaitsVote(server) => (2, server),
             Self::EtcdCluster => (3, 0),
             Self::ExtendedRequests => (4, 0),
+            Self::AlarmedMembers => (5, 0),
         };
         kind << KIND_SHIFT | u64::from(server)
     }
@@ -51,6 +54,7 @@ impl Note {
             Self::AwaitsVote(server),
             Self::EtcdCluster,
             Self::ExtendedRequests,
+            Self::AlarmedMembers,
         ];
         notes.into_iter().find(|note| note.slot() == slot)
     }
@@ -63,6 +67,7 @@ impl Display for Note {
             Self::AwaitsVote(server) => write!(f, "the pending promotion of server {server}"),
             Self::EtcdCluster => write!(f, "the ID of the migrated etcd cluster"),
             Self::ExtendedRequests => write!(f, "the support for extended requests"),
+            Self::AlarmedMembers => write!(f, "the members with the NOSPACE alarm"),
         }
     }
 }
