@@ -12,7 +12,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Locks and elections", &["lock", "elect", "who", "step-down", "transfer", "revoke"]),
     ("etcd API", &["kv"]),
     ("The ensemble", &["status", "health", "members", "sessions", "top", "limits", "move-leader", "drain", "undrain"]),
-    ("Servers", &["serve", "bootstrap", "dev", "container", "certs"]),
+    ("Servers", &["serve", "bootstrap", "dev", "container", "etcd", "certs"]),
     ("Data on disk", &["check", "snapshot", "export", "import", "log", "recover"]),
     ("Shell and setup", &["shell", "contexts", "completions"]),
 ];

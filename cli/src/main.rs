@@ -53,7 +53,7 @@ use clap::{FromArgMatches, Subcommand};
 use quorate_server::build;
 
 use crate::commands::{
-    admin, bootstrap, certs, check, completions, container, dev, export, import, log, manual,
+    admin, bootstrap, certs, check, completions, container, dev, etcd, export, import, log, manual,
     recover, serve, snapshot, zkserver,
 };
 
@@ -180,13 +180,17 @@ fn run() -> Result<Exit, Failure> {
         time: env!("QUORATE_COMMIT_TIME"),
     });
     let verb = std::env::args_os().nth(1);
-    if verb.is_some_and(|verb| verb == "serve" || verb == "container") {
+    if verb.is_some_and(|verb| verb == "serve" || verb == "container" || verb == "etcd") {
         allocator::begin_small();
     }
     let mut words = std::env::args_os();
     let name = words.next().unwrap_or_default();
     if Path::new(&name).ends_with(zkserver::SCRIPT) {
         return zkserver::answer(words.collect());
+    }
+    if Path::new(&name).ends_with(etcd::PROGRAM) {
+        allocator::begin_small();
+        return etcd::run(words.collect());
     }
     if let Some(part) = online::part_of_a_lock(&name) {
         return part(words.collect());
@@ -220,6 +224,7 @@ fn run() -> Result<Exit, Failure> {
         Verb::Import(given) => import::run(&given, matches)?.into(),
         Verb::Snapshot(given) => snapshot::run(&given)?,
         Verb::Container(given) => container::run(&given)?,
+        Verb::Etcd(given) => etcd::run(given.flags)?,
         Verb::Zkserver(given) => zkserver::answer(given.words)?,
         Verb::Manual(given) => manual::run(&given)?.into(),
         Verb::Completions(given) => completions::run(&given)?.into(),
@@ -249,6 +254,7 @@ enum Verb {
     Snapshot(snapshot::Snapshot),
     /// Run a server configured like ZooKeeper's container image (ZOO_* variables)
     Container(serve::Serve),
+    Etcd(etcd::Etcd),
     Zkserver(zkserver::Zkserver),
     Manual(manual::Manual),
     Completions(completions::Completions),

@@ -9,6 +9,7 @@ pub(crate) mod completions;
 pub(crate) mod container;
 mod descriptors;
 pub(crate) mod dev;
+pub(crate) mod etcd;
 pub(crate) mod export;
 pub(crate) mod files;
 mod holdings;

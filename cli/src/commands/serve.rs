@@ -3,7 +3,6 @@
 mod settings;
 mod signals;
 
-use std::path::Path;
 use std::time::Duration;
 
 use quorate_etcd::EtcdPort;
@@ -81,29 +80,15 @@ fn threads_for(processors: usize, is_ensemble: bool) -> usize {
     processors.div_ceil(2).max(at_least.min(processors))
 }
 
-/// A first start in etcd's data directory would serve an empty store, which its clients would take for a new cluster.
-fn refuse_etcd_data(data_dir: &Path) -> Result<(), Failure> {
-    // `--data-dir` of etcd, or the `member` directory in it.
-    let databases = ["member/snap/db", "snap/db"].map(|name| data_dir.join(name));
-    match databases.iter().find(|database| database.is_file()) {
-        Some(database) if !DataDir::is_used(data_dir) => {
-            bail!(DataDirectory: "{} is an etcd database, which this server cannot read, so it would start empty: use an \
-                empty dataDir, and copy the keys from the running etcd with 'quorate import --from-etcd'", database.display())
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Runs the server until a signal or a failure.
 async fn serve(full: FullConfig, given: &Serve) -> Result<Exit, Failure> {
     let config = full.config.clone();
-    refuse_etcd_data(&config.data_dir)?;
     // Before the server is there: a signal during recovery must not kill it half-way.
     let mut stop = Signals::new(given.stop_with_stdin)?.surviving_hangups()?;
     let patience =
         Duration::from_millis(u64::from(config.tick_ms) * u64::from(config.init_limit_ticks));
     let waits_for_others = config.is_ensemble() && !DataDir::is_used(&config.data_dir);
-    let etcd = EtcdPort::open(&SystemNetwork, &config).map_err(|(address, error)| {
+    let etcd = EtcdPort::open_with(&SystemNetwork, &config, &full.extra.etcd).map_err(|(address, error)| {
         failure!(Bind: "cannot bind the etcd port {address} ({error}): stop the process that is using it, or choose \
             another port with etcdPort or --etcd-port")
     })?;

@@ -356,7 +356,7 @@ mod ci_tier {
 }
 
 #[test]
-fn an_etcd_data_directory_is_not_served_as_an_empty_store() {
+fn an_unusable_etcd_data_directory_is_not_served_as_an_empty_store() {
     let folder = TempDir::new().expect("a folder");
     let (member, port) = (folder.path().join("member"), reserve_port().to_string());
     fs::create_dir_all(member.join("snap")).expect("a folder");
@@ -371,7 +371,7 @@ fn an_etcd_data_directory_is_not_served_as_an_empty_store() {
             &port,
             "--stop-with-stdin",
         ]);
-        assert_names(&said(&output, 3), &["snap/db", "--from-etcd"]);
-        assert_eq!(fs::read_dir(data).expect("a folder").count(), 1);
+        assert_names(&said(&output, 3), &["etcd", text(data)]);
+        assert!(!data.join("proxy").exists());
     }
 }

@@ -268,9 +268,10 @@ impl NewServer<'_> {
                 }
             }
             Verdict::TakeOver { epoch } => {
+                self.peer_admission.note_takeover();
                 tracing::info!(
                     "a quorum is available: bootstrapping the ensemble from this server's \
-                     ZooKeeper data"
+                     ZooKeeper or etcd data"
                 );
                 let (cluster, first_zxid) = self.proposal;
                 let plan = Plan::Found {
@@ -334,7 +335,7 @@ impl NewServer<'_> {
             server: self.server,
             cluster: self.identity.map_or(0, |identity| identity.cluster),
             run: self.run,
-            zookeeper_zxid: self.zookeeper.map(|left| left.last_zxid),
+            zookeeper_zxid: self.origin_query(),
         };
         let mut questions = JoinSet::new();
         // Including this server's own address, where another process may answer.

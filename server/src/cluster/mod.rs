@@ -5,6 +5,8 @@
 
 pub mod change;
 pub mod client_reconfig;
+pub(crate) mod discovery;
+pub(crate) mod etcd_history;
 pub mod formation;
 mod from_server_lines;
 mod lines_file;

@@ -12,6 +12,8 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
+use super::discovery::NO_SERVER;
+use super::etcd_history::{EtcdHistory, origin_query};
 use super::formation::TWO_ENSEMBLES;
 use super::server_lines::ServerLines;
 use crate::peers::wire::{
@@ -42,6 +44,16 @@ pub trait EnsembleView: fmt::Debug + Send + Sync {
 
     /// Whether this server has a znode that was created by that write or an earlier one.
     fn has_znodes_before(&self, zxid: i64) -> bool;
+
+    /// The ID of the etcd cluster that this ensemble's data was migrated from.
+    fn etcd_origin(&self) -> Option<u64> {
+        None
+    }
+
+    /// The `server.N` lines of the current members.
+    fn member_lines(&self) -> Option<Vec<String>> {
+        None
+    }
 
     /// Whether this ensemble is in use, so that the older ensemble which its data come from must
     /// not serve.
@@ -86,7 +98,7 @@ pub struct PeerAdmission {
     cluster: u64,
     /// Older ensembles that these data replace.
     continued: Vec<u64>,
-    zookeeper: Option<ZookeeperHistory>,
+    zookeeper: RwLock<Option<ZookeeperHistory>>,
     identity: RwLock<Option<Identity>>,
     /// Used until there is a view.
     standing: RwLock<Standing>,
@@ -110,7 +122,7 @@ impl PeerAdmission {
             lines: lines.to_texts(),
             cluster: found.map_or(0, |identity| identity.cluster),
             continued: Vec::new(),
-            zookeeper: None,
+            zookeeper: RwLock::new(None),
             standing: RwLock::new(standing),
             identity: RwLock::new(None),
             founding: RwLock::new(None),
@@ -131,7 +143,16 @@ impl PeerAdmission {
     /// Adds what ZooKeeper has left.
     #[must_use]
     pub fn with_zookeeper(self, zookeeper: Option<ZookeeperHistory>) -> Self {
+        let zookeeper = RwLock::new(zookeeper);
         Self { zookeeper, ..self }
+    }
+
+    /// This server has begun to bootstrap from etcd's data. That takes a while, and a server that starts meanwhile must defer to it.
+    pub(crate) fn note_takeover(&self) {
+        let mut left = self.zookeeper.write();
+        if let Some(etcd) = left.and_then(EtcdHistory::from_wire) {
+            *left = Some(etcd.chosen().to_wire());
+        }
     }
 
     /// The log has turned out to be empty.
@@ -270,6 +291,13 @@ impl PeerPolicy for PeerAdmission {
         Ok(())
     }
 
+    fn on_contact(&self, server: u64, cluster: u64) {
+        // A server without data may have the wrong ID and peers, because its member list was lost with the data.
+        if cluster != 0 && self.data_cluster() == 0 {
+            *self.last_connected.lock() = Some((server, Instant::now()));
+        }
+    }
+
     fn versions(&self) -> (u16, u16) {
         match self.view().is_some_and(|view| view.has_kv()) {
             true => (VERSIONS.1, VERSIONS.1),
@@ -320,10 +348,13 @@ impl PeerPolicy for PeerAdmission {
             known: settled.and_then(|view| view.incarnation_of(asked.server)),
             member: settled.is_some_and(|view| view.is_member(asked.server)),
             acknowledged: settled.and_then(|view| view.acknowledged_by(asked.server)),
-            lines: view
-                .as_ref()
-                .and_then(|view| view.lines())
-                .or_else(|| Some(self.lines.clone())),
+            lines: match asked.server {
+                NO_SERVER => settled.and_then(|view| view.member_lines()),
+                _ => {
+                    let current = view.as_ref().and_then(|view| view.lines());
+                    current.or_else(|| Some(self.lines.clone()))
+                }
+            },
             voters: view.as_ref().map_or_else(Vec::new, |view| view.voters()),
             continued: match &view {
                 Some(view) if !self.continued.is_empty() && view.is_in_use() => {
@@ -332,10 +363,13 @@ impl PeerPolicy for PeerAdmission {
                 _ => Vec::new(),
             },
             // Also once it has gone on from them: there may be a server that has missed them.
-            zookeeper: self.zookeeper,
+            zookeeper: *self.zookeeper.read(),
             has_older_znodes: settled
                 .zip(asked.zookeeper_zxid)
-                .map(|(view, zxid)| view.has_znodes_before(zxid)),
+                .map(|(view, zxid)| match zxid {
+                    0.. => view.has_znodes_before(zxid),
+                    query => view.etcd_origin().map(origin_query) == Some(query),
+                }),
             draining: view.as_ref().is_some_and(|view| view.is_draining()),
             full: view.as_ref().is_some_and(|view| view.is_full()),
             history: view.filter(|_| has_data).map(|view| view.history()),

@@ -5,7 +5,7 @@
 //! - `quorate recover` has made its ensemble from this one's data. This server stops serving.
 //! - No client has written to this ensemble, and the other holds whatever this one began with: two empty companions
 //!   bootstrapped while the server with data was down, a server was standalone by mistake, or two servers both took over
-//!   ZooKeeper's data. This server sets its data aside and joins the other ensemble.
+//!   ZooKeeper's or etcd's data. This server sets its data aside and joins the other ensemble.
 //! - ZooKeeper had this server's data back and has continued without it. This server restarts and follows the others.
 
 use std::cmp::Reverse;
@@ -19,10 +19,12 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use super::Cluster;
+use super::etcd_history::{EtcdHistory, origin_query};
 use super::formation::{ask_status, describe_server};
 use super::rules::ownership::{Encounter, Outcome};
 use crate::consensus::timings::RIVAL_INTERVAL;
 use crate::peers::wire::{History, ServerStatus, Standing, StatusAsked};
+use crate::repair::etcd_takeover;
 
 /// Servers of other ensembles, and whether one of those replaces this server's.
 #[derive(Debug, Default)]
@@ -56,11 +58,14 @@ impl Cluster {
             let rivals = std::mem::take(&mut *self.rivals.connected.lock());
             for server in rivals.into_iter().filter(|id| self.is_listed(*id)) {
                 let since = Zxid(self.usage.continued.since);
-                let inherited = self
-                    .replica
-                    .inspect(|state| state.last_create_before(since));
+                let origin = self.replica.inspect(|state| {
+                    let etcd = etcd_takeover::cluster_of(state).map(origin_query);
+                    let etcd = etcd.filter(|_| self.usage.continued.is_of_zookeeper());
+                    let inherited = state.last_create_before(since);
+                    inherited.map(|zxid| zxid.0).or(etcd)
+                });
                 let asked = StatusAsked {
-                    zookeeper_zxid: inherited.map(|zxid| zxid.0),
+                    zookeeper_zxid: origin,
                     ..self.status_request()
                 };
                 let Ok(status) = ask_status(&self.peers, server, asked).await else {
@@ -92,7 +97,8 @@ impl Cluster {
     /// Returns true if the other server began with later data, which ZooKeeper had left there.
     fn is_outdated_by_zookeeper(&self, other: &ServerStatus) -> bool {
         let last = self.replica.last_zxid().0;
-        other.zookeeper.is_some_and(|left| left.last_zxid > last)
+        let left = other.zookeeper;
+        left.is_some_and(|left| EtcdHistory::from_wire(left).is_none() && left.last_zxid > last)
     }
 
     fn encounter(&self, other: &ServerStatus) -> Encounter {

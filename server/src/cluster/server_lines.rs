@@ -58,6 +58,10 @@ impl ServerLines {
         self.0.keys().copied()
     }
 
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Member> {
+        self.0.values()
+    }
+
     /// The participants.
     pub fn voters(&self) -> BTreeSet<u64> {
         self.with_role(Role::Participant)

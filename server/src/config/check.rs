@@ -248,9 +248,10 @@ fn check_members(set: &Settings) -> Result<(), ConfigError> {
 fn about_number(voters: usize) -> Option<Note> {
     let survived = voters.saturating_sub(1) / 2;
     let more = if voters == 1 { 3 } else { voters + 1 };
+    let servers = if voters == 1 { "server" } else { "servers" };
     (voters.is_multiple_of(2) || voters == 1).then(|| {
         Note::Advice(format!(
-            "with {voters} voting servers the ensemble tolerates the loss of {survived}; with {more} it would \
+            "with {voters} voting {servers} the ensemble tolerates the loss of {survived}; with {more} it would \
              tolerate {}",
             (more - 1) / 2
         ))

@@ -6,6 +6,7 @@ use super::Consensus;
 use super::leadership::Leadership;
 use super::peer_admission::EnsembleView;
 use crate::peers::wire::{History, Standing};
+use crate::repair::etcd_takeover;
 
 impl EnsembleView for Consensus {
     fn standing(&self) -> Standing {
@@ -46,6 +47,14 @@ impl EnsembleView for Consensus {
 
     fn has_znodes_before(&self, zxid: i64) -> bool {
         self.cluster.has_znodes_up_to(Zxid(zxid))
+    }
+
+    fn etcd_origin(&self) -> Option<u64> {
+        self.replica.inspect(etcd_takeover::cluster_of)
+    }
+
+    fn member_lines(&self) -> Option<Vec<String>> {
+        Some(self.cluster.configured_members().0.to_texts())
     }
 
     fn is_in_use(&self) -> bool {

@@ -1,6 +1,7 @@
 //! What the ensemble does for the key-value store: all members have to know it before it opens, and the leader ends
 //! its leases and frees what is compacted.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,11 +54,13 @@ impl Consensus {
         }
     }
 
-    /// Until consensus stops. `revisions_kept`: what is older is compacted.
+    /// Until consensus stops. History is compacted once it is older than `revisions_kept` and `retention`, where they are set.
     pub(crate) async fn keep_kv(
         self: Arc<Self>,
         revisions_kept: Option<u64>,
+        retention: Option<Duration>,
     ) -> Result<(), Stopped> {
+        let mut ages = retention.map(RevisionAges::new);
         let mut revisions = self.replica.kv_revisions();
         revisions
             .wait_for(|revision| *revision > 0)
@@ -70,6 +73,9 @@ impl Consensus {
             sleep(std::mem::replace(&mut pause, LOOK)).await;
             let now_ms = self.clock.monotonic_ms();
             let stood_still = now_ms - std::mem::replace(&mut looked_ms, now_ms) > PAUSE_MS;
+            // On every server, so that a new leader continues on schedule.
+            let revision = *revisions.borrow();
+            let expired = ages.as_mut().map(|ages| ages.expired(now_ms, revision));
             let term = match self.leadership() {
                 Leadership::Mine { term } if self.has_space() && self.may_serve() => term,
                 _ => {
@@ -87,7 +93,7 @@ impl Consensus {
             let expiries = overdue.map(|(id, renewed_at)| Request::Expire { id, renewed_at });
             let chore = self
                 .replica
-                .inspect(|state| chore(state.kv()?, revisions_kept));
+                .inspect(|state| chore(state.kv()?, revisions_kept, expired));
             if chore.is_some() {
                 pause = SWEEP_LOOK;
             }
@@ -99,14 +105,65 @@ impl Consensus {
     }
 }
 
-/// History is compacted when it is a tenth longer than is to be kept.
-fn chore(store: &Store, revisions_kept: Option<u64>) -> Option<Request> {
+/// `expired` is the newest revision that is older than the retention time, if that is set.
+fn chore(store: &Store, revisions_kept: Option<u64>, expired: Option<i64>) -> Option<Request> {
     if store.needs_sweep() {
         return Some(Request::Sweep);
     }
-    let kept = revisions_kept
-        .filter(|_| !store.is_importing())?
-        .cast_signed();
-    let revision = store.revision() - kept;
-    (revision > store.compacted() + kept / 10).then_some(Request::Compact { revision })
+    let kept = revisions_kept.map(u64::cast_signed);
+    let surplus = kept.map(|kept| store.revision() - kept);
+    let revision = surplus.into_iter().chain(expired).min()?;
+    // History is compacted when it is a tenth longer than is to be kept.
+    let is_due = revision > store.compacted() + kept.unwrap_or(0) / 10 && !store.is_importing();
+    is_due.then_some(Request::Compact { revision })
+}
+
+/// The store's revision at ten moments of the retention time.
+struct RevisionAges {
+    retention_ms: u64,
+    samples: VecDeque<(u64, i64)>,
+    expired: i64,
+}
+
+impl RevisionAges {
+    fn new(retention: Duration) -> Self {
+        Self {
+            retention_ms: u64::try_from(retention.as_millis()).unwrap_or(u64::MAX),
+            samples: VecDeque::new(),
+            expired: 0,
+        }
+    }
+
+    /// Notes the current revision. Returns the newest one that was current a whole retention time ago, or 0.
+    fn expired(&mut self, now_ms: u64, revision: i64) -> i64 {
+        let is_older = |(at_ms, _): &(u64, i64), ms| now_ms.saturating_sub(*at_ms) >= ms;
+        let newest = self.samples.back();
+        if newest.is_none_or(|sample| is_older(sample, self.retention_ms / 10)) {
+            self.samples.push_back((now_ms, revision));
+        }
+        while let Some((_, revision)) = self
+            .samples
+            .pop_front_if(|it| is_older(it, self.retention_ms))
+        {
+            self.expired = revision;
+        }
+        self.expired
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_revision_expires_between_the_retention_time_and_a_tenth_later() {
+        let mut ages = RevisionAges::new(Duration::from_secs(1));
+        for now_ms in 0..5_000 {
+            // One revision per millisecond.
+            let expired = ages.expired(now_ms, now_ms.cast_signed());
+            let oldest_kept = now_ms.cast_signed() - 1_000;
+            assert!((oldest_kept - 100..=oldest_kept.max(0)).contains(&expired));
+            assert!(ages.samples.len() <= 11);
+        }
+    }
 }

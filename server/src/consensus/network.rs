@@ -142,6 +142,8 @@ impl PeerClient {
                 self.contact.on_closed(server);
             }
         })?;
+        let traffic = self.peers.traffic_with(server);
+        traffic.round_trips.record_span(sent_at.elapsed());
         if !matches!(appended, Appended::Outvoted(_)) {
             self.contact.on_answer(server, term, sent_at);
         }

@@ -6,6 +6,7 @@
 mod answers;
 mod disconnect;
 mod ends;
+mod grpc;
 pub(crate) mod lock_directories;
 mod operations;
 pub(crate) mod process;
@@ -24,6 +25,7 @@ use parking_lot::Mutex;
 use self::answers::Answers;
 pub use self::disconnect::{Disconnect, OutOfService};
 use self::ends::ConnectionEnds;
+pub use self::grpc::{GrpcMethod, GrpcMetrics};
 pub use self::lock_directories::{LockDirectories, Moment, directory_of};
 use self::recent::Recent;
 pub use self::sequential::makes_sequential;
@@ -41,6 +43,7 @@ pub struct Metrics {
     pub kv_writes_failed: AtomicU64,
     /// Their calls by path, whether that is unary, and code. All are constants, which bounds it.
     pub grpc_calls: Mutex<BTreeMap<(&'static str, bool, &'static str), u64>>,
+    pub grpc: GrpcMetrics,
     pub packets_received: AtomicU64,
     pub bytes_received: AtomicU64,
     pub bytes_sent: AtomicU64,
@@ -64,6 +67,8 @@ pub struct Metrics {
     pub commits: AtomicU64,
     /// How long applying them has taken, and kept readers out.
     pub(crate) applying_us: AtomicU64,
+    /// How long each batch of them has taken.
+    pub(crate) applying: SharedTimes,
     pub proposals: AtomicU64,
     /// Entries of another server that leads: received, and applied.
     pub entries_from_leader: AtomicU64,
@@ -122,6 +127,7 @@ impl Metrics {
             leaders_seen: AtomicU64::default(),
             kv_writes_failed: AtomicU64::default(),
             grpc_calls: Mutex::default(),
+            grpc: GrpcMetrics::default(),
             packets_received: AtomicU64::default(),
             bytes_received: AtomicU64::default(),
             bytes_sent: AtomicU64::default(),
@@ -140,6 +146,7 @@ impl Metrics {
             auth_delayed: AtomicU64::default(),
             commits: AtomicU64::default(),
             applying_us: AtomicU64::default(),
+            applying: SharedTimes::default(),
             proposals: AtomicU64::default(),
             entries_from_leader: AtomicU64::default(),
             commits_of_leader: AtomicU64::default(),
@@ -214,6 +221,7 @@ impl Metrics {
         self.add(tally);
         self.commits.fetch_add(commits, Relaxed);
         self.applying_us.fetch_add(took_us, Relaxed);
+        self.applying.record(took_us);
         if self.follows.load(Relaxed) {
             self.commits_of_leader.fetch_add(commits, Relaxed);
         }

@@ -28,6 +28,7 @@ use self::connection::{
     HANDSHAKE_PATIENCE, Target, connect, dial, is_port_closed, lost, read_answer,
 };
 use self::control_lane::{PendingRequest, REQUESTS_MAX, control_lane};
+use super::traffic::{PeerTraffic, Traffic};
 use super::wire::{
     self, Kind, Lane, PeerIdentity, PeerRequest, PeerResponse, Probe, Probed, Refusal, Rejoin,
     STATUS_BYTES_MAX, ServerStatus, StatusAsked,
@@ -57,6 +58,7 @@ pub struct Peers {
     book: Arc<AddressBook>,
     tls: Option<Arc<PeerTls>>,
     known: Arc<Mutex<BTreeMap<u64, KnownPeer>>>,
+    traffic: Arc<Traffic>,
 }
 
 #[derive(Clone, Debug)]
@@ -77,7 +79,12 @@ impl Peers {
             book,
             tls: None,
             known: Arc::default(),
+            traffic: Arc::default(),
         }
+    }
+
+    pub(crate) fn traffic_with(&self, server: u64) -> Arc<PeerTraffic> {
+        self.traffic.with(server)
     }
 
     /// Has connections to them encrypted.
@@ -138,7 +145,14 @@ impl Peers {
     }
 
     fn target(&self, server: u64) -> Arc<Target> {
-        Target::new(&self.network, &self.book, self.tls.as_ref(), server)
+        let traffic = self.traffic_with(server);
+        Target::new(
+            &self.network,
+            &self.book,
+            self.tls.as_ref(),
+            server,
+            traffic,
+        )
     }
 
     fn find(&self, server: u64) -> Result<KnownPeer, PeerError> {

@@ -5,6 +5,8 @@
 //! allocated for bytes that have arrived, not for the announced length.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Buf, BufMut, BytesMut};
 use serde::de::DeserializeOwned;
@@ -12,6 +14,8 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::storage::log::ENTRY_BYTES_MAX;
+
+use super::traffic::PeerTraffic;
 
 /// The first bytes of every connection, which tell a peer from anything else.
 const MAGIC: u64 = u64::from_be_bytes(*b"QuPeers\x01");
@@ -219,6 +223,7 @@ pub struct FrameReader<R> {
     io: R,
     buffer: BytesMut,
     limit: usize,
+    traffic: Option<Arc<PeerTraffic>>,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
@@ -227,7 +232,13 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             io,
             buffer: BytesMut::new(),
             limit: HANDSHAKE_BYTES_MAX,
+            traffic: None,
         }
+    }
+
+    /// Counts the bytes that are read from now on.
+    pub(super) fn count_in(&mut self, traffic: &Arc<PeerTraffic>) {
+        self.traffic = Some(Arc::clone(traffic));
     }
 
     /// The connection.
@@ -257,7 +268,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             }
             let missing = self.missing().min(READ_AHEAD_BYTES);
             self.buffer.reserve(missing.max(READ_BYTES_MIN));
-            if self.io.read_buf(&mut self.buffer).await? == 0 {
+            let read = self.io.read_buf(&mut self.buffer).await?;
+            if let Some(traffic) = &self.traffic {
+                traffic.received_bytes.fetch_add(read as u64, Relaxed);
+            }
+            if read == 0 {
                 if self.buffer.is_empty() {
                     return Ok(None);
                 }
@@ -313,6 +328,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 pub struct FrameWriter<W> {
     io: W,
     buffer: BytesMut,
+    traffic: Option<Arc<PeerTraffic>>,
 }
 
 impl<W: AsyncWrite + Unpin> FrameWriter<W> {
@@ -320,7 +336,13 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         Self {
             io,
             buffer: BytesMut::new(),
+            traffic: None,
         }
+    }
+
+    /// Counts the bytes that are written from now on.
+    pub(super) fn count_in(&mut self, traffic: &Arc<PeerTraffic>) {
+        self.traffic = Some(Arc::clone(traffic));
     }
 
     /// Queues a frame for the next [`Self::flush`].
@@ -386,8 +408,12 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     ///
     /// The connection's.
     pub async fn write_some(&mut self) -> io::Result<()> {
-        if self.io.write_buf(&mut self.buffer).await? == 0 {
+        let written = self.io.write_buf(&mut self.buffer).await?;
+        if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
+        }
+        if let Some(traffic) = &self.traffic {
+            traffic.sent_bytes.fetch_add(written as u64, Relaxed);
         }
         Ok(())
     }

@@ -183,6 +183,7 @@ impl<S: Service> PeerPort<S> {
             Kind::Hello => {
                 let hello: Hello = frame.decode()?;
                 let from = hello.from.server;
+                self.policy.on_contact(from, hello.from.cluster);
                 if let Err(refusal) = self.check_certificate(&reader, from, address) {
                     writer.queue(Kind::Refused, 0, &refusal)?;
                     writer.flush().await?;
@@ -203,6 +204,7 @@ impl<S: Service> PeerPort<S> {
             }
             Kind::StatusAsked => {
                 let asked: StatusAsked = frame.decode()?;
+                self.policy.on_contact(asked.server, asked.cluster);
                 self.check_certificate(&reader, asked.server, address)
                     .map_err(Ended::Refused)?;
                 let status = ServerStatus {
@@ -287,6 +289,11 @@ impl<S: Service> PeerPort<S> {
             }
         };
         reader.handshake_done();
+        if let Some(peers) = &self.peers {
+            let traffic = peers.traffic_with(hello.from.server);
+            reader.count_in(&traffic);
+            writer.count_in(&traffic);
+        }
         match self.service.get() {
             Some(service) => lanes::serve(service, &self.forwards, &hello, reader, writer).await,
             None => Ok(()),

@@ -16,6 +16,7 @@ pub mod listener;
 mod peer_processes;
 #[cfg(test)]
 mod tests;
+pub(crate) mod traffic;
 pub mod wire;
 
 use std::fmt::Debug;
@@ -55,6 +56,9 @@ pub trait PeerPolicy: Debug + Send + Sync + 'static {
     fn versions(&self) -> (u16, u16) {
         wire::VERSIONS
     }
+
+    /// A server with data of `cluster` has connected. Nothing about it has been checked yet, except for its certificate chain.
+    fn on_contact(&self, _server: u64, _cluster: u64) {}
 
     /// One of the two servers has refused the other.
     fn on_refused(&self, _server: u64, _refusal: &Refusal) {}

@@ -2,6 +2,7 @@
 //! and what is wrong with them.
 
 pub mod backup;
+pub(crate) mod etcd_takeover;
 pub mod founding;
 pub mod history;
 pub mod offline;

@@ -17,6 +17,8 @@ use quorate_protocol::Zxid;
 use quorate_state::State;
 use quorate_zookeeper_files::{Folders, LoadError, Restored, SUBFOLDER};
 
+use super::etcd_takeover::{self, EtcdData};
+use crate::cluster::etcd_history::EtcdHistory;
 use crate::cluster::formation::zxid_after;
 use crate::config::Config;
 use crate::peers::wire::ZookeeperHistory;
@@ -132,6 +134,8 @@ pub(crate) enum ZookeeperData {
     Later { newest: Zxid, mark: Option<Mark> },
     /// This server's own data were given back to ZooKeeper, which has not gone on from them here.
     GivenBack,
+    /// etcd has left data instead.
+    Etcd(EtcdData),
 }
 
 /// What the mark says.
@@ -192,7 +196,7 @@ impl ZookeeperData {
         let is_log_ignored = config.ignore_missing_zookeeper_log;
         let is_alone = config.members.len() <= 1;
         let folders = folders(&config.data_dir, &config.log_dir);
-        let loaded = tasks::blocking(move || match has_own {
+        let zookeeper = move || match has_own {
             _ if is_ignored => ignore(&folders.data, &folders.logs).map(|()| Self::None),
             true => {
                 if let Some(strays) = strays(&folders)? {
@@ -201,11 +205,31 @@ impl ZookeeperData {
                 Self::beside_own(&folders)
             }
             false => Self::load_from(&folders, is_log_ignored, is_alone),
-        });
+        };
+        let own_config = config.clone();
+        let loaded = tasks::blocking(move || zookeeper()?.or_etcd(&own_config, has_own));
         loaded.await.map_err(|source| LoadError::Io {
             file: config.data_dir.clone(),
             source,
         })?
+    }
+
+    /// Adds what etcd has left.
+    fn or_etcd(self, config: &Config, has_own: bool) -> Result<Self, TakeoverError> {
+        let data_dir = &config.data_dir;
+        if has_own {
+            etcd_takeover::check_beside_own(data_dir)?;
+            return Ok(self);
+        }
+        if matches!(self, Self::None) {
+            return Ok(EtcdData::load(config)?.map_or(self, Self::Etcd));
+        }
+        if quorate_etcd_files::is_data_dir(data_dir) {
+            let reason = "it has both ZooKeeper's and etcd's data";
+            let advice = "move version-2 or member away";
+            return Err(StorageError::refused("migrate", data_dir, &reason, advice).into());
+        }
+        Ok(self)
     }
 
     fn beside_own(folders: &Folders) -> Result<Self, TakeoverError> {
@@ -266,6 +290,7 @@ impl ZookeeperData {
     pub(crate) fn history(&self) -> Option<ZookeeperHistory> {
         match self {
             Self::Left(takeover) => Some(takeover.history),
+            Self::Etcd(left) => left.history().map(EtcdHistory::to_wire),
             Self::None | Self::Stale { .. } | Self::Later { .. } | Self::GivenBack => None,
         }
     }
@@ -278,6 +303,7 @@ impl ZookeeperData {
     pub(crate) fn check_founding(&self) -> Result<(), TakeoverError> {
         match self {
             Self::Stale { mark } => Err(TakeoverError::Stale { mark: mark.clone() }),
+            Self::Etcd(left) => Ok(left.check_founding()?),
             Self::None | Self::Left(_) | Self::Later { .. } | Self::GivenBack => Ok(()),
         }
     }
@@ -302,13 +328,14 @@ impl ZookeeperData {
 
     /// Where the history begins at the earliest that goes on from these data, here or on another server.
     pub(crate) fn end(&self) -> Zxid {
-        zxid_after(self.history().map_or(0, |left| left.accepted_epoch))
+        zxid_after(self.history().map_or(0, |left| left.accepted_epoch.max(0)))
     }
 
     /// The state to begin with.
     pub(crate) fn into_state(self) -> Option<State> {
         match self {
             Self::Left(takeover) => Some(takeover.state),
+            Self::Etcd(left) => left.into_state(),
             Self::None | Self::Stale { .. } | Self::Later { .. } | Self::GivenBack => None,
         }
     }

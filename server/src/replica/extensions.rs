@@ -15,6 +15,9 @@ enum Needs {
     Nothing,
     /// All members have to be able to apply it.
     Writes,
+    /// As `Writes`, and recursive deletes have no limit. With this flag, ClickHouse drops a queue table in one `multi`
+    /// and has no fallback if that fails (`ObjectStorageQueueMetadata.cpp`). Without it, ClickHouse deletes in batches.
+    UnlimitedDeletes,
     Ttl,
     /// It is not offered.
     More,
@@ -26,7 +29,7 @@ const FLAGS: [(&str, Needs); 16] = [
     ("multi_read", Needs::Nothing),
     ("check_not_exists", Needs::Writes),
     ("create_if_not_exists", Needs::Writes),
-    ("remove_recursive", Needs::Writes),
+    ("remove_recursive", Needs::UnlimitedDeletes),
     ("multi_watches", Needs::Nothing),
     ("check_stat", Needs::Writes),
     ("persistent_watches", Needs::Nothing),
@@ -48,6 +51,7 @@ pub(crate) struct Extensions {
     too_large: LogLimit,
     frame_bytes_max: u32,
     has_ttl: bool,
+    has_unlimited_deletes: bool,
     has_writes: AtomicBool,
 }
 
@@ -60,6 +64,7 @@ impl Default for Extensions {
             too_large: LogLimit::default(),
             frame_bytes_max: u32::MAX,
             has_ttl: true,
+            has_unlimited_deletes: true,
             has_writes: AtomicBool::new(false),
         }
     }
@@ -73,6 +78,7 @@ impl Extensions {
             answer_bytes_max: bytes(config.answer_bytes_max),
             frame_bytes_max: config.frame_bytes_max,
             has_ttl: config.ttl_nodes_enabled,
+            has_unlimited_deletes: config.recursive_delete_max >= i32::MAX.cast_unsigned(),
             ..Self::default()
         }
     }
@@ -92,6 +98,7 @@ impl Extensions {
         FLAGS.map(|(name, needs)| match needs {
             Needs::Nothing => (name, true),
             Needs::Writes => (name, has_writes),
+            Needs::UnlimitedDeletes => (name, has_writes && self.has_unlimited_deletes),
             Needs::Ttl => (name, self.has_ttl),
             Needs::More => (name, false),
         })

@@ -183,6 +183,11 @@ impl Replica {
         Some(ends_ms.saturating_sub(self.clock.monotonic_ms() + 1))
     }
 
+    /// The commands of etcd clients that this server has proposed and not applied yet.
+    pub(crate) fn pending_kv_commands(&self) -> usize {
+        self.kv.waiters.lock().len()
+    }
+
     /// For a command that is about to be proposed.
     pub(crate) fn kv_waiter(&self, sequence: u64) -> Waiter<'_> {
         let (send, outcome) = oneshot::channel();

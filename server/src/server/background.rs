@@ -79,7 +79,8 @@ pub(super) fn spawn(
     let lock_history = HistoryFile::new(Arc::clone(disk), data_dir)
         .keep(Arc::clone(replica.locks()), stop.clone());
     tracker.spawn(on_this_host(lock_history));
-    let keep_kv = Arc::clone(consensus).keep_kv(config.etcd.revisions_kept);
+    let retention = services.extra_config().etcd.retention;
+    let keep_kv = Arc::clone(consensus).keep_kv(config.etcd.revisions_kept, retention);
     tracker.spawn(on_this_host(
         stop.clone().run_until_cancelled_owned(keep_kv),
     ));

@@ -10,14 +10,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_protocol::Zxid;
 use quorate_state::Action;
-use quorate_state::kv::{self, Answer, Caller, Request, Secret, Store};
+use quorate_state::kv::{self, Answer, Caller, Note, Request, Secret, Store};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use super::memory::in_memory;
+use super::peer_traffic::EXTENDED_REQUESTS;
 use super::room::Writes;
 use super::services::Services;
 use crate::consensus::leadership::Leadership;
+use crate::consensus::timings::ANSWER_PATIENCE;
 use crate::replica::budget::Admission;
 use crate::system::random::Randomness;
 use crate::traffic::Client;
@@ -31,6 +33,7 @@ const OPEN_LOOK: Duration = Duration::from_millis(200);
 /// Writes that are under way or wait for their turn: so many small ones, or fewer of 256 MiB together.
 const UNITS_MAX: usize = 65_536;
 const UNIT_BYTES: usize = 4_096;
+const TXN_OPS_OF_ALL_RELEASES: usize = 128;
 
 /// Why a request has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -132,6 +135,9 @@ impl Services {
     ) -> Result<Answer, KvError> {
         let write = async {
             self.inspect_kv(|_| ())?;
+            if request.is_extended() {
+                Box::pin(self.enable_extended_requests()).await?;
+            }
             self.propose_kv(writer, waits, caller, request).await
         };
         let written = timeout(PATIENCE, write)
@@ -141,6 +147,26 @@ impl Services {
             self.metrics.kv_writes_failed.fetch_add(1, Relaxed);
         }
         written
+    }
+
+    /// Makes sure, once per ensemble, that every member can apply [extended requests](Request::is_extended).
+    async fn enable_extended_requests(&self) -> Result<(), KvError> {
+        if self.inspect_kv(|store| store.note(Note::ExtendedRequests).is_some())? {
+            return Ok(());
+        }
+        let peers = self
+            .consensus
+            .ask_others_extra(EXTENDED_REQUESTS, ANSWER_PATIENCE);
+        let peers: Vec<(u64, Option<bool>)> = peers.await;
+        if let Some((server, _)) = peers.iter().find(|(_, can)| *can != Some(true)) {
+            return Err(KvError::NotOpen(format!(
+                "this request needs a feature that every member must confirm once, and server {server} is down or runs an \
+                 earlier release: start or upgrade it"
+            )));
+        }
+        let (waits, note) = (Arc::new(()), Note::ExtendedRequests.set("true"));
+        let noted = self.propose_kv(None, Arc::downgrade(&waits), Caller::Server, note);
+        noted.await.map(drop)
     }
 
     /// Waits until this server has applied all that was acknowledged before, anywhere. Cancel safe.
@@ -245,7 +271,7 @@ impl Services {
         self.consensus.ready().await;
         loop {
             let request = match self.inspect_kv(|store| store.url_of(server) == Some(&url)) {
-                Ok(true) => return self.warn_of_open_zookeeper_port(),
+                Ok(true) => break,
                 _ if !self.has_leader_and_serves() => None,
                 Ok(false) => Some(Request::Announce {
                     server,
@@ -268,6 +294,21 @@ impl Services {
             };
             if !is_done {
                 sleep(OPEN_LOOK).await;
+            }
+        }
+        self.warn_of_open_zookeeper_port();
+    }
+
+    /// Prepares for the large transactions that `etcd.txnOpsMax` allows while all members are up, rather than when a client
+    /// first needs one. Cancel safe.
+    pub async fn prepare_large_kv_transactions(&self) {
+        const RETRY: Duration = Duration::from_secs(1);
+        if self.extra_config().etcd.txn_ops_max > TXN_OPS_OF_ALL_RELEASES {
+            while !matches!(
+                timeout(PATIENCE, self.enable_extended_requests()).await,
+                Ok(Ok(()))
+            ) {
+                sleep(RETRY).await;
             }
         }
     }

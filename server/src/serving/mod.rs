@@ -7,6 +7,7 @@ pub mod health;
 pub mod inside;
 pub mod kv;
 pub mod kv_client;
+pub mod kv_members;
 pub(crate) mod limits;
 pub mod locks;
 pub(crate) mod memory;

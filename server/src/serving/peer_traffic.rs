@@ -15,6 +15,8 @@ use crate::traffic::Usage;
 /// The names of the requests, which are part of the peer protocol.
 const WRITERS: &str = "writers";
 const USAGE: &str = "usage";
+/// Whether a server can apply version 4 of the command format.
+pub(super) const EXTENDED_REQUESTS: &str = "extended-kv-requests";
 
 /// How often a server with bulk writers polls its peers.
 const WRITERS_INTERVAL: Duration = Duration::from_millis(250);
@@ -86,6 +88,7 @@ async fn answer(
             ExtraResponse::new(&Writers { has_interactive })
         }
         USAGE => ExtraResponse::new(&server.own_usage().await),
+        EXTENDED_REQUESTS => ExtraResponse::new(&true),
         locks::LOCK_HISTORY => locks::answer(&server, &request).await,
         _ => Err(request.unknown()),
     }

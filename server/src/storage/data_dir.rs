@@ -159,8 +159,8 @@ impl DataDir {
         data.join(IDENTITY_FILE).exists()
     }
 
-    /// Which server has used the directory, as far as can be read.
-    pub(crate) fn owner(data: &Path) -> Option<u8> {
+    /// Returns the ID of the server that has used a data directory, if that can be read.
+    pub fn owner(data: &Path) -> Option<u8> {
         let (identity, _) = split(read_identity(&RealDisk, data).ok()?);
         u8::try_from(identity?.server).ok()
     }

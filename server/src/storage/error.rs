@@ -148,6 +148,14 @@ pub enum StorageError {
     Closed,
 }
 
+/// See [`StorageError::refused`].
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}")]
+struct Refusal {
+    reason: String,
+    advice: &'static str,
+}
+
 impl StorageError {
     /// An I/O error during `operation` on `path`.
     pub(crate) fn io(operation: &'static str, path: &Path, source: io::Error) -> StorageError {
@@ -158,7 +166,22 @@ impl StorageError {
         }
     }
 
-    /// The same, for `map_err`.
+    /// An operation that is refused for a reason other than the disk.
+    pub(crate) fn refused(
+        operation: &'static str,
+        path: &Path,
+        reason: &dyn ToString,
+        advice: &'static str,
+    ) -> StorageError {
+        let reason = reason.to_string();
+        StorageError::io(
+            operation,
+            path,
+            io::Error::other(Refusal { reason, advice }),
+        )
+    }
+
+    /// [`StorageError::io`], for `map_err`.
     pub(crate) fn during(
         operation: &'static str,
         path: &Path,
@@ -196,6 +219,9 @@ pub(crate) fn is_no_space(error: &io::Error) -> bool {
 
 /// What to do about a refusal of the system.
 fn advice(error: &io::Error) -> &'static str {
+    if let Some(Refusal { advice, .. }) = error.get_ref().and_then(|it| it.downcast_ref()) {
+        return advice;
+    }
     match error.kind() {
         // A server that runs goes on by itself then.
         _ if is_no_space(error) => "free some space on the disk, or enlarge it",

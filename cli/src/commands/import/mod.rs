@@ -29,7 +29,7 @@ use crate::online::{etcd, names_servers, with_session};
     into a running ensemble preserves data, ACLs, znode types and the sequence counters of queues, skips /zookeeper, and is safe to repeat. Without \
     DIR, the target is the ensemble given by --server, QUORATE_SERVER or the context.\n\n\
     --from-etcd copies keys with their revisions and leases, then replicates changes until you press Ctrl-C, which \
-    completes the import. Stop the etcd clients before you press Ctrl-C. This mode uses the exit codes of 'quorate \
+    completes the import. Stop the etcd clients before you press Ctrl-C, or use --stop-etcd. This mode uses the exit codes of 'quorate \
     kv'.\n\n\
     Exit codes:\n  \
     0  success\n  \
@@ -51,6 +51,15 @@ pub(crate) struct Import {
         conflicts_with = "FILE"
     )]
     endpoint: Option<String>,
+    /// With --from-etcd, switch over without stopping the clients first: Ctrl-C blocks writes to etcd, copies the rest, and
+    /// runs this shell command, which must stop all etcd members
+    #[arg(
+        long,
+        value_name = "COMMAND",
+        requires = "from_etcd",
+        conflicts_with = "FILE"
+    )]
+    stop_etcd: Option<String>,
     /// Empty data directory to import into, or the zoo.cfg that names it
     #[arg(id = "DIR")]
     dir: Option<PathBuf>,
@@ -78,7 +87,8 @@ pub(crate) fn run(given: &Import, matches: &ArgMatches) -> Result<(), Failure> {
     let Some(path) = &given.file else {
         let from = given.from_etcd.as_deref().unwrap_or_default();
         return with_session(matches, async |cli| {
-            etcd::import::run(cli, from, given.endpoint.as_deref()).await
+            let (to, stop) = (given.endpoint.as_deref(), given.stop_etcd.as_deref());
+            etcd::import::run(cli, from, to, stop).await
         });
     };
     let named = |error: &dyn std::fmt::Display| failure!(Usage: "{}: {error}", path.display());

@@ -1,16 +1,21 @@
 //! `quorate import --from-etcd`: copies a running etcd's keys, follows it, and ends when it is told to.
 
-use std::cell::Cell;
+mod compaction;
+mod switch;
+
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_etcd::client::Responses;
 use quorate_etcd::wire::{
     Acknowledgement, Empty, ImportRequest, KeyValue, LeaseGrantRequest, LeaseLeasesResponse,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse, WatchResponse,
 };
 use quorate_state::kv::Keys;
-use tokio::time::{sleep, timeout};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Etcd, RANGE};
 use crate::online::Cli;
@@ -20,9 +25,14 @@ use crate::{Exit, Failure, OrFail as _};
 /// A step takes no further key beyond so many bytes, and so many leases.
 const STEP_BYTES: usize = 256 << 10;
 const STEP_LEASES: usize = 1_000;
+const LEASE_READS_MAX: usize = 64;
+/// The default of `etcd.requestBytesMax`.
+const REQUEST_BYTES_DEFAULT: usize = 1536 << 10;
 /// How often a server of etcd that was lost is looked for, and for how long: one may be restarted meanwhile.
 const PAUSE: Duration = Duration::from_secs(1);
 const ATTEMPTS: u32 = 60;
+/// How often the source is checked for a compaction and for new leases.
+const CHORES_INTERVAL: Duration = Duration::from_millis(500);
 /// If nothing is written for so long, the clients are taken to be stopped.
 const QUIET: Duration = Duration::from_secs(5);
 
@@ -32,10 +42,24 @@ struct Copy {
     id: u64,
     /// The target has all up to it.
     revision: i64,
+    /// The target has compacted its history before this revision. `None` if it cannot compact during an import.
+    compacted: Option<i64>,
+    /// The granted TTL of each of the source's leases. They are read in advance, to shorten the switch.
+    leases: BTreeMap<i64, i64>,
+    /// The command of `--stop-etcd`.
+    stop_command: Option<String>,
+    /// Whether writes to the source may be blocked.
+    is_fenced: bool,
+    is_source_stopped: bool,
 }
 
 /// `from` is a list of URLs, or the name of a context.
-pub(crate) async fn run(cli: &Cli, from: &str, to: Option<&str>) -> Result<(), Failure> {
+pub(crate) async fn run(
+    cli: &Cli,
+    from: &str,
+    to: Option<&str>,
+    stop_command: Option<&str>,
+) -> Result<(), Failure> {
     let theirs = cli.options.of_others(from)?;
     let mut source = Etcd::connect(&theirs, Some(&theirs.server)).await?;
     // Nothing is lost by waiting for a large page.
@@ -46,9 +70,23 @@ pub(crate) async fn run(cli: &Cli, from: &str, to: Option<&str>) -> Result<(), F
         target,
         id: RandomState::new().hash_one(from),
         revision: 0,
+        compacted: Some(0),
+        leases: BTreeMap::new(),
+        stop_command: stop_command.map(str::to_owned),
+        is_fenced: false,
+        is_source_stopped: false,
     };
-    copy.run().await.map_err(|mut failure| {
-        if copy.revision > 0 {
+    let copied = copy.run().await;
+    if copied.is_err() {
+        copy.lift_fence().await;
+    }
+    copied.map_err(|mut failure| {
+        if copy.is_source_stopped {
+            failure.message.push_str(
+                "; etcd is stopped, and the import may have finished: only if 'quorate health' keeps reporting an unfinished \
+                 import, start etcd, run 'etcdctl alarm disarm', and run the import again",
+            );
+        } else if copy.revision > 0 {
             failure.message.push_str(
                 "; the import is incomplete: keep the clients on etcd and run the import again",
             );
@@ -65,46 +103,78 @@ impl Copy {
     async fn run(&mut self) -> Result<(), Failure> {
         let keys = self.copy_keys().await?;
         let mut signals = Signals::ends().or_fail(Exit::Other)?;
-        say!(err: "quorate: copied {keys} keys at revision {}; now replicating changes. Stop the etcd clients, then \
-            press Ctrl-C here", self.revision);
-        let is_told = Cell::new(false);
+        let (first, then) = match self.stop_command {
+            Some(_) => ("To switch over,", "blocking writes to etcd".to_owned()),
+            None => (
+                "Stop the etcd clients, then",
+                format!(
+                    "the import finishes once etcd is reachable and has had no writes for {} s",
+                    QUIET.as_secs()
+                ),
+            ),
+        };
+        say!(err: "quorate: copied {keys} keys at revision {}; now replicating changes. {first} press Ctrl-C here", self.revision);
+        self.compacted = Some(self.revision + 1);
+        let (tell, is_told) = watch::channel(false);
         let told_twice = async {
             let signal = signals.next().await;
             // A terminal that is lost does not say that etcd's clients are stopped.
             if signal == rustix::process::Signal::HUP {
                 return signal;
             }
-            is_told.set(true);
-            say!(err: "quorate: the import finishes once etcd is reachable and has had no writes for {} s; press \
-                Ctrl-C again to abort", QUIET.as_secs());
+            tell.send_replace(true);
+            say!(err: "quorate: {then}; press Ctrl-C again to abort");
             signals.next().await
         };
         tokio::select! {
-            followed = self.follow(&is_told) => followed,
+            followed = self.follow(is_told) => followed,
             signal = told_twice => Err(Failure::new(ended_by(signal), "interrupted")),
         }
     }
 
-    async fn follow(&mut self, is_told: &Cell<bool>) -> Result<(), Failure> {
+    async fn follow(&mut self, mut is_told: watch::Receiver<bool>) -> Result<(), Failure> {
         let mut watch = self.source.watch(everything(), self.revision + 1).await?;
+        let (mut quiet_since, mut chores_at) = (Instant::now(), Instant::now());
         loop {
-            let is_to_end = is_told.get();
-            let patience = if is_to_end { QUIET } else { PAUSE };
-            let failure = match timeout(patience, self.source.next(&mut watch)).await {
-                Ok(Ok(response)) => {
-                    self.copy_events(response).await?;
-                    continue;
+            let is_to_end = *is_told.borrow_and_update();
+            if is_to_end && self.stop_command.is_some() {
+                return self.switch_over(watch).await;
+            }
+            let followed = tokio::select! {
+                response = self.source.next(&mut watch) => {
+                    quiet_since = Instant::now();
+                    match response {
+                        Ok(response) => Ok(self.copy_events(response).await?),
+                        Err(failure) => Err(failure),
+                    }
                 }
-                Ok(Err(failure)) => failure,
-                Err(_) if !is_to_end => continue,
-                Err(_) => match self.last_leases().await {
-                    Ok(Some(leases)) => return self.finish(&leases).await,
-                    Ok(None) => continue,
-                    Err(failure) => failure,
+                _ = is_told.changed() => {
+                    quiet_since = Instant::now();
+                    Ok(())
+                }
+                () = sleep_until(chores_at) => {
+                    let done = self.do_chores().await;
+                    chores_at = Instant::now() + CHORES_INTERVAL;
+                    done
+                }
+                () = sleep_until(quiet_since + QUIET), if is_to_end => match self.is_complete().await {
+                    Ok(true) => return self.finish().await,
+                    checked => {
+                        quiet_since = Instant::now();
+                        checked.map(drop)
+                    }
                 },
             };
-            watch = self.resume(failure).await?;
+            if let Err(failure) = followed {
+                watch = self.resume(failure).await?;
+                quiet_since = Instant::now();
+            }
         }
+    }
+
+    async fn do_chores(&mut self) -> Result<(), Failure> {
+        self.follow_compaction().await?;
+        self.read_leases().await
     }
 
     async fn copy_keys(&mut self) -> Result<usize, Failure> {
@@ -190,14 +260,21 @@ impl Copy {
         Err(failure)
     }
 
-    /// `None` if there are changes that have not been copied.
-    async fn last_leases(&mut self) -> Result<Option<Vec<LeaseGrantRequest>>, Failure> {
+    /// Reads the leases for the last time. Returns false if there are changes that have not been copied.
+    async fn is_complete(&mut self) -> Result<bool, Failure> {
         self.source.reconnect().await?;
-        let leases = self.leases().await?;
-        Ok((self.newest().await? == self.revision).then_some(leases))
+        // An ID may have been revoked and granted again with another TTL.
+        self.leases.clear();
+        self.read_leases().await?;
+        Ok(self.newest().await? == self.revision)
     }
 
-    async fn finish(&mut self, leases: &[LeaseGrantRequest]) -> Result<(), Failure> {
+    async fn finish(&mut self) -> Result<(), Failure> {
+        let leases = self
+            .leases
+            .iter()
+            .map(|(&id, &ttl)| LeaseGrantRequest { id, ttl });
+        let leases: Vec<LeaseGrantRequest> = leases.collect();
         let last = self.revision;
         for leases in leases.chunks(STEP_LEASES).map(<[_]>::to_vec) {
             self.step(ImportRequest {
@@ -211,8 +288,11 @@ impl Copy {
             ..ImportRequest::default()
         })
         .await?;
-        say!(err: "quorate: imported all keys and leases up to revision {last}. Stop etcd and restart its clients with \
-            Quorate's endpoints");
+        let next = match self.stop_command {
+            Some(_) => "Point the clients at",
+            None => "Stop etcd and restart its clients with",
+        };
+        say!(err: "quorate: imported all keys and leases up to revision {last}. {next} Quorate's endpoints");
         Ok(())
     }
 
@@ -227,32 +307,53 @@ impl Copy {
         Ok(response.header.unwrap_or_default().revision)
     }
 
-    async fn leases(&self) -> Result<Vec<LeaseGrantRequest>, Failure> {
+    /// Makes [`Self::leases`] list the source's leases, and reads the TTLs that it lacks.
+    async fn read_leases(&mut self) -> Result<(), Failure> {
         let listed: LeaseLeasesResponse = self
             .source
             .call("/etcdserverpb.Lease/LeaseLeases", &Empty {})
             .await?;
-        let mut leases = Vec::new();
-        for id in listed.leases.iter().map(|lease| lease.id) {
+        let (source, known) = (&self.source, &self.leases);
+        let read = async |id: i64| {
+            if let Some(ttl) = known.get(&id) {
+                return Ok(Some((id, *ttl)));
+            }
             let request = LeaseTimeToLiveRequest { id, keys: false };
-            let lease: LeaseTimeToLiveResponse = self
-                .source
+            let lease: LeaseTimeToLiveResponse = source
                 .call("/etcdserverpb.Lease/LeaseTimeToLive", &request)
                 .await?;
-            leases.extend((lease.ttl >= 0).then_some(LeaseGrantRequest {
-                id,
-                ttl: lease.granted_ttl,
-            }));
-        }
-        Ok(leases)
+            Ok::<_, Failure>((lease.ttl >= 0).then_some((id, lease.granted_ttl)))
+        };
+        let reads = stream::iter(listed.leases).map(|lease| read(lease.id));
+        let leases: Vec<_> = reads
+            .buffer_unordered(LEASE_READS_MAX)
+            .try_collect()
+            .await?;
+        self.leases = leases.into_iter().flatten().collect();
+        Ok(())
     }
 }
 
+/// A failure names the key of a step that has only one, which may be too large for the target.
 async fn step(target: &Etcd, id: u64, request: ImportRequest) -> Result<(), Failure> {
+    let request = ImportRequest { id, ..request };
     let done = target
-        .call::<Acknowledgement>("/quorate.Import/Step", &ImportRequest { id, ..request })
+        .call::<Acknowledgement>("/quorate.Import/Step", &request)
         .await;
-    done.map(drop)
+    let mut pairs = request.keys.iter().chain(&request.events);
+    let large = pairs.next().filter(|pair| pair.value.len() > STEP_BYTES);
+    let described =
+        large.map(|it| format!("key {} ({} bytes)", it.key.escape_ascii(), it.value.len()));
+    match (done, described) {
+        (Err(failure), Some(key)) => {
+            Err(failure!((failure.exit): "cannot copy {key}: {}", failure.message))
+        }
+        (Ok(_), Some(key)) if large.is_some_and(|it| it.value.len() > REQUEST_BYTES_DEFAULT) => {
+            say!(err: "quorate: copied {key}; clients can write a value of that size only if etcd.requestBytesMax is raised");
+            Ok(())
+        }
+        (done, _) => done.map(drop),
+    }
 }
 
 /// A large one goes alone.

@@ -1,9 +1,11 @@
 //! The state of the ensemble for status pages.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::Members;
 use crate::consensus::leadership::Leadership;
+use crate::peers::traffic::PeerTraffic;
 
 /// A leader's knowledge of its followers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,6 +42,12 @@ impl Members {
             votes: voters.contains(server),
         });
         listed.collect()
+    }
+
+    /// The traffic with each of the other members.
+    pub(crate) fn traffic(&self) -> Vec<(u64, Arc<PeerTraffic>)> {
+        let others = self.raft.view().others().into_iter();
+        others.map(|id| (id, self.peers.traffic_with(id))).collect()
     }
 
     /// The number of voters.

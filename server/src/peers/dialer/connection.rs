@@ -5,6 +5,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,6 +13,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use super::HostCheck;
+use crate::peers::traffic::PeerTraffic;
 use crate::peers::wire::{
     self, Frame, FrameReader, FrameWriter, Hello, Kind, Lane, PeerIdentity, Refusal, RefusalCode,
     Welcome,
@@ -35,6 +37,7 @@ pub(crate) struct Target {
     book: Arc<AddressBook>,
     tls: Option<Arc<PeerTls>>,
     pub(super) server: u64,
+    traffic: Arc<PeerTraffic>,
     /// The address that worked last, which is tried first.
     reached_at: Mutex<Option<String>>,
     /// The problem that was logged last; `None` while all is well.
@@ -47,12 +50,14 @@ impl Target {
         book: &Arc<AddressBook>,
         tls: Option<&Arc<PeerTls>>,
         server: u64,
+        traffic: Arc<PeerTraffic>,
     ) -> Arc<Self> {
         Arc::new(Self {
             network: Arc::clone(network),
             book: Arc::clone(book),
             tls: tls.cloned(),
             server,
+            traffic,
             reached_at: Mutex::new(None),
             trouble: Mutex::new(None),
         })
@@ -135,6 +140,7 @@ pub(super) async fn dial(
                     target.skip_address();
                 }
             }
+            target.traffic.failures.fetch_add(1, Relaxed);
             target.on_trouble(error);
         }
     }
@@ -194,6 +200,8 @@ async fn dial_once(
         _ => return Err(unreachable(frame.unexpected().to_string())),
     }
     connection.reader.handshake_done();
+    connection.reader.count_in(&target.traffic);
+    connection.writer.count_in(&target.traffic);
     Ok(connection)
 }
 

@@ -12,6 +12,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use quorate_etcd_files::is_data_dir;
 use quorate_zookeeper_files::{SUBFOLDER, newest_file};
 
 use crate::config::Config;
@@ -68,11 +69,11 @@ pub enum BootstrapError {
     Storage(#[from] StorageError),
 }
 
-/// Returns true if the server's directories hold data of Quorate or of ZooKeeper.
+/// Returns true if the server's directories hold data of Quorate, ZooKeeper or etcd.
 pub fn has_data(config: &Config) -> bool {
     DataDir::is_used(&config.data_dir)
         || DataDir::has_log(&config.log_dir)
-        || has_zookeeper_data(config)
+        || has_data_to_migrate(config)
 }
 
 /// Permits an empty server to bootstrap one ensemble of the configured members. Returns the marker's path.
@@ -123,7 +124,9 @@ fn write_marker(data_dir: &Path, text: &str) -> io::Result<()> {
 
 /// Checks `datadir.autocreate`, before anything is created.
 pub(crate) fn check_folders(config: &Config) -> Result<(), FirstStartError> {
-    let is_known = |folder: &Path| folder.join(SUBFOLDER).is_dir() || DataDir::was_opened(folder);
+    let is_known = |folder: &Path| {
+        folder.join(SUBFOLDER).is_dir() || DataDir::was_opened(folder) || is_data_dir(folder)
+    };
     let mut folders = [&config.data_dir, &config.log_dir].into_iter();
     match folders.find(|folder| !config.data_dir_autocreate && !is_known(folder)) {
         Some(folder) => Err(FirstStartError::NewFolder {
@@ -136,7 +139,7 @@ pub(crate) fn check_folders(config: &Config) -> Result<(), FirstStartError> {
 /// Checks that a server without data may take part in a bootstrap, standalone or with peers.
 pub(crate) fn check_data(config: &Config) -> Result<(), FirstStartError> {
     let has_marker = || markers(config).any(|marker| permits(&marker, config));
-    if config.db_autocreate || has_marker() || has_zookeeper_data(config) {
+    if config.db_autocreate || has_marker() || has_data_to_migrate(config) {
         return Ok(());
     }
     Err(FirstStartError::NewTree {
@@ -172,9 +175,9 @@ fn remove(file: &Path) -> io::Result<()> {
 }
 
 /// Files that cannot be read count as data.
-fn has_zookeeper_data(config: &Config) -> bool {
+fn has_data_to_migrate(config: &Config) -> bool {
     let folders = takeover::folders(&config.data_dir, &config.log_dir);
-    !matches!(newest_file(&folders), Ok(None))
+    !matches!(newest_file(&folders), Ok(None)) || is_data_dir(&config.data_dir)
 }
 
 /// ZooKeeper's script writes the marker into `dataDir`, and ZooKeeper looks for it in `dataLogDir`.

@@ -11,8 +11,8 @@ use crate::cluster::formation::Plan;
 use crate::config::Config;
 use crate::consensus::snapshot_io::{self, Loaded};
 use crate::metrics::Loading;
-use crate::repair::founding;
 use crate::repair::takeover::{self, ZookeeperData};
+use crate::repair::{etcd_takeover, founding};
 use crate::storage::data_dir::Continued;
 use crate::storage::log::{Log, LogOptions};
 use crate::storage::snapshots::SnapshotStore;
@@ -130,6 +130,7 @@ pub(crate) fn begin_after_zookeeper(
         return begin(dir, identity, plan, config);
     }
     let last = Zxid(zookeeper.history().map_or(0, |left| left.last_zxid));
+    let is_of_etcd = matches!(zookeeper, ZookeeperData::Etcd(_));
     // For servers that join, which do not know the ensemble's first zxid: it is as high.
     let mut first = zookeeper.end();
     match (plan, zookeeper.into_state()) {
@@ -148,5 +149,8 @@ pub(crate) fn begin_after_zookeeper(
         }
         _ => begin(dir, identity, plan, config)?,
     }
-    takeover::note_taken_over(dir.places().1, last, first)
+    match is_of_etcd {
+        true => etcd_takeover::note_migrated(dir.places().1),
+        false => takeover::note_taken_over(dir.places().1, last, first),
+    }
 }

@@ -12,6 +12,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::StartError;
 use super::data::Data;
 use super::step::{Found, WentOn};
+use crate::cluster::etcd_history::EtcdHistory;
 use crate::cluster::formation::{
     FormationError, NewServer, Plan, TWO_ENSEMBLES, describe_server, draw_incarnation,
 };
@@ -133,7 +134,9 @@ impl PeerSide {
                 false => may_found()?,
             }
             // The record of the members may be missing, where the configuration is read-only. Peers get a chance to object.
-            if config.reconfig_enabled && self.lines.get(self.server).is_some() {
+            // etcd's data lists its members itself.
+            let is_of_etcd = matches!(zookeeper, ZookeeperData::Etcd(_));
+            if config.reconfig_enabled && self.lines.get(self.server).is_some() && !is_of_etcd {
                 tracing::info!(
                     "the data directory is empty: bootstrapping an ensemble unless a peer connects \
                      within {} s",
@@ -250,6 +253,7 @@ impl PeerSide {
             sleep(REPEAT_INTERVAL).await;
         };
         let left = statuses.iter().filter_map(|status| status.zookeeper);
+        let left = left.filter(|left| EtcdHistory::from_wire(*left).is_none());
         let left = left.map(|left| Zxid(left.last_zxid)).max();
         if let Some(last_zxid) = left.filter(|left| *left > data.last_zxid()) {
             let since = None;

@@ -1,0 +1,76 @@
+//! `quorate etcd`: a server that is configured by etcd's flags, variables or configuration file.
+//!
+//! [`flags`] reads them, [`settings`] translates them into the keys of `zoo.cfg`, and [`members`] works out the `server.N`
+//! lines. The server itself is that of `quorate serve`.
+
+mod flags;
+mod members;
+mod settings;
+
+use std::ffi::OsString;
+use std::io::Write as _;
+
+use clap::{Args as _, FromArgMatches as _};
+use quorate_server::build;
+use quorate_server::config::FullConfig;
+
+use self::flags::Flags;
+use super::container::make_data_dir;
+use super::serve::{self, Serve};
+use crate::{Exit, Failure, OrFail as _, logging};
+
+/// The binary behaves as `quorate etcd` when it is called by this name.
+pub(crate) const PROGRAM: &str = "etcd";
+
+/// Run a server configured like etcd (its flags, ETCD_* variables or --config-file)
+#[derive(clap::Args)]
+#[command(after_help = "Examples:\n  \
+    quorate etcd --data-dir /var/lib/etcd\n  \
+    quorate etcd --config-file /etc/etcd/etcd.yaml --set quorate.backupDir=/backups\n\n\
+    The server takes etcd's place: if the data directory has the data of a stopped etcd member, the first start migrates it. \
+    The same happens when the binary is called etcd, for example through a symbolic link.\n\n\
+    A flag that has no effect is logged. An unknown flag, or one that Quorate cannot honour, is an error. --set KEY=VALUE \
+    sets any key of zoo.cfg, and can be repeated. The ZooKeeper port and the admin port are closed unless you set \
+    quorate.zookeeperPortEnabled=true or admin.enableServer=true.\n\n\
+    The exit codes are those of 'quorate serve'.")]
+pub(crate) struct Etcd {
+    /// etcd's flags
+    #[arg(id = "FLAGS", trailing_var_arg = true, allow_hyphen_values = true)]
+    pub(crate) flags: Vec<OsString>,
+}
+
+pub(crate) fn run(arguments: Vec<OsString>) -> Result<Exit, Failure> {
+    let flags = Flags::read(arguments, std::env::vars_os())?;
+    if flags.is_on("version")? {
+        say!(std: "etcd Version: {}\nQuorate Version: {}", quorate_etcd::VERSION, build::VERSION);
+        return Ok(Exit::Graceful);
+    }
+    if flags.is_on("help")? {
+        let command = crate::help::flow(Etcd::augment_args(clap::Command::new("quorate etcd")));
+        say!(std: "{}", command.clone().render_help());
+        return Ok(Exit::Graceful);
+    }
+    let command = Serve::augment_args(clap::Command::new("etcd"));
+    let matches = command.try_get_matches_from(settings::serve_arguments(&flags)?);
+    let matches = matches.map_err(|error| Failure::new(Exit::Usage, crate::one_line_of(&error)))?;
+    let given = Serve::from_arg_matches(&matches).or_fail(Exit::Usage)?;
+    let _flush = logging::start(&given.log)?;
+    let mut translated = settings::translate(&flags)?;
+    for note in flags.notes.iter().chain(&translated.notes) {
+        tracing::warn!("{note}");
+    }
+    let data_dir = &translated.data_dir;
+    make_data_dir(data_dir).map_err(
+        |error| failure!(DataDirectory: "cannot create {}: {error}: check --data-dir", data_dir.display()),
+    )?;
+    translated.link_keys()?;
+    let mut overrides = translated.overrides;
+    overrides.extend(serve::overrides(&given)?);
+    let (data_dir, peer) = (&translated.data_dir, &translated.peer);
+    let membership = members::find(&flags, data_dir, peer, &overrides)?;
+    // What the operator has set takes precedence.
+    overrides.splice(0..0, membership.overrides());
+    let (mut full, warnings) = FullConfig::load(None, &overrides).or_fail(Exit::Usage)?;
+    full.file = Some(membership.save(data_dir)?);
+    serve::run_with(&given, (full, warnings))
+}

@@ -1,0 +1,497 @@
+//! Translates etcd's flags into the keys of `zoo.cfg`. The configuration checks most values, and its errors name the flag.
+
+use std::fmt::{self, Display};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use quorate_server::config::Override;
+
+use super::flags::Flags;
+use crate::Failure;
+
+/// How a member of etcd differs from a server of `quorate serve`.
+const DEFAULTS: [(&str, &str); 9] = [
+    ("quorate.zookeeperPortEnabled", "false"),
+    ("admin.enableServer", "false"),
+    ("standaloneEnabled", "false"),
+    ("reconfigEnabled", "true"),
+    ("etcd.reconfigEnabled", "true"),
+    ("etcd.corsOrigins", "*"),
+    ("maxClientCnxns", "0"),
+    // Clients of a server without a quorum move on after three seconds, as etcd's watches do.
+    ("tickTime", "1000"),
+    ("syncLimit", "3"),
+];
+
+/// The range of `quorate.heartbeatMs`.
+const HEARTBEAT_MS: (i64, i64) = (20, 200);
+const QUOTA_UNLIMITED: i64 = 1 << 50;
+const TLS_1_3_SUITES: &str =
+    "TLS_AES_128_GCM_SHA256,TLS_AES_256_GCM_SHA384,TLS_CHACHA20_POLY1305_SHA256";
+
+/// A URL of etcd's flags.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Url {
+    /// With brackets if it is an IPv6 address.
+    pub(super) host: String,
+    pub(super) port: u16,
+    tls: bool,
+}
+
+impl Url {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let parse = || {
+            let (scheme, address) = text.trim_end_matches('/').split_once("://")?;
+            let (host, port) = address.rsplit_once(':')?;
+            let host = if host.is_empty() { "0.0.0.0" } else { host };
+            matches!(scheme, "http" | "https").then_some(Self {
+                host: host.to_ascii_lowercase(),
+                port: port.parse().ok()?,
+                tls: scheme == "https",
+            })
+        };
+        parse().ok_or_else(|| {
+            format!("{text} is not a URL of the form http://HOST:PORT or https://HOST:PORT")
+        })
+    }
+
+    fn is_wildcard(&self) -> bool {
+        ["0.0.0.0", "[::]"].contains(&self.host.as_str())
+    }
+}
+
+impl Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = if self.tls { "https" } else { "http" };
+        write!(f, "{scheme}://{}:{}", self.host, self.port)
+    }
+}
+
+fn urls(flags: &Flags, name: &str) -> Result<Vec<Url>, Failure> {
+    let urls: Result<_, _> = flags.list(name).into_iter().map(Url::parse).collect();
+    urls.map_err(|why| flags.invalid(name, why))
+}
+
+fn joined(urls: &[Url]) -> String {
+    urls.iter()
+        .map(Url::to_string)
+        .collect::<Vec<_>>()
+        .join(",")
+}
+
+fn localhost(port: u16) -> Url {
+    Url {
+        host: "localhost".to_owned(),
+        port,
+        tls: false,
+    }
+}
+
+/// Where this server listens for its peers.
+pub(super) struct PeerUrls {
+    pub(super) listened: Url,
+    /// `None` if the flag is missing, which etcd allows once a member has data.
+    pub(super) advertised: Option<Url>,
+}
+
+pub(super) struct Translation {
+    pub(super) data_dir: PathBuf,
+    pub(super) peer: PeerUrls,
+    /// All settings except the members.
+    pub(super) overrides: Vec<Override>,
+    /// Warnings for the log.
+    pub(super) notes: Vec<String>,
+    /// Symbolic links to make, with their targets.
+    links: Vec<(PathBuf, PathBuf)>,
+}
+
+pub(super) fn name(flags: &Flags) -> &str {
+    flags.get("name").unwrap_or("default")
+}
+
+/// The logging flags, as a command line of `quorate serve`.
+pub(super) fn serve_arguments(flags: &Flags) -> Result<Vec<String>, Failure> {
+    let mut arguments = vec!["etcd".to_owned()];
+    let level = match flags.get("log-level") {
+        _ if flags.is_on("debug")? => Some("debug"),
+        None => None,
+        Some("panic" | "fatal") => Some("error"),
+        Some(level @ ("debug" | "info" | "warn" | "error")) => Some(level),
+        Some(_) => return Err(flags.invalid("log-level", "expected debug, info, warn or error")),
+    };
+    arguments.extend(level.map(|level| format!("--log-level={level}")));
+    match flags.get("log-format") {
+        None => {}
+        Some("json") => arguments.push("--log-format=json".to_owned()),
+        Some("console") => arguments.push("--log-format=text".to_owned()),
+        Some(_) => return Err(flags.invalid("log-format", "expected json or console")),
+    }
+    let mut files = [flags.list("log-outputs"), flags.list("log-output")].concat();
+    files.retain(|output| !["default", "stderr", "stdout", "systemd/journal"].contains(output));
+    match files[..] {
+        [] => {}
+        [file] => arguments.push(format!("--log-file={file}")),
+        _ => return Err(flags.invalid("log-outputs", "only one file is supported")),
+    }
+    Ok(arguments)
+}
+
+pub(super) fn translate(flags: &Flags) -> Result<Translation, Failure> {
+    let data_dir = flags.get("data-dir").map(str::to_owned);
+    let data_dir = data_dir.unwrap_or_else(|| format!("{}.etcd", name(flags)));
+    let listened = urls(flags, "listen-peer-urls")?.into_iter().next();
+    let mut translation = Translation {
+        data_dir: PathBuf::from(&data_dir),
+        peer: PeerUrls {
+            listened: listened.unwrap_or_else(|| localhost(2380)),
+            advertised: urls(flags, "initial-advertise-peer-urls")?
+                .into_iter()
+                .next(),
+        },
+        overrides: Vec::new(),
+        notes: Vec::new(),
+        links: Vec::new(),
+    };
+    for (key, value) in DEFAULTS {
+        translation.set(key, value, "quorate etcd".to_owned());
+    }
+    translation.set("dataDir", data_dir, flags.source("data-dir"));
+    translation.set("etcd.name", name(flags), flags.source("name"));
+    for (flag, key) in [
+        ("wal-dir", "dataLogDir"),
+        ("max-txn-ops", "etcd.txnOpsMax"),
+        ("max-request-bytes", "etcd.requestBytesMax"),
+        ("cors", "etcd.corsOrigins"),
+    ] {
+        if let Some(value) = flags.get(flag) {
+            translation.set(key, value, flags.source(flag));
+        }
+    }
+    translation.add_numbers(flags)?;
+    translation.add_compaction(flags)?;
+    translation.add_client_urls(flags)?;
+    translation.add_peer_urls(flags)?;
+    for setting in &flags.settings {
+        let Some((key, value)) = setting.split_once('=') else {
+            bail!(Usage: "--set {setting:?}: expected KEY=VALUE, with a key of zoo.cfg");
+        };
+        translation.set(key.to_owned().leak(), value, format!("--set {key}"));
+    }
+    Ok(translation)
+}
+
+fn number(flags: &Flags, name: &str) -> Result<Option<i64>, Failure> {
+    let parse = |text: &str| {
+        text.parse()
+            .map_err(|_| flags.invalid(name, "expected an integer"))
+    };
+    flags.get(name).map(parse).transpose()
+}
+
+fn duration(flags: &Flags, name: &str, text: &str) -> Result<Duration, Failure> {
+    let parsed = humantime::parse_duration(text);
+    parsed.map_err(|_| flags.invalid(name, "expected a duration, such as 5s or 1h30m"))
+}
+
+impl Translation {
+    fn set(&mut self, key: &'static str, value: impl Display, name: String) {
+        let value = value.to_string();
+        self.overrides.push(Override { key, value, name });
+    }
+
+    /// In etcd, 0 stands for the default.
+    fn add_numbers(&mut self, flags: &Flags) -> Result<(), Failure> {
+        let positive = |name| Ok::<_, Failure>(number(flags, name)?.filter(|it| *it != 0));
+        if let Some(bytes) = positive("quota-backend-bytes")? {
+            let bytes = if bytes < 0 { QUOTA_UNLIMITED } else { bytes };
+            self.set(
+                "etcd.quotaBytes",
+                bytes,
+                flags.source("quota-backend-bytes"),
+            );
+        }
+        if let Some(seconds) = positive("auth-token-ttl")? {
+            let ms = seconds.saturating_mul(1000);
+            self.set("etcd.tokenTtlMs", ms, flags.source("auth-token-ttl"));
+        }
+        if let Some(given) = positive("heartbeat-interval")? {
+            let (ms, source) = (
+                given.clamp(HEARTBEAT_MS.0, HEARTBEAT_MS.1),
+                flags.source("heartbeat-interval"),
+            );
+            if ms != given {
+                self.notes.push(format!(
+                    "{source} is outside the supported range: using {ms} ms"
+                ));
+            }
+            self.set("quorate.heartbeatMs", ms, source);
+        }
+        // etcd's snapshot is a marker, and ours writes the whole store, so its count would cost far more here.
+        if positive("snapshot-count")?.is_some() {
+            let source = flags.source("snapshot-count");
+            self.notes.push(format!(
+                "{source} has no effect: a snapshot writes the whole store; to change how often, use --set snapCount=N"
+            ));
+        }
+        const PROGRESS: &str = "watch-progress-notify-interval";
+        if let Some(text) = flags.get(PROGRESS).filter(|text| *text != "0") {
+            let ms = duration(flags, PROGRESS, text)?.as_millis();
+            if ms > 0 {
+                self.set(
+                    "etcd.progressIntervalMs",
+                    ms.max(100),
+                    flags.source(PROGRESS),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn add_compaction(&mut self, flags: &Flags) -> Result<(), Failure> {
+        const RETENTION: &str = "auto-compaction-retention";
+        let (text, source) = (flags.get(RETENTION).unwrap_or("0"), flags.source(RETENTION));
+        match flags.get("auto-compaction-mode") {
+            Some("revision") => self.set("etcd.revisionsKept", text, source),
+            None | Some("periodic") => {
+                let retention = match text.parse::<u32>() {
+                    Ok(hours) => Duration::from_hours(hours.into()),
+                    Err(_) => duration(flags, RETENTION, text)?,
+                };
+                self.set("etcd.retentionMs", retention.as_millis(), source);
+            }
+            Some(_) => {
+                return Err(flags.invalid("auto-compaction-mode", "expected periodic or revision"));
+            }
+        }
+        Ok(())
+    }
+
+    fn first_of<'a>(&mut self, flags: &'a Flags, name: &str) -> Option<&'a str> {
+        let all = flags.list(name);
+        if all.len() > 1 {
+            let source = flags.source(name);
+            self.notes
+                .push(format!("{source}: only the first URL is used"));
+        }
+        all.first().copied()
+    }
+
+    fn add_client_urls(&mut self, flags: &Flags) -> Result<(), Failure> {
+        const LISTEN: &str = "listen-client-urls";
+        let mut listened = urls(flags, LISTEN)?;
+        if listened.is_empty() {
+            listened.push(localhost(2379));
+        }
+        listened.extend(urls(flags, "listen-client-http-urls")?);
+        // `etcd.tls` applies to the first address, and the others can use TLS only if that one does.
+        listened.sort_by_key(|url| !url.tls);
+        let first = listened.remove(0);
+        let source = flags.source(LISTEN);
+        self.set(
+            "etcdPortAddress",
+            first.host.trim_matches(['[', ']']),
+            source.clone(),
+        );
+        self.set("etcdPort", first.port, source.clone());
+        self.set("etcd.tls", first.tls, source.clone());
+        self.set("etcd.listenUrls", joined(&listened), source);
+        let metrics = joined(&urls(flags, "listen-metrics-urls")?);
+        self.set(
+            "etcd.metricsUrls",
+            metrics,
+            flags.source("listen-metrics-urls"),
+        );
+        if let Some(url) = self.first_of(flags, "advertise-client-urls") {
+            self.set("etcd.url", url, flags.source("advertise-client-urls"));
+        }
+        if !first.tls {
+            self.note_unused_tls(
+                flags,
+                &["cert-file", "trusted-ca-file", "client-cert-auth"],
+                LISTEN,
+            );
+            return Ok(());
+        }
+        self.add_identity(flags, "", "ssl.keyStore.location")?;
+        let authenticates = flags.is_on("client-cert-auth")?;
+        match flags.get("trusted-ca-file") {
+            Some(file) => {
+                self.set(
+                    "ssl.trustStore.location",
+                    file,
+                    flags.source("trusted-ca-file"),
+                );
+                if !authenticates {
+                    self.notes.push(format!(
+                        "{} requires client certificates, as in etcd; unlike in etcd, their common names also log users in",
+                        flags.source("trusted-ca-file")
+                    ));
+                }
+            }
+            None if authenticates => {
+                return Err(flags.invalid("client-cert-auth", "requires --trusted-ca-file"));
+            }
+            None => self.set("ssl.clientAuth", "none", "quorate etcd".to_owned()),
+        }
+        self.add_protocols(flags, ["ssl.enabledProtocols", "ssl.ciphersuites"])
+    }
+
+    fn add_peer_urls(&mut self, flags: &Flags) -> Result<(), Failure> {
+        const LISTEN: &str = "listen-peer-urls";
+        self.first_of(flags, "initial-advertise-peer-urls");
+        let listened = urls(flags, LISTEN)?;
+        if listened.len() > 1 {
+            self.notes.push(format!(
+                "{}: listening for peers only at the advertised address, or everywhere if one of the URLs says so",
+                flags.source(LISTEN)
+            ));
+        }
+        let is_everywhere = listened.iter().any(Url::is_wildcard);
+        self.set("quorumListenOnAllIPs", is_everywhere, flags.source(LISTEN));
+        let tls = self.peer.listened.tls;
+        if self
+            .peer
+            .advertised
+            .as_ref()
+            .is_some_and(|url| url.tls != tls)
+        {
+            let why = format!("the scheme differs from that of {}", flags.source(LISTEN));
+            return Err(flags.invalid("initial-advertise-peer-urls", why));
+        }
+        if !tls {
+            self.note_unused_tls(
+                flags,
+                &[
+                    "peer-cert-file",
+                    "peer-trusted-ca-file",
+                    "peer-client-cert-auth",
+                ],
+                LISTEN,
+            );
+            return Ok(());
+        }
+        self.set("sslQuorum", true, flags.source(LISTEN));
+        self.add_identity(flags, "peer-", "ssl.quorum.keyStore.location")?;
+        let Some(file) = flags.get("peer-trusted-ca-file") else {
+            return Err(flags.invalid(
+                LISTEN,
+                "requires --peer-trusted-ca-file: peers always verify each other",
+            ));
+        };
+        self.set(
+            "ssl.quorum.trustStore.location",
+            file,
+            flags.source("peer-trusted-ca-file"),
+        );
+        const SKIP: &str = "peer-skip-client-san-verification";
+        self.set(
+            "ssl.quorum.clientHostnameVerification",
+            !flags.is_on(SKIP)?,
+            flags.source(SKIP),
+        );
+        self.add_protocols(
+            flags,
+            ["ssl.quorum.enabledProtocols", "ssl.quorum.ciphersuites"],
+        )
+    }
+
+    fn note_unused_tls(&mut self, flags: &Flags, names: &[&str], listen: &str) {
+        for name in names
+            .iter()
+            .filter(|name| flags.get(name).is_some_and(|it| it != "false"))
+        {
+            let (source, listen) = (flags.source(name), flags.source(listen));
+            self.notes
+                .push(format!("{source} has no effect: {listen} has no https URL"));
+        }
+    }
+
+    /// The server looks for a key beside its certificate, so files with unrelated names are linked to such a pair.
+    fn add_identity(
+        &mut self,
+        flags: &Flags,
+        prefix: &str,
+        key: &'static str,
+    ) -> Result<(), Failure> {
+        let file = |flag: &str| {
+            let path = flags
+                .get(flag)
+                .ok_or_else(|| flags.invalid(flag, "is required with an https URL"))?;
+            let opened = fs::File::open(path).and_then(|_| std::path::absolute(path));
+            opened.map_err(|error| flags.invalid(flag, error))
+        };
+        let certificate_flag = format!("{prefix}cert-file");
+        let (mut certificate, private_key) = (
+            file(&certificate_flag)?,
+            file(&format!("{prefix}key-file"))?,
+        );
+        if private_key != certificate && private_key != certificate.with_extension("key") {
+            let link = self.data_dir.join(format!("{prefix}tls.crt"));
+            self.links.push((link.with_extension("key"), private_key));
+            self.links.push((link.clone(), certificate));
+            certificate = link;
+        }
+        self.set(key, certificate.display(), flags.source(&certificate_flag));
+        Ok(())
+    }
+
+    fn add_protocols(
+        &mut self,
+        flags: &Flags,
+        [protocols, suites]: [&'static str; 2],
+    ) -> Result<(), Failure> {
+        let version = |flag, default| match flags.get(flag) {
+            None => Ok(default),
+            Some("TLS1.2") => Ok(2),
+            Some("TLS1.3") => Ok(3),
+            Some(_) => Err(flags.invalid(flag, "expected TLS1.2 or TLS1.3")),
+        };
+        let versions = version("tls-min-version", 2)?..=version("tls-max-version", 3)?;
+        if versions.is_empty() {
+            return Err(flags.invalid("tls-min-version", "is above --tls-max-version"));
+        }
+        let versions: Vec<String> = versions.map(|minor| format!("TLSv1.{minor}")).collect();
+        self.set(
+            protocols,
+            versions.join(","),
+            flags.source("tls-min-version"),
+        );
+        // Go has two names for these suites, and does not let the list restrict TLS 1.3.
+        let standard = |name: &str| match name.ends_with("_POLY1305") {
+            true => format!("{name}_SHA256"),
+            false => name.to_owned(),
+        };
+        let named: Vec<String> = flags
+            .list("cipher-suites")
+            .into_iter()
+            .map(standard)
+            .collect();
+        if !named.is_empty() {
+            let all = format!("{},{TLS_1_3_SUITES}", named.join(","));
+            self.set(suites, all, flags.source("cipher-suites"));
+        }
+        Ok(())
+    }
+
+    /// Makes the links of [`Self::add_identity`] in the data directory.
+    pub(super) fn link_keys(&mut self) -> Result<(), Failure> {
+        for (link, target) in self.links.drain(..) {
+            relink(&link, &target).map_err(
+                |error| failure!(DataDirectory: "cannot create the link {}: {error}: check --data-dir", link.display()),
+            )?;
+        }
+        Ok(())
+    }
+}
+
+fn relink(link: &Path, target: &Path) -> io::Result<()> {
+    match fs::read_link(link) {
+        Ok(found) if found == target => return Ok(()),
+        Ok(_) => fs::remove_file(link)?,
+        // A file of that name that is not a link is the operator's, and fails the next step.
+        Err(_) => {}
+    }
+    std::os::unix::fs::symlink(target, link)
+}

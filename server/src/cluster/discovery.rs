@@ -1,0 +1,86 @@
+//! Lets a new server learn the members of an ensemble, and so its own ID, from their peer addresses alone.
+//!
+//! That is all that etcd's flags give it.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+
+use super::Cluster;
+use super::formation::ask_status;
+use super::peer_admission::PeerAdmission;
+use super::server_lines::ServerLines;
+use crate::config::{Config, Member};
+use crate::peers::wire::{Standing, StatusAsked};
+use crate::peers::{AddressBook, Peers};
+use crate::security::tls::{ServerTls, TlsError};
+use crate::system::network::SystemNetwork;
+
+/// A status request from this ID, which no server has, asks for the current members instead of the configured lines.
+pub(super) const NO_SERVER: u64 = 255;
+
+fn anonymous_request() -> StatusAsked {
+    StatusAsked {
+        server: NO_SERVER,
+        ..StatusAsked::default()
+    }
+}
+
+/// Asks the peers in a configuration for the members of their ensemble. The IDs in the configuration need not be right.
+///
+/// Returns one result per peer: the members, or why that peer does not know them.
+///
+/// # Errors
+///
+/// [`TlsError`]: the certificates for peers cannot be loaded.
+pub async fn discover_members(
+    config: &Config,
+) -> Result<Vec<Result<Vec<Member>, String>>, TlsError> {
+    let lines = ServerLines::new(&config.members);
+    let policy = Arc::new(PeerAdmission::new(NO_SERVER, 0, &lines, None));
+    let book = Arc::new(AddressBook::new(lines.addresses()));
+    let peers = Peers::new(policy, Arc::new(SystemNetwork), book);
+    let peers = peers.with_tls(ServerTls::load(config, &[])?.peers);
+    let ask = async |server| {
+        let address = peers.book().addresses(server).join(" or ");
+        let status = ask_status(&peers, server, anonymous_request()).await;
+        let status = status.map_err(|error| error.to_string())?;
+        let members = status
+            .lines
+            .filter(|_| status.standing == Standing::Settled);
+        let members = members.as_deref().and_then(ServerLines::parse);
+        let members = members.ok_or_else(|| format!("the server at {address} has no quorum"))?;
+        Ok(members.members().cloned().collect())
+    };
+    let others = lines
+        .servers()
+        .filter(|id| *id != u64::from(config.server_id));
+    Ok(join_all(others.map(ask)).await)
+}
+
+impl Cluster {
+    /// The members in `/zookeeper/config`, and its version. A standalone server has only its own line, at version 0.
+    pub(crate) fn configured_members(&self) -> (ServerLines, i64) {
+        let (texts, version) = self.replica.inspect(|state| {
+            let text = state.configuration().map(|(text, _)| text);
+            let text = String::from_utf8_lossy(text.unwrap_or_default());
+            let lines = text.lines().filter(|line| line.starts_with("server."));
+            let lines: Vec<String> = lines.map(str::to_owned).collect();
+            (lines, state.configuration_version())
+        });
+        let members = ServerLines::parse(&texts).filter(|members| !members.is_empty());
+        let members = members.unwrap_or_else(|| {
+            let own = self.lines.borrow().get(self.server).cloned();
+            ServerLines::new(own.as_slice())
+        });
+        (members, version.unwrap_or(0))
+    }
+
+    /// Returns true if a member is running and has caught up with the leader.
+    pub(crate) async fn has_caught_up(&self, server: u64) -> bool {
+        let status = ask_status(&self.peers, server, anonymous_request()).await;
+        status.is_ok_and(|it| {
+            (it.server, it.cluster, it.standing) == (server, self.id, Standing::Settled)
+        })
+    }
+}

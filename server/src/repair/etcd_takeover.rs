@@ -1,0 +1,212 @@
+//! Migration from etcd: the first start in a stopped member's data directory continues from its data.
+//!
+//! etcd's own files are only read. Before this server tells its peers what it has found, it fences the directory, so that etcd
+//! cannot start there again. Once a majority of the members is fenced, etcd cannot acknowledge another write, and the most
+//! recent log among them has every write that it has acknowledged.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use quorate_etcd_files::{StoppedMember, find_wal_dir, is_data_dir};
+use quorate_protocol::Zxid;
+use quorate_state::kv::{self, Note};
+use quorate_state::{Action, Command, Origin, Rules, State};
+
+use crate::cluster::etcd_history::EtcdHistory;
+use crate::config::{Config, Role};
+use crate::storage::{StorageError, file};
+
+/// etcd 3.4 to 3.7 refuse a data directory that has an entry of this name beside `member`.
+const FENCE: &str = "proxy";
+const FENCE_TEXT: &str = "Quorate has read etcd's data in this directory. This file keeps etcd from starting on data that is\n\
+                          now outdated. To return to etcd, restore a snapshot from `etcdctl snapshot save` into a new directory.\n";
+/// In `member`, so that it disappears if an operator replaces etcd's data. It holds [`READ`] or [`MIGRATED`].
+const MARK: &str = "member/read-by-quorate";
+const READ: &str = "read\n";
+const MIGRATED: &str = "migrated\n";
+
+/// What etcd has left in the directory of a server that has no data of its own.
+#[derive(Debug)]
+pub(crate) enum EtcdData {
+    /// The data of a voting member.
+    Voter {
+        state: Box<State>,
+        history: EtcdHistory,
+    },
+    /// The data of a learner, which does not count towards a majority.
+    Learner { data_dir: PathBuf },
+    /// This server has continued from the data before, so it is outdated.
+    Outdated { data_dir: PathBuf },
+}
+
+fn refused(data_dir: &Path, reason: &dyn ToString, advice: &'static str) -> StorageError {
+    StorageError::refused("migrate etcd's data in", data_dir, reason, advice)
+}
+
+impl EtcdData {
+    /// Loads and fences etcd's data. `None` if there is none.
+    pub(crate) fn load(config: &Config) -> Result<Option<Self>, StorageError> {
+        let data_dir = config.data_dir.clone();
+        if data_dir.join("snap/db").is_file() {
+            let reason = "snap/db shows that it is the directory member of an etcd data directory";
+            return Err(refused(
+                &data_dir,
+                &reason,
+                "use its parent as the data directory",
+            ));
+        }
+        if !is_data_dir(&data_dir) {
+            return Ok(None);
+        }
+        let mark = fs::read_to_string(data_dir.join(MARK));
+        if mark.is_ok_and(|mark| mark == MIGRATED) {
+            write(&data_dir, FENCE, FENCE_TEXT)?;
+            return Ok(Some(Self::Outdated { data_dir }));
+        }
+        let unreadable = |error| refused(&config.data_dir, &error, "etcd's data is unchanged");
+        let wal_dir = find_wal_dir(&data_dir, &config.log_dir);
+        // It holds etcd's lock until the fence is written.
+        let stopped = StoppedMember::open_with_wal_dir(&data_dir, &wal_dir).map_err(unreadable)?;
+        let found = match check_membership(&stopped, config)? {
+            None => Self::Learner { data_dir },
+            Some(history) => {
+                let mut state = stopped.load().map_err(unreadable)?;
+                note_cluster(&mut state, history.cluster);
+                tracing::info!(
+                    keys = state.kv().map(kv::Store::key_count),
+                    revision = state.kv().map(kv::Store::revision),
+                    term = history.term,
+                    index = history.index,
+                    "found etcd's data in {}",
+                    data_dir.display()
+                );
+                let state = Box::new(state);
+                Self::Voter { state, history }
+            }
+        };
+        for warning in stopped.warnings() {
+            tracing::warn!("{warning}");
+        }
+        write(&config.data_dir, FENCE, FENCE_TEXT)?;
+        write(&config.data_dir, MARK, READ)?;
+        Ok(Some(found))
+    }
+
+    pub(crate) fn history(&self) -> Option<EtcdHistory> {
+        match self {
+            Self::Voter { history, .. } => Some(*history),
+            Self::Learner { .. } | Self::Outdated { .. } => None,
+        }
+    }
+
+    /// Refuses a bootstrap in which this server would count as empty.
+    pub(crate) fn check_founding(&self) -> Result<(), StorageError> {
+        match self {
+            Self::Voter { .. } => Ok(()),
+            Self::Learner { data_dir } => Err(refused(
+                data_dir,
+                &"it belongs to a learner, which may lack acknowledged writes",
+                "migrate the voting members; this server then joins them",
+            )),
+            Self::Outdated { data_dir } => Err(refused(
+                data_dir,
+                &"it was migrated before, and the data that this server has written since is missing",
+                "start the peers, put this server's files back, or restore a backup; only if Quorate was rolled back before it \
+                 served, or if losing its writes is acceptable, delete member/read-by-quorate",
+            )),
+        }
+    }
+
+    pub(crate) fn into_state(self) -> Option<State> {
+        match self {
+            Self::Voter { state, .. } => Some(*state),
+            Self::Learner { .. } | Self::Outdated { .. } => None,
+        }
+    }
+}
+
+/// Returns `None` for a learner.
+fn check_membership(
+    stopped: &StoppedMember,
+    config: &Config,
+) -> Result<Option<EtcdHistory>, StorageError> {
+    const ADVICE: &str = "replace every member of the etcd cluster, or restore a snapshot from `etcdctl snapshot save` with \
+                          `quorate snapshot restore --keep-revisions`";
+    let refuse = |reason: String| Err(refused(&config.data_dir, &reason, ADVICE));
+    let members = stopped.members();
+    let Some(own) = members.iter().find(|it| it.id == stopped.member_id()) else {
+        return refuse("it belongs to a member that was removed from its cluster".to_owned());
+    };
+    let voters = members.iter().filter(|it| !it.is_learner).count();
+    let participants = config.members.iter();
+    let participants = participants.filter(|it| it.role == Role::Participant);
+    let participants = participants.count().max(1);
+    if participants < voters {
+        return refuse(format!(
+            "the etcd cluster has {voters} voting members and this ensemble only {participants}, so acknowledged writes may be \
+             on other members"
+        ));
+    }
+    let (term, index) = stopped.last_entry();
+    Ok((!own.is_learner).then(|| EtcdHistory {
+        term,
+        index,
+        voters,
+        cluster: stopped.cluster_id(),
+    }))
+}
+
+/// Records where the data comes from, so that the remaining members recognize the ensemble.
+fn note_cluster(state: &mut State, cluster: u64) {
+    let request = Note::EtcdCluster.set(format!("{cluster:x}"));
+    let command = Command {
+        time_ms: 0,
+        origin: Origin::default(),
+        rules: Rules::default(),
+        action: Action::Kv(kv::Command::of_server(request)),
+    };
+    state.apply(Zxid(state.last_zxid().0 + 1), command);
+}
+
+/// The etcd cluster that a state was migrated from.
+pub(crate) fn cluster_of(state: &State) -> Option<u64> {
+    u64::from_str_radix(state.kv()?.note(Note::EtcdCluster)?, 16).ok()
+}
+
+/// Records that this server now has data of its own, which makes etcd's outdated.
+pub(crate) fn note_migrated(data_dir: &Path) -> Result<(), StorageError> {
+    write(data_dir, MARK, MIGRATED)
+}
+
+/// For a server with data of its own: refuses to start if etcd's data beside it may be newer.
+pub(crate) fn check_beside_own(data_dir: &Path) -> Result<(), StorageError> {
+    if !is_data_dir(data_dir) {
+        return Ok(());
+    }
+    let mark = fs::read_to_string(data_dir.join(MARK)).ok();
+    match (mark.as_deref(), data_dir.join(FENCE).exists()) {
+        (Some(MIGRATED), true) => Ok(()),
+        // The first start was interrupted.
+        (Some(_), true) => note_migrated(data_dir),
+        // Earlier releases started empty in etcd's directory, and must keep their data.
+        (None, false) => {
+            tracing::warn!(
+                "ignoring etcd's data in {}, because this server has data of its own; to migrate etcd's data instead, move \
+                 everything except member out of that directory",
+                data_dir.display()
+            );
+            Ok(())
+        }
+        _ => Err(refused(
+            data_dir,
+            &"etcd has been restarted or restored there since the migration, and this server has data of its own",
+            "to keep this server's data, move member out of the directory; to keep etcd's, move everything else out on all \
+             servers, and delete member/read-by-quorate",
+        )),
+    }
+}
+
+fn write(data_dir: &Path, name: &str, text: &str) -> Result<(), StorageError> {
+    let path = data_dir.join(name);
+    file::replace(&path, text.as_bytes()).map_err(StorageError::during("write", &path))
+}
