@@ -120,9 +120,9 @@ fn a_server_of_this_version_without_its_data_is_taken_in_by_released_ones() {
     come_back_empty(None, Some(&released()));
 }
 
-/// Whether a server has the flag of the recursive delete, and what it answers one with.
+/// Whether a server advertises extended writes, and its response to a recursive delete.
 fn recursive_delete(ensemble: &Ensemble, id: u64) -> (bool, i32) {
-    let is_offered = until(|| ensemble.word(id, "ftfl")).contains("remove_recursive\t1");
+    let is_offered = until(|| ensemble.word(id, "ftfl")).contains("try_remove\t1");
     let top = Subtree {
         path: "/gone".to_owned(),
         limit: 10,

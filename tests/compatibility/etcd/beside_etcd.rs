@@ -13,6 +13,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
+use super::members::program;
 use quorate_tests::etcd::{Gateway, base64, ensemble, revision, started};
 
 pub(crate) struct Both {
@@ -24,7 +25,12 @@ pub(crate) struct Both {
 impl Both {
     pub(crate) fn start() -> Self {
         require(&[Need::Etcd]);
-        let ours = started(ensemble(1));
+        Self::with(Command::new("etcd"), ensemble(1))
+    }
+
+    /// `command` runs some version of etcd, and `ours` has not been started.
+    pub(crate) fn with(mut command: Command, ours: Ensemble) -> Self {
+        let ours = started(ours);
         let address = || SocketAddr::from((Ipv4Addr::LOCALHOST, reserve_port()));
         let (clients, peers, folder) = (address(), address(), ours.folder(1));
         let flags = format!(
@@ -32,7 +38,6 @@ impl Both {
              --listen-peer-urls=http://{peers} --initial-advertise-peer-urls=http://{peers} \
              --initial-cluster=default=http://{peers} --bcrypt-cost=4"
         );
-        let mut command = Command::new("etcd");
         command.args(flags.split(' ')).current_dir(&folder);
         let process = Process::start("etcd", command, &folder.join("etcd.log")).expect("it starts");
         let etcd = Gateway::at(clients);
@@ -46,8 +51,14 @@ impl Both {
 
     #[track_caller]
     pub(crate) fn call(&self, call: &str, request: &Value) -> Value {
-        let [theirs, ours] =
-            [&self.etcd, &self.quorate].map(|server| comparable(server.call(call, request)));
+        let [theirs, ours] = [&self.etcd, &self.quorate].map(|server| {
+            let mut response = comparable(server.call(call, request));
+            // etcd 3.6 has dropped this copy of the message, which older clients read.
+            if response.get("message").is_some() {
+                response["error"] = response["message"].clone();
+            }
+            response
+        });
         assert_eq!(ours, theirs, "{call} {request}");
         ours
     }
@@ -79,6 +90,7 @@ fn comparable(mut value: Value) -> Value {
 struct Draw {
     random: SmallRng,
     revision: i64,
+    keys_only: bool,
 }
 
 impl Draw {
@@ -106,7 +118,7 @@ impl Draw {
     /// etcd 3.4 filters, or sorts by anything but the key, only after the limit, unless it is given an order.
     fn range(&mut self) -> Value {
         let mut range = json!({ "key": self.key(), "range_end": self.end(), "limit": self.of(&[0, 0, 1, 2]),
-            "keys_only": self.rarely(), "count_only": self.rarely() });
+            "keys_only": self.rarely() && self.keys_only, "count_only": self.rarely() });
         if self.rarely() {
             range["revision"] = self.revision().into();
         }
@@ -184,11 +196,21 @@ impl Draw {
 /// `QUORATE_REQUESTS` makes it longer, and `QUORATE_SEED` draws others.
 #[test]
 fn requests_drawn_by_chance_get_the_same_answers_and_make_the_same_events() {
-    let both = Both::start();
+    compare_random_requests(&Both::start(), true);
+}
+
+/// Without `keys_only`, for which etcd 3.7 omits the lease, unlike earlier releases and Quorate.
+#[test]
+fn random_requests_get_the_responses_and_events_of_etcd_3_7() {
+    compare_random_requests(&Both::with(program("etcd"), ensemble(1)), false);
+}
+
+fn compare_random_requests(both: &Both, keys_only: bool) {
     let everything = json!({ "key": base64("\0"), "range_end": base64("\0"), "prev_kv": true });
     let mut draw = Draw {
         random: SmallRng::seed_from_u64(variable("QUORATE_SEED").unwrap_or(1)),
         revision: 1,
+        keys_only,
     };
     for _ in 0..variable("QUORATE_REQUESTS").unwrap_or(1_000) / 100 {
         let mut watches = [&both.etcd, &both.quorate].map(|server| server.watch(&everything));
@@ -306,7 +328,7 @@ fn etcdctl_prints_the_same() {
         ("member list", "1, started, server.1, "),
         ("defrag", "Finished"),
         ("lease grant 1", "granted with TTL(2s)"),
-        ("member remove 1", "MemberRemove is not implemented"),
+        ("member remove 1", "etcd.reconfigEnabled"),
     ] {
         let done = both.quorate.etcdctl(words, "");
         assert_has(&(done.stdout + &done.stderr), expected);

@@ -2,3 +2,7 @@
 
 mod beside_etcd;
 mod command_line;
+mod drop_in;
+mod files;
+mod live_import;
+mod members;

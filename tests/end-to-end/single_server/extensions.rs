@@ -56,8 +56,8 @@ fn children_of(client: &mut Connection, path: &str) -> i32 {
 fn flags_are_read_where_no_znode_stands_and_are_listed_nowhere() {
     let (node, mut client) = Node::new().with("extendedTypesEnabled", "true").connected();
     let flags = get_data("/keeper/feature_flags", false);
-    assert_eq!(client.ask(&flags).data(), Some(&[0xff, 0xfe][..]));
-    assert_has(&node.word("ftfl"), "remove_recursive\t1\n");
+    assert_eq!(client.ask(&flags).data(), Some(&[0xf7, 0xfe][..]));
+    assert_has(&node.word("ftfl"), "remove_recursive\t0\n");
     assert_eq!(node.word("apiv").trim(), "2");
     assert_has(&node.word("lgif"), "last_committed_log_idx\t");
     assert_eq!(
@@ -73,6 +73,14 @@ fn flags_are_read_where_no_znode_stands_and_are_listed_nowhere() {
         ],
     );
     assert_eq!(client.ask(&flags).data(), Some(&b"mine"[..]));
+}
+
+#[test]
+fn remove_recursive_is_advertised_when_recursive_deletes_have_no_limit() {
+    let node = Node::new()
+        .with("quorate.recursiveDeleteMax", "2147483647")
+        .started();
+    assert_has(&node.word("ftfl"), "remove_recursive\t1\n");
 }
 
 #[test]
