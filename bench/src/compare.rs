@@ -6,11 +6,10 @@
 //! other round. Every start is with fresh servers and empty folders, and drives each with every operation
 //! before anything is measured, because a JVM is slow until it has compiled what it runs.
 
-use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use clap::Args;
 use tokio::time::sleep;
 
@@ -95,8 +94,6 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
     let is_asked = |row: &str| args.only.iter().any(|part| row.contains(part));
     cells.retain(|cell| is_asked(&format!("{}, {}", cell.name, cell.shape())));
 
-    let created = fs::create_dir_all(&programs.dir);
-    created.with_context(|| format!("creating {}", programs.dir.display()))?;
     let mut report = heading(programs, &systems, servers)?;
     let seconds = span.as_secs_f64();
     report +=
@@ -141,7 +138,7 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
 }
 
 /// The machine, and what is compared on it.
-fn heading(programs: &Programs, systems: &[System], servers: usize) -> Result<String> {
+pub(crate) fn heading(programs: &Programs, systems: &[System], servers: usize) -> Result<String> {
     let names: Vec<String> = systems.iter().map(System::to_string).collect();
     let (machine, names) = (machine::describe(&programs.dir)?, names.join(", "));
     let mut heading = format!("{machine}\nServers: {servers} each of {names}.\n");
@@ -158,7 +155,7 @@ fn heading(programs: &Programs, systems: &[System], servers: usize) -> Result<St
 }
 
 /// Measures every cell once.
-async fn run_matrix(
+pub(crate) async fn run_matrix(
     all: &mut [Servers],
     cells: &mut [(Cell, Samples)],
     span: Duration,
@@ -182,7 +179,7 @@ async fn run_matrix(
 }
 
 /// Collections of garbage, snapshots and the like of one system must not slow down the next.
-async fn wait_until_quiet(all: &[Servers]) -> Result<()> {
+pub(crate) async fn wait_until_quiet(all: &[Servers]) -> Result<()> {
     let used = || -> Result<Vec<Duration>> {
         let pids = all.iter().flat_map(Servers::pids);
         pids.map(machine::cpu).collect()

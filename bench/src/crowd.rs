@@ -11,14 +11,13 @@ use quorate_protocol::{Request, Xid};
 
 use crate::etcd::channel::{Channel, Messages};
 use crate::etcd::message::{Put, Reply, Watch, WatchCreate};
-use crate::etcd::{LEASE_SECONDS, PUT, grant_lease, revoke_lease};
+use crate::etcd::{LEASE_SECONDS, PUT, WATCH, grant_lease, revoke_lease};
 use crate::load::{self, Job, Outcome, Shared, Tally};
 use crate::session::{AT_ONCE, Session};
 use crate::tree::{delete, unique_root};
 use crate::workload::{create, set_data};
 
 const EPHEMERAL: i32 = 1;
-const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// Each client connects, opens a session, makes an ephemeral znode and closes the session, again and again.
 /// With etcd, the session is a lease, and the znode a key with it.

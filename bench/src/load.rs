@@ -10,11 +10,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::machine;
+use crate::machine::{self, own_cpu};
 use crate::run::RunConfig;
 use crate::session::SILENCE_MAX;
 
@@ -159,7 +158,6 @@ where
     T: Send + 'static,
     F: Future<Output = Result<T>> + Send + 'static,
 {
-    let own_cpu = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
     let (own_cpu_from, cpu_from) = (own_cpu(), machine::cpu_of(job.pids)?);
     let tally = shared(Tally::new(job.warmup, job.stop));
     let mut running = JoinSet::new();

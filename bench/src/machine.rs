@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::table::percentile;
 
@@ -17,8 +18,9 @@ const FSYNC_BYTES: usize = 4096;
 const TICKS_PER_SECOND: u64 = 100;
 
 /// One line: cores, processor, memory, kernel, the file system of `dir`, and how long it takes to
-/// write 4 KiB over existing blocks and to fdatasync.
+/// write 4 KiB over existing blocks and to fdatasync. Creates `dir` if it is missing.
 pub(crate) fn describe(dir: &Path) -> Result<String> {
+    fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
     let read = |path| fs::read_to_string(path).unwrap_or_default();
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
     let cpu_info = read("/proc/cpuinfo");
@@ -37,6 +39,12 @@ pub(crate) fn describe(dir: &Path) -> Result<String> {
         "{cores} cores ({model}), {memory_gib} GiB, Linux {kernel}, {file_system}; \
          4 KiB write + fdatasync: p50 {p50} us, p99 {p99} us"
     ))
+}
+
+/// Returns the free space on the file system of `dir`, if `df` reports it.
+pub(crate) fn free_bytes(dir: &Path) -> Option<u64> {
+    let report = said("df", &["--output=avail", "-B1", "--", dir.to_str()?]);
+    report.lines().nth(1)?.trim().parse().ok()
 }
 
 /// What a program has printed, on either of its outputs; nothing if it fails, or is not installed.
@@ -83,6 +91,12 @@ pub(crate) fn memory(pid: u32) -> Result<Memory> {
     })
 }
 
+/// Resets the peak resident size of a process to its current size; see `clear_refs` in proc(5).
+pub(crate) fn reset_peak(pid: u32) -> Result<()> {
+    let path = format!("/proc/{pid}/clear_refs");
+    fs::write(&path, "5").with_context(|| format!("resetting the peak memory through {path}"))
+}
+
 fn unknown(pid: u32, field: &str) -> String {
     format!("process {pid} does not show {field}; is it running, and owned by this user?")
 }
@@ -99,6 +113,11 @@ pub(crate) fn cpu(pid: u32) -> Result<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let ticks = cpu_ticks(&stat).with_context(|| unknown(pid, "stat"))?;
     Ok(Duration::from_millis(ticks * 1_000 / TICKS_PER_SECOND))
+}
+
+/// Returns the CPU time of the load generator so far.
+pub(crate) fn own_cpu() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
 /// Of the threads of a process that have this name.

@@ -4,16 +4,21 @@
 //! `docs/benchmarks.md` says what is measured and how. Whatever goes wrong ends the command with
 //! exit code 1: a run with an error in it has no figure.
 
+mod bystander;
 mod compare;
 mod crowd;
 mod error;
 mod etcd;
 mod failover;
 mod floor;
+mod gigabytes;
+mod guard;
 mod isolation;
+mod kubernetes;
 mod load;
 mod lock;
 mod machine;
+mod paging;
 mod probe;
 mod run;
 mod servers;
@@ -78,8 +83,16 @@ enum Command {
     CompareEnsemble(compare::CompareArgs),
     /// Kill the leader again and again, and report how long writes pause
     Failover(failover::FailoverArgs),
+    /// Measure snapshots, a restart and a catch-up on three servers that hold gigabytes
+    Gigabytes(gigabytes::GigabytesArgs),
+    /// Compare a build with an earlier one (--before), and exit with code 1 if it is slower
+    Guard(guard::GuardArgs),
     /// Measure what one disruptive client does to a well-behaved one, on Quorate, ZooKeeper and etcd
     Isolation(isolation::IsolationArgs),
+    /// Find the largest Kubernetes cluster whose load Quorate and etcd sustain
+    Kubernetes(kubernetes::KubernetesArgs),
+    /// Time a paged list of N and of 10 N keys, on Quorate and etcd
+    Paging(paging::PagingArgs),
     /// Break down read and write latency by stage, on one server and on three
     Stages(stages::StagesArgs),
     /// Overload servers, and report their resource use and the effect on other clients
@@ -135,6 +148,10 @@ async fn obey(command: Command) -> Result<()> {
         Command::Strain(args) => strain::strain(&args).await,
         Command::Subtrees(args) => subtrees::subtrees(&args).await,
         Command::Isolation(args) => print(&isolation::isolation(&args).await?),
+        Command::Gigabytes(args) => gigabytes::gigabytes(&args).await,
+        Command::Guard(args) => guard::guard(&args).await,
+        Command::Kubernetes(args) => print(&kubernetes::kubernetes(&args).await?),
+        Command::Paging(args) => print(&paging::paging(&args).await?),
         Command::Stages(args) => print(&stages::stages(&args).await?),
         Command::Failover(args) => print(&failover::failover(&args).await?),
     }

@@ -53,6 +53,16 @@ pub(crate) enum System {
     Floor,
 }
 
+impl System {
+    /// Parses the name of a system that serves the etcd API.
+    pub(crate) fn parse_with_etcd_api(text: &str) -> Result<Self, String> {
+        match Self::from_str(text, false) {
+            Ok(system @ (Self::Etcd | Self::Before | Self::Quorate)) => Ok(system),
+            _ => Err("expected etcd, quorate or before".to_owned()),
+        }
+    }
+}
+
 impl Display for System {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -105,6 +115,31 @@ impl Programs {
         }
     }
 
+    /// Returns the same programs, with Quorate serving the etcd API or the ZooKeeper protocol.
+    pub(crate) fn with_etcd_api(&self, etcd_api: bool) -> Self {
+        Self {
+            etcd_api,
+            ..self.clone()
+        }
+    }
+
+    /// Fails unless all of `systems` are installed, so that a long run does not fail halfway.
+    pub(crate) fn require(&self, systems: &[System]) -> Result<()> {
+        for system in systems {
+            let flag = match system {
+                System::Zookeeper => "--java and --zookeeper-classpath",
+                System::Etcd => "--etcd",
+                System::Before => "--before",
+                System::Quorate | System::Floor => "--quorate",
+            };
+            ensure!(
+                self.has(*system),
+                "cannot find the program for {system}: give its path with {flag}"
+            );
+        }
+        Ok(())
+    }
+
     /// Becomes the server `index` (from 0) in its folder, once the shell has done `first`.
     fn command(
         &self,
@@ -115,6 +150,10 @@ impl Programs {
         first: &str,
     ) -> Result<Command> {
         let client_port = ports[index].client;
+        let serve = match self.etcd_api {
+            true => format!("serve zoo.cfg --client-port=0 --etcd-port={client_port}"),
+            false => "serve zoo.cfg".to_owned(),
+        };
         let (program, arguments) = match system {
             // As Debian's start scripts have it: no heap size (so a quarter of the memory), JMX on,
             // logging at INFO to a file. The admin web server is off, because its port is fixed.
@@ -126,15 +165,8 @@ impl Programs {
                  org.apache.zookeeper.server.quorum.QuorumPeerMain zoo.cfg"
                     .to_owned(),
             ),
-            System::Before => (
-                self.before.clone().unwrap_or_default(),
-                "serve zoo.cfg".to_owned(),
-            ),
-            System::Quorate if self.etcd_api => (
-                self.quorate.clone(),
-                format!("serve zoo.cfg --client-port=0 --etcd-port={client_port}"),
-            ),
-            System::Quorate => (self.quorate.clone(), "serve zoo.cfg".to_owned()),
+            System::Before => (self.before.clone().unwrap_or_default(), serve),
+            System::Quorate => (self.quorate.clone(), serve),
             System::Floor => (
                 env::current_exe()?,
                 format!("floor-server --dir data --port {client_port}"),
@@ -262,6 +294,20 @@ impl Servers {
         self.dir.path().join((index + 1).to_string())
     }
 
+    pub(crate) fn data_dir(&self, index: usize) -> PathBuf {
+        self.dir_of(index).join("data")
+    }
+
+    /// Kills a member of an ensemble and deletes its data, except for `myid`.
+    pub(crate) fn wipe(&mut self, index: usize) -> Result<()> {
+        self.kill(index);
+        let dir = self.data_dir(index);
+        let id = fs::read(dir.join("myid"))?;
+        fs::remove_dir_all(&dir)?;
+        fs::create_dir(&dir)?;
+        Ok(fs::write(dir.join("myid"), id)?)
+    }
+
     /// On the data it has. What it prints goes to a file in its folder.
     pub(crate) fn start_one(&mut self, index: usize) -> Result<()> {
         let output = File::create(self.dir_of(index).join("output"))?;
@@ -386,7 +432,9 @@ fn configure(dir: &Path, system: System, index: usize, ports: &[Ports], more: &s
     );
     if matches!(system, System::Before | System::Quorate) {
         writeln!(config, "metricsProvider.className={PROMETHEUS}")?;
-        writeln!(config, "etcd.quotaBytes={ETCD_QUOTA_BYTES}")?;
+        if !more.contains("etcd.quotaBytes=") {
+            writeln!(config, "etcd.quotaBytes={ETCD_QUOTA_BYTES}")?;
+        }
         writeln!(config, "metricsProvider.httpHost=127.0.0.1")?;
         writeln!(config, "metricsProvider.httpPort={}", own.metrics)?;
     }

@@ -124,7 +124,7 @@ fn median_of(samples: &Samples, system: System, value: Value) -> Option<f64> {
 }
 
 /// Sorts the values; the mean of the middle two if their number is even.
-fn median(values: &mut [f64]) -> Option<f64> {
+pub(crate) fn median(values: &mut [f64]) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let upper = *values.get(values.len() / 2)?;
     let lower = *values.get((values.len() - 1) / 2)?;
@@ -135,6 +135,12 @@ fn median(values: &mut [f64]) -> Option<f64> {
 pub(crate) fn percentile<T: Copy + Default>(sorted: &[T], percent: usize) -> T {
     let rank = (sorted.len() * percent).div_ceil(100).max(1);
     sorted.get(rank - 1).copied().unwrap_or_default()
+}
+
+/// Formats an error for a table cell.
+pub(crate) fn failure(error: &anyhow::Error) -> String {
+    let why = format!("{error:#}").replace(['\n', '|'], " ");
+    format!("failed: {}", why.chars().take(100).collect::<String>())
 }
 
 pub(crate) fn show(value: Option<f64>, decimals: usize) -> String {

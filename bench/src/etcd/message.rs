@@ -44,7 +44,10 @@ messages! {
         lease: i64 = [int64, tag = "2"],
     }
     Unlock { key: Bytes = [bytes = "bytes", tag = "1"], }
-    Header { member: u64 = [uint64, tag = "2"], }
+    Header {
+        member: u64 = [uint64, tag = "2"],
+        revision: i64 = [int64, tag = "3"],
+    }
     /// Any reply of which only the header matters. One without is not a reply of etcd.
     Reply { header: Option<Header> = [message, optional, tag = "1"], }
     KeyValue { value: Bytes = [bytes = "bytes", tag = "5"], }
@@ -56,6 +59,7 @@ messages! {
         header: Option<Header> = [message, optional, tag = "1"],
         leader: u64 = [uint64, tag = "4"],
         term: u64 = [uint64, tag = "6"],
+        is_learner: bool = [bool, tag = "10"],
     }
     /// A linearizable read of all keys from `key` up to `end`.
     Span {
@@ -71,5 +75,60 @@ messages! {
     WatchReply {
         canceled: bool = [bool, tag = "4"],
         events: Vec<Bytes> = [bytes = "bytes", repeated, tag = "11"],
+    }
+    /// A linearizable read of up to `limit` keys. Revision 0 is the current one.
+    Page {
+        key: Bytes = [bytes = "bytes", tag = "1"],
+        end: Bytes = [bytes = "bytes", tag = "2"],
+        limit: u64 = [uint64, tag = "3"],
+        revision: i64 = [int64, tag = "4"],
+    }
+    /// `count` includes the keys beyond the limit.
+    PageReply {
+        header: Option<Header> = [message, optional, tag = "1"],
+        found: Vec<Version> = [message, repeated, tag = "2"],
+        more: bool = [bool, tag = "3"],
+        count: u64 = [uint64, tag = "4"],
+    }
+    /// A key as it was written at `revision`.
+    Version {
+        key: Bytes = [bytes = "bytes", tag = "1"],
+        revision: i64 = [int64, tag = "3"],
+        value: Bytes = [bytes = "bytes", tag = "5"],
+    }
+    /// A transaction with one comparison, which writes on success and reads on failure.
+    CompareAndPut {
+        compare: Option<Compare> = [message, optional, tag = "1"],
+        success: Option<Operation> = [message, optional, tag = "2"],
+        failure: Option<ReadOperation> = [message, optional, tag = "3"],
+    }
+    /// With the target 2 (`MOD`), true if the key was last written at `revision`.
+    Compare {
+        target: i32 = [int32, tag = "2"],
+        key: Bytes = [bytes = "bytes", tag = "3"],
+        revision: i64 = [int64, tag = "6"],
+    }
+    ReadOperation { range: Option<Range> = [message, optional, tag = "1"], }
+    TxnReply {
+        header: Option<Header> = [message, optional, tag = "1"],
+        succeeded: bool = [bool, tag = "2"],
+    }
+    Compact { revision: i64 = [int64, tag = "1"], }
+    HistoryWatch { create: Option<HistoryWatchCreate> = [message, optional, tag = "1"], }
+    /// A watch of a range from `revision` on, with the previous version in each event if `previous` is set.
+    HistoryWatchCreate {
+        key: Bytes = [bytes = "bytes", tag = "1"],
+        end: Bytes = [bytes = "bytes", tag = "2"],
+        revision: i64 = [int64, tag = "3"],
+        previous: bool = [bool, tag = "6"],
+    }
+    HistoryWatchReply {
+        canceled: bool = [bool, tag = "4"],
+        cancel_reason: String = [string, tag = "6"],
+        events: Vec<Event> = [message, repeated, tag = "11"],
+    }
+    Event {
+        current: Option<Version> = [message, optional, tag = "2"],
+        previous: Option<Version> = [message, optional, tag = "3"],
     }
 }

@@ -4,6 +4,8 @@
 //! outstanding, each on a stream of its own; each reply is checked and followed by a new call.
 
 pub(crate) mod channel;
+pub(crate) mod fill;
+pub(crate) mod list;
 pub(crate) mod message;
 
 use std::net::SocketAddr;
@@ -27,13 +29,18 @@ use crate::workload::{Op, Workload};
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(crate) const DELETE_RANGE: &str = "/etcdserverpb.KV/DeleteRange";
+pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
+pub(crate) const COMPACT: &str = "/etcdserverpb.KV/Compact";
+pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const LEASE_GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 const LEASE_REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
-const STATUS: &str = "/etcdserverpb.Maintenance/Status";
+pub(crate) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 
 /// The default of etcd's package `concurrency`. It renews a lease after a third of that, which is longer than a
 /// run.
 pub(crate) const LEASE_SECONDS: i64 = 60;
+/// etcd's default for `--max-txn-ops`.
+pub(crate) const TXN_OPERATIONS_MAX: usize = 128;
 /// Calls outstanding while filling and cleaning up.
 const FILL_OUTSTANDING: usize = 100;
 /// More than the 100 ms between etcd's commits.
@@ -42,12 +49,24 @@ const COMMIT_INTERVAL: Duration = Duration::from_millis(150);
 /// A linearizable read, which needs a leader. It returns once the server has applied all that was
 /// acknowledged before.
 pub(crate) async fn read(server: SocketAddr) -> Result<()> {
+    revision(server).await.map(drop)
+}
+
+/// Returns the store's current revision, by a linearizable read.
+pub(crate) async fn revision(server: SocketAddr) -> Result<i64> {
     let range = Range {
         key: Bytes::from_static(b"/"),
         ..Range::default()
     };
     let channel = Channel::connect(server).await?;
-    channel.call::<Reply>(RANGE, &range).await.map(drop)
+    let reply: Reply = channel.call(RANGE, &range).await?;
+    Ok(reply.header.unwrap_or_default().revision)
+}
+
+/// Returns the end of the range of all keys below `prefix`, which ends with a slash.
+pub(crate) fn prefix_end(prefix: &str) -> Bytes {
+    // `0` is the character after the slash.
+    format!("{}0", prefix.trim_end_matches('/')).into()
 }
 
 pub(crate) async fn leads(server: SocketAddr) -> Result<bool> {

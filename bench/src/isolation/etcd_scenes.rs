@@ -12,13 +12,10 @@ use crate::etcd::message::{
     DeleteRange, KeepAlive, KeepAliveReply, Operation, Put, RangeWatch, Reply, Span, Txn,
     WatchReply,
 };
-use crate::etcd::{DELETE_RANGE, PUT, RANGE, grant_lease};
+use crate::etcd::{DELETE_RANGE, PUT, RANGE, TXN, TXN_OPERATIONS_MAX, WATCH, grant_lease};
 
-const TXN: &str = "/etcdserverpb.KV/Txn";
-const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-/// etcd's limits for a transaction.
-const TXN_OPERATIONS_MAX: usize = 128;
+/// Below etcd's limit for a request.
 const TXN_BYTES_MAX: usize = 1 << 20;
 const LEASE_SECONDS: i64 = 30;
 

@@ -4,7 +4,6 @@
 //! leader, and repeats its work for a few seconds. Well-behaved clients write through the leader and through a follower,
 //! and the report shows the one that fared worse.
 
-mod bystander;
 mod etcd_scenes;
 mod zookeeper_scenes;
 
@@ -15,9 +14,9 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Args, ValueEnum};
 use tokio::time::{sleep, timeout};
 
-use self::bystander::Bystander;
+use crate::bystander::Bystander;
 use crate::servers::{Programs, Servers, System, ask};
-use crate::table::{markdown, percentile};
+use crate::table::{failure, markdown, percentile};
 use crate::{etcd, machine, report_progress};
 
 const CGROUPS: &str = "/sys/fs/cgroup/memory";
@@ -269,12 +268,8 @@ fn cells(outcome: Result<Outcome>) -> Vec<String> {
     let outcome = match outcome {
         Ok(outcome) => outcome,
         Err(error) => {
-            let why = format!("{error:#}").replace(['\n', '|'], " ");
             let mut cells = vec!["-".to_owned(); 5];
-            cells.push(format!(
-                "failed: {}",
-                why.chars().take(100).collect::<String>()
-            ));
+            cells.push(failure(&error));
             return cells;
         }
     };

@@ -17,19 +17,20 @@ use crate::workload::{create, set_data};
 
 const PAUSE: Duration = Duration::from_millis(5);
 const DATA: &[u8] = &[7; 100];
-const LEASE_SECONDS: i64 = 600;
+/// The lease is not renewed, so it must outlast any measurement.
+const LEASE_SECONDS: i64 = 86_400;
 
 /// When each write was sent, and how long it took.
 type Writes = Vec<(Instant, Duration)>;
 
-pub(super) struct Bystander {
+pub(crate) struct Bystander {
     /// It writes while this exists.
     running: Arc<()>,
     thread: JoinHandle<Result<Writes>>,
 }
 
 impl Bystander {
-    pub(super) fn start(server: SocketAddr, speaks_etcd: bool) -> Self {
+    pub(crate) fn start(server: SocketAddr, speaks_etcd: bool) -> Self {
         let running = Arc::new(());
         let weak = Arc::downgrade(&running);
         let is_running = move || weak.strong_count() > 0;
@@ -58,7 +59,7 @@ impl Bystander {
     }
 
     /// Waits for the write in flight. Fails if any write has failed, or if the session or the lease was lost.
-    pub(super) fn stop(self) -> Result<Writes> {
+    pub(crate) fn stop(self) -> Result<Writes> {
         drop(self.running);
         let writes = self
             .thread

@@ -1,0 +1,190 @@
+//! The largest Kubernetes cluster whose load a system sustains, for Quorate and etcd.
+//!
+//! The systems run sequentially. Each climbs a ladder of cluster sizes on one growing store, and stops at the
+//! first size at which the write p99 reaches 50 ms or a request fails. A wrong response ends the whole benchmark.
+
+mod cluster;
+mod step;
+mod watchers;
+mod writers;
+
+use std::fmt::Write as _;
+use std::slice;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use clap::builder::{PossibleValuesParser, TypedValueParser as _};
+use clap::{Args, value_parser};
+
+use self::cluster::Cluster;
+use self::step::{API_SERVERS, Figures};
+use crate::compare::{heading, wait_until_quiet};
+use crate::error::WrongAnswer;
+use crate::etcd::channel::Channel;
+use crate::etcd::list::PAGE_KEYS;
+use crate::servers::{Programs, Servers, System};
+use crate::table::{failure, markdown};
+use crate::{parse_seconds, report_progress};
+
+const WRITE_P99_LIMIT: Duration = Duration::from_millis(50);
+const LADDER: &str = "2500,5000,10000,15000,20000,30000,45000,60000,80000,100000,150000";
+const COLUMNS: &str = "System | Nodes | Pods | Writes/s | Write p50 (ms) | Write p99 (ms) | List (s) \
+                       | Server CPU (cores) | Generator CPU (cores) | Peak memory (MiB) | Result";
+
+#[derive(Args, Debug)]
+pub(crate) struct KubernetesArgs {
+    /// Cluster sizes in ascending order, separated by commas
+    #[arg(long, value_delimiter = ',', default_value = LADDER, value_parser = value_parser!(u32).range(10..=10_000_000))]
+    nodes: Vec<u32>,
+    /// Seconds to measure each size; a list that takes longer extends the step
+    #[arg(long, default_value_t = 15.0, value_parser = parse_seconds)]
+    seconds: f64,
+    /// Servers of each system
+    #[arg(long, default_value_t = 1, value_parser = PossibleValuesParser::new(["1", "3"]).try_map(|count| count.parse::<usize>()))]
+    servers: usize,
+    /// Size of a pod
+    #[arg(long, default_value_t = 1024, value_parser = value_parser!(u32).range(1..=1 << 20))]
+    pod_bytes: u32,
+    /// Pods per page of a list
+    #[arg(long, default_value_t = PAGE_KEYS, value_parser = value_parser!(u64).range(1..=100_000))]
+    page_keys: u64,
+    /// Systems to measure, separated by commas: etcd, quorate or before
+    #[arg(long, value_delimiter = ',', default_value = "etcd,quorate", value_parser = System::parse_with_etcd_api)]
+    systems: Vec<System>,
+    #[command(flatten)]
+    programs: Programs,
+}
+
+#[derive(Debug)]
+struct Step {
+    nodes: usize,
+    figures: Result<Figures>,
+}
+
+impl Step {
+    fn is_sustained(&self) -> bool {
+        matches!(self.figures, Ok(figures) if figures.write_p99 < WRITE_P99_LIMIT)
+    }
+
+    fn row(&self, system: System) -> Vec<String> {
+        let mut row = vec![
+            system.to_string(),
+            self.nodes.to_string(),
+            cluster::pods(self.nodes).to_string(),
+            format!("{:.0}", cluster::writes_per_second(self.nodes)),
+        ];
+        match &self.figures {
+            Ok(figures) => row.extend([
+                format!("{:.1}", figures.write_p50.as_secs_f64() * 1e3),
+                format!("{:.1}", figures.write_p99.as_secs_f64() * 1e3),
+                format!("{:.2}", figures.list.as_secs_f64()),
+                format!("{:.2}", figures.server_cores),
+                format!("{:.2}", figures.generator_cores),
+                figures.memory_mib.to_string(),
+                if self.is_sustained() { "ok" } else { "slow" }.to_owned(),
+            ]),
+            Err(error) => {
+                row.extend(vec!["-".to_owned(); 6]);
+                row.push(failure(error));
+            }
+        }
+        row
+    }
+}
+
+/// Returns the report in Markdown.
+pub(crate) async fn kubernetes(args: &KubernetesArgs) -> Result<String> {
+    ensure!(
+        args.nodes.is_sorted_by(|a, b| a < b),
+        "the sizes in --nodes must ascend, because the store only grows"
+    );
+    let programs = args.programs.with_etcd_api(true);
+    programs.require(&args.systems)?;
+    let mut report = heading(&programs, &args.systems, args.servers)?;
+    writeln!(
+        report,
+        "Steps of {} s, pods of {} B, pages of {} pods, {API_SERVERS} watchers.\n",
+        args.seconds, args.pod_bytes, args.page_keys
+    )?;
+    report_progress(COLUMNS);
+    let (mut rows, mut summary) = (Vec::new(), String::new());
+    for system in &args.systems {
+        let steps = climb(
+            args,
+            Servers::start(&programs, *system, args.servers).await?,
+        )
+        .await?;
+        rows.extend(steps.iter().map(|step| step.row(*system)));
+        writeln!(summary, "- {system}: {}", largest_sustained(&steps))?;
+    }
+    let table = markdown(COLUMNS, &rows);
+    Ok(format!(
+        "{report}{table}\nLargest cluster with a write p99 under {WRITE_P99_LIMIT:?}:\n\n{summary}"
+    ))
+}
+
+/// Measures each size, up to and including the first that is not sustained.
+async fn climb(args: &KubernetesArgs, mut servers: Servers) -> Result<Vec<Step>> {
+    let (system, span) = (servers.system, Duration::from_secs_f64(args.seconds));
+    let mut cluster = Cluster::empty(args.pod_bytes as usize);
+    let mut steps = Vec::new();
+    for nodes in args.nodes.iter().map(|nodes| *nodes as usize) {
+        let measure = async {
+            let leader = servers.addresses[servers.leader().await?];
+            cluster
+                .grow(&Channel::connect(leader).await?, nodes)
+                .await?;
+            wait_until_quiet(slice::from_ref(&servers)).await?;
+            step::measure(&servers, &mut cluster, span, args.page_keys).await
+        };
+        let figures = match measure.await {
+            Err(error) if error.is::<WrongAnswer>() => {
+                return Err(error.context(format!("{system} with {nodes} nodes")));
+            }
+            // A server that has exited explains any other error.
+            figures => servers.check_running().and(figures),
+        };
+        if let Err(error) = &figures {
+            report_progress(&format!("{system} with {nodes} nodes: {error:#}"));
+        }
+        let step = Step { nodes, figures };
+        report_progress(&step.row(system).join(" | "));
+        let is_sustained = step.is_sustained();
+        steps.push(step);
+        if !is_sustained {
+            break;
+        }
+    }
+    Ok(steps)
+}
+
+fn largest_sustained(steps: &[Step]) -> String {
+    match steps.iter().take_while(|step| step.is_sustained()).count() {
+        0 => "none of these sizes".to_owned(),
+        count if count == steps.len() => format!("at least {} nodes", steps[count - 1].nodes),
+        count => format!("{} nodes", steps[count - 1].nodes),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_is_sustained_only_below_the_limit_and_without_errors() {
+        let step = |nodes, p99_ms| Step {
+            nodes,
+            figures: Ok(Figures {
+                write_p99: Duration::from_millis(p99_ms),
+                ..Figures::default()
+            }),
+        };
+        let failed = Step {
+            nodes: 10,
+            figures: Err(anyhow::anyhow!("refused")),
+        };
+        assert_eq!(largest_sustained(&[step(10, 49), step(20, 50)]), "10 nodes");
+        assert!(largest_sustained(&[step(10, 1), step(20, 49)]).contains("least 20"));
+        assert!(largest_sustained(&[failed]).contains("none"));
+    }
+}
