@@ -325,6 +325,11 @@ impl Acceptor {
 }
 
 impl Accepting {
+    /// Returns the principal in the ticket. It is not authenticated until the exchange is complete.
+    pub fn client(&self) -> &Principal {
+        &self.client
+    }
+
     /// Takes the client's next token.
     ///
     /// # Errors

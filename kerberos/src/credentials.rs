@@ -2,7 +2,7 @@
 //!
 //! The files are read again for every new ticket, so a renewed cache or a rotated keytab needs no restart.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{env, io};
@@ -251,6 +251,7 @@ fn default_cache(conf: &Krb5Conf) -> PathBuf {
 pub struct Credentials {
     login: KerberosLogin,
     tickets: Mutex<HashMap<String, Ticket>>,
+    failed_kdcs: Mutex<BTreeSet<String>>,
 }
 
 impl Credentials {
@@ -259,6 +260,7 @@ impl Credentials {
         Self {
             login,
             tickets: Mutex::default(),
+            failed_kdcs: Mutex::default(),
         }
     }
 
@@ -293,7 +295,11 @@ impl Credentials {
 
     fn obtain(&self, host: &str, now_us: i64) -> Result<Ticket, TicketError> {
         let conf = &Krb5Conf::load(self.login.config.as_deref())?;
-        let kdcs = Kdcs { conf, now_us };
+        let kdcs = Kdcs {
+            conf,
+            now_us,
+            failed: &self.failed_kdcs,
+        };
         match &self.login.keytab {
             Some(path) => self.login.ticket_by_keytab(path, host, &kdcs),
             None => self.login.ticket_by_cache(host, &kdcs),

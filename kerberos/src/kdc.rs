@@ -1,7 +1,9 @@
 //! Obtains tickets from a KDC, over TCP (RFC 4120, sections 3.1, 3.3 and 7.2.2).
 
+use std::collections::BTreeSet;
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::asn1::{self, Fields, Value};
@@ -33,6 +35,8 @@ const PREAUTH_REQUIRED: i64 = 25;
 pub(crate) struct Kdcs<'a> {
     pub(crate) conf: &'a Krb5Conf,
     pub(crate) now_us: i64,
+    /// The KDCs whose last exchange failed. They are tried last.
+    pub(crate) failed: &'a Mutex<BTreeSet<String>>,
 }
 
 /// What a client asks a KDC for. The KDC is that of the service's realm.
@@ -114,10 +118,17 @@ impl Kdcs<'_> {
         let mut error = TicketError::NoKdc {
             realm: realm.to_owned(),
         };
-        for kdc in self.conf.kdcs(realm) {
+        let failed = || self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kdcs = self.conf.kdcs(realm);
+        kdcs.sort_by_cached_key(|kdc| failed().contains(*kdc));
+        for kdc in kdcs {
             match send(kdc, request) {
-                Ok(reply) => return Ok(reply),
+                Ok(reply) => {
+                    failed().remove(kdc);
+                    return Ok(reply);
+                }
                 Err(source) => {
+                    failed().insert(kdc.to_owned());
                     let kdc = kdc.to_owned();
                     error = TicketError::Unreachable { kdc, source };
                 }

@@ -30,10 +30,7 @@ impl Keytab {
     ///
     /// [`FileError`]: the file is unreadable or invalid, or has no such key.
     pub fn read(path: &Path, principal: Option<&Principal>) -> Result<Self, FileError> {
-        let path = files::without_prefix(path);
-        let bytes = files::read(path, "check the keytab's path and permissions")?;
-        let invalid = "it is not a valid keytab, or is truncated: export it again";
-        let keytab = Self::parse(&bytes).ok_or_else(|| FileError::new(path, invalid))?;
+        let (keytab, path) = (Self::read_any(path)?, files::without_prefix(path));
         let first = keytab.principals().next();
         let reason = match (first, principal) {
             (None, _) => "the keytab has no AES keys: export it again with AES enabled".to_owned(),
@@ -44,6 +41,18 @@ impl Keytab {
             _ => return Ok(keytab),
         };
         Err(FileError::new(path, reason))
+    }
+
+    /// Reads a keytab, which may have no usable key.
+    ///
+    /// # Errors
+    ///
+    /// [`FileError`]: the file is unreadable or invalid.
+    pub fn read_any(path: &Path) -> Result<Self, FileError> {
+        let path = files::without_prefix(path);
+        let bytes = files::read(path, "check the keytab's path and permissions")?;
+        let invalid = "it is not a valid keytab, or is truncated: export it again";
+        Self::parse(&bytes).ok_or_else(|| FileError::new(path, invalid))
     }
 
     /// Returns the principal of each key.

@@ -377,7 +377,7 @@ pub(super) const TABLES: &[&[Key]] = &[
             "JAAS file that defines the [SASL users](security.md#users-and-passwords-sasl), or the keytab for \
              [Kerberos](security.md#kerberos)."),
         key("sasl.serverconfig", Text, "Server", "Section of the JAAS file to use."),
-        grant("kerberos.removeHostFromPrincipal kerberos.removeRealmFromPrincipal", Switch, "false",
+        grant("kerberos.removeHostFromPrincipal kerberos.removeRealmFromPrincipal", Of(value::exact_switch), "false",
             "With `true`, the SASL user of a Kerberos principal omits the `/host` or the `@REALM`."),
         grant("security.auth_to_local", Text, "DEFAULT",
             "[Rules](security.md#kerberos-user-names) that map Kerberos principals to user names. A principal that \

@@ -48,6 +48,18 @@ pub(super) fn list(text: &str) -> impl Iterator<Item = String> {
     names.filter(|name| !name.is_empty()).map(str::to_owned)
 }
 
+/// For a key that ZooKeeper turns on only for `true` in lower case, and whose effect must not change in a migration.
+pub(super) fn exact_switch(entry: &Entry) -> Checked {
+    let is_on = entry.value == "true";
+    let note = (!is_on && !entry.value.eq_ignore_ascii_case("false")).then(|| {
+        let value = entry.quoted();
+        Note::Advice(format!(
+            "{value} counts as false, as in ZooKeeper: write true or false"
+        ))
+    });
+    Ok((Value::Is(is_on), note))
+}
+
 impl Entry {
     /// As [`bare`], for values that would be invalid in ZooKeeper otherwise.
     pub(super) fn bare(&self) -> Self {

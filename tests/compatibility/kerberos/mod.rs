@@ -206,8 +206,10 @@ fn a_rotated_keytab_applies_without_a_restart_and_a_damaged_one_does_not() {
     wait_for_log(&server, "key version 4");
     fs::write(&keytab, "damaged").unwrap();
     assert!(accepts(&server, &first_token(&second, 0)));
-    fs::rename(next, keytab).unwrap();
+    fs::rename(next, &keytab).unwrap();
     assert_eq!(accepted(), [false, false, true]);
+    fs::copy(kdc.path("alice.keytab"), keytab).unwrap();
+    assert_eq!(accepted(), [false; 3]);
 }
 
 #[test]
@@ -215,7 +217,8 @@ fn a_principal_that_no_rule_matches_is_rejected() {
     let kdc = Kdc::start();
     let server = started(
         kdc.server(Product::Quorate)
-            .with("security.auth_to_local", "RULE:[1:$1]"),
+            .with("security.auth_to_local", "RULE:[1:$1]")
+            .with("allowSaslFailedClients", "true"),
     );
     assert_eq!(user_of(&server, kdc.login("alice.keytab")).unwrap(), ALICE);
     let error = user_of(&server, kdc.login("hbase.keytab")).unwrap_err();

@@ -192,6 +192,21 @@ quorum.auth.learnerRequireSasl=true => NotSupported
 quorum.auth.serverRequireSasl=true => NotSupported
 "#;
 
+/// The same for keys that need a keytab. The tests of authentication try them.
+pub(super) const KERBEROS_OUTCOMES: [(&str, &str); 5] = [
+    (
+        "kerberos.removeHostFromPrincipal=true",
+        "removes_host: true",
+    ),
+    (
+        "kerberos.removeRealmFromPrincipal=true",
+        "removes_realm: true",
+    ),
+    ("security.auth_to_local=RULE:[1:$1]", "RULE:[1:$1]"),
+    ("java.security.krb5.conf=/nowhere", "/nowhere"),
+    ("java.security.krb5.realm=OTHER", "z@OTHER"),
+];
+
 #[test]
 fn every_key_reaches_its_field() {
     let outcome = |line: &str| {
@@ -201,13 +216,14 @@ fn every_key_reaches_its_field() {
         )
     };
     let before = outcome("");
-    let mut tried = HashSet::new();
+    let key_of = |line: &str| line.split('=').next().unwrap().to_owned();
+    let mut tried = HashSet::from(KERBEROS_OUTCOMES.map(|(line, _)| key_of(line)));
     for (line, says) in OUTCOMES.trim().lines().map(case) {
         for line in [line.replace("[quorum.]", ""), line.replace(['[', ']'], "")] {
             let after = outcome(&line);
             let times = [&after, &before].map(|outcome| outcome.matches(says).count());
             assert!(times[0] > times[1], "{line}: {after}");
-            tried.insert(line.split('=').next().unwrap().to_owned());
+            tried.insert(key_of(&line));
         }
     }
     for key in keys::known() {

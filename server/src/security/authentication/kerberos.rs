@@ -1,7 +1,7 @@
 //! Kerberos logins (SASL GSSAPI) on one server: its current keys, its replay cache and its rules for user names.
 //!
 //! The keytab is read again before every login, so rotating keys needs no restart. The last good keys stay in use while
-//! the file is unusable.
+//! the file is unreadable or invalid.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -73,7 +73,8 @@ impl Kerberos {
 
     fn read_keytab(&self) {
         let path = &self.config.keytab_path;
-        match Keytab::read(path, self.config.service.as_ref()) {
+        // Also one without a key for this server: removing a key must revoke it.
+        match Keytab::read_any(path) {
             Ok(keytab) if keytab == **self.keytab.lock() => {}
             Ok(keytab) => {
                 *self.keytab.lock() = Arc::new(keytab);
@@ -103,14 +104,17 @@ impl Kerberos {
         };
         match progress {
             Progress::Challenge(challenge, pending) => {
+                // Early, because at the last step a tolerated failure has the same response as a success.
+                self.user_of(pending.client())?;
                 Ok(ControlFlow::Continue((challenge, pending)))
             }
-            Progress::Authenticated(principal) => {
-                let user = self.config.names.user_of(&principal);
-                user.map(ControlFlow::Break)
-                    .ok_or(Rejection::NoRule(principal))
-            }
+            Progress::Authenticated(principal) => self.user_of(&principal).map(ControlFlow::Break),
             _ => Err(AcceptError::Malformed.into()),
         }
+    }
+
+    fn user_of(&self, principal: &Principal) -> Result<String, Rejection> {
+        let user = self.config.names.user_of(principal);
+        user.ok_or_else(|| Rejection::NoRule(principal.clone()))
     }
 }
