@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use clap::value_parser;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::MakeWriter;
 
 use self::file::LogFile;
@@ -78,6 +79,11 @@ pub(crate) fn start(options: &Options) -> Result<Flush, Failure> {
     } else {
         level.trim()
     };
+    // A single word that is not a level is a valid filter for a module of that name.
+    let is_word = filter.chars().all(char::is_alphabetic);
+    if is_word && filter.parse::<LevelFilter>().is_err() && filter != "quorate" {
+        say!(err: "warning: \"{filter}\" is not a log level, so only a module of that name will log: use error, warn, info, debug or trace");
+    }
     let filter = EnvFilter::try_new(filter).map_err(|error| {
         let filter = filter.escape_debug();
         failure!(Usage: "log level \"{filter}\": {error}: use error, warn, info, debug or trace")

@@ -63,7 +63,7 @@ fn words(error: &Error) -> String {
         }
         Some(Reason::NoAuth) => {
             format!(
-                "{target}: not permitted by its ACL: authenticate with --auth, or see 'quorate acl'"
+                "{target}: not permitted by its ACL: authenticate with --auth as a user that it names ('whoami' in 'quorate shell' shows yours), or see 'quorate acl'"
             )
         }
         Some(Reason::QuotaExceeded) => {

@@ -120,18 +120,19 @@ impl Credentials {
         }
     }
 
-    /// Double quotes around a line preserve its whitespace.
+    /// Trailing whitespace is part of a password, as in earlier releases. Double quotes around the line state that it is intended.
     fn add_lines(&mut self, path: &Path, text: &str) -> Result<(), Failure> {
         let path = path.display();
-        let lines = (1..).zip(text.lines().map(trimmed));
+        let lines = (1..).zip(text.lines().map(|line| line.trim_start_matches(is_blank)));
         let mut lines = lines
             .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
             .peekable();
         if lines.peek().is_none() {
-            bail!(Usage: "{path} contains no credentials: add a line such as digest:user:password");
+            say!(err: "warning: {path} contains no credentials: add a line such as digest:user:password");
         }
         lines.try_for_each(|(number, line): (usize, &str)| {
-            let added = match line.strip_prefix('"').and_then(|it| it.strip_suffix('"')) {
+            let quoted = trimmed(line).strip_prefix('"');
+            let added = match quoted.and_then(|it| it.strip_suffix('"')) {
                 Some(quoted) => self.add(quoted),
                 None => self.add_unquoted(line),
             };
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn stray_whitespace_is_trimmed_from_lines_unless_they_are_quoted() {
+    fn whitespace_is_ignored_except_in_names_and_passwords() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("credentials");
         let read = |text: &str| {
@@ -227,18 +228,14 @@ mod tests {
         };
         let bob = |proof: &str| vec![("digest".to_owned(), proof.to_owned())];
         for (text, proof) in [
-            ("digest:bob:a b  \n", "bob:a b"),
-            ("# note: for bob\r\n\t digest:bob:x\t\r\n \r\n", "bob:x"),
-            ("digest :bob:x\u{a0}\u{200b}", "bob:x"),
+            ("digest:bob:a b  \n", "bob:a b  "),
+            ("# note: for bob\r\n\t digest:bob:x\r\n \r\n", "bob:x"),
+            ("\u{200b}digest :bob:x", "bob:x"),
             ("\"digest:bob:x \" \n", "bob:x "),
         ] {
             assert_eq!(read(text).expect(text).identities, bob(proof));
         }
-        assert!(
-            read(" \n")
-                .expect_err("it is empty")
-                .contains("credentials")
-        );
+        assert!(read(" \n").expect("it is empty").identities.is_empty());
         assert!(
             read("\nsecret")
                 .expect_err("it has no scheme")
