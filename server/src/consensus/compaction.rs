@@ -15,6 +15,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use openraft::errors::Fatal;
+use quorate_state::State;
+use quorate_state::kv::Store;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -108,6 +110,11 @@ impl Progress {
     }
 }
 
+/// About the size of a snapshot of `state`.
+fn snapshot_bytes(state: &State) -> u64 {
+    state.approximate_data_size() + state.kv().map_or(0, Store::bytes)
+}
+
 /// Takes snapshots and cuts the log.
 pub struct Compaction {
     raft: Raft,
@@ -160,10 +167,7 @@ impl Compaction {
 
     /// Takes snapshots when they are due, until `stop`.
     pub async fn run(self, stop: CancellationToken) {
-        let state_bytes = || {
-            self.replica
-                .inspect(quorate_state::State::approximate_data_size)
-        };
+        let state_bytes = || self.replica.inspect(snapshot_bytes);
         // Who has asked for no bound in bytes wants no snapshots by them.
         let minds_bytes = self.rules.log_bytes_max < u64::MAX;
         loop {
@@ -295,9 +299,38 @@ async fn after(interval: Option<Duration>) {
 
 #[cfg(test)]
 mod tests {
+    use quorate_protocol::Zxid;
+    use quorate_state::kv::{self, Op, Put, Request, Secret};
+    use quorate_state::{Action, Command, Origin, Rules, State};
     use tokio::time::{sleep, timeout};
 
-    use super::{CompactionRules, LONG_LOG_BYTES, LULL, LULL_BYTES, Progress};
+    use super::{CompactionRules, LONG_LOG_BYTES, LULL, LULL_BYTES, Progress, snapshot_bytes};
+
+    #[test]
+    fn the_key_space_counts_towards_the_size_of_a_snapshot() {
+        let secret = Secret::drawn(|_| {});
+        let put = Op::Put(Put {
+            key: "key".into(),
+            value: Some(vec![0; 1 << 20].into()),
+            lease: Some(0),
+            wants_previous: false,
+        });
+        let mut state = State::new();
+        for (zxid, request) in (1..).zip([Request::Open { secret }, Request::Op(put)]) {
+            let command = Command {
+                time_ms: 0,
+                origin: Origin::default(),
+                rules: Rules::default(),
+                action: Action::Kv(Box::new(kv::Command {
+                    caller: kv::Caller::Nobody,
+                    quota_bytes: 1 << 30,
+                    request,
+                })),
+            };
+            state.apply(Zxid(zxid), command);
+        }
+        assert!(snapshot_bytes(&state) > 1 << 20);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_long_log_gets_its_snapshot_once_little_is_written() {
