@@ -541,13 +541,17 @@ impl Call {
 
     /// Runs work that has a place in a queue that other clients wait in. A stream stalls while its client does not read, so
     /// its work continues as a task. `None` if that task has failed.
-    pub(crate) async fn detached<T: Send + 'static>(
+    pub(crate) fn detached<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
-    ) -> Option<T> {
-        match self.streams {
-            true => AbortOnDropHandle::new(tasks::spawn(work)).await.ok(),
-            false => Some(work.await),
+    ) -> impl Future<Output = Option<T>> {
+        // Otherwise the future of every call that might run it would have room for it twice.
+        let work = Box::pin(work);
+        async {
+            match self.streams {
+                true => AbortOnDropHandle::new(tasks::spawn(work)).await.ok(),
+                false => Some(work.await),
+            }
         }
     }
 

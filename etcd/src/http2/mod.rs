@@ -82,7 +82,8 @@ pub(crate) async fn serve<F: Future<Output = Response<Body>>>(
                 fillers.extend(filler);
                 Body::new(body)
             });
-            calls.push(respond_with(route(request), respond));
+            // Boxed, because it would be stored and copied several times on its way to being polled.
+            calls.push(respond_with(Box::pin(route(request)), respond));
         }
         if unresponsive.as_mut().poll(context).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));

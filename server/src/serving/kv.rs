@@ -3,7 +3,7 @@
 //! Commands take the same way to the log as those of ZooKeeper's clients, within the same bounds, and get there once.
 
 use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::memory::in_memory;
 use super::peer_traffic::EXTENDED_REQUESTS;
+use super::read_indexes::ReadIndexes;
 use super::room::Writes;
 use super::services::Services;
 use crate::consensus::leadership::Leadership;
@@ -61,9 +62,7 @@ pub struct KvRequests {
     units: Semaphore,
     /// Commands so far.
     sequence: AtomicU64,
-    /// How many read indexes have been requested; and the last that was confirmed, by its number.
-    read_indexes: AtomicU64,
-    confirmed: tokio::sync::Mutex<(u64, Zxid)>,
+    read_indexes: ReadIndexes,
     why_not_open: Mutex<String>,
     randomness: Arc<dyn Randomness>,
 }
@@ -74,8 +73,7 @@ impl KvRequests {
             randomness,
             units: Semaphore::new(UNITS_MAX),
             sequence: AtomicU64::new(0),
-            read_indexes: AtomicU64::new(0),
-            confirmed: tokio::sync::Mutex::new((0, Zxid::ZERO)),
+            read_indexes: ReadIndexes::default(),
             why_not_open: Mutex::new("this server is waiting for a quorum".to_owned()),
         }
     }
@@ -178,7 +176,8 @@ impl Services {
         let caught_up = async {
             self.inspect_kv(|_| ())?;
             self.until_it_serves().await;
-            self.replica.reach(self.read_index().await).await;
+            let index = self.kv.read_indexes.next(|| self.read_index()).await;
+            self.replica.reach(index).await;
             Ok(())
         };
         timeout(PATIENCE, caught_up)
@@ -186,18 +185,13 @@ impl Services {
             .unwrap_or(Err(KvError::TimedOut))
     }
 
-    /// One that is requested from now on. All who come while one is under way share the next.
-    async fn read_index(&self) -> Zxid {
-        let requested = self.kv.read_indexes.load(SeqCst);
-        let mut confirmed = self.kv.confirmed.lock().await;
-        while confirmed.0 <= requested {
-            let number = self.kv.read_indexes.fetch_add(1, SeqCst) + 1;
-            match self.consensus.read_index().await {
-                Some(zxid) => *confirmed = (number, zxid),
-                None => sleep(LOOK).await,
-            }
+    /// Pauses after a failure, because the caller tries again.
+    async fn read_index(&self) -> Option<Zxid> {
+        let index = self.consensus.read_index().await;
+        if index.is_none() {
+            sleep(LOOK).await;
         }
-        confirmed.1
+        index
     }
 
     async fn until_it_serves(&self) {

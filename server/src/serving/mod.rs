@@ -12,6 +12,7 @@ pub(crate) mod limits;
 pub mod locks;
 pub(crate) mod memory;
 pub(crate) mod peer_traffic;
+mod read_indexes;
 pub mod room;
 pub mod services;
 pub mod session_throttle;

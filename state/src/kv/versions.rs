@@ -4,6 +4,7 @@
 
 mod counting;
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
@@ -261,12 +262,21 @@ impl Versions {
 
     /// Where a key is in the index, or would be, and what is there of it.
     fn find(&self, key: &[u8]) -> (Place, Option<Newest>) {
+        thread_local! {
+            /// Where the last search ended, in any store. An operation looks up its key several times, and a search takes two
+            /// cache misses per step. The place is verified, so it affects only the time.
+            static LAST_PLACE: Cell<Place> = Cell::default();
+        }
+        let key_at = |place| {
+            let found = self.index.get(place);
+            found.filter(|newest| self.slot(newest.slot).key() == key)
+        };
+        if let found @ Some(_) = key_at(LAST_PLACE.get()) {
+            return (LAST_PLACE.get(), found);
+        }
         let place = self.index.seek(|newest| self.slot(newest.slot).key() < key);
-        let found = self.index.get(place);
-        (
-            place,
-            found.filter(|newest| self.slot(newest.slot).key() == key),
-        )
+        LAST_PLACE.set(place);
+        (place, key_at(place))
     }
 
     /// The key as it is now.
