@@ -134,7 +134,7 @@ impl Drop for Ends {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc;
+    use std::sync::{OnceLock, mpsc};
     use std::thread;
 
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -164,7 +164,8 @@ mod tests {
         with_any_threads(|| async {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             for _ in 0..20 {
-                let disk = Arc::new(std::sync::Barrier::new(2));
+                // Not a barrier: this task must not wait for a job that is still queued on its own thread.
+                let disk = Arc::new(OnceLock::<()>::new());
                 let hangs = Arc::clone(&disk);
                 let job = move || {
                     hangs.wait();
@@ -179,7 +180,7 @@ mod tests {
                 client.await.unwrap().write_u8(7).await.unwrap();
                 let (mut accepted, _) = listener.accept().await.unwrap();
                 assert_eq!(accepted.read_u8().await.unwrap(), 7);
-                disk.wait();
+                disk.set(()).unwrap();
             }
         });
     }
