@@ -9,7 +9,7 @@ use std::process::Command;
 /// Digits that tell all commits of this project apart.
 const DIGITS: usize = 10;
 /// What the binary is made of, from here. A test compares it with what Cargo says.
-const SOURCES: [&str; 16] = [
+const SOURCES: [&str; 18] = [
     "../Cargo.lock",
     "../Cargo.toml",
     "src",
@@ -24,6 +24,8 @@ const SOURCES: [&str; 16] = [
     "../server/src",
     "../third-party",
     "../etcd/src",
+    "../etcd-files/src",
+    "../kerberos/src",
     "../state/src",
     "../zookeeper-files/src",
 ];

@@ -56,8 +56,8 @@ pub(crate) fn with_folders(arguments: impl Iterator<Item = OsString>) -> Vec<OsS
         quorate check zoo.cfg --format json\n  \
         quorate check zoo.cfg -- --client-port 2182\n  \
         quorate check perf --dir /var/lib/quorate\n\n\
-        Given a zoo.cfg, the command runs the same validation as server startup: keys, values, ports, server.N lines, \
-        and TLS and password files. It reads the same environment variables as 'quorate serve', including \
+        Given a zoo.cfg, the command runs the same validation as server startup: keys, values, paths, server.N lines, \
+        and TLS and password files. It does not detect ports that another process is using. It reads the same environment variables as 'quorate serve', including \
         SERVER_JVMFLAGS, and takes that command's flags after --. It warns of ZooKeeper settings that the server \
         would not read, such as those in KAFKA_OPTS, and fails if ACLs in the data name only SASL users that \
         cannot log in.\n\n\
@@ -72,7 +72,7 @@ pub(crate) fn with_folders(arguments: impl Iterator<Item = OsString>) -> Vec<OsS
 )]
 pub(crate) struct Check {
     /// Data directory, or the zoo.cfg that names it
-    #[arg(id = "DIR", required = true)]
+    #[arg(id = "DIR", required_unless_present = "serve_flags")]
     dir: Option<PathBuf>,
     /// Log directory, if separate from the data directory
     #[arg(long, value_name = "DIR")]
@@ -93,14 +93,19 @@ pub(crate) enum Verb {
 }
 
 pub(crate) fn run(given: &Check) -> Result<Exit, Failure> {
+    // DIR may itself follow `--`.
+    let (dir, serve_flags) = match (&given.dir, given.serve_flags.as_slice()) {
+        (None, [dir, flags @ ..]) => (dir.into(), flags),
+        (dir, flags) => (dir.clone().unwrap_or_default(), flags),
+    };
     let place = Place {
-        dir: given.dir.clone().unwrap_or_default(),
+        dir,
         log_dir: given.log_dir.clone(),
     };
     if place.dir.is_file() {
-        return check_configuration(&place, &overrides(&given.serve_flags)?, &given.form);
+        return check_configuration(&place, &overrides(serve_flags)?, &given.form);
     }
-    if !given.serve_flags.is_empty() {
+    if !serve_flags.is_empty() {
         bail!(Usage: "flags after -- require a zoo.cfg, but {} is not a file", place.dir.display());
     }
     let report = check(&place.find()?.lock()?).map_err(files::unusable)?;
@@ -177,9 +182,9 @@ fn check_configuration(
         false => print_findings(&findings, out),
     })?;
     match (error, &findings.files) {
+        (_, Some(report)) if !report.is_sound() => Ok(exit_of(report)),
         (Some(error), _) => Err(Failure::new(Exit::Usage, error)),
-        (None, Some(report)) => Ok(exit_of(report)),
-        (None, None) => Ok(Exit::Graceful),
+        (None, _) => Ok(Exit::Graceful),
     }
 }
 

@@ -3,13 +3,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use quorate_client::Client;
 use quorate_ports::reserve_port;
 use tempfile::TempDir;
 
-use crate::run::{assert_names, quorate, quorate_with, said, text};
+use crate::run::{assert_names, quorate, quorate_with, said, text, until};
 use crate::serve::Server;
 
 /// The znode `/a` of a server; its data are set to `new`.
@@ -362,15 +362,23 @@ fn an_unusable_etcd_data_directory_is_not_served_as_an_empty_store() {
     fs::create_dir_all(member.join("snap")).expect("a folder");
     fs::write(member.join("snap/db"), "keys").expect("a file");
     for data in [folder.path(), &member] {
-        // A server that did start would stop at the end of its input, with code 0.
-        let output = quorate(&[
-            "serve",
-            "--data-dir",
-            text(data),
-            "--client-port",
-            &port,
-            "--stop-with-stdin",
-        ]);
+        let mut server = Command::new(env!("CARGO_BIN_EXE_quorate"))
+            .args([
+                "serve",
+                "--stop-with-stdin",
+                "--data-dir",
+                text(data),
+                "--client-port",
+                &port,
+            ])
+            .stdin(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("the binary runs");
+        until("the server has exited", || {
+            matches!(server.try_wait(), Ok(Some(_)))
+        });
+        let output = server.wait_with_output().expect("it has exited");
         assert_names(&said(&output, 3), &["etcd", text(data)]);
         assert!(!data.join("proxy").exists());
     }

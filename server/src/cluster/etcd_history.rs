@@ -2,6 +2,9 @@
 //!
 //! As in a Raft election, the most recent log among a majority of etcd's voters has every acknowledged write.
 
+use quorate_state::State;
+use quorate_state::kv::Note;
+
 use crate::peers::wire::ZookeeperHistory;
 
 /// What a voting member of etcd has left on a server.
@@ -40,6 +43,11 @@ impl EtcdHistory {
             cluster: left.znodes,
         })
     }
+}
+
+/// The etcd cluster that a state was migrated from.
+pub(crate) fn cluster_of(state: &State) -> Option<u64> {
+    u64::from_str_radix(state.kv()?.note(Note::EtcdCluster)?, 16).ok()
 }
 
 /// Asks in a status request, in place of a zxid of ZooKeeper's, whether an ensemble was migrated from this etcd cluster.

@@ -19,12 +19,11 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use super::Cluster;
-use super::etcd_history::{EtcdHistory, origin_query};
+use super::etcd_history::{EtcdHistory, cluster_of, origin_query};
 use super::formation::{ask_status, describe_server};
 use super::rules::ownership::{Encounter, Outcome};
 use crate::consensus::timings::RIVAL_INTERVAL;
 use crate::peers::wire::{History, ServerStatus, Standing, StatusAsked};
-use crate::repair::etcd_takeover;
 
 /// Servers of other ensembles, and whether one of those replaces this server's.
 #[derive(Debug, Default)]
@@ -59,7 +58,7 @@ impl Cluster {
             for server in rivals.into_iter().filter(|id| self.is_listed(*id)) {
                 let since = Zxid(self.usage.continued.since);
                 let origin = self.replica.inspect(|state| {
-                    let etcd = etcd_takeover::cluster_of(state).map(origin_query);
+                    let etcd = cluster_of(state).map(origin_query);
                     let etcd = etcd.filter(|_| self.usage.continued.is_of_zookeeper());
                     let inherited = state.last_create_before(since);
                     inherited.map(|zxid| zxid.0).or(etcd)

@@ -5,8 +5,8 @@ use quorate_protocol::Zxid;
 use super::Consensus;
 use super::leadership::Leadership;
 use super::peer_admission::EnsembleView;
+use crate::cluster::etcd_history;
 use crate::peers::wire::{History, Standing};
-use crate::repair::etcd_takeover;
 
 impl EnsembleView for Consensus {
     fn standing(&self) -> Standing {
@@ -50,7 +50,7 @@ impl EnsembleView for Consensus {
     }
 
     fn etcd_origin(&self) -> Option<u64> {
-        self.replica.inspect(etcd_takeover::cluster_of)
+        self.replica.inspect(etcd_history::cluster_of)
     }
 
     fn member_lines(&self) -> Option<Vec<String>> {

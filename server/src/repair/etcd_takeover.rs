@@ -58,8 +58,7 @@ impl EtcdData {
         if !is_data_dir(&data_dir) {
             return Ok(None);
         }
-        let mark = fs::read_to_string(data_dir.join(MARK));
-        if mark.is_ok_and(|mark| mark == MIGRATED) {
+        if is_migrated(&data_dir) {
             write(&data_dir, FENCE, FENCE_TEXT)?;
             return Ok(Some(Self::Outdated { data_dir }));
         }
@@ -125,6 +124,38 @@ impl EtcdData {
     }
 }
 
+/// Describes what a first start would migrate, without changing anything. `None` if etcd has left no data.
+pub(crate) fn preview(
+    data_dir: &Path,
+    log_dir: &Path,
+    config: Option<&Config>,
+) -> Result<Option<String>, StorageError> {
+    if !is_data_dir(data_dir) {
+        return Ok(None);
+    }
+    if is_migrated(data_dir) {
+        let note = "etcd's data here was migrated before and is outdated: a server would only join its running peers";
+        return Ok(Some(note.to_owned()));
+    }
+    let unreadable = |error| refused(data_dir, &error, "etcd's data is unchanged");
+    let stopped = StoppedMember::open_with_wal_dir(data_dir, &find_wal_dir(data_dir, log_dir));
+    let stopped = stopped.map_err(unreadable)?;
+    if let Some(config) = config {
+        check_membership(&stopped, config)?;
+    }
+    let state = stopped.load().map_err(unreadable)?;
+    let (keys, revision) = state
+        .kv()
+        .map_or((0, 0), |it| (it.key_count(), it.revision()));
+    Ok(Some(format!(
+        "this is the data of an etcd member, with {keys} keys at revision {revision}; the first start migrates it"
+    )))
+}
+
+fn is_migrated(data_dir: &Path) -> bool {
+    fs::read_to_string(data_dir.join(MARK)).is_ok_and(|mark| mark == MIGRATED)
+}
+
 /// Returns `None` for a learner.
 fn check_membership(
     stopped: &StoppedMember,
@@ -166,11 +197,6 @@ fn note_cluster(state: &mut State, cluster: u64) {
         action: Action::Kv(kv::Command::of_server(request)),
     };
     state.apply(Zxid(state.last_zxid().0 + 1), command);
-}
-
-/// The etcd cluster that a state was migrated from.
-pub(crate) fn cluster_of(state: &State) -> Option<u64> {
-    u64::from_str_radix(state.kv()?.note(Note::EtcdCluster)?, 16).ok()
 }
 
 /// Records that this server now has data of its own, which makes etcd's outdated.

@@ -1,9 +1,11 @@
 //! `quorate etcd` in the place of etcd 3.7: its flags, its data directories, its member calls and its snapshots.
 
 use std::fs;
+use std::process::Command;
 
 use quorate_tests::etcd::{base64, list};
 use quorate_tests::http;
+use quorate_tests::server::quorate_binary;
 use quorate_tests::this_test::{assert_has, assert_names, until};
 use serde_json::{Value, json};
 
@@ -109,6 +111,22 @@ fn a_running_or_restarted_etcd_in_the_directory_stops_the_start() {
     let (mut a, flags) = one(Etcd);
     put(&a, "key");
     assert_eq!(a.refusal(Quorate, &flags).code, Some(3));
+    assert!(a.refusal(Quorate, &format!("{flags} --check")).success);
+    assert_eq!(a.refusal(Quorate, "--check --auto-tls").code, Some(2));
+    let data = a.path("data");
+    let check = || {
+        Command::new(quorate_binary().unwrap())
+            .arg("check")
+            .arg(&data)
+            .output()
+            .unwrap()
+    };
+    assert_eq!(check().status.code(), Some(3));
+    a.kill();
+    assert_has(
+        &String::from_utf8_lossy(&check().stdout),
+        "1 keys at revision 2",
+    );
     a.start(Quorate, &flags);
     a.gateway.until_healthy();
     assert!(a.gateway.get("key").is_some());

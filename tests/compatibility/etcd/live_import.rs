@@ -32,7 +32,11 @@ fn following(both: &Both, stop_command: &str) -> Process {
 }
 
 fn finish(import: &mut Process) -> bool {
-    import.signal(Signal::TERM).unwrap();
+    end_by(import, Signal::INT)
+}
+
+fn end_by(import: &mut Process, signal: Signal) -> bool {
+    import.signal(signal).unwrap();
     until(|| import.exit_status().ok_or("it runs")).success()
 }
 
@@ -91,6 +95,16 @@ fn a_switch_under_load_keeps_every_acknowledged_write() {
         number(&both.quorate.get("counter").unwrap()["version"]),
         acknowledged
     );
+}
+
+#[test]
+fn sigterm_cancels_the_import_and_leaves_etcd_running() {
+    let both = Both::with(program("etcd"), ensemble(1));
+    assert!(!end_by(
+        &mut following(&both, &kill_etcd(&both)),
+        Signal::TERM
+    ));
+    both.etcd.put("key", "1");
 }
 
 #[test]

@@ -213,7 +213,7 @@ fn what_is_too_large_malformed_or_half_said_gets_its_answer_and_changes_nothing(
             11,
             "etcdserver: too large lease TTL",
         ),
-        ("maintenance/snapshot", "", 12, "quorate snapshot save"),
+        ("maintenance/downgrade", "", 12, "maintenance/downgrade"),
     ] {
         let refusal = one.call(call, &body);
         assert_eq!(refusal["code"], code, "{refusal}");

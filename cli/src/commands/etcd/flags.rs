@@ -20,10 +20,13 @@ enum Meaning {
 
 use Meaning::{NoEffect, Refused, Used};
 
+/// Flags that replace the start. They count only on the command line.
+const ACTIONS: [&str; 3] = ["help", "version", "check"];
+
 /// The flags of etcd 3.4 to 3.7, without the prefix `experimental-`. Those that end in `?` take no value.
 #[rustfmt::skip]
 const FLAGS: &[(&str, Meaning)] = &[
-    ("help? version? config-file name data-dir wal-dir snapshot-count heartbeat-interval listen-peer-urls listen-client-urls \
+    ("help? version? check? config-file name data-dir wal-dir snapshot-count heartbeat-interval listen-peer-urls listen-client-urls \
       listen-client-http-urls listen-metrics-urls initial-advertise-peer-urls advertise-client-urls initial-cluster \
       initial-cluster-state quota-backend-bytes max-txn-ops max-request-bytes auto-compaction-mode auto-compaction-retention \
       watch-progress-notify-interval auth-token-ttl cors cert-file key-file trusted-ca-file client-cert-auth? peer-cert-file \
@@ -139,7 +142,7 @@ impl Flags {
         if let Some(file) = file {
             let replaced = flags
                 .given
-                .extract_if(.., |name, _| !["help", "version"].contains(name));
+                .extract_if(.., |name, _| !ACTIONS.contains(name));
             let replaced: Vec<String> = replaced.map(|(_, given)| given.source).collect();
             if !replaced.is_empty() {
                 let replaced = replaced.join(", ");
@@ -165,7 +168,7 @@ impl Flags {
             };
             let name = name.to_ascii_lowercase().replace('_', "-");
             // Images use ETCD_VERSION for the version that they install.
-            match find(&name).filter(|it| !["help", "version"].contains(&it.name)) {
+            match find(&name).filter(|it| !ACTIONS.contains(&it.name)) {
                 Some(known) => self.set(known.name, &value, &source),
                 // Kubernetes sets these for a service whose name begins with etcd.
                 None if name.contains("service-")

@@ -29,7 +29,8 @@ pub(crate) const PROGRAM: &str = "etcd";
     quorate etcd --config-file /etc/etcd/etcd.yaml --set quorate.backupDir=/backups\n\n\
     The server takes etcd's place: if the data directory has the data of a stopped etcd member, the first start migrates it. \
     The same happens when the binary is called etcd, for example through a symbolic link.\n\n\
-    A flag that has no effect is logged. An unknown flag, or one that Quorate cannot honour, is an error. --set KEY=VALUE \
+    A flag that has no effect is logged. An unknown flag, or one that Quorate cannot honour, is an error. --check only \
+    validates the flags, so it can run while etcd does. --set KEY=VALUE \
     sets any key of zoo.cfg, and can be repeated. The ZooKeeper port and the admin port are closed unless you set \
     quorate.zookeeperPortEnabled=true or admin.enableServer=true.\n\n\
     The exit codes are those of 'quorate serve'.")]
@@ -54,8 +55,15 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<Exit, Failure> {
     let matches = command.try_get_matches_from(settings::serve_arguments(&flags)?);
     let matches = matches.map_err(|error| Failure::new(Exit::Usage, crate::one_line_of(&error)))?;
     let given = Serve::from_arg_matches(&matches).or_fail(Exit::Usage)?;
-    let _flush = logging::start(&given.log)?;
     let mut translated = settings::translate(&flags)?;
+    if flags.is_on("check")? {
+        for note in flags.notes.iter().chain(&translated.notes) {
+            say!(std: "WARNING: {note}");
+        }
+        say!(std: "the flags are valid");
+        return Ok(Exit::Graceful);
+    }
+    let _flush = logging::start(&given.log)?;
     for note in flags.notes.iter().chain(&translated.notes) {
         tracing::warn!("{note}");
     }

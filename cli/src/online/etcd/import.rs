@@ -14,6 +14,7 @@ use quorate_etcd::wire::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse, WatchResponse,
 };
 use quorate_state::kv::Keys;
+use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -116,10 +117,12 @@ impl Copy {
         say!(err: "quorate: copied {keys} keys at revision {}; now replicating changes. {first} press Ctrl-C here", self.revision);
         self.compacted = Some(self.revision + 1);
         let (tell, is_told) = watch::channel(false);
+        let stops_etcd = self.stop_command.is_some();
         let told_twice = async {
             let signal = signals.next().await;
             // A terminal that is lost does not say that etcd's clients are stopped.
-            if signal == rustix::process::Signal::HUP {
+            // Nor does `kill` or a timeout ask for etcd to be stopped.
+            if signal == Signal::HUP || (stops_etcd && signal != Signal::INT) {
                 return signal;
             }
             tell.send_replace(true);

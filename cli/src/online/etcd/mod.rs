@@ -71,7 +71,7 @@ impl Etcd {
             }
             urls.rotate_left(1);
         }
-        bail!(Unavailable: "{}: check that the etcd API is enabled there (etcdPort) and that the TLS settings match", failures.join("; "))
+        bail!(Unavailable: "{}: check that the server is running, that it serves the etcd API on that port, and that the TLS settings match", failures.join("; "))
     }
 
     pub(super) async fn call<A: Message>(

@@ -18,10 +18,10 @@ use super::disk::TEMPORARY_SUFFIX;
 use super::replay::{self, Contents};
 pub use super::sasl_acls::SaslAcls;
 use super::{Folders, ZxidBase};
-use crate::config::FullConfig;
+use crate::config::{Config, FullConfig};
 use crate::consensus::log_store::to_entry_id;
 use crate::consensus::snapshot_io;
-use crate::repair::takeover;
+use crate::repair::{etcd_takeover, takeover};
 use crate::storage::log::inspect::{Outlook, Scanned};
 use crate::storage::log::{DATA_GONE, EntryId, LOG_GONE, LogEntry, LogState, SavedVote};
 use crate::storage::snapshots::{SnapshotFile, SnapshotStore};
@@ -212,7 +212,7 @@ impl Report {
 ///
 /// [`StorageError`]: the directories cannot be read at all. Problems in them are no errors here.
 pub fn check(folders: &Folders) -> Result<Report, StorageError> {
-    check_and_inspect(folders, &mut |_| {})
+    check_and_inspect(folders, None, &mut |_| {})
 }
 
 /// Runs [`check`], and compares the `sasl` ACLs in the data with the users that `config` lets log in.
@@ -225,14 +225,20 @@ pub fn check_against(
     config: &FullConfig,
 ) -> Result<(Report, SaslAcls), StorageError> {
     let mut acls = SaslAcls::default();
-    let report = check_and_inspect(folders, &mut |state| acls = SaslAcls::of(state, config))?;
+    let report = check_and_inspect(folders, Some(&config.config), &mut |state| {
+        acls = SaslAcls::of(state, config)
+    })?;
     Ok((report, acls))
 }
 
 /// Its last call has the state that a server would start with.
 type Inspect<'a> = &'a mut dyn FnMut(&State);
 
-fn check_and_inspect(folders: &Folders, inspect: Inspect<'_>) -> Result<Report, StorageError> {
+fn check_and_inspect(
+    folders: &Folders,
+    config: Option<&Config>,
+    inspect: Inspect<'_>,
+) -> Result<Report, StorageError> {
     let mut report = Report {
         data_dir: folders.data().to_owned(),
         log_dir: folders.log().to_owned(),
@@ -248,6 +254,9 @@ fn check_and_inspect(folders: &Folders, inspect: Inspect<'_>) -> Result<Report, 
     note_temporaries(folders, &mut report.notes);
     if folders.identity().is_none() {
         check_nobodys(folders, &mut report, inspect)?;
+        if report.start == Start::New {
+            check_etcds(folders, config, &mut report);
+        }
         return Ok(report);
     }
     let scanned = folders.scan(|_| {})?;
@@ -280,6 +289,20 @@ fn check_and_inspect(folders: &Folders, inspect: Inspect<'_>) -> Result<Report, 
         report.notes.push(strays.to_string());
     }
     Ok(report)
+}
+
+fn check_etcds(folders: &Folders, config: Option<&Config>, report: &mut Report) {
+    match etcd_takeover::preview(folders.data(), folders.log(), config) {
+        Ok(None) => {}
+        Ok(Some(note)) => {
+            report.start = Start::Starts;
+            report.notes.push(note);
+        }
+        Err(error) => {
+            let why = error.to_string();
+            report.start = Start::Refuses { why };
+        }
+    }
 }
 
 /// ZooKeeper may have gone on from these data.

@@ -68,6 +68,7 @@ pub fn check_with(file: &Path, overrides: &[Override]) -> (Verdict, Option<FullC
     if let Err(error) = check_folders(config) {
         errors.push(error.to_string());
     }
+    errors.extend(blocked_directories(config));
     if !has_data(config) {
         verdict
             .warnings
@@ -88,6 +89,23 @@ pub fn check_with(file: &Path, overrides: &[Override]) -> (Verdict, Option<FullC
     }
     verdict.error = errors.into_iter().next();
     (verdict, Some(full))
+}
+
+/// Directories that the server could not create, because a file is in the way.
+fn blocked_directories(config: &Config) -> impl Iterator<Item = String> {
+    let audit = config.authentication.audit.as_ref();
+    let audit = audit.and_then(|audit| audit.file.as_deref()?.parent());
+    let directories = [
+        Some(config.data_dir.as_path()),
+        Some(&config.log_dir),
+        audit,
+    ];
+    directories.into_iter().flatten().filter_map(|directory| {
+        let existing = directory.ancestors().find(|path| path.exists())?;
+        let (directory, file) = (directory.display(), existing.display());
+        (!existing.is_dir())
+            .then(|| format!("cannot create the directory {directory}, because {file} is a file: correct the path"))
+    })
 }
 
 /// The error of a server that lists only itself, has data of a larger ensemble, and may not run standalone with them.
@@ -266,6 +284,7 @@ mod tests {
         assert_eq!(verdict("").error, None);
         for (lines, words) in [
             ("tickTime=soon\n", "is not a whole number"),
+            ("dataLogDir=/dev/null/log\n", "/dev/null is a file"),
             (THREE, "there is no server.1 line"),
             (
                 &format!("{THREE}server.1=127.0.0.1:24100:1\n"),
