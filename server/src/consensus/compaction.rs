@@ -87,6 +87,16 @@ impl Progress {
             || self.bytes.load(Relaxed) >= self.bytes_max.max(state_bytes)
     }
 
+    /// Resolves only when a snapshot is due, so that the caller's timers are not restarted by every write. Cancel safe.
+    async fn until_due(&self, state_bytes: impl Fn() -> u64) {
+        loop {
+            self.due.notified().await;
+            if self.is_due(state_bytes()) {
+                return;
+            }
+        }
+    }
+
     /// Resolves when little is written, and a start would be much shorter with a snapshot. Cancel safe.
     async fn lull(&self, state_bytes: impl Fn() -> u64) {
         loop {
@@ -173,7 +183,7 @@ impl Compaction {
         loop {
             let overdue = tokio::select! {
                 () = self.progress.lull(state_bytes), if minds_bytes => true,
-                () = self.progress.due.notified() => false,
+                () = self.progress.until_due(state_bytes) => true,
                 () = after(self.rules.interval) => self.progress.has_begun(),
                 // Cutting the log may be all that it takes.
                 () = self.members.is_short_of_room() => self.rules.kept.is_some() && self.progress.has_begun(),
@@ -305,6 +315,21 @@ mod tests {
     use tokio::time::{sleep, timeout};
 
     use super::{CompactionRules, LONG_LOG_BYTES, LULL, LULL_BYTES, Progress, snapshot_bytes};
+
+    #[tokio::test(start_paused = true)]
+    async fn writes_to_a_large_state_do_not_wake_the_task_before_a_snapshot_is_due() {
+        let progress = Progress::new(&CompactionRules {
+            entries_max: u64::MAX,
+            log_bytes_max: 10,
+            interval: None,
+            kept: None,
+            at_stop: false,
+        });
+        progress.on_applied(1, 99);
+        assert!(timeout(LULL, progress.until_due(|| 100)).await.is_err());
+        progress.on_applied(1, 1);
+        assert!(timeout(LULL, progress.until_due(|| 100)).await.is_ok());
+    }
 
     #[test]
     fn the_key_space_counts_towards_the_size_of_a_snapshot() {
