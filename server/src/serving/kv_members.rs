@@ -296,7 +296,7 @@ impl Services {
                 Ok(true) => return,
                 Ok(false) => {}
                 Err(error) => {
-                    tracing::debug!(%error, "cannot update this server's member entry yet")
+                    tracing::debug!(%error, "cannot update this server's member entry yet");
                 }
             }
             sleep(POLL_INTERVAL).await;

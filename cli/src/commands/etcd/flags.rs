@@ -265,7 +265,7 @@ impl Flags {
             None if text.is_empty() => {}
             // Ignoring this restriction would admit other clients.
             None if key == "client-cert-allowed-cn" => {
-                self.set("peer-cert-allowed-cn", &text, &source)
+                self.set("peer-cert-allowed-cn", &text, &source);
             }
             None => self
                 .notes

@@ -85,7 +85,7 @@ fn kerberos_satisfies_required_sasl_and_its_mistakes_stop_startup() {
     let rule = files("keytab", "z", "security.auth_to_local=RULE:[1");
     has(&rule.error(), "security.auth_to_local");
     let outcome = |line| format!("{:?}", files("keytab", "z", line).load_full());
-    for (line, says) in super::outcomes::KERBEROS_OUTCOMES {
+    for (line, says) in outcomes::KERBEROS_OUTCOMES {
         has(&outcome(line), says);
         assert!(!outcome("").contains(says), "{line}");
     }

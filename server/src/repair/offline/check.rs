@@ -226,7 +226,7 @@ pub fn check_against(
 ) -> Result<(Report, SaslAcls), StorageError> {
     let mut acls = SaslAcls::default();
     let report = check_and_inspect(folders, Some(&config.config), &mut |state| {
-        acls = SaslAcls::of(state, config)
+        acls = SaslAcls::of(state, config);
     })?;
     Ok((report, acls))
 }

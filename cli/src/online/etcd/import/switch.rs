@@ -90,7 +90,7 @@ impl Copy {
         match timeout(PAUSE * 5, lifted).await {
             Ok(Ok(())) => say!(err: "quorate: etcd accepts writes again"),
             _ => {
-                say!(err: "quorate: etcd may still block writes: start it if necessary, and run 'etcdctl alarm disarm'")
+                say!(err: "quorate: etcd may still block writes: start it if necessary, and run 'etcdctl alarm disarm'");
             }
         }
     }
