@@ -56,6 +56,15 @@ impl<T: Copy, S: Summary<T>> Runs<T, S> {
 
     /// The place of the first item that is not below.
     pub(crate) fn seek(&self, is_below: impl Fn(&T) -> bool) -> Place {
+        self.seek_guessing(is_below, |_| None)
+    }
+
+    /// Like [`Self::seek`], but first lets `guess` look for the place among the items of its run. A guess must be right.
+    pub(crate) fn seek_guessing(
+        &self,
+        is_below: impl Fn(&T) -> bool,
+        guess: impl FnOnce(&[T]) -> Option<usize>,
+    ) -> Place {
         let ends_below = |run: &Run<T, S>| run.items.last().is_some_and(&is_below);
         // Queues grow at their end, and shrink at their beginning.
         if self.0.last().is_none_or(ends_below) {
@@ -65,7 +74,8 @@ impl<T: Copy, S: Summary<T>> Runs<T, S> {
             return Place::default();
         }
         let run = self.0.partition_point(ends_below);
-        let at = self.0[run].items.partition_point(&is_below);
+        let items = &self.0[run].items;
+        let at = guess(items).unwrap_or_else(|| items.partition_point(&is_below));
         Place { run, at }
     }
 

@@ -46,7 +46,17 @@ pub(super) struct Version {
 struct Newest {
     slot: u32,
     is_live: bool,
+    /// A short hash of the key, in bytes that would otherwise be padding.
+    tag: u16,
     revision: i64,
+}
+
+fn tag_of(key: &[u8]) -> u16 {
+    let [low, high, ..] = Fingerprint::of(Fact::Version, 0)
+        .bytes(key)
+        .finish()
+        .to_le_bytes();
+    u16::from_le_bytes([low, high])
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -274,7 +284,14 @@ impl Versions {
         if let found @ Some(_) = key_at(LAST_PLACE.get()) {
             return (LAST_PLACE.get(), found);
         }
-        let place = self.index.seek(|newest| self.slot(newest.slot).key() < key);
+        // Scanning a run's tags reads memory in order. Only the first match is tried, so collisions cost one comparison.
+        let by_tag = |run: &[Newest]| {
+            let tag = tag_of(key);
+            let first = run.iter().position(|newest| newest.tag == tag);
+            first.filter(|at| self.slot(run[*at].slot).key() == key)
+        };
+        let is_below = |newest: &Newest| self.slot(newest.slot).key() < key;
+        let place = self.index.seek_guessing(is_below, by_tag);
         LAST_PLACE.set(place);
         (place, key_at(place))
     }
@@ -462,6 +479,7 @@ impl Versions {
         let newest = Newest {
             slot,
             is_live: version.is_live(),
+            tag: before.map_or_else(|| tag_of(version.key()), |before| before.tag),
             revision: version.mod_revision,
         };
         match before {
@@ -569,5 +587,24 @@ impl Versions {
         self.indexes.give_back(slot);
         self.bytes -= version.bytes();
         self.digest = self.digest.wrapping_sub(version.fingerprint());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_with_the_same_tag_are_kept_apart() {
+        let keys = (0_u32..).map(u32::to_be_bytes);
+        let keys: Vec<_> = keys.filter(|key| tag_of(key) == 7).take(5).collect();
+        let mut versions = Versions::new();
+        for (index, revision) in [4, 0, 3, 1].into_iter().zip(2..) {
+            versions.put(&keys[index], &keys[index], 0, revision);
+        }
+        for (index, key) in keys.iter().enumerate() {
+            let expected = (index != 2).then_some(&key[..]);
+            assert_eq!(versions.get(key).map(Version::value), expected);
+        }
     }
 }
