@@ -413,7 +413,11 @@ impl Call {
         charge
             .resize(CALL_BYTES)
             .map_err(|_| peer.over_budget(method.streams()))?;
-        let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+        // A call has few headers, so comparing them is faster than parsing and hashing each name.
+        let header = |name: &str| {
+            let (_, value) = headers.iter().find(|(found, _)| found.as_str() == name)?;
+            value.to_str().ok()
+        };
         let token = header("token")
             .or(header("grpc-metadata-token"))
             .or(header("authorization"))

@@ -11,6 +11,7 @@
 
 mod inbox;
 mod paced;
+mod rounds;
 #[cfg(test)]
 mod tests;
 
@@ -35,6 +36,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
 use self::paced::{Pace, Paced};
+use self::rounds::Rounds;
 use crate::budget::Account;
 
 /// Concurrent calls on one connection. The Go client uses a single connection for everything.
@@ -67,12 +69,11 @@ pub(crate) async fn serve<F: Future<Output = Response<Body>>>(
     let (mut leaving, mut has_left) = (pin!(leave.cancelled()), false);
     // Two sets, because a set stops early when its futures yield, and every inbox must be filled in every round.
     let (mut fillers, mut calls) = (FuturesUnordered::new(), FuturesUnordered::new());
-    poll_fn(|context| {
+    let mut round = |context: &mut Context<'_>| {
         if !has_left && leaving.as_mut().poll(context).is_ready() {
             has_left = true;
             connection.graceful_shutdown();
         }
-        pace.begin_round();
         while let Poll::Ready(accepted) = connection.poll_accept(context) {
             let Some((request, respond)) = accepted.transpose().map_err(io_error)? else {
                 return Poll::Ready(Ok(()));
@@ -96,6 +97,12 @@ pub(crate) async fn serve<F: Future<Output = Response<Body>>>(
             }
         }
         Poll::Pending
+    };
+    let rounds = Rounds::new();
+    poll_fn(|context| {
+        // The rounds of one poll share the read limit, so that a busy connection gets no more of its thread.
+        pace.reset_limit();
+        rounds.poll(context, &mut round)
     })
     .await
 }

@@ -1,4 +1,4 @@
-//! Limits how much a connection reads from its socket in one round, and so how many frames h2 holds.
+//! Limits how much a connection reads from its socket in one poll of its task, and so how many frames h2 holds.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A round starts no further read after this many bytes: 6,500 of the smallest frames, or 1.6 MB in h2.
+/// The rounds of one poll start no further read after this many bytes: 6,500 of the smallest frames, or 1.6 MB in h2.
 const ROUND_BYTES: usize = 64 << 10;
 
 /// What a connection has read. Only the connection's task uses it.
@@ -19,7 +19,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    pub(super) fn begin_round(&self) {
+    pub(super) fn reset_limit(&self) {
         self.round_bytes.store(0, Relaxed);
     }
 
