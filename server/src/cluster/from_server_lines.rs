@@ -65,7 +65,8 @@ impl Cluster {
     pub(super) fn is_another_ensemble_in(&self, lines: &ServerLines) -> bool {
         let now = self.raft.view();
         let now = now.members();
-        let votes = |id: &u64| now.voter_ids().any(|voter| voter == *id);
+        // This runs for every etcd request, and `voter_ids` would build a set for each server.
+        let votes = |id: &u64| now.get_joint_config().iter().any(|set| set.contains(id));
         let voters = lines.voters();
         let others = voters.iter().filter(|id| !votes(id)).count();
         others > voters.len() / 2 && self.follows_server_lines(now)

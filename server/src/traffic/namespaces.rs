@@ -53,6 +53,17 @@ pub(crate) struct Totals {
 }
 
 impl Target<'_> {
+    /// Returns true for a path whose first component is `namespace`, without searching or validating the path.
+    fn is_path_in(&self, namespace: &str) -> bool {
+        let Self::Path(path) = self else {
+            return false;
+        };
+        let rest = path
+            .strip_prefix('/')
+            .and_then(|path| path.strip_prefix(namespace));
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+
     /// Returns the namespace's name in two parts, or `None` for the root, which ZooKeeper does not count either.
     fn name(&self) -> Option<(&'static str, &str)> {
         let (mark, name) = match *self {
@@ -86,11 +97,16 @@ impl Namespaces {
         (access, bytes): (Access, u64),
         now_us: u64,
     ) {
-        let Some((mark, name)) = target.name() else {
-            return;
+        let namespace = match last {
+            Some(last) if target.is_path_in(&last.name) => last,
+            last => {
+                let Some((mark, name)) = target.name() else {
+                    return;
+                };
+                last.take_if(|last| last.name.strip_prefix(mark) != Some(name));
+                last.get_or_insert_with(|| self.find(&[mark, name].concat(), now_us))
+            }
         };
-        last.take_if(|last| last.name.strip_prefix(mark) != Some(name));
-        let namespace = last.get_or_insert_with(|| self.find(&[mark, name].concat(), now_us));
         let mut counts = namespace.counts.lock();
         counts.meter.at(now_us).add_request(access, bytes);
         match access {
@@ -145,6 +161,19 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_namespace_that_extends_the_cached_name_is_counted_separately() {
+        let (namespaces, mut last) = (Namespaces::default(), None);
+        for path in ["/app/a", "/app", "/apple/a", "/app/b", "/"] {
+            namespaces.count(&mut last, Target::Path(path), (Access::Read, 1), 0);
+        }
+        let counted = namespaces.read(1_000_000);
+        let reads = counted
+            .iter()
+            .map(|(name, rates, _)| (&**name, rates.reads_per_second));
+        assert_eq!(reads.collect::<Vec<_>>(), [("app", 3), ("apple", 1)]);
+    }
 
     #[test]
     fn a_namespace_is_the_top_of_a_path_or_two_directories_of_a_key() {
