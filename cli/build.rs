@@ -34,6 +34,7 @@ const PACKED: &str = ".cargo_vcs_info.json";
 const VARIABLE: &str = "QUORATE_COMMIT";
 
 fn main() {
+    println!("cargo::rustc-check-cfg=cfg(tokio_unstable)");
     println!("cargo::rerun-if-env-changed={VARIABLE}");
     let told = std::env::var(VARIABLE).ok().filter(|told| !told.is_empty());
     let commit = told.or_else(packed).or_else(checked_out);

@@ -47,9 +47,7 @@ pub(super) fn run_with(
         tracing::warn!("{warning}");
     }
     descriptors::take(&full.config);
-    let runtime = threads::builder(threads(given, full.config.is_ensemble()))
-        .on_thread_park(allocator::on_idle)
-        .build()
+    let runtime = runtime(threads(given, full.config.is_ensemble()))
         .map_err(|error| failure!(Other: "cannot start worker threads: {error}"))?;
     let ended = runtime.block_on(async {
         tokio::select! {
@@ -62,6 +60,17 @@ pub(super) fn run_with(
     std::mem::forget(runtime);
     supervisor::flush();
     ended
+}
+
+fn runtime(thread_count: usize) -> std::io::Result<tokio::runtime::Runtime> {
+    let mut builder = threads::builder(thread_count);
+    // By default a woken task runs next, so each connection's writes pass through Raft as a batch of their own. In FIFO
+    // order, all ready connections add theirs first. With several threads, FIFO order would wake another thread at each step.
+    #[cfg(tokio_unstable)]
+    if thread_count == 1 {
+        builder.disable_lifo_slot();
+    }
+    builder.on_thread_park(allocator::on_idle).build()
 }
 
 /// How many threads serve.
