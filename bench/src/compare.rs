@@ -9,7 +9,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 use tokio::time::sleep;
 
@@ -74,7 +74,7 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
     let (starts, rounds) = (args.starts.unwrap_or(starts), args.rounds.unwrap_or(rounds));
     let span = Duration::from_secs_f64(args.seconds.unwrap_or(seconds));
     let mut systems = match servers {
-        _ if programs.etcd_api => vec![System::Etcd, System::Quorate],
+        _ if programs.etcd_api => vec![System::Etcd, System::Before, System::Quorate],
         1 => vec![
             System::Zookeeper,
             System::Before,
@@ -89,10 +89,24 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
         ],
     };
     let is_wanted = |system: &System| args.systems.is_empty() || args.systems.contains(system);
-    systems.retain(|system| is_wanted(system) && programs.has(*system));
+    programs.require(&args.systems)?;
+    systems
+        .retain(|system| is_wanted(system) && (*system != System::Before || programs.has(*system)));
+    systems.retain(|system| {
+        let found = programs.require(&[*system]);
+        found
+            .inspect_err(|error| report_progress(&format!("skipped: {error}")))
+            .is_ok()
+    });
     let mut cells = cells(servers);
     let is_asked = |row: &str| args.only.iter().any(|part| row.contains(part));
     cells.retain(|cell| is_asked(&format!("{}, {}", cell.name, cell.shape())));
+
+    let has_memory = servers == 1 && !programs.etcd_api && is_asked("memory and start");
+    ensure!(
+        has_memory || !cells.is_empty(),
+        "no workload matches --only"
+    );
 
     let mut report = heading(programs, &systems, servers)?;
     let seconds = span.as_secs_f64();
@@ -130,7 +144,7 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
         report += &format!("{outages}.\n\n");
     }
     report += &(compared(&cells, &systems) + "\n");
-    if servers == 1 && !programs.etcd_api && is_asked("memory and start") {
+    if has_memory {
         let znodes = if args.short { 100_000 } else { 1_000_000 };
         report += &(compare_memory(programs, &systems, znodes).await? + "\n");
     }
@@ -262,6 +276,7 @@ pub(crate) fn cells(servers: usize) -> Vec<Cell> {
         (set, Op::Set, 30, 10),
         (set, Op::Set, 200, 100),
         (get, Op::Get, 30, 10),
+        ("90% reads, 1 KiB", Op::Mixed, 30, 10),
         ("sync and get, 1 KiB", Op::SyncedGet, 30, 10),
         ("a lock changes hands", Op::Lock, 10, 1),
         ("all are told of one change", Op::Tell, 5_000, 1),

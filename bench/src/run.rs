@@ -127,6 +127,8 @@ struct Pending {
     xid: i32,
     /// Which of its operation's requests it is.
     request: usize,
+    /// Whether its reply completes the operation.
+    is_last: bool,
     sent: Instant,
 }
 
@@ -149,11 +151,12 @@ async fn keep_asking(
         {
             let (mut workload, mut tally) = (workload.lock(), tally.lock());
             while pending.len() <= requests * (outstanding - 1) && tally.begin(sent) {
-                workload.next(&mut output, *next_xid);
-                for request in 0..requests {
+                let numbers = workload.next(&mut output, *next_xid);
+                for request in numbers.clone() {
                     pending.push_back(Pending {
                         xid: *next_xid,
                         request,
+                        is_last: request + 1 == numbers.end,
                         sent,
                     });
                     *next_xid = next_xid.wrapping_add(1).max(1);
@@ -190,7 +193,7 @@ async fn keep_asking(
             let (op, code) = (workload.op, reply.err);
             ensure!(code == 0, "{op} was refused: {}", code_name(code));
             workload.check(due.request, body_bytes)?;
-            if due.request + 1 == requests {
+            if due.is_last {
                 tally.record(due.sent, sent);
             }
         }

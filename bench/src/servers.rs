@@ -88,7 +88,7 @@ pub(crate) struct Programs {
     before: Option<PathBuf>,
     #[arg(long, default_value = "/usr/bin/java")]
     pub(crate) java: PathBuf,
-    /// Apache ZooKeeper, by default where Debian's package has it
+    /// Class path of Apache ZooKeeper, such as 'apache-zookeeper-3.9.6-bin/lib/*'; the default is Debian's package
     #[arg(
         long,
         default_value = "/etc/zookeeper/conf:/usr/share/java/zookeeper.jar"
@@ -105,7 +105,12 @@ pub(crate) struct Programs {
 impl Programs {
     /// Whether the program is there.
     pub(crate) fn has(&self, system: System) -> bool {
-        let has_classes = || env::split_paths(&self.zookeeper_classpath).all(|part| part.exists());
+        // In a Java class path, `lib/*` means all jars in that directory.
+        let exists = |part: PathBuf| match part.ends_with("*") {
+            true => part.with_file_name(".").exists(),
+            false => part.exists(),
+        };
+        let has_classes = || env::split_paths(&self.zookeeper_classpath).all(exists);
         match system {
             System::Zookeeper => self.java.exists() && has_classes(),
             System::Etcd => self.etcd.exists(),
@@ -521,6 +526,20 @@ async fn read(server: SocketAddr) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_class_path_may_have_wildcards() {
+        use clap::FromArgMatches as _;
+        let has_zookeeper = |classpath| {
+            let words = ["", "--java", "/bin/sh", "--zookeeper-classpath", classpath];
+            let matches = Programs::augment_args(clap::Command::new("")).get_matches_from(words);
+            Programs::from_arg_matches(&matches)
+                .unwrap()
+                .has(System::Zookeeper)
+        };
+        assert!(has_zookeeper("src/*:Cargo.toml") && has_zookeeper("*"));
+        assert!(!has_zookeeper("missing/*") && !has_zookeeper("src/*:missing.jar"));
+    }
 
     #[tokio::test]
     async fn what_others_have_in_the_folder_for_data_stays() {

@@ -4,7 +4,7 @@
 //! the digits of the path, whose width is fixed. So the generator's own cost stays far below a server's.
 
 use std::fmt::{self, Display};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use anyhow::Result;
 use bytes::BytesMut;
@@ -34,6 +34,8 @@ pub(crate) enum Op {
     Children,
     /// A sync and a get behind it, as one operation: ZooKeeper's way to read the latest.
     SyncedGet,
+    /// Nine gets for every set, in random order.
+    Mixed,
     /// Taking a lock and letting it go. This and what follows is nothing to do with one request.
     #[value(skip)]
     Lock,
@@ -54,6 +56,7 @@ impl Display for Op {
             Self::Exists => "exists",
             Self::Children => "children",
             Self::SyncedGet => "sync and get",
+            Self::Mixed => "90% get, 10% set",
             Self::Lock => "lock hand-overs",
             Self::Tell => "changes told",
             Self::Visit => "sessions",
@@ -110,7 +113,7 @@ struct Template {
     reply_bytes: RangeInclusive<usize>,
 }
 
-/// The requests that make up an operation.
+/// The requests that make up an operation, or that a mixed one chooses from.
 fn templates(op: Op, tree: &Tree) -> Result<Vec<Template>> {
     let (parent, path) = (tree.parent(0), tree.child(0));
     let data = &vec![b'd'; tree.shape.data_bytes];
@@ -125,6 +128,7 @@ fn templates(op: Op, tree: &Tree) -> Result<Vec<Template>> {
         }
         Op::Set => vec![(Request::SetData(set_data(path, data)), stat)],
         Op::Get => vec![get],
+        Op::Mixed => vec![get, (Request::SetData(set_data(path, data)), stat)],
         Op::Exists => vec![(Request::Exists(unwatched(path)), stat)],
         Op::Children => vec![(Request::GetChildren(unwatched(parent)), 4..=usize::MAX)],
         // Of the parent: what is named does not matter.
@@ -166,7 +170,19 @@ impl Workload {
 
     /// How many requests make one operation. They are sent together.
     pub(crate) fn requests_per_op(&self) -> usize {
-        self.templates.len()
+        match self.op {
+            Op::Mixed => 1,
+            _ => self.templates.len(),
+        }
+    }
+
+    /// The next operation, which is never [`Op::Mixed`].
+    pub(crate) fn next_op(&mut self) -> Op {
+        match self.op {
+            Op::Mixed if self.random.random_ratio(1, 10) => Op::Set,
+            Op::Mixed => Op::Get,
+            op => op,
+        }
     }
 
     /// The number of the znode, or of the parent, that the next operation is about.
@@ -181,12 +197,14 @@ impl Workload {
         }
     }
 
-    /// Appends the next operation's requests, with the xids from `xid` on.
-    pub(crate) fn next(&mut self, out: &mut BytesMut, xid: i32) {
+    /// Appends the next operation's requests, with the xids from `xid` on. Returns their numbers for [`Self::check`].
+    pub(crate) fn next(&mut self, out: &mut BytesMut, xid: i32) -> Range<usize> {
+        let first = usize::from(self.op == Op::Mixed && self.next_op() == Op::Set);
+        let requests = first..first + self.requests_per_op();
         let number = self.next_number();
         let parent_at = PATH_AT + self.tree.root.len() + 2;
         let child_at = parent_at + PARENT_DIGITS + 2;
-        for (template, xid) in self.templates.iter().zip(xid..) {
+        for (template, xid) in self.templates[requests.clone()].iter().zip(xid..) {
             let start = out.len();
             out.extend_from_slice(&template.frame);
             let frame = &mut out[start..];
@@ -197,6 +215,7 @@ impl Workload {
                 write_digits(&mut frame[child_at..][..CHILD_DIGITS], number);
             }
         }
+        requests
     }
 
     /// Whether a reply without an error can be right for that request of an operation.
@@ -276,6 +295,17 @@ mod tests {
         let request = Request::GetChildren(unwatched(format!("/bench/p0000{parent}")));
         encode_request(Xid(-3), &request, &mut afresh).unwrap();
         assert_eq!(sent, afresh);
+    }
+
+    #[test]
+    fn a_tenth_of_the_mixed_operations_are_sets() {
+        let (mut workload, mut sets) = (workload(Op::Mixed), 0);
+        for _ in 0..10_000 {
+            let mut sent = BytesMut::new();
+            workload.next(&mut sent, 1);
+            sets += u32::from(sent[8..12] == 5_i32.to_be_bytes());
+        }
+        assert!((900..1_100).contains(&sets), "{sets}");
     }
 
     #[test]

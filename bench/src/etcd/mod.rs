@@ -163,7 +163,7 @@ async fn keep_calling(
         let (op, key) = {
             let mut workload = workload.lock();
             let number = workload.next_number();
-            (workload.op, workload.tree.child(number).into())
+            (workload.next_op(), workload.tree.child(number).into())
         };
         // A server cannot be fast by answering nonsense.
         let is_right = if op.is_write() {
