@@ -9,7 +9,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use tokio::time::sleep;
 
@@ -73,31 +73,7 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
     };
     let (starts, rounds) = (args.starts.unwrap_or(starts), args.rounds.unwrap_or(rounds));
     let span = Duration::from_secs_f64(args.seconds.unwrap_or(seconds));
-    let mut systems = match servers {
-        _ if programs.etcd_api => vec![System::Etcd, System::Before, System::Quorate],
-        1 => vec![
-            System::Zookeeper,
-            System::Before,
-            System::Quorate,
-            System::Floor,
-        ],
-        _ => vec![
-            System::Zookeeper,
-            System::Etcd,
-            System::Before,
-            System::Quorate,
-        ],
-    };
-    let is_wanted = |system: &System| args.systems.is_empty() || args.systems.contains(system);
-    programs.require(&args.systems)?;
-    systems
-        .retain(|system| is_wanted(system) && (*system != System::Before || programs.has(*system)));
-    systems.retain(|system| {
-        let found = programs.require(&[*system]);
-        found
-            .inspect_err(|error| report_progress(&format!("skipped: {error}")))
-            .is_ok()
-    });
+    let systems = systems(args, servers)?;
     let mut cells = cells(servers);
     let is_asked = |row: &str| args.only.iter().any(|part| row.contains(part));
     cells.retain(|cell| is_asked(&format!("{}, {}", cell.name, cell.shape())));
@@ -149,6 +125,31 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
         report += &(compare_memory(programs, &systems, znodes).await? + "\n");
     }
     Ok(report)
+}
+
+/// The systems that `--systems` names, or else all that are installed.
+fn systems(args: &CompareArgs, servers: usize) -> Result<Vec<System>> {
+    use System::{Before, Etcd, Floor, Quorate, Zookeeper};
+    let programs = &args.programs;
+    let mut systems = match servers {
+        _ if programs.etcd_api => vec![Etcd, Before, Quorate],
+        1 => vec![Zookeeper, Before, Quorate, Floor],
+        _ => vec![Zookeeper, Etcd, Before, Quorate],
+    };
+    if let Some(other) = args.systems.iter().find(|it| !systems.contains(it)) {
+        bail!("this comparison does not include {other}: remove it from --systems");
+    }
+    systems.retain(|system| match system {
+        _ if !args.systems.is_empty() => args.systems.contains(system),
+        Quorate | Floor => true,
+        Before => programs.has(Before),
+        Zookeeper | Etcd => programs
+            .require(&[*system])
+            .inspect_err(|error| report_progress(&format!("skipped: {error}")))
+            .is_ok(),
+    });
+    programs.require(&systems)?;
+    Ok(systems)
 }
 
 /// The machine, and what is compared on it.
@@ -341,4 +342,34 @@ fn collect_garbage(java: &Path, pid: u32) -> Result<Option<Memory>> {
     let jcmd = java.with_file_name("jcmd");
     let has_collected = !said(&jcmd, &[&pid.to_string(), "GC.run"]).is_empty();
     has_collected.then(|| machine::memory(pid)).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches as _;
+
+    use super::*;
+
+    fn selected(flags: &str) -> Option<Vec<System>> {
+        let line = format!("compare --java /missing --etcd /bin/sh {flags}");
+        let command = CompareArgs::augment_args(clap::Command::new("compare"));
+        let args = CompareArgs::from_arg_matches(&command.get_matches_from(line.split(' ')));
+        systems(&args.unwrap(), 3).ok()
+    }
+
+    #[test]
+    fn only_a_peer_that_was_not_requested_is_skipped() {
+        assert_eq!(
+            selected("--quorate /bin/sh"),
+            Some(vec![System::Etcd, System::Quorate])
+        );
+        assert_eq!(selected("--systems etcd"), Some(vec![System::Etcd]));
+        for flags in [
+            "--quorate /missing",
+            "--systems zookeeper",
+            "--systems floor",
+        ] {
+            assert_eq!(selected(flags), None, "{flags}");
+        }
+    }
 }

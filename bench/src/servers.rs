@@ -97,7 +97,7 @@ pub(crate) struct Programs {
     /// etcd's server, by default where Debian's package etcd-server has it
     #[arg(long, default_value = "/usr/bin/etcd")]
     pub(crate) etcd: PathBuf,
-    /// Speak etcd's API to Quorate, and compare it with etcd alone
+    /// Use Quorate's etcd API instead of its ZooKeeper protocol
     #[arg(long)]
     pub(crate) etcd_api: bool,
 }

@@ -79,11 +79,13 @@ impl Setup {
                 ("set", Op::Set, 30, 10),
                 ("create", Op::Create, 30, 10),
                 ("get", Op::Get, 30, 10),
+                ("lock handover", Op::Lock, 10, 1),
             ],
             true => &[
                 ("put", Op::Set, 1, 1),
                 ("put", Op::Set, 30, 10),
                 ("linearizable range", Op::SyncedGet, 30, 10),
+                ("watch notification", Op::Tell, 500, 1),
             ],
         };
         let cell = |&(name, op, clients, outstanding)| {
@@ -186,6 +188,12 @@ async fn measure(
             run_matrix(&mut all, &mut cells, span).await?;
             all.reverse();
         }
+        // A failed run is repeated, so its samples would not show it.
+        ensure!(
+            all.iter()
+                .all(|servers| servers.system == System::Before || servers.outages == 0),
+            "the build in --quorate stopped serving during a run: see the errors above"
+        );
     }
     Ok(cells)
 }

@@ -1,12 +1,15 @@
 //! Decides from paired measurements whether a build is slower than an earlier one.
 //!
 //! A regression must be both large and consistent: the median cost ratio exceeds the threshold, and a one-sided Wilcoxon
-//! signed-rank test rejects noise as the cause. Both use ranks, so a few disturbed runs do not decide the result.
+//! signed-rank test or a sign test rejects noise as the cause. The first is more sensitive, and the second tolerates more
+//! disturbed runs.
 
 use crate::table::median;
 
 /// The highest probability with which noise alone may explain a regression.
 pub(super) const SIGNIFICANCE: f64 = 0.01;
+/// Stricter, so that the second test adds few false alarms.
+const SIGN_SIGNIFICANCE: f64 = 0.001;
 
 /// In ascending order of severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,6 +29,7 @@ pub(super) fn judge(cost_ratios: &[f64], threshold: f64) -> Verdict {
     match median(&mut ratios) {
         None => Verdict::Inconclusive,
         Some(median) if median <= 1.0 + threshold => Verdict::Ok,
+        Some(_) if chance_of_signs(&ratios) <= SIGN_SIGNIFICANCE => Verdict::Regression,
         Some(_) if chance_of_noise(&ratios) > SIGNIFICANCE => Verdict::Inconclusive,
         Some(_) => Verdict::Regression,
     }
@@ -43,11 +47,21 @@ fn chance_of_noise(ratios: &[f64]) -> f64 {
         .filter(|(difference, _)| **difference < 0.0)
         .map(|(_, rank)| rank)
         .sum();
-    // `chances[sum]` is the probability of that sum of ranks, if each pair is better or worse by a coin toss.
-    let mut chances = vec![0.0; better_ranks + 1];
+    chance_of_sum(1..=differences.len(), better_ranks)
+}
+
+/// Returns the exact probability that two equal builds give at least this many worse pairs.
+fn chance_of_signs(ratios: &[f64]) -> f64 {
+    let not_worse = ratios.iter().filter(|ratio| **ratio <= 1.0).count();
+    chance_of_sum(ratios.iter().map(|_| 1), not_worse)
+}
+
+/// Returns the probability that the ranks sum to at most `sum_max`, if a coin toss decides whether each one counts.
+fn chance_of_sum(ranks: impl Iterator<Item = usize>, sum_max: usize) -> f64 {
+    let mut chances = vec![0.0; sum_max + 1];
     chances[0] = 1.0;
-    for rank in 1..=differences.len() {
-        for sum in (0..=better_ranks).rev() {
+    for rank in ranks {
+        for sum in (0..=sum_max).rev() {
             let with_rank = sum.checked_sub(rank).map_or(0.0, |rest| chances[rest]);
             chances[sum] = f64::midpoint(chances[sum], with_rank);
         }
@@ -76,7 +90,7 @@ mod tests {
             Verdict::Ok
         );
         assert_eq!(
-            judge(&[&[1.3; 17][..], &[0.1]].concat(), 0.1),
+            judge(&[&[1.3; 16][..], &[0.1; 2]].concat(), 0.1),
             Verdict::Regression
         );
     }
