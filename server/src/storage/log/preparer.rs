@@ -26,8 +26,10 @@ const PIECE: u64 = 256 << 10;
 /// How long to wait until the current segment has filled by enough for a piece. Then one is zeroed
 /// anyway, so that 64 MiB are ready within half a minute on an idle server.
 const PIECE_PATIENCE: Duration = Duration::from_millis(100);
-/// How often to look.
-const PIECE_LOOK: Duration = Duration::from_millis(20);
+/// The pause between two checks grows from the first to the second while little is written. Under load, the first one sets
+/// the size of the pieces, and the log's next sync waits for a whole piece.
+const PIECE_PAUSE_MIN: Duration = Duration::from_millis(3);
+const PIECE_PAUSE_MAX: Duration = Duration::from_millis(20);
 
 impl Shared {
     /// Returns up to where to zero the next segment now: it has `length` bytes, of which `zeroed`
@@ -48,16 +50,16 @@ impl Shared {
             };
             let target = used.saturating_mul(2).min(length);
             let is_enough = target >= zeroed.saturating_add(PIECE).min(length);
-            // Not at the first check: under load the piece has grown by the second one, and a few
-            // large pieces disturb the log less than many small ones.
+            // Not at the first check, so that the log has the disk to itself between two pieces.
             if is_enough && !waited.is_zero() {
                 return Some(target);
             }
             if waited >= PIECE_PATIENCE {
                 return Some(zeroed + PIECE);
             }
-            self.chores.sleep(PIECE_LOOK).await;
-            waited += PIECE_LOOK;
+            let pause = waited.clamp(PIECE_PAUSE_MIN, PIECE_PAUSE_MAX);
+            self.chores.sleep(pause).await;
+            waited += pause;
         }
     }
 }
