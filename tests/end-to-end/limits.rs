@@ -369,6 +369,31 @@ fn a_bulk_writer_yields_only_while_another_client_writes_on_any_server() {
     });
 }
 
+/// With several threads, a client's next writes can arrive while the batch with its previous ones is still being applied.
+#[test]
+fn clients_with_sixteen_writes_in_flight_are_never_deferred() {
+    let mut ensemble = ensemble(1).with("admin.enableServer", "true");
+    ensemble.set("quorate.bulkWritesMin", "1");
+    ensemble.set("maxSessionTimeout", &SESSION_MS.to_string());
+    let ip = ensemble.address(1).ip();
+    ensemble.launch(1).flags = vec![format!("--admin-address={ip}"), "--threads=4".to_owned()];
+    let ensemble = started(ensemble);
+    let writes = &vec![set_data("/", b"", -1); 16];
+    std::thread::scope(|scope| {
+        for mut client in [(); 30].map(|()| connect(&ensemble, 1)) {
+            scope.spawn(move || {
+                for _ in 0..30 {
+                    assert_eq!(codes(&mut client, writes), [0; 16]);
+                }
+            });
+        }
+    });
+    assert_eq!(
+        metric(&ensemble, 1, "quorate_bulk_writes_deferred_total"),
+        0
+    );
+}
+
 #[test]
 fn top_and_the_metrics_show_the_users_and_namespaces_of_all_servers() {
     let ensemble = servers(3, &[]);

@@ -100,7 +100,7 @@ pub(crate) async fn serve<F: Future<Output = Response<Body>>>(
     };
     let rounds = Rounds::new();
     poll_fn(|context| {
-        // The rounds of one poll share the read limit, so that a busy connection gets no more of its thread.
+        // The rounds of one poll share one read limit.
         pace.reset_limit();
         rounds.poll(context, &mut round)
     })

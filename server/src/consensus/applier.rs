@@ -290,10 +290,13 @@ impl Applier {
         self.shared
             .roster
             .on_applied(self.last_applied.map(|last| last.index));
-        let outcome = &mut chunk.outcome;
-        self.replica.apply(chunk.entries.drain(..), outcome);
         // Nobody waits for commands of an earlier run.
         let is_ours = |origin: &Origin| self.run.proposed(origin.connection);
+        let commands = chunk.entries.iter().flat_map(|entry| &entry.command);
+        let origins = commands.map(|command| command.origin);
+        self.shared.proposals.on_committed(origins.filter(is_ours));
+        let outcome = &mut chunk.outcome;
+        self.replica.apply(chunk.entries.drain(..), outcome);
         outcome.applied.retain(is_ours);
         self.shared.proposals.on_applied(&outcome.applied);
         outcome.void.retain(is_ours);

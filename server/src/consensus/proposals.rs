@@ -175,6 +175,25 @@ impl Proposals {
         hopeless
     }
 
+    /// These commands of this run are about to be applied and answered.
+    pub(super) fn on_committed(&self, origins: impl Iterator<Item = Origin>) {
+        let mut inner = self.inner.lock();
+        // The log has them in the order of the queue.
+        let mut from = 0;
+        for origin in origins {
+            let wanted = (origin.connection.number, origin.sequence);
+            let mut rest = inner.pending.range_mut(from..).enumerate();
+            if let Some((skipped, pending)) =
+                rest.find(|(_, it)| (it.connection, it.sequence) == wanted)
+            {
+                from += skipped + 1;
+                if let Some(ticket) = &mut pending.ticket {
+                    ticket.on_committed();
+                }
+            }
+        }
+    }
+
     /// These commands of this run were applied.
     pub fn on_applied(&self, origins: &[Origin]) {
         let mut inner = self.inner.lock();

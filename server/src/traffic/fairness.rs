@@ -219,6 +219,15 @@ impl fmt::Debug for Turn {
 }
 
 impl Ticket {
+    /// Stops counting the write as in flight on its connection. This must precede the response: another thread may take the
+    /// client's next write immediately, and would count both.
+    pub(crate) fn on_committed(&mut self) {
+        let units = std::mem::take(&mut self.units);
+        if units > 0 {
+            self.writer.units.fetch_sub(units, Relaxed);
+        }
+    }
+
     pub(crate) fn on_applied(&self) {
         if let Some((fairness, since)) = &self.sample {
             let latency_us = u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -229,7 +238,7 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        self.writer.units.fetch_sub(self.units, Relaxed);
+        self.on_committed();
     }
 }
 

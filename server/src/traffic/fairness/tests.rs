@@ -143,3 +143,17 @@ async fn the_window_follows_the_lowest_latency_and_load_cannot_raise_it() {
         assert_eq!(scene.fairness.window_units(), window);
     }
 }
+
+#[test]
+fn committed_writes_do_not_make_a_bulk_writer() {
+    let scene = Scene::new();
+    let mut answered = Vec::new();
+    for _ in 0..10 * INTERACTIVE_UNITS_MAX {
+        let mut ticket = scene.write(0, SMALL, 1).ticket().now_or_never().unwrap();
+        ticket.on_committed();
+        answered.push(ticket);
+    }
+    assert!(scene.fairness.has_interactive(1));
+    drop(answered);
+    assert_eq!(scene.writers[0].units.load(Relaxed), 0);
+}
