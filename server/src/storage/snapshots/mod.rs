@@ -31,8 +31,8 @@ pub const SNAPSHOTS_KEPT: usize = 3;
 const PREFIX: &str = "snapshot-";
 const SUFFIX: &str = ".snap";
 const TEMPORARY_SUFFIX: &str = ".snap.tmp";
-/// Bytes to write between two syncs: a single sync at the end would delay the log's own.
-const BYTES_PER_SYNC: u64 = 32 << 20;
+/// Bytes to write between two syncs. On a shared disk, the log's own sync waits for all of them: 16 ms at 125 MiB/s.
+const BYTES_PER_SYNC: u64 = 2 << 20;
 
 /// The entries that a snapshot covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
