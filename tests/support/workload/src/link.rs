@@ -5,7 +5,9 @@
 //! It must not judge answers beyond what it needs to tell which request they are for.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -329,7 +331,15 @@ impl Link {
                 Err(error) => return Err(broken(error.to_string())),
             }
             self.input.reserve(READ_BYTES);
-            let begun = Instant::now();
+            // Elapsed time alone proves no wait: this thread may be preempted while it reads bytes that arrived long ago.
+            let mut empty_since = None;
+            let reading = poll_fn(|context| {
+                let polled = pin!(self.reader.read_buf(&mut self.input)).poll(context);
+                if polled.is_pending() {
+                    empty_since.get_or_insert_with(Instant::now);
+                }
+                polled
+            });
             tokio::select! {
                 biased;
                 sent = self.writer.write_buf(&mut self.output), if !self.output.is_empty() => {
@@ -338,10 +348,10 @@ impl Link {
                         _ => return Err(SessionStep::Lost),
                     }
                 }
-                read = self.reader.read_buf(&mut self.input) => match read {
+                read = reading => match read {
                     Ok(1..) => {
                         self.heard_at = Instant::now();
-                        if begun.elapsed() >= WAITED {
+                        if empty_since.is_some_and(|since| since.elapsed() >= WAITED) {
                             self.alive = self.recorder.now();
                         }
                     }
