@@ -26,7 +26,7 @@ const PIECE: u64 = 256 << 10;
 /// How long to wait until the current segment has filled by enough for a piece. Then one is zeroed
 /// anyway, so that 64 MiB are ready within half a minute on an idle server.
 const PIECE_PATIENCE: Duration = Duration::from_millis(100);
-/// The pause between two checks grows from the first to the second while little is written. Under load, the first one sets
+/// The pause between two checks grows from the minimum to the maximum while little is written. Under load, the minimum sets
 /// the size of the pieces, and the log's next sync waits for a whole piece.
 const PIECE_PAUSE_MIN: Duration = Duration::from_millis(3);
 const PIECE_PAUSE_MAX: Duration = Duration::from_millis(20);
