@@ -9,7 +9,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use clap::Args;
 use tokio::time::sleep;
 
@@ -127,7 +127,7 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
     Ok(report)
 }
 
-/// The systems that `--systems` names, or else all that are installed.
+/// The installed systems among those that `--systems` names, or among all. Fails if there are none.
 fn systems(args: &CompareArgs, servers: usize) -> Result<Vec<System>> {
     use System::{Before, Etcd, Floor, Quorate, Zookeeper};
     let programs = &args.programs;
@@ -136,19 +136,20 @@ fn systems(args: &CompareArgs, servers: usize) -> Result<Vec<System>> {
         1 => vec![Zookeeper, Before, Quorate, Floor],
         _ => vec![Zookeeper, Etcd, Before, Quorate],
     };
-    if let Some(other) = args.systems.iter().find(|it| !systems.contains(it)) {
-        bail!("this comparison does not include {other}: remove it from --systems");
-    }
-    systems.retain(|system| match system {
-        _ if !args.systems.is_empty() => args.systems.contains(system),
-        Quorate | Floor => true,
-        Before => programs.has(Before),
-        Zookeeper | Etcd => programs
+    systems.retain(|system| match args.systems.is_empty() {
+        true => *system != Before || programs.has(Before),
+        false => args.systems.contains(system),
+    });
+    systems.retain(|system| {
+        programs
             .require(&[*system])
             .inspect_err(|error| report_progress(&format!("skipped: {error}")))
-            .is_ok(),
+            .is_ok()
     });
-    programs.require(&systems)?;
+    ensure!(
+        !systems.is_empty(),
+        "no system of this comparison is both selected and installed: check --systems and the paths of the programs"
+    );
     Ok(systems)
 }
 
@@ -358,14 +359,17 @@ mod tests {
     }
 
     #[test]
-    fn only_a_peer_that_was_not_requested_is_skipped() {
+    fn unavailable_systems_are_skipped_unless_none_is_left() {
         assert_eq!(
             selected("--quorate /bin/sh"),
             Some(vec![System::Etcd, System::Quorate])
         );
-        assert_eq!(selected("--systems etcd"), Some(vec![System::Etcd]));
+        assert_eq!(
+            selected("--systems zookeeper,etcd,floor"),
+            Some(vec![System::Etcd])
+        );
         for flags in [
-            "--quorate /missing",
+            "--systems quorate --quorate /missing",
             "--systems zookeeper",
             "--systems floor",
         ] {
