@@ -119,6 +119,7 @@ impl ClientPort {
         if let Some(identities) = proved {
             outbox.lock().set_identities(identities.into());
         }
+        outbox.lock().may_be_probe = true;
         server.replica.register(Arc::clone(&outbox));
         let mut connection = Connection::new(Arc::clone(&shared), outbox, input);
         let (stop, ends) = (stop.clone(), Arc::clone(&self.ends));

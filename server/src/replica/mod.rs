@@ -247,9 +247,15 @@ impl Replica {
         self.applied.notify_waiters();
     }
 
-    /// Ends all connections without sending anything more.
+    /// Returns the connections that have requested a session. Four-letter words are answered in every state.
+    fn client_connections(&self) -> impl Iterator<Item = Arc<Outbox>> {
+        let connections = self.connections().into_values();
+        connections.filter(|outbox| !outbox.lock().may_be_probe)
+    }
+
+    /// Ends all connections that have requested a session, without sending anything more.
     pub fn cut_all(&self, reason: Disconnect) {
-        for outbox in self.connections().into_values() {
+        for outbox in self.client_connections() {
             outbox.cut(reason);
         }
     }
@@ -257,7 +263,7 @@ impl Replica {
     /// Ends all connections with sessions of the ensemble, or all with sessions for reading without
     /// a majority.
     pub fn cut_sessions(&self, read_only: bool, reason: Disconnect) {
-        for outbox in self.connections().into_values() {
+        for outbox in self.client_connections() {
             if outbox.lock().is_read_only() == read_only {
                 outbox.cut(reason);
             }

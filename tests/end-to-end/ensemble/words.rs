@@ -1,6 +1,10 @@
 //! Four-letter words from the first moment on, whether or not there is an ensemble. Scripts that start
 //! servers one after the other, and probes that restart them, live by these answers.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
 use quorate_tests::client::{Connection, get_data, hello};
 use quorate_tests::ensemble::Ensemble;
 use quorate_tests::server::Product;
@@ -72,6 +76,35 @@ fn words_are_answered_before_the_ensemble_is_there_while_it_is_and_when_its_majo
     }
     wait_for(&ensemble, leader, "mntr", |answer| answer == NOT_SERVING);
     check_without_service(&ensemble, leader);
+}
+
+#[test]
+fn losing_the_quorum_disconnects_clients_but_not_probes() {
+    if product() != Product::Quorate {
+        // ZooKeeper closes every connection when it leaves the quorum.
+        return;
+    }
+    let mut ensemble = ensemble(3).with("nio.sessionlessCnxnTimeout", "120000");
+    for id in ensemble.ids() {
+        ensemble.spawn(id).unwrap();
+    }
+    let leader = ensemble.wait_until_all_serve().unwrap();
+    // Connections are accepted in order, so the probe is registered once the client has its session.
+    let mut probe = TcpStream::connect(ensemble.address(leader)).unwrap();
+    let mut client = Connection::open(ensemble.address(leader), 60_000).unwrap();
+
+    for id in ensemble.others(leader) {
+        ensemble.kill(id);
+    }
+    client.read_to_close().unwrap();
+
+    let mut answer = String::new();
+    probe
+        .set_read_timeout(Some(Duration::from_mins(1)))
+        .unwrap();
+    probe.write_all(b"ruok").unwrap();
+    probe.read_to_string(&mut answer).unwrap();
+    assert_eq!(answer, "imok");
 }
 
 #[test]

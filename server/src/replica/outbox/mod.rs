@@ -75,6 +75,8 @@ pub struct Inner {
     session: Option<OpenSession>,
     /// The session is this server's own, for reading without a majority.
     is_read_only: bool,
+    /// The peer has not requested a session, so it may be a probe that sends a four-letter word.
+    pub(crate) may_be_probe: bool,
     /// Someone has been told that there is something to send.
     signalled: bool,
     end: Option<End>,
@@ -152,6 +154,7 @@ impl Outbox {
                 identities,
                 session: None,
                 is_read_only: false,
+                may_be_probe: false,
                 signalled: false,
                 end: None,
                 stats: ConnectionStats::default(),

@@ -283,6 +283,8 @@ impl Connection {
         connect: &ConnectRequest,
         bytes: usize,
     ) -> Result<(), Disconnect> {
+        // Set before the admission check: a server that stops serving then either rejects or disconnects this client.
+        self.outbox.lock().may_be_probe = false;
         let is_own = self.outbox.peer() == OWN_ADDRESS;
         // On the heap, as it is done once.
         let opening = Box::pin(handshake::open(&self.shared, connect, is_own)).await?;
