@@ -175,7 +175,7 @@ impl Proposals {
         hopeless
     }
 
-    /// These commands of this run are about to be applied and answered.
+    /// Stops counting these commands as in flight on their connections. Call it before their responses are sent.
     pub(super) fn on_committed(&self, origins: impl Iterator<Item = Origin>) {
         let mut inner = self.inner.lock();
         // The log has them in the order of the queue.

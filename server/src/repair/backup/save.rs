@@ -19,9 +19,8 @@ use super::source::{Source, SourceFile};
 use super::temporary::{self, Temporary};
 use crate::storage::StorageError;
 use crate::storage::file::sync_name;
+use crate::storage::snapshots::BYTES_PER_SYNC;
 
-/// Bytes to write between two syncs: a single one at the end would delay those of the log.
-const BYTES_PER_SYNC: u64 = 32 << 20;
 /// Headers and the manifest take less than this.
 const OVERHEAD_BYTES: u64 = 1 << 20;
 

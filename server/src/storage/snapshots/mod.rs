@@ -32,7 +32,7 @@ const PREFIX: &str = "snapshot-";
 const SUFFIX: &str = ".snap";
 const TEMPORARY_SUFFIX: &str = ".snap.tmp";
 /// Bytes to write between two syncs. On a shared disk, the log's own sync waits for all of them: 16 ms at 125 MiB/s.
-const BYTES_PER_SYNC: u64 = 2 << 20;
+pub(crate) const BYTES_PER_SYNC: u64 = 2 << 20;
 
 /// The entries that a snapshot covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
