@@ -334,9 +334,13 @@ impl Link {
             // Elapsed time alone proves no wait: this thread may be preempted while it reads bytes that arrived long ago.
             let mut empty_since = None;
             let reading = poll_fn(|context| {
-                let polled = pin!(self.reader.read_buf(&mut self.input)).poll(context);
+                // Taken before the poll, because this thread can be paused at any point after it.
+                let before = self.recorder.now();
+                // An exhausted task budget must not look like an empty socket.
+                let read = tokio::task::unconstrained(self.reader.read_buf(&mut self.input));
+                let polled = pin!(read).poll(context);
                 if polled.is_pending() {
-                    empty_since.get_or_insert_with(Instant::now);
+                    empty_since.get_or_insert_with(|| (Instant::now(), before));
                 }
                 polled
             });
@@ -351,8 +355,10 @@ impl Link {
                 read = reading => match read {
                     Ok(1..) => {
                         self.heard_at = Instant::now();
-                        if empty_since.is_some_and(|since| since.elapsed() >= WAITED) {
-                            self.alive = self.recorder.now();
+                        if let Some((since, before)) = empty_since
+                            && since.elapsed() >= WAITED
+                        {
+                            self.alive = before;
                         }
                     }
                     _ => return Err(SessionStep::Lost),
