@@ -117,6 +117,7 @@ def start_setups(options: argparse.Namespace, directory: Path, cleanup: contextl
     quorate, zookeeper, etcd = (f"127.0.0.1:{port}" for port in (quorate_port, zookeeper_port, etcd_port))
     binary, stamp = options.quorate, str(directory / "stamp")
     jars = ":".join(f"{JARS_DIRECTORY}/{jar}.jar" for jar in JARS.split())
+    server_jars = options.zookeeper_classpath or f"{JARS_DIRECTORY}/slf4j-simple.jar:{jars}"
     subprocess.run(["cc", "-O2", "-o", stamp, HERE / "stamp.c"], check=True)
     subprocess.run(["javac", "-nowarn", "-cp", jars, "-d", directory, HERE / "Candidate.java"], check=True)
 
@@ -139,7 +140,7 @@ def start_setups(options: argparse.Namespace, directory: Path, cleanup: contextl
     serve(
         "zookeeper",
         zookeeper_port,
-        *["java", "-Dzookeeper.admin.enableServer=false", "-cp", f"{JARS_DIRECTORY}/slf4j-simple.jar:{jars}"],
+        *["java", "-Dzookeeper.admin.enableServer=false", "-cp", server_jars],
         *["org.apache.zookeeper.server.ZooKeeperServerMain", str(directory / "zoo.cfg")],
     )
     peer = f"http://127.0.0.1:{peer_port}"
@@ -166,7 +167,8 @@ def start_setups(options: argparse.Namespace, directory: Path, cleanup: contextl
     etcdctl = [options.etcdctl, f"--endpoints=http://{etcd}", f"--dial-timeout={WAIT_SECONDS}s"]
     on_quorate, on_zookeeper = znode_counter(quorate), znode_counter(zookeeper)
     quorate_name = f"Quorate {version_in(output_of(binary, '--version'))}"
-    zookeeper_name = f"Apache ZooKeeper {version_in(output_of('java', '-cp', jars, 'org.apache.zookeeper.Version'))}"
+    zookeeper_version = version_in(output_of("java", "-cp", server_jars, "org.apache.zookeeper.Version"))
+    zookeeper_name = f"Apache ZooKeeper {zookeeper_version}"
     # Debian installs each jar under a second name that includes the version.
     curator_version = version_in(" ".join(jar.name for jar in JARS_DIRECTORY.glob("curator-recipes*.jar")))
     return [
@@ -245,6 +247,7 @@ def main() -> None:
     binary = os.environ.get("QUORATE_BIN", str(HERE.parents[1] / "target/release/quorate"))
     parser.add_argument("-n", "--kills", type=int, default=10, help="kills per setup (default: 10)")
     parser.add_argument("--quorate", default=binary, help="binary (default: QUORATE_BIN, or target/release/quorate)")
+    parser.add_argument("--zookeeper-classpath", help="class path of the ZooKeeper server (default: Debian's jars)")
     parser.add_argument("--etcd", default="etcd", help="etcd's server (default: from PATH)")
     parser.add_argument("--etcdctl", default="etcdctl", help="etcd's client (default: from PATH)")
     parser.add_argument("--tick-ms", type=int, default=2000, help="tickTime of Quorate and ZooKeeper (default: 2000)")

@@ -136,6 +136,9 @@ fn systems(args: &CompareArgs, servers: usize) -> Result<Vec<System>> {
         1 => vec![Zookeeper, Before, Quorate, Floor],
         _ => vec![Zookeeper, Etcd, Before, Quorate],
     };
+    for system in args.systems.iter().filter(|it| !systems.contains(it)) {
+        report_progress(&format!("skipped: {system} is not part of this comparison"));
+    }
     systems.retain(|system| match args.systems.is_empty() {
         true => *system != Before || programs.has(Before),
         false => args.systems.contains(system),

@@ -192,7 +192,7 @@ async fn measure(
         ensure!(
             all.iter()
                 .all(|servers| servers.system == System::Before || servers.outages == 0),
-            "the build in --quorate stopped serving during a run: see the errors above"
+            "a run against the build in --quorate failed: see the errors above"
         );
     }
     Ok(cells)
