@@ -36,6 +36,8 @@ use crate::traffic::fairness::Turn;
 /// whenever it was used up.
 const READ_BYTES_MIN: usize = 1024;
 const READ_BYTES_MAX: usize = 64 * 1024;
+/// The read size before the handshake. A peer that sends half a handshake holds this buffer until it times out.
+const GREETING_READ_BYTES: usize = 256;
 
 /// A client that asks so often without a write is no writer that looks first, as in a lock or a counter.
 const READS_OF_A_WRITER_MAX: usize = 8;
@@ -200,6 +202,10 @@ impl Connection {
             let has_request = self.core.has_request(&self.input);
             let turn = self.held.as_ref().and_then(|held| held.turn.as_ref());
             let waits_for_turn = matches!(turn, Some(Turn::Later(_)));
+            let read_bytes = match self.core.is_greeting() {
+                true => GREETING_READ_BYTES,
+                false => self.read_bytes,
+            };
             tokio::select! {
                 biased;
                 sent = writer.write_buf(&mut self.output), if !self.output.is_empty() => match sent {
@@ -207,7 +213,7 @@ impl Connection {
                     Err(_) => return Disconnect::Socket,
                 },
                 () = self.outbox.ready() => {}
-                read = reader.receive(&mut self.input, self.read_bytes), if may_take && !has_request => match read {
+                read = reader.receive(&mut self.input, read_bytes), if may_take && !has_request => match read {
                     Ok(0) => return Disconnect::ByClient,
                     Ok(bytes) => {
                         if self.core.is_greeting()
