@@ -237,7 +237,7 @@ def change_the_tree(page, scene):
     assert scene.zk.exists("/copy") is None
 
 
-def change_who_holds(page):
+def change_who_holds(page, scene):
     holder = page.locator("table").first
     page.goto(address("lock?path=/leader/billing"))
     press(page, "Step down")
@@ -247,10 +247,17 @@ def change_who_holds(page):
     press(page, "Revoke")
     confirm(page, "Request sent.")
     shows(page, "Held byNo holder.")
-    page.goto(address("lock?path=/locks/payout"))
+    scene.hold("lock", "/locks/backup", "cron-2")
+    expect(holder).to_contain_text("cron-2")
     press(page, "Revoke")
     page.get_by_label("Force").check()
     confirm(page, "Request sent.")
+    shows(page, "Held byNo holder.")
+    # kazoo ignores a revocation, so the console offers to end the holder's session instead.
+    page.goto(address("lock?path=/locks/payout"))
+    press(page, "End session")
+    confirm(page, "The session has ended.")
+    page.goto(address("lock?path=/locks/payout"))
     expect(holder).to_contain_text("worker-2")
     holder.get_by_role("link", name="0x").click()
     shows(page, "/locks/ledger")
@@ -364,7 +371,7 @@ def main():
             behind_a_prefix(context)
             take_pictures(page, pictures)
             change_the_tree(page, scene)
-            change_who_holds(page)
+            change_who_holds(page, scene)
             change_the_ensemble(page, scene)
         assert faults == [], faults
         print("the console passed")
