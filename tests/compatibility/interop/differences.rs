@@ -24,42 +24,62 @@ pub(crate) fn listed(servers: u64) -> Vec<Difference> {
     differences
 }
 
-const CONFIG_MTIME: &str =
-    "a server of ZooKeeper notes when it started itself; ours read the same on every server";
+const INITIAL_CONFIG: &str = "the initial configuration has the ensemble's first zxid as its version, which adds 12 \
+    digits, and no mtime; in ZooKeeper, the version is 0 and the mtime is each server's start time";
 
-/// The initial configuration has no write behind it, which could say when it was made.
+/// Replaces the version of the initial configuration by ZooKeeper's 0, both in its text and as a zxid. It is derived
+/// from the clock, so it cannot be listed, and it would shift the rank of every other zxid.
+pub(crate) fn zero_config_version(output: &str) -> String {
+    let version = output.lines().find_map(|line| {
+        let digits = line.strip_prefix("version=")?.trim_end_matches('\'');
+        i64::from_str_radix(digits, 16).ok()
+    });
+    let Some(version) = version else {
+        return output.to_owned();
+    };
+    output
+        .replace(&format!("\nversion={version:x}"), "\nversion=0")
+        .replace(&format!("{{zxid:{version}}}"), "{zxid:0}")
+        .replace(&format!("{{zxid:{version:#x}}}"), "{zxid:0}")
+}
+
 const OF_ENSEMBLES: &[Row] = &[
     (
+        "a_session_of_the_command_line_client_reads_the_same",
+        INITIAL_CONFIG,
+        &[["dataLength = 150", "dataLength = 162"]],
+    ),
+    (
         "every_operation_of_the_java_client_has_the_same_outcome",
-        CONFIG_MTIME,
+        INITIAL_CONFIG,
         &[[
             "config stat: [c=0 m=0 p=0 v=-1,0,-1 owner=0 length=150 children=0 times=0/now]",
-            "config stat: [c=0 m=0 p=0 v=-1,0,-1 owner=0 length=150 children=0 times=0/0]",
+            "config stat: [c=0 m=0 p=0 v=-1,0,-1 owner=0 length=162 children=0 times=0/0]",
         ]],
     ),
     (
         "every_operation_changes_the_stat_fields_it_should_and_no_other",
-        CONFIG_MTIME,
+        INITIAL_CONFIG,
         &[[
             "a exists /zookeeper/config: ok [c=0 m=0 p=0 times=0/now v=-1,0,-1 length=150 children=0]",
-            "a exists /zookeeper/config: ok [c=0 m=0 p=0 times=0/0 v=-1,0,-1 length=150 children=0]",
+            "a exists /zookeeper/config: ok [c=0 m=old p=0 times=0/0 v=-1,0,-1 length=162 children=0]",
         ]],
     ),
     (
         "the_built_in_znodes_cannot_be_deleted_or_created",
-        CONFIG_MTIME,
+        INITIAL_CONFIG,
         &[
             [
                 "a get /zookeeper/config: ok 150 bytes \
                  [c=0 m=0 p=0 times=0/now v=-1,0,-1 length=150 children=0]",
-                "a get /zookeeper/config: ok 150 bytes \
-                 [c=0 m=0 p=0 times=0/0 v=-1,0,-1 length=150 children=0]",
+                "a get /zookeeper/config: ok 162 bytes \
+                 [c=0 m=old p=0 times=0/0 v=-1,0,-1 length=162 children=0]",
             ],
             [
                 "a get acl /zookeeper/config: ok [\"1:world:anyone\"] \
                  [c=0 m=0 p=0 times=0/now v=-1,0,-1 length=150 children=0]",
                 "a get acl /zookeeper/config: ok [\"1:world:anyone\"] \
-                 [c=0 m=0 p=0 times=0/0 v=-1,0,-1 length=150 children=0]",
+                 [c=0 m=old p=0 times=0/0 v=-1,0,-1 length=162 children=0]",
             ],
         ],
     ),

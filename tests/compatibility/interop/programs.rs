@@ -57,7 +57,8 @@ fn alike(needs: &[Need], settings: &Settings, script: impl Fn() -> Command + Syn
 /// Runs a script to its end against `server` and returns its normalised transcript.
 pub(crate) fn transcript(server: &Server, script: Command) -> Vec<String> {
     let proxy = Proxy::start(server.address()).unwrap();
-    normalise(&play(script, server.address(), &proxy).stdout)
+    let output = play(script, server.address(), &proxy).stdout;
+    normalise(&super::differences::zero_config_version(&output))
 }
 
 /// Has a script talk to a server directly, and by way of a proxy where connections are to break.

@@ -8,6 +8,7 @@ use quorate_tests::transcript::normalise;
 
 use super::{JARS, output};
 use crate::interop::compare;
+use crate::interop::differences::zero_config_version;
 
 /// One command a line.
 const COMMANDS: &str = "\
@@ -123,9 +124,8 @@ fn comparable(done: &Finished, address: &str) -> Vec<String> {
         listed.sort();
     }
     let (events, lines, errors) = (events.join("\n"), lines.join("\n"), &done.stderr);
-    normalise(&format!(
-        "{lines}\n--- events\n{events}\n--- errors\n{errors}"
-    ))
+    let text = format!("{lines}\n--- events\n{events}\n--- errors\n{errors}");
+    normalise(&zero_config_version(&text))
 }
 
 fn marked(line: &str) -> String {

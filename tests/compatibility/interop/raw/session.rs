@@ -63,7 +63,8 @@ fn a_silent_session_expires_but_not_before_its_timeout() {
 #[test]
 fn any_request_keeps_a_session_alive() {
     conversation(|talk, _| {
-        let short = Hello::default().timeout_ms(1_500);
+        // The first session is silent during six more handshakes, each of which waits for the disk.
+        let short = Hello::default().timeout_ms(5_000);
         let mut clients = [
             ping(),
             exists("/", false),
@@ -76,7 +77,7 @@ fn any_request_keeps_a_session_alive() {
         .map(|request| (talk.connect_as("b", &short).0, request));
         // For longer than two of their timeouts.
         for _ in 0..16 {
-            sleep(Duration::from_millis(200));
+            sleep(Duration::from_millis(700));
             for (client, request) in &mut clients {
                 client.call(request.clone());
             }
