@@ -75,7 +75,7 @@ switch-gap rounds="5":
 # Test real processes under concurrent random faults: `just faults --runs 100 --seed 1 --jobs 2`
 faults *arguments:
     cargo build --release -p quorate-cli
-    QUORATE_BIN="$PWD/target/release/quorate" cargo test --config 'profile.dev.package.quorate-checker.opt-level=2' -p quorate-tests --test faults -- {{arguments}}
+    QUORATE_BIN="$PWD/target/release/quorate" cargo test --config 'profile.dev.package.quorate-checker.opt-level=2' -p quorate-tests --test fault_injection -- {{arguments}}
 
 # Third-party clients under faults, checked by Porcupine; requires Go: `just linearizability -seed 2 -rounds 5`
 linearizability *arguments:
