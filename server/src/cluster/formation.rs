@@ -16,6 +16,7 @@
 //! no leader before a majority has its id, and a server that has only the first entry can still
 //! change to another one.
 
+mod advice;
 mod missed;
 mod standalone;
 mod verdict;
@@ -27,14 +28,13 @@ use quorate_protocol::Zxid;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::advice::Advice;
 use self::verdict::{Progress, Verdict};
 use super::peer_admission::PeerAdmission;
 use super::server_lines::ServerLines;
 use crate::consensus::timings::{FORMATION_PAUSE, REJOIN_PATIENCE, START_REPORT, STATUS_PATIENCE};
 use crate::consensus::types::Membership;
-use crate::peers::wire::{
-    Founding, Probe, Rejoin, ServerStatus, Standing, StatusAsked, ZookeeperHistory,
-};
+use crate::peers::wire::{Founding, Probe, Rejoin, ServerStatus, StatusAsked, ZookeeperHistory};
 use crate::peers::{PeerError, PeerResponse, Peers};
 use crate::storage::Identity;
 use crate::system::clock::Clock;
@@ -55,9 +55,6 @@ pub(crate) fn zxid_after(epoch: i64) -> Zxid {
     )
 }
 
-/// Advice for servers with data and without a majority.
-const ADVICE: &str = "; start the missing servers; only if their data is permanently lost, stop the server that has \
-     data and run `quorate recover` on its dataDir, which prints the next steps";
 /// Advice wherever data of two ensembles meet. Whoever follows it knows no more than the line in the log, and one of
 /// the two may be what all clients use: so it stops none but a copy, and deletes nothing.
 pub(crate) const TWO_ENSEMBLES: &str = "data of two ensembles is never merged; if one server is a copy or should run standalone, stop \
@@ -175,7 +172,7 @@ impl Said {
         }
     }
 
-    fn waits(&mut self, reason: &str, has_unsettled: bool) {
+    fn waits(&mut self, reason: &str, advice: Option<String>) {
         // Numbers in the reason change all the time.
         let words = without_numbers(reason);
         let said = self.waiting.as_ref();
@@ -183,8 +180,8 @@ impl Said {
             return;
         }
         // At first every start looks like that.
-        let lacks_majority = self.begun.elapsed() >= START_REPORT && has_unsettled;
-        let advice = if lacks_majority { ADVICE } else { "" };
+        let advice = advice.filter(|_| self.begun.elapsed() >= START_REPORT);
+        let advice = advice.unwrap_or_default();
         tracing::info!("waiting for the ensemble: {reason}{advice}");
         self.waiting = Some((words, Instant::now()));
     }
@@ -305,8 +302,8 @@ impl NewServer<'_> {
                 });
             }
             Verdict::Wait(reason) => {
-                let mut others = self.answering(answers);
-                said.waits(&reason, others.any(|it| it.standing == Standing::Unsettled));
+                let advice = Advice::for_statuses(self.answering(answers));
+                said.waits(&reason, advice.map(|it| it.text(self.server)));
             }
         }
         Ok(None)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::missed::Missed;
 use super::standalone::{Service, StandaloneServers, what_answers};
 use super::*;
-use crate::peers::wire::History;
+use crate::peers::wire::{History, Standing};
 use crate::peers::{AddressBook, PeerPolicy};
 use crate::system::network::SystemNetwork;
 
@@ -598,4 +598,26 @@ fn data_that_zookeeper_has_gone_on_from_are_no_reason_to_wait() {
         "was not migrated from that data",
     );
     assert_eq!(judge.judge(&others(ends_with(Standing::Settled, 10))), JOIN);
+}
+
+#[test]
+fn recovery_is_advised_only_if_no_quorum_responds_with_data() {
+    let advice = |others: &[ServerStatus]| Advice::for_statuses(others.iter());
+    let unsettled = |server| ServerStatus {
+        voters: vec![1, 2, 3],
+        ..status(server, Standing::Unsettled)
+    };
+    let of_another_ensemble = ServerStatus {
+        cluster: OURS,
+        ..unsettled(3)
+    };
+    assert_eq!(advice(&[new(2), new(3)]), None);
+    assert_eq!(
+        advice(&[unsettled(2), unsettled(3)]),
+        Some(Advice::FindLeader)
+    );
+    let observer = unsettled(4);
+    for other in [new(3), observer, of_another_ensemble] {
+        assert_eq!(advice(&[unsettled(2), other]), Some(Advice::RestoreQuorum));
+    }
 }

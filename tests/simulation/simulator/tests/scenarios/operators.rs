@@ -28,6 +28,13 @@ fn an_ensemble_that_is_restarted_in_any_order_keeps_all_and_serves_again() {
 }
 
 #[test]
+fn a_copy_of_the_leader_that_restarts_without_data_reports_the_duplicate() {
+    let verdict = run_plan(Plan::draw(3355));
+    assert_eq!(verdict.violations, Vec::<String>::new());
+    assert!(verdict.seen.acts.contains_key(&Act::Twin));
+}
+
+#[test]
 fn the_same_seed_gives_the_same_life() {
     let (once, again) = (live(7, &Act::ALL), live(7, &Act::ALL));
     assert_eq!(once.seen.story, again.seen.story);
