@@ -78,12 +78,13 @@ impl Display for System {
 /// What is needed to start them, and where.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Programs {
-    /// For data folders; on the disk to measure, not in memory. A run that is interrupted leaves its own there
+    /// Parent of the servers' data directories, on the disk to measure. An interrupted run leaves its data there
     #[arg(long, default_value = "target/bench-data")]
     pub(crate) dir: PathBuf,
+    /// The Quorate binary to measure
     #[arg(long, default_value = "target/release/quorate")]
     quorate: PathBuf,
-    /// Another build of Quorate, to measure beside it: what a change has gained
+    /// An earlier Quorate binary to compare with; required by `guard`
     #[arg(long)]
     before: Option<PathBuf>,
     #[arg(long, default_value = "/usr/bin/java")]
@@ -131,16 +132,17 @@ impl Programs {
     /// Fails unless all of `systems` are installed, so that a long run does not fail halfway.
     pub(crate) fn require(&self, systems: &[System]) -> Result<()> {
         for system in systems {
-            let flag = match system {
-                System::Zookeeper => "--java and --zookeeper-classpath",
-                System::Etcd => "--etcd",
-                System::Before => "--before",
-                System::Quorate | System::Floor => "--quorate",
+            let problem = match system {
+                System::Zookeeper => {
+                    "ZooKeeper was not found: check --java and --zookeeper-classpath".to_owned()
+                }
+                System::Etcd => format!("{} does not exist: check --etcd", self.etcd.display()),
+                System::Before => "no earlier build was given: add --before BINARY".to_owned(),
+                System::Quorate | System::Floor => {
+                    format!("{} does not exist: check --quorate", self.quorate.display())
+                }
             };
-            ensure!(
-                self.has(*system),
-                "cannot find the program for {system}: give its path with {flag}"
-            );
+            ensure!(self.has(*system), problem);
         }
         Ok(())
     }

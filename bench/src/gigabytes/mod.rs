@@ -37,7 +37,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug)]
 pub(crate) struct GigabytesArgs {
-    /// GiB of values on each server. The machine needs three times as much memory and at least six times as much disk space
+    /// GiB of values on each server, from 0.1 to 1024. The machine needs 4.5 times as much memory and 7 times as much disk space
     #[arg(long = "gib", value_name = "GIB", default_value = "4", value_parser = parse_gib)]
     total_bytes: usize,
     /// Size of a value

@@ -32,7 +32,7 @@ pub(crate) struct GuardArgs {
     /// Tolerated increase in time or server CPU per operation, in percent
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u32).range(0..=1_000))]
     threshold_percent: u32,
-    /// Pairs of runs per workload and start
+    /// Pairs of runs per workload each time the servers are started, from 3 to 100
     #[arg(long, default_value_t = 6, value_parser = value_parser!(u32).range(3..=100))]
     rounds: u32,
     /// Seconds to measure per run
@@ -122,8 +122,10 @@ pub(crate) async fn guard(args: &GuardArgs) -> Result<()> {
     let machine = machine::describe(&args.programs.dir)?;
     let threshold = f64::from(args.threshold_percent) / 100.0;
     let (mut rows, mut regressions) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
     for setup in Setup::ALL {
         let mut cells = setup.cells();
+        names.extend(cells.iter().map(|cell| setup.name(cell)));
         cells.retain(|cell| args.only.iter().any(|part| setup.name(cell).contains(part)));
         let screened = measure(args, setup, cells, 1).await?;
         let is_suspect = |samples| verdict(samples, threshold) != Verdict::Ok;
@@ -140,10 +142,14 @@ pub(crate) async fn guard(args: &GuardArgs) -> Result<()> {
             regressions.extend((verdict == Verdict::Regression).then(|| setup.name(cell)));
         }
     }
-    ensure!(!rows.is_empty(), "no workload matches --only");
+    ensure!(
+        !rows.is_empty(),
+        "no workload matches --only; the workloads are:\n{}",
+        names.join("\n")
+    );
     let (percent, table) = (args.threshold_percent, markdown(COLUMNS, &rows));
     print(&format!(
-        "{machine}\nA regression is a median ratio more than {percent}% above 1, with p <= {SIGNIFICANCE}.\n\n{table}"
+        "{machine}\nRatios are medians over pairs of runs. A regression is a ratio more than {percent}% above 1 that a sign test confirms (p <= {SIGNIFICANCE}).\n\n{table}"
     ))?;
     ensure!(
         regressions.is_empty(),
