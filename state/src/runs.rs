@@ -7,7 +7,7 @@
 use triomphe::Arc;
 
 /// The most that a run holds: what an insertion has to move. Few where assertions are on, so that tests see many runs.
-pub(crate) const RUN_MAX: usize = if cfg!(debug_assertions) { 32 } else { 512 };
+const RUN_MAX: usize = if cfg!(debug_assertions) { 32 } else { 512 };
 
 /// No run is empty.
 #[derive(Clone, Debug)]

@@ -6,7 +6,6 @@
 use bytes::Bytes;
 
 use super::{Answer, Caller, Error, Keys, Op, Range, Sort, SortBy, Store};
-use crate::runs::RUN_MAX;
 
 /// Counting this many keys in the index takes about as long as looking up one version.
 pub(super) const KEYS_PER_STEP: usize = 16;
@@ -99,12 +98,13 @@ impl Store {
         let mut estimate = Estimate {
             store: self,
             puts: puts_of(op),
+            is_read: op.is_read(),
             steps_max,
             cost: Cost::default(),
         };
         let is_within = estimate.add(op).is_ok();
         // A write is checked when it is applied: this replica may not have a new permission yet.
-        if !is_within || estimate.cost.sorts_values && op.is_read() {
+        if !is_within || estimate.cost.sorts_values && estimate.is_read {
             self.check_served()?;
             self.check(caller, op)?;
         }
@@ -139,6 +139,8 @@ struct Estimate<'a> {
     store: &'a Store,
     /// Each range may also find the keys that its own transaction puts.
     puts: usize,
+    /// A write can invalidate the index's counts before a range of the same transaction uses them.
+    is_read: bool,
     steps_max: usize,
     cost: Cost,
 }
@@ -186,13 +188,11 @@ impl Estimate<'_> {
         let (versions, newest) = (&self.store.versions, self.store.revision());
         let is_old = (self.store.compacted().max(1)..newest).contains(&range.revision);
         let revision = if is_old { range.revision } else { newest };
-        if stops_at_limit && pairs < span {
+        if self.is_read && stops_at_limit && pairs < span {
             // The read passes two more keys before it counts the rest.
             let steps_left = self.steps_max - self.cost.steps;
             let steps = versions.page_steps(&range.keys, revision, pairs + 2, steps_left);
-            // A put of the same transaction can make the count visit one more run.
-            let changed = (span - pairs).min(self.puts.saturating_mul(RUN_MAX));
-            self.add_steps(steps.saturating_add(pairs + changed / KEYS_PER_STEP))?;
+            self.add_steps(steps.saturating_add(pairs))?;
         } else {
             self.add_steps(span)?;
             let links_max = (self.steps_max - self.cost.steps).saturating_add(1);

@@ -77,3 +77,18 @@ fn a_page_does_not_visit_the_rest_of_its_list_even_if_all_of_it_was_updated() {
     let cost = store(&state).cost(&Caller::Server, &first).unwrap();
     assert!(cost.steps < 100, "{cost:?}");
 }
+
+#[test]
+fn counts_beside_a_write_cost_as_much_as_visiting_their_keys() {
+    let state = with_keys(2_000);
+    let cost = |writes: Vec<Op>| {
+        let count = page(0, store(&state).revision(), 1);
+        let mut ops = writes;
+        ops.extend(vec![txn(vec![count; 32], vec![]); 32]);
+        store(&state).cost(&Caller::Server, &txn(ops, vec![])).err()
+    };
+    assert_eq!(cost(vec![]), None);
+    for write in [delete(keys("k", "l")), put("k0000a", "", 0)] {
+        assert_eq!(cost(vec![write]), Some(Error::AnswerTooLarge));
+    }
+}
