@@ -1,6 +1,7 @@
 //! What is asked of the store. All of this is stored in the log, by the names of variants and the order of fields.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use bytes::Bytes;
 use quorate_protocol::Zxid;
@@ -226,10 +227,17 @@ impl<'a> Written<'a> {
             }
             deletes.extend(own.deletes.into_iter().map(|keys| (keys, index)));
         }
+        // Two lookups per delete: visiting the puts that it covers would take quadratic time.
+        let pairs = putter.iter().zip(putter.iter().skip(1));
+        let changes = pairs.filter(|((_, before), (_, index))| before != index);
+        let putter_changes_at: BTreeSet<&[u8]> = changes.map(|(_, (key, _))| *key).collect();
         for (keys, deleter) in deletes {
-            let mut covered = putter.range::<[u8], _>(keys.bounds());
-            if covered.any(|(_, index)| *index != deleter) {
-                return Err(Error::DuplicateKey);
+            if let Some((first, index)) = putter.range::<[u8], _>(keys.bounds()).next() {
+                let later = (Bound::Excluded(*first), Bound::Unbounded);
+                let change = putter_changes_at.range::<[u8], _>(later).next();
+                if *index != deleter || change.is_some_and(|key| keys.contains(key)) {
+                    return Err(Error::DuplicateKey);
+                }
             }
             self.deletes.push(keys);
         }

@@ -1,5 +1,6 @@
 //! The store against a model that keeps a whole copy of all keys for each revision.
 
+mod conflicts;
 mod extended;
 mod pages;
 
