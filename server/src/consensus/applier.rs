@@ -111,8 +111,9 @@ impl RaftStateMachine<TypeConfig> for Applier {
         );
         self.shared.roster.on_snapshot(&state, last, members);
         self.shared.usage.note(index > 0);
-        self.replica.replace(state);
+        // In this order, because `replace` disconnects the clients whose proposals are dropped.
         self.shared.proposals.clear();
+        self.replica.replace(state);
         Ok(())
     }
 
