@@ -76,6 +76,25 @@ impl Op {
     }
 }
 
+impl Request {
+    fn changes_accounts(&self) -> bool {
+        matches!(
+            self,
+            Self::EnableAuth(_)
+                | Self::DisableAuth(_)
+                | Self::AddUser(_)
+                | Self::DeleteUser(_)
+                | Self::ChangePassword(_)
+                | Self::GrantRole(_)
+                | Self::RevokeRole(_)
+                | Self::AddRole(_)
+                | Self::DeleteRole(_)
+                | Self::GrantPermission(_)
+                | Self::RevokePermission(_)
+        )
+    }
+}
+
 impl Machine {
     pub(crate) fn apply(&mut self, entry: &Entry) -> Result<(), Unknown> {
         if entry.kind != Entry::NORMAL {
@@ -106,7 +125,10 @@ impl Machine {
                 }
             }
             Request::Revoke(revoke) => {
-                if self.check_lease(&caller, revoke.id).passes()? {
+                if self
+                    .enforced(self.check_lease(&caller, revoke.id))
+                    .passes()?
+                {
                     self.attempt(kv::Request::Revoke { id: revoke.id });
                 }
             }
@@ -120,7 +142,12 @@ impl Machine {
             }
             // A checkpoint only shortens a lease, and every lease restarts with its full TTL.
             Request::Checkpoint(_) => {}
-            other => self.accounts.apply(&caller, other, self.minor_min)?,
+            other => {
+                if other.changes_accounts() && !self.accounts.is_admin(&caller) {
+                    self.enforced(Verdict::Fails).passes()?;
+                }
+                self.accounts.apply(&caller, other, self.minor_min)?;
+            }
         }
         Ok(())
     }
@@ -153,7 +180,8 @@ impl Machine {
         if !op.any(|op| matches!(op, Op::Put(_) | Op::Delete(_))) {
             return Ok(());
         }
-        let verdict = self.check_space(&op).max(self.check_rights(caller, &op, 0));
+        let rights = self.enforced(self.check_rights(caller, &op, 0));
+        let verdict = self.check_space(&op).max(rights);
         if !verdict.passes()? {
             return Ok(());
         }
@@ -173,6 +201,14 @@ impl Machine {
     /// rejects the transaction and its peers apply it.
     fn checks_ranges(&self) -> bool {
         self.minor_min == MINOR_MAX || !self.has_peers
+    }
+
+    /// Before 3.6, a member that raises NOSPACE checks no permissions until the alarm is disarmed or the member restarts.
+    fn enforced(&self, rights: Verdict) -> Verdict {
+        match self.minor_min < 6 && self.alarm(Alarm::NO_SPACE).is_some() {
+            true => rights.if_checked(),
+            false => rights,
+        }
     }
 
     fn check_space(&self, op: &Op) -> Verdict {

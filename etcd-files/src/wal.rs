@@ -21,7 +21,7 @@ use crate::proto::{Entry, HardState, Metadata, Record, WalSnapshot};
 const WORD_BYTES: u64 = 8;
 /// A write is torn only at a multiple of this.
 const SECTOR_BYTES: u64 = 512;
-/// etcd preallocates each file to this size (`SegmentSizeBytes`), so only a truncated one ends within a record before it.
+/// etcd preallocates each file to this size (`SegmentSizeBytes`).
 const SEGMENT_BYTES: u64 = 64_000_000;
 /// The most that precedes the data of a record: three tags and three varints.
 const RECORD_HEADER_BYTES_MAX: u64 = 24;
@@ -206,6 +206,12 @@ impl Segment {
         Ok(0)
     }
 
+    /// Returns true if the file is shorter than etcd has left it, as after an interrupted copy. etcd itself shortens its last
+    /// file only to repair a torn write, and then keeps the original as `NAME.broken`.
+    fn is_truncated(&self) -> bool {
+        self.bytes < SEGMENT_BYTES && !self.path.with_extension("wal.broken").exists()
+    }
+
     fn scan(&self, number: usize, is_last: bool, scan: &mut Scan) -> Result<(), Error> {
         let written = self.written_bytes()?;
         let mut input = BufReader::with_capacity(1 << 16, &self.file);
@@ -236,7 +242,7 @@ impl Segment {
             }
             let is_torn = is_last && may_be_torn && records >= 2;
             if end > self.bytes {
-                return match is_torn && self.bytes >= SEGMENT_BYTES {
+                return match is_torn && !self.is_truncated() {
                     true => Ok(()),
                     false => Err(damaged("is truncated")),
                 };
@@ -264,6 +270,11 @@ impl Segment {
         }
         match records {
             0 | 1 => Err(Error::damaged(&self.path, "it has no header")),
+            // Without preallocated space after the last record, more records may have followed it.
+            _ if is_last && offset == self.bytes && self.is_truncated() => Err(Error::damaged(
+                &self.path,
+                format_args!("it is truncated to {offset} of {SEGMENT_BYTES} bytes"),
+            )),
             _ => Ok(()),
         }
     }

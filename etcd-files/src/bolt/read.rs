@@ -201,7 +201,13 @@ impl Reader {
             }
         }
         let end = used_bytes(&page).filter(|_| own_id == id);
-        read_to(&mut page, end.ok_or_else(broken)?, span)?;
+        let end = end.ok_or_else(broken)?;
+        // No element follows the last one to confirm its length, so the byte after it must be unused.
+        let has_room = (end as u64) < span * self.meta.page_bytes;
+        read_to(&mut page, end + usize::from(has_room), span)?;
+        if page.drain(end..).any(|byte| byte != 0) {
+            return Err(broken());
+        }
         Ok(parse(&page.into()))
     }
 }

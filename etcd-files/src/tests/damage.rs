@@ -1,4 +1,4 @@
-//! Damaged files cause an error, and never a panic or a silently shorter history.
+//! Damaged files never cause a panic, and cause an error wherever a checksum or the structure reveals the damage.
 
 use std::os::unix::fs::FileExt;
 
@@ -38,7 +38,7 @@ fn a_truncated_or_altered_snapshot_is_refused() {
 }
 
 #[test]
-fn a_flipped_bit_in_the_structure_of_a_database_never_drops_a_version() {
+fn a_flipped_bit_at_the_start_of_a_page_never_drops_a_version() {
     let sample = sample("3.4");
     let path = sample.path().join("restored").join(DB);
     let state = load_snapshot(&path).unwrap();
@@ -55,6 +55,28 @@ fn a_flipped_bit_in_the_structure_of_a_database_never_drops_a_version() {
         Err(_) => refused += 1,
     });
     assert!(refused > 100, "{refused}");
+}
+
+#[test]
+fn a_damaged_length_of_the_last_value_in_a_page_never_changes_the_history() {
+    for version in VERSIONS {
+        let sample = sample(version);
+        let path = sample.path().join("restored").join(DB);
+        let expected = history(&load_snapshot(&path).unwrap());
+        let file = fs::read(&path).unwrap();
+        // A leaf has the kind 2 and its count at byte 8. Its header and elements have 16 bytes, and end with a length.
+        let lengths = file.chunks(4096).enumerate().filter_map(|(number, page)| {
+            let count = usize::from(u16::from_le_bytes([page[10], page[11]]));
+            (page[8..10] == [2, 0] && count > 0).then_some(number * 4096 + count * 16 + 12)
+        });
+        let bits = lengths.flat_map(|at| at * 8..(at + 2) * 8);
+        let mut refused = 0;
+        flip(&path, bits, |bit| match load_snapshot(&path) {
+            Ok(loaded) => assert_eq!(history(&loaded), expected, "{version}: {bit}"),
+            Err(_) => refused += 1,
+        });
+        assert!(refused > 0);
+    }
 }
 
 #[test]

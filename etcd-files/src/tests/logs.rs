@@ -135,7 +135,8 @@ impl Files {
             let path = self.dir.path().join(name);
             match segment.is_empty() {
                 true => fs::remove_file(path).unwrap(),
-                false => fs::write(path, segment).unwrap(),
+                // The zeros stand for the space that etcd preallocates.
+                false => fs::write(path, [segment, &[0; 8][..]].concat()).unwrap(),
             }
         }
         StoppedMember::open(self.dir.path())
@@ -160,6 +161,24 @@ fn txn(ops: Vec<Op>) -> Txn {
         success: ops.into_iter().map(|op| TxnOp { op: Some(op) }).collect(),
         ..Txn::default()
     }
+}
+
+/// Returns a log of three entries that enable authentication.
+fn with_authentication(version: &str) -> Files {
+    let mut files = Files::new(version);
+    let root = AddUser {
+        name: "root".into(),
+        options: Some(UserOptions { no_password: true }),
+        ..AddUser::default()
+    };
+    let grant = UserRole {
+        user: "root".into(),
+        role: "root".into(),
+    };
+    files.request((1, 1), Request::AddUser(root));
+    files.request((1, 2), Request::GrantRole(grant));
+    files.request((1, 3), Request::EnableAuth(Ignored {}));
+    files
 }
 
 #[test]
@@ -270,19 +289,7 @@ fn a_transaction_that_puts_and_deletes_one_key_is_replayed_in_order() {
 
 #[test]
 fn a_write_with_a_token_older_than_the_last_change_of_users_is_not_applied() {
-    let mut files = Files::new("3.7.0");
-    let root = AddUser {
-        name: "root".into(),
-        options: Some(UserOptions { no_password: true }),
-        ..AddUser::default()
-    };
-    let grant = UserRole {
-        user: "root".into(),
-        role: "root".into(),
-    };
-    files.request((1, 1), Request::AddUser(root));
-    files.request((1, 2), Request::GrantRole(grant));
-    files.request((1, 3), Request::EnableAuth(Ignored {}));
+    let mut files = with_authentication("3.7.0");
     for (index, auth_revision, key) in [(4, 2, "a"), (5, 3, "b")] {
         let user = "root".into();
         let request = RaftRequest {
@@ -295,6 +302,39 @@ fn a_write_with_a_token_older_than_the_last_change_of_users_is_not_applied() {
         files.entry((1, index), Entry::NORMAL, &request);
     }
     assert_eq!(files.put((1, 6), "c").keys().unwrap(), "b");
+}
+
+#[test]
+fn an_unauthorized_change_during_a_space_alarm_is_refused_if_etcd_may_have_applied_it() {
+    let delete = Request::Delete(Delete {
+        key: "a".into(),
+        ..Delete::default()
+    });
+    let keys = |version, request: &Request| {
+        let mut files = with_authentication(version);
+        files.alarm((1, 4), AlarmChange::ACTIVATE, Alarm::NO_SPACE);
+        files.request((1, 5), request.clone()).keys()
+    };
+    for request in [delete, Request::DisableAuth(Ignored {})] {
+        assert_eq!(keys("3.6.0", &request).unwrap(), "");
+        let keys = keys("", &request);
+        assert!(matches!(keys, Err(Error::Unreplayable { index: 5, .. })));
+    }
+    for request in [Request::Put(put("a")), Request::Authenticate(Ignored {})] {
+        assert_eq!(keys("", &request).unwrap(), "");
+    }
+}
+
+#[test]
+fn a_wal_that_is_truncated_between_records_is_refused_unless_etcd_repaired_it() {
+    let mut files = Files::new("3.7.0");
+    let first_end = files.put((1, 1), "a").segments[0].len();
+    assert_eq!(files.put((1, 2), "b").keys().unwrap(), "ab");
+    let (dir, path) = (files.dir.path(), files.dir.path().join(FIRST_WAL));
+    fs::write(&path, &files.segments[0][..first_end]).unwrap();
+    assert!(matches!(load(dir), Err(Error::Damaged { .. })));
+    fs::write(path.with_extension("wal.broken"), &files.segments[0]).unwrap();
+    assert_eq!(history(&load(dir).unwrap()).len(), 1);
 }
 
 #[test]
