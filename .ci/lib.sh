@@ -21,6 +21,17 @@ build_once() {
     export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 LIBSQLITE3_SYS_USE_PKG_CONFIG=1
 }
 
+# Prints a hash of the working tree, without the files in which results and releases are recorded. Recording a result
+# therefore does not invalidate it.
+sources_id() {
+    local records=(':!CHANGELOG.md' ':!docs/benchmarks.md' ':!docs/trust.md' ':!docs/trust')
+    {
+        git ls-files --stage -- "${records[@]}"
+        git diff -- "${records[@]}"
+        git ls-files -z --others --exclude-standard -- "${records[@]}" | xargs -0r cat
+    } | git hash-object --stdin | cut -c 1-12
+}
+
 # run_suite DIRECTORY NAME: runs a suite of .ci/suite, writes its output to DIRECTORY/NAME.log, and prints one line
 # with the result. Fails if the suite fails.
 run_suite() {
