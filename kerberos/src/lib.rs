@@ -15,6 +15,9 @@ mod cache;
 mod credentials;
 mod crypto;
 mod files;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 mod gss;
 mod initiator;
 mod kdc;

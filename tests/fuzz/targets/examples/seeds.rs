@@ -49,6 +49,9 @@ fn main() {
     save_log();
     save_client_port();
     save_certificates();
+    for (name, seed) in quorate_kerberos::fuzzing::seeds() {
+        save("kerberos_login", name, None, &seed);
+    }
 }
 
 fn save_certificates() {

@@ -17,6 +17,7 @@ pub mod recipes;
 pub mod state;
 
 pub use quorate_etcd::fuzzing::request as etcd_request;
+pub use quorate_kerberos::fuzzing::login as kerberos_login;
 
 /// One target.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +45,7 @@ const OPEN_TO_ALL: u64 = 100_000_000;
 const INSIDE: u64 = 20_000_000;
 
 /// All targets, those that matter most first.
-pub const ALL: [Target; 22] = [
+pub const ALL: [Target; 23] = [
     target("frame_stream", client_port::frame_stream, OPEN_TO_ALL, 128),
     target("handshake", client_port::handshake, OPEN_TO_ALL, 96),
     target("jute_request", client_port::jute_request, OPEN_TO_ALL, 192),
@@ -53,6 +54,7 @@ pub const ALL: [Target; 22] = [
     target("four_letter", client_port::four_letter, OPEN_TO_ALL, 128),
     // Signatures take time: it cannot be run as often as the others that are open to all.
     target("certificates", certificates::certificates, INSIDE, 1024),
+    target("kerberos_login", kerberos_login, INSIDE, 512),
     target("etcd_request", etcd_request, INSIDE, 512),
     target("response", client_port::response, INSIDE, 192),
     target("client_session", client::client_session, INSIDE, 384),
