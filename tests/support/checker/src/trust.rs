@@ -1,6 +1,6 @@
 //! Generates the results table of `docs/trust.md` from recorded figures.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use crate::figure::{Figure, Grouped};
@@ -119,14 +119,14 @@ pub const AIMS: &[Aim] = &[
 const INTRODUCTION: &str = "\
 # Test evidence
 
-This page reports how much testing stands behind the [guarantees](guarantees.md). The results accumulate over many revisions of
-the code; they are not all rerun for each release. Where a row has several seed ranges, the command is that of the latest run.
+This page reports how much testing stands behind the [guarantees](guarantees.md). Each row names the commits that it was measured on.
+Where a row combines several runs, the command is that of the latest run, or of the fuzz target with the fewest executions.
 
-`just trust` generates the table from [`figures.jsonl`](trust/figures.jsonl), which also has the commit and details of each
+`just trust` generates the table from [`figures.jsonl`](trust/figures.jsonl), which also has the date and details of each
 result. The commands append to that file when given `--record FILE`.
 
-| Check | Count | Violations | Seeds | Command |
-| --- | ---: | ---: | --- | --- |
+| Check | Count | Violations | Seeds | Commit | Command |
+| --- | ---: | ---: | --- | --- | --- |
 ";
 
 /// Renders the page: a row for each recorded figure, followed by the text of `below`.
@@ -197,7 +197,8 @@ fn sum<'f>(runs: impl Iterator<Item = &'f Figure> + Clone) -> Option<Figure> {
     let seeds: Vec<&str> = counted.clone().map(|run| &*run.seeds).collect();
     Some(Figure {
         count: counted.clone().map(|run| run.count).sum(),
-        seconds: counted.map(|run| run.seconds).sum(),
+        seconds: counted.clone().map(|run| run.seconds).sum(),
+        commit: commits(counted.copied()),
         violations: runs.values().map(|run| run.violations).sum(),
         seeds: joined(&seeds),
         ..newest.clone()
@@ -214,7 +215,14 @@ fn least(figures: &[Figure]) -> Option<Figure> {
         least.seeds.clear();
     }
     least.violations = figures.iter().map(|figure| figure.violations).sum();
+    least.commit = commits(figures.iter());
     Some(least)
+}
+
+/// Lists each commit of these figures once, so that a recent run does not hide the age of the others.
+fn commits<'f>(figures: impl Iterator<Item = &'f Figure>) -> String {
+    let commits: BTreeSet<&str> = figures.flat_map(|it| it.commit.split(", ")).collect();
+    Vec::from_iter(commits).join(", ")
 }
 
 /// One row of the table.
@@ -224,6 +232,7 @@ fn row(label: &str, figure: &Figure) -> String {
         Grouped(figure.count).to_string(),
         figure.violations.to_string(),
         figure.seeds.clone(),
+        figure.commit.clone(),
         format!("`{}`", figure.command),
     ];
     let cells = cells.map(|cell| cell.replace('|', "\\|"));
@@ -330,6 +339,24 @@ mod tests {
         assert_eq!((current[0].count, current[0].violations), (400.0, 1));
         assert_eq!(current[0].seeds, "1..10, 21..30");
         assert_eq!(super::current(&current), current);
+    }
+
+    #[test]
+    fn a_row_names_the_commits_of_the_runs_that_it_counts() {
+        let at = |commit: &str, name, seeds| Figure {
+            commit: commit.to_owned(),
+            ..figure(name, 1.0, seeds)
+        };
+        let figures = [
+            at("aaa", "sim-hours", "1..10"),
+            at("bbb", "sim-hours", "11..20"),
+            at("ccc", "sim-hours", "1..10"),
+            at("ddd", "fuzz-log", ""),
+            at("eee", "fuzz-command", ""),
+        ];
+        let page = page(&figures, "");
+        assert!(line(&page, AIMS[0].what).contains("| bbb, ccc |"), "{page}");
+        assert!(line(&page, "2 targets").contains("| ddd, eee |"), "{page}");
     }
 
     #[test]
