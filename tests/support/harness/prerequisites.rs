@@ -19,7 +19,7 @@ pub const C_LOCK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/c-lock"
 pub const ZOOKEEPER: Need = Need::Jars(&["zookeeper", "slf4j-simple"]);
 
 /// The test binaries that `cargo test --workspace` does not run (`test = false` in `tests/Cargo.toml`).
-const HIGHER_TIER_BINARIES: [&str; 2] = ["compatibility", "faults"];
+const HIGHER_TIER_BINARIES: [&str; 2] = ["compatibility", "fault_injection"];
 
 /// A prerequisite of a test.
 #[derive(Clone, Copy, Debug)]
@@ -140,4 +140,18 @@ fn probe(line: &'static str, remedy: &str) -> Result<String, String> {
     };
     let result = lock(&RESULTS).entry(line).or_insert_with(run).clone();
     result.map_err(|error| format!("{remedy} (`{line}` failed: {error})"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::HIGHER_TIER_BINARIES;
+
+    #[test]
+    fn every_higher_tier_binary_is_a_test_target() {
+        let manifest = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml"));
+        for name in HIGHER_TIER_BINARIES {
+            let target = format!("[[test]]\nname = \"{name}\"\n");
+            assert!(manifest.contains(&target), "no test target is named {name}");
+        }
+    }
 }
