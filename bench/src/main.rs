@@ -108,6 +108,12 @@ fn parse_seconds(text: &str) -> Result<f64, String> {
     }
 }
 
+/// For commands that give a verdict, which must rest on a measurement.
+fn parse_positive_seconds(text: &str) -> Result<f64, String> {
+    let seconds = parse_seconds(text).ok().filter(|seconds| *seconds > 0.0);
+    seconds.ok_or_else(|| "a number of seconds above 0, up to 86400".to_owned())
+}
+
 fn main() -> ExitCode {
     match block_on(obey(Command::parse())) {
         Ok(()) => ExitCode::SUCCESS,
@@ -163,4 +169,19 @@ fn report_progress(line: &str) {
 
 fn print(text: &str) -> Result<()> {
     writeln!(std::io::stdout(), "{text}").context("printing the result")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_that_give_a_verdict_reject_a_duration_of_zero() {
+        for verb in ["guard", "kubernetes"] {
+            let parse =
+                |seconds| Command::try_parse_from(["quorate-bench", verb, "--seconds", seconds]);
+            assert!(parse("0.1").is_ok(), "{verb}");
+            assert!(parse("0").is_err(), "{verb}");
+        }
+    }
 }

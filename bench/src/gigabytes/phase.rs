@@ -13,7 +13,7 @@ use crate::machine::{self, Memory};
 use crate::servers::Servers;
 use crate::table::{failure, percentile, show};
 
-pub(super) const COLUMNS: &str = "Phase | Duration (s) | Elections | New snapshots | Bystander p99 (ms) | Longest wait (ms) \
+pub(super) const COLUMNS: &str = "Phase | Duration (s) | Elections | New snapshots | Probe p99 (ms) | Longest wait (ms) \
                                   | Peak memory: leader, follower, restarted follower (MiB) | Peak / steady";
 /// Lets the bystanders connect before the event begins.
 const LEAD_TIME: Duration = Duration::from_millis(200);

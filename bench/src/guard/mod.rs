@@ -11,14 +11,14 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use clap::{Args, value_parser};
 
-use self::verdict::{SIGNIFICANCE, Verdict, judge};
+use self::verdict::{SIGN_SIGNIFICANCE, SIGNIFICANCE, Verdict, judge};
 use crate::compare::run_matrix;
 use crate::load::Outcome;
 use crate::run::RunConfig;
 use crate::servers::{Programs, Servers, System};
 use crate::table::{At, Cell, Samples, markdown, median, show};
 use crate::workload::Op;
-use crate::{machine, parse_seconds, print, report_progress};
+use crate::{machine, parse_positive_seconds, print, report_progress};
 
 /// A process can be slower for its whole life, for example through its memory layout. Several starts average that out.
 const CONFIRMATION_STARTS: usize = 3;
@@ -36,7 +36,7 @@ pub(crate) struct GuardArgs {
     #[arg(long, default_value_t = 6, value_parser = value_parser!(u32).range(3..=100))]
     rounds: u32,
     /// Seconds to measure per run
-    #[arg(long, default_value_t = 0.5, value_parser = parse_seconds)]
+    #[arg(long, default_value_t = 0.5, value_parser = parse_positive_seconds)]
     seconds: f64,
     /// Only the workloads whose name contains this, such as `etcd API` or `1 x 1`; may be repeated
     #[arg(long, default_value = "")]
@@ -137,6 +137,12 @@ pub(crate) async fn guard(args: &GuardArgs) -> Result<()> {
                 .iter()
                 .find(|(cell, _)| *cell == first.0)
                 .unwrap_or(first);
+            let mut runs = samples.values().flatten();
+            ensure!(
+                runs.any(|run| run.ops_per_second() > 0.0),
+                "{}: no run completed an operation; increase --seconds",
+                setup.name(cell)
+            );
             let verdict = verdict(samples, threshold);
             rows.push(row(setup.name(cell), samples, verdict));
             regressions.extend((verdict == Verdict::Regression).then(|| setup.name(cell)));
@@ -149,7 +155,7 @@ pub(crate) async fn guard(args: &GuardArgs) -> Result<()> {
     );
     let (percent, table) = (args.threshold_percent, markdown(COLUMNS, &rows));
     print(&format!(
-        "{machine}\nRatios are medians over pairs of runs. A regression is a ratio more than {percent}% above 1 that a sign test confirms (p <= {SIGNIFICANCE}).\n\n{table}"
+        "{machine}\nRatios are medians over pairs of runs. A regression is a ratio more than {percent}% above 1 that a Wilcoxon signed-rank test (p <= {SIGNIFICANCE}) or a sign test (p <= {SIGN_SIGNIFICANCE}) confirms.\n\n{table}"
     ))?;
     ensure!(
         regressions.is_empty(),

@@ -9,7 +9,7 @@ use crate::table::median;
 /// The highest probability with which noise alone may explain a regression.
 pub(super) const SIGNIFICANCE: f64 = 0.01;
 /// Stricter, so that the second test adds few false alarms.
-const SIGN_SIGNIFICANCE: f64 = 0.001;
+pub(super) const SIGN_SIGNIFICANCE: f64 = 0.001;
 
 /// In ascending order of severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

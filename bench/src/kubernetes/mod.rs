@@ -24,7 +24,7 @@ use crate::etcd::channel::Channel;
 use crate::etcd::list::PAGE_KEYS;
 use crate::servers::{Programs, Servers, System};
 use crate::table::{failure, markdown};
-use crate::{parse_seconds, report_progress};
+use crate::{parse_positive_seconds, report_progress};
 
 const WRITE_P99_LIMIT: Duration = Duration::from_millis(50);
 const LADDER: &str = "2500,5000,10000,15000,20000,30000,45000,60000,80000,100000,150000";
@@ -37,7 +37,7 @@ pub(crate) struct KubernetesArgs {
     #[arg(long, value_delimiter = ',', default_value = LADDER, value_parser = value_parser!(u32).range(10..=10_000_000))]
     nodes: Vec<u32>,
     /// Seconds to measure each size; a list that takes longer extends the step
-    #[arg(long, default_value_t = 15.0, value_parser = parse_seconds)]
+    #[arg(long, default_value_t = 15.0, value_parser = parse_positive_seconds)]
     seconds: f64,
     /// Servers of each system
     #[arg(long, default_value_t = 1, value_parser = PossibleValuesParser::new(["1", "3"]).try_map(|count| count.parse::<usize>()))]
