@@ -4,6 +4,9 @@
 //! and the tables of `docs/configuration.md`, which a test writes. Sources: ZooKeeper's administrator's guide of 3.9,
 //! "Configuration Parameters", and its sample `zoo.cfg`s.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use super::error::Place;
 use super::kind::{BYTES_MAX, I32_MAX, I32_MIN, Kind, Kind::*, Value, idle};
 use super::properties::Entry;
@@ -540,18 +543,27 @@ impl Key {
     }
 }
 
+/// The rows by key name.
+static ROWS: LazyLock<BTreeMap<&str, &Key>> = LazyLock::new(|| {
+    let rows = TABLES.iter().copied().flatten();
+    rows.flat_map(|row| row.keys().map(move |name| (name, row)))
+        .collect()
+});
+
+/// The rows that cover all keys with a prefix, such as `server.`, in the order of the tables.
+static FAMILIES: LazyLock<Vec<(&str, &Key)>> = LazyLock::new(|| {
+    let prefix = |name: &'static str| name.strip_suffix(['N', '*']).filter(|it| it.ends_with('.'));
+    let rows = TABLES.iter().copied().flatten();
+    rows.flat_map(|row| row.keys().filter_map(prefix).map(move |it| (it, row)))
+        .collect()
+});
+
 /// The row of a key, which is without ZooKeeper's prefix.
 pub(super) fn find(key: &str) -> Option<&'static Key> {
-    let is_of_family = |name: &str| {
-        let family = name.strip_suffix(".N").or(name.strip_suffix(".*"));
-        family.is_some_and(|family| {
-            key.strip_prefix(family)
-                .is_some_and(|id| id.starts_with('.'))
-        })
-    };
-    let mut rows = TABLES.iter().copied().flatten();
-    let row = rows.clone().find(|row| row.keys().any(|name| name == key));
-    row.or_else(|| rows.find(|row| row.keys().any(is_of_family)))
+    ROWS.get(key).copied().or_else(|| {
+        let family = FAMILIES.iter().find(|(prefix, _)| key.starts_with(prefix));
+        family.map(|(_, row)| *row)
+    })
 }
 
 /// The keys that have a meaning here, without those that go on with a name.

@@ -4,11 +4,14 @@
 //! with a warning. Keys that give people more access to the data must be spelt correctly: ZooKeeper has ignored the
 //! misspelt line, and so kept them out.
 
+use std::sync::LazyLock;
+
 use super::keys::{self, find};
 use super::kind::Kind;
 
-/// Two swapped letters count as one mistake.
-const MISTAKES_MAX: usize = 1;
+/// Every known key with its [`letters`].
+static KNOWN: LazyLock<Vec<(&str, String)>> =
+    LazyLock::new(|| keys::known().map(|key| (key, letters(key))).collect());
 
 /// Prefixes of keys that end in the number of a server or group.
 const MEMBERSHIP: [&str; 3] = ["server.", "group.", "weight."];
@@ -54,23 +57,36 @@ pub(super) fn meant(written: &str) -> Option<KeyCorrection> {
             return Some(KeyCorrection::Certain(format!("{family}{id}")));
         }
     }
-    if let Some(known) = keys::known().find(|known| known.eq_ignore_ascii_case(key)) {
+    if let Some(&(known, _)) = KNOWN.iter().find(|(it, _)| it.eq_ignore_ascii_case(key)) {
         return Some(match find(known).is_some_and(|row| row.grants) {
             true => KeyCorrection::Likely(known),
             false => KeyCorrection::Certain(known.to_owned()),
         });
     }
     let letters = letters(key);
-    let is_alike =
-        |known: &&str| strsim::osa_distance(&self::letters(known), &letters) <= MISTAKES_MAX;
-    keys::known().find(is_alike).map(KeyCorrection::Likely)
+    let alike = KNOWN.iter().find(|(_, known)| is_alike(&letters, known));
+    alike.map(|(known, _)| KeyCorrection::Likely(known))
 }
 
 /// The server that a misspelt line seems to name: `sever.2`, `server2`.
 pub(super) fn misspelt_server(key: &str) -> Option<u8> {
     let word = key.trim_end_matches(|c: char| c.is_ascii_digit());
     let id = key[word.len()..].parse().ok()?;
-    (strsim::osa_distance(&letters(word), "server") <= MISTAKES_MAX).then_some(id)
+    is_alike(&letters(word), "server").then_some(id)
+}
+
+/// Whether the two differ by at most one mistake. Two swapped letters count as one.
+fn is_alike(written: &str, known: &str) -> bool {
+    // The edit distance takes quadratic time, so two necessary conditions come first: one mistake changes the length
+    // by at most one character, and changes both ends only in a word of one or two characters.
+    let shares_an_end = || {
+        written.chars().next() == known.chars().next()
+            || written.chars().next_back() == known.chars().next_back()
+            || known.chars().nth(2).is_none()
+    };
+    written.len().abs_diff(known.len()) <= char::MAX.len_utf8()
+        && shares_an_end()
+        && strsim::osa_distance(written, known) <= 1
 }
 
 /// Whether `text` seems to set `key`, in any spelling.
@@ -89,4 +105,27 @@ fn letters(key: &str) -> String {
 
 fn flat(text: &str) -> String {
     text.to_lowercase().replace(['_', '-'], "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shortcuts_agree_with_the_edit_distance() {
+        let mut words = vec![String::new()];
+        for index in 0.. {
+            let word = words[index].clone();
+            if word.chars().count() == 4 {
+                break;
+            }
+            words.extend(['a', 'b', '\u{10348}'].map(|letter| format!("{word}{letter}")));
+        }
+        for written in &words {
+            for known in &words {
+                let expected = strsim::osa_distance(written, known) <= 1;
+                assert_eq!(is_alike(written, known), expected, "{written}, {known}");
+            }
+        }
+    }
 }
