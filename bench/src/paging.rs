@@ -29,8 +29,8 @@ pub(crate) struct PagingArgs {
     /// Keys per page
     #[arg(long, default_value_t = PAGE_KEYS, value_parser = value_parser!(u64).range(1..=100_000))]
     page_keys: u64,
-    /// Systems to measure, separated by commas: etcd, quorate or before
-    #[arg(long, value_delimiter = ',', default_value = "etcd,quorate", value_parser = System::parse_with_etcd_api)]
+    /// Systems to measure, separated by commas: etcd, quorate or before. By default, etcd and every given build
+    #[arg(long, value_delimiter = ',', value_parser = System::parse_with_etcd_api)]
     systems: Vec<System>,
     #[command(flatten)]
     programs: Programs,
@@ -39,11 +39,12 @@ pub(crate) struct PagingArgs {
 /// Returns the report in Markdown.
 pub(crate) async fn paging(args: &PagingArgs) -> Result<String> {
     let programs = args.programs.with_etcd_api(true);
-    programs.require(&args.systems)?;
-    let heading = heading(&programs, &args.systems, 1)?;
+    let systems = programs.etcd_api_systems(&args.systems);
+    programs.require(&systems)?;
+    let heading = heading(&programs, &systems, 1)?;
     let (short, long) = (args.keys as usize, 10 * args.keys as usize);
     let mut rows = Vec::new();
-    for system in &args.systems {
+    for system in &systems {
         let servers = Servers::start(&programs, *system, 1).await?;
         let channel = Channel::connect(servers.addresses[0]).await?;
         fill(&channel, 0..short, key, VALUE_BYTES).await?;

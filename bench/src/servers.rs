@@ -85,7 +85,7 @@ pub(crate) struct Programs {
     #[arg(long, default_value = "target/release/quorate")]
     quorate: PathBuf,
     /// An earlier Quorate binary to compare with; required by `guard`
-    #[arg(long)]
+    #[arg(long, value_parser = parse_existing_file)]
     before: Option<PathBuf>,
     #[arg(long, default_value = "/usr/bin/java")]
     pub(crate) java: PathBuf,
@@ -103,7 +103,24 @@ pub(crate) struct Programs {
     pub(crate) etcd_api: bool,
 }
 
+fn parse_existing_file(text: &str) -> Result<PathBuf, String> {
+    match fs::metadata(text) {
+        Ok(metadata) if metadata.is_file() => Ok(text.into()),
+        Ok(_) => Err("not a file".to_owned()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
 impl Programs {
+    /// Returns `selected`, or by default etcd, the earlier build if one was given, and Quorate.
+    pub(crate) fn etcd_api_systems(&self, selected: &[System]) -> Vec<System> {
+        match selected {
+            [] if self.has(System::Before) => vec![System::Etcd, System::Before, System::Quorate],
+            [] => vec![System::Etcd, System::Quorate],
+            _ => selected.to_vec(),
+        }
+    }
+
     /// Whether the program is there.
     pub(crate) fn has(&self, system: System) -> bool {
         // In a Java class path, `lib/*` means all jars in that directory.
@@ -541,6 +558,20 @@ mod tests {
         };
         assert!(has_zookeeper("src/*:Cargo.toml") && has_zookeeper("*"));
         assert!(!has_zookeeper("missing/*") && !has_zookeeper("src/*:missing.jar"));
+    }
+
+    #[test]
+    fn an_earlier_build_must_exist_and_is_measured_by_default() {
+        #[derive(clap::Parser)]
+        struct Line {
+            #[command(flatten)]
+            programs: Programs,
+        }
+        let parse = |path| <Line as clap::Parser>::try_parse_from(["bench", "--before", path]);
+        assert!(parse("/missing").is_err() && parse("/").is_err());
+        let programs = parse("/bin/false").unwrap().programs;
+        assert!(programs.etcd_api_systems(&[]).contains(&System::Before));
+        assert_eq!(programs.etcd_api_systems(&[System::Etcd]), [System::Etcd]);
     }
 
     #[tokio::test]

@@ -33,7 +33,7 @@ const COLUMNS: &str = "System | Nodes | Pods | Writes/s | Write p50 (ms) | Write
 
 #[derive(Args, Debug)]
 pub(crate) struct KubernetesArgs {
-    /// Cluster sizes in ascending order, separated by commas
+    /// Cluster sizes of at least 10 nodes, in ascending order, separated by commas
     #[arg(long, value_delimiter = ',', default_value = LADDER, value_parser = value_parser!(u32).range(10..=10_000_000))]
     nodes: Vec<u32>,
     /// Seconds to measure each size; a list that takes longer extends the step
@@ -48,8 +48,8 @@ pub(crate) struct KubernetesArgs {
     /// Pods per page of a list
     #[arg(long, default_value_t = PAGE_KEYS, value_parser = value_parser!(u64).range(1..=100_000))]
     page_keys: u64,
-    /// Systems to measure, separated by commas: etcd, quorate or before
-    #[arg(long, value_delimiter = ',', default_value = "etcd,quorate", value_parser = System::parse_with_etcd_api)]
+    /// Systems to measure, separated by commas: etcd, quorate or before. By default, etcd and every given build
+    #[arg(long, value_delimiter = ',', value_parser = System::parse_with_etcd_api)]
     systems: Vec<System>,
     #[command(flatten)]
     programs: Programs,
@@ -99,8 +99,9 @@ pub(crate) async fn kubernetes(args: &KubernetesArgs) -> Result<String> {
         "the sizes in --nodes must ascend, because the store only grows"
     );
     let programs = args.programs.with_etcd_api(true);
-    programs.require(&args.systems)?;
-    let mut report = heading(&programs, &args.systems, args.servers)?;
+    let systems = programs.etcd_api_systems(&args.systems);
+    programs.require(&systems)?;
+    let mut report = heading(&programs, &systems, args.servers)?;
     writeln!(
         report,
         "Steps of {} s, pods of {} B, pages of {} pods, {API_SERVERS} watchers.\n",
@@ -108,7 +109,7 @@ pub(crate) async fn kubernetes(args: &KubernetesArgs) -> Result<String> {
     )?;
     report_progress(COLUMNS);
     let (mut rows, mut summary) = (Vec::new(), String::new());
-    for system in &args.systems {
+    for system in &systems {
         let steps = climb(
             args,
             Servers::start(&programs, *system, args.servers).await?,
