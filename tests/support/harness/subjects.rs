@@ -14,7 +14,7 @@ use crate::ensemble::Ensemble;
 use crate::lock;
 use crate::prerequisites::{ZOOKEEPER, require};
 use crate::server::{CONTAINER_CHECK_MS, Product, four_letter_word};
-use crate::this_test::{self, number};
+use crate::this_test::{self, number, until};
 
 /// The server that clients talk to.
 const ID: u64 = 1;
@@ -82,7 +82,7 @@ impl Server {
     pub fn restart(&mut self) -> io::Result<()> {
         let mut ensemble = lock(&self.ensemble);
         ensemble.kill(ID);
-        ensemble.start().map(drop)
+        start_the_rest(&mut ensemble)
     }
 
     pub fn product(&self) -> Product {
@@ -154,7 +154,20 @@ fn start_all(ensemble: &mut Ensemble) -> io::Result<()> {
     if !ensemble.awake().is_empty() {
         ensemble.wait_until_all_serve()?;
     }
-    ensemble.start().map(drop)
+    start_the_rest(ensemble)
+}
+
+/// Starts the servers that are down, and waits until the server under test has all its features.
+fn start_the_rest(ensemble: &mut Ensemble) -> io::Result<()> {
+    ensemble.start()?;
+    if ensemble.product() == Product::Quorate {
+        // A member serves clients before it has learned that the others support extended writes.
+        until(|| match ensemble.word(ID, "ftfl") {
+            Ok(flags) if !flags.contains("try_remove\t0") => Ok(()),
+            other => Err(format!("extended writes are not enabled: {other:?}")),
+        });
+    }
+    Ok(())
 }
 
 /// Until it is told to stop, kills the other servers in turn if it is to.
