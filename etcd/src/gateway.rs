@@ -118,12 +118,11 @@ async fn answered(
         .map_err(|_| Status::deadline_exceeded("timed out reading the request body"))??;
     let requests = stream::iter(messages(body, charge).map(Ok));
     let responses = method.answer(call, requests.boxed()).await?;
-    let framing = if method.streams() {
-        Framing::JsonLines
+    let mut pieces = if method.streams() {
+        outgoing::whole_lines(responses, account).boxed()
     } else {
-        Framing::None
+        outgoing::pieces(responses, Framing::None, account).boxed()
     };
-    let mut pieces = outgoing::pieces(responses, framing, account);
     // The status waits for the first response, also of a stream: clients judge a keep-alive by it.
     let first = match pieces.next().await {
         Some(Err(status)) if method.streams() => {

@@ -6,17 +6,19 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use futures_util::stream::{self, BoxStream, Stream, StreamExt as _};
+use futures_util::stream::{self, BoxStream, Stream, StreamExt as _, TryStreamExt as _};
 use tokio::task::coop;
 use tonic::Status;
 
 use crate::budget::{Account, Charge};
 use crate::wire::{Encoding, STEP_BYTES};
 
-/// A piece ends with the step that reaches this size. Small responses that are ready together share a piece.
+/// A piece ends with the step that reaches this size. Small gRPC responses that are ready together share a piece.
 pub(crate) const PIECE_BYTES: usize = 32 << 10;
 /// The pieces that one call may have waiting for the socket.
 pub(crate) const BUFFERED_BYTES_MAX: usize = 4 * PIECE_BYTES;
+/// [`whole_lines`] stops joining at this size, which bounds the time that one copy takes.
+const LINE_BYTES_MAX: usize = 16 << 20;
 /// A task has 128 units of tokio's cooperative budget, so it yields after encoding 512 KiB, however many calls it runs.
 const COOP_UNITS_PER_PIECE: usize = 8;
 
@@ -36,6 +38,7 @@ pub(crate) type Responses = BoxStream<'static, Result<Outgoing, Status>>;
 pub(crate) enum Framing {
     None,
     Grpc,
+    /// A piece holds at most one line, or a part of it.
     JsonLines,
 }
 
@@ -65,6 +68,37 @@ pub(crate) fn pieces(
     stream::poll_fn(move |context| pieces.poll_next(context))
 }
 
+/// Like [`pieces`] with [`Framing::JsonLines`], but each piece is one whole line.
+///
+/// A piece becomes one HTTP/1.1 chunk. etcd sends one response per chunk, and clients such as etcd3gw parse each chunk on its
+/// own. Only a line that is too long for the budget or for [`LINE_BYTES_MAX`] is split.
+pub(crate) fn whole_lines(
+    responses: Responses,
+    account: Arc<Account>,
+) -> impl Stream<Item = Result<Bytes, Status>> {
+    let pieces = pieces(responses, Framing::JsonLines, Arc::clone(&account));
+    stream::try_unfold((pieces, account), |(mut pieces, account)| async move {
+        let Some(first) = pieces.try_next().await? else {
+            return Ok(None);
+        };
+        // JSON escapes the line breaks in strings.
+        let is_unfinished = |line: &[u8]| {
+            !line.ends_with(b"\n") && line.len() < account.batch(1).min(LINE_BYTES_MAX)
+        };
+        if !is_unfinished(&first) {
+            return Ok(Some((first, (pieces, account))));
+        }
+        let (mut line, mut charge) = (Vec::from(first), account.force(0));
+        while is_unfinished(&line)
+            && let Some(piece) = pieces.try_next().await?
+        {
+            line.extend_from_slice(&piece);
+            charge.force(line.capacity());
+        }
+        Ok(Some((account.attach(line), (pieces, account))))
+    })
+}
+
 impl Pieces {
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         let mut piece = Vec::new();
@@ -87,7 +121,7 @@ impl Pieces {
         }
     }
 
-    /// Stops when the piece is full, or no further response is ready.
+    /// Stops when the piece is full, a line ends, or no further response is ready.
     fn fill(&mut self, piece: &mut Vec<u8>, context: &mut Context<'_>) {
         while piece.len() < PIECE_BYTES {
             let Some(current) = &mut self.current else {
@@ -108,6 +142,7 @@ impl Pieces {
                 self.current = None;
                 if let Framing::JsonLines = self.framing {
                     piece.extend_from_slice(b"}\n");
+                    return;
                 }
             }
         }
@@ -166,5 +201,40 @@ mod tests {
             sent += piece.len();
         }
         assert_eq!((sent, account.held_bytes()), (5 + length, 0));
+    }
+
+    #[tokio::test]
+    async fn a_line_is_split_only_if_the_budget_has_no_room_for_it() {
+        for (budget_bytes, is_split) in [(64 << 20, false), (0, true)] {
+            let account = Budget::new(budget_bytes).account();
+            let outgoing = [1, 1, 1_000_000, 1].map(|value_bytes| {
+                let pair = KeyValue {
+                    value: vec![0; value_bytes].into(),
+                    ..KeyValue::default()
+                };
+                let response = RangeResponse {
+                    kvs: vec![pair],
+                    ..RangeResponse::default()
+                };
+                let length = response.encoded_len();
+                Ok(Outgoing {
+                    encoding: Encoding::new(Format::Json, response, length),
+                    length: length.try_into().unwrap(),
+                    _charge: account.force(0),
+                })
+            });
+            let mut lines =
+                whole_lines(stream::iter(outgoing).boxed(), Arc::clone(&account)).boxed();
+            let mut chunks = Vec::new();
+            while let Some(chunk) = lines.try_next().await.unwrap() {
+                assert!(account.held_bytes() >= chunk.len());
+                assert!(!is_split || account.held_bytes() < BUFFERED_BYTES_MAX);
+                chunks.push(chunk.to_vec());
+            }
+            assert_eq!((chunks.len() > 4, account.held_bytes()), (is_split, 0));
+            let body = String::from_utf8(chunks.concat()).unwrap();
+            let parsed = body.lines().map(serde_json::from_str::<serde_json::Value>);
+            assert_eq!(parsed.map(Result::unwrap).count(), 4);
+        }
     }
 }
