@@ -48,7 +48,7 @@ pub(crate) struct KubernetesArgs {
     /// Pods per page of a list
     #[arg(long, default_value_t = PAGE_KEYS, value_parser = value_parser!(u64).range(1..=100_000))]
     page_keys: u64,
-    /// Systems to measure, separated by commas: etcd, quorate or before. By default, etcd and every given build
+    /// Systems to measure, separated by commas: etcd, quorate or before. Default: etcd and quorate, plus before if --before is given
     #[arg(long, value_delimiter = ',', value_parser = System::parse_with_etcd_api)]
     systems: Vec<System>,
     #[command(flatten)]
