@@ -1,8 +1,11 @@
 //! etcd's limits and maintenance, as the `etcd.*` keys set them.
 
+use quorate_etcd::client::{Client, Code};
+use quorate_etcd::wire::{PutRequest, PutResponse};
 use quorate_tests::etcd::{Gateway, base64, ensemble, list, number, started};
 use quorate_tests::this_test::until;
 use serde_json::{Value, json};
+use tokio::runtime::Runtime;
 
 fn puts(count: usize, value: &str) -> Value {
     let put = |key: usize| json!({ "request_put": { "key": base64(key.to_string()), "value": base64(value) } });
@@ -11,16 +14,29 @@ fn puts(count: usize, value: &str) -> Value {
 
 #[test]
 fn raised_limits_admit_large_requests_and_every_replica_applies_them() {
-    let ensemble = ensemble(3).with("etcd.txnOpsMax", "1000");
+    // On a busy machine, these requests occupy an unoptimized server for seconds. It must not give up on its quorum.
+    let ensemble = ensemble(3).with("syncLimit", "100");
+    let ensemble = ensemble.with("etcd.txnOpsMax", "1000");
     let ensemble = started(ensemble.with("etcd.requestBytesMax", "4000000"));
     let one = Gateway::of(&ensemble, 1);
     one.succeed("kv/txn", &puts(1_000, "x"));
-    one.put("large", &"x".repeat(3_000_000));
     assert_eq!(one.call("kv/txn", &puts(1_001, "x"))["code"], 3);
-    assert_eq!(
-        one.call("kv/txn", &puts(1, &"x".repeat(4_000_000)))["code"],
-        3
-    );
+    Runtime::new().unwrap().block_on(async {
+        let address = one.address.to_string();
+        let client = Client::connect(&address, None).await.unwrap();
+        for (value_bytes, refusal) in [(3_000_000, None), (4_000_000, Some(Code::InvalidArgument))]
+        {
+            let put = PutRequest {
+                key: "large".into(),
+                value: vec![b'x'; value_bytes].into(),
+                ..PutRequest::default()
+            };
+            let response = client
+                .call::<PutResponse>("/etcdserverpb.KV/Put", &put)
+                .await;
+            assert_eq!(response.err().map(|status| status.code()), refusal);
+        }
+    });
     for id in ensemble.ids() {
         let all = json!({ "key": base64("\0"), "range_end": base64("\0"), "count_only": true });
         assert_eq!(
@@ -28,6 +44,17 @@ fn raised_limits_admit_large_requests_and_every_replica_applies_them() {
             "1001"
         );
     }
+}
+
+#[test]
+fn a_raised_size_limit_applies_to_json_requests() {
+    let ensemble = started(ensemble(1).with("etcd.requestBytesMax", "4000000"));
+    let one = Gateway::of(&ensemble, 1);
+    one.put("large", &"x".repeat(3_000_000));
+    assert_eq!(
+        one.call("kv/txn", &puts(1, &"x".repeat(4_000_000)))["code"],
+        3
+    );
 }
 
 #[test]
