@@ -163,7 +163,7 @@ fn start_the_rest(ensemble: &mut Ensemble) -> io::Result<()> {
     if ensemble.product() == Product::Quorate {
         // A member serves clients before it has learned that the others support extended writes.
         until(|| match ensemble.word(ID, "ftfl") {
-            Ok(flags) if !flags.contains("try_remove\t0") => Ok(()),
+            Ok(flags) if flags.contains("try_remove\t1") || flags.contains("whitelist") => Ok(()),
             other => Err(format!("extended writes are not enabled: {other:?}")),
         });
     }
