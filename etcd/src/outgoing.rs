@@ -95,8 +95,15 @@ pub(crate) fn whole_lines(
             line.extend_from_slice(&piece);
             charge.force(line.capacity());
         }
+        line.shrink_to_fit();
         Ok(Some((account.attach(line), (pieces, account))))
     })
+}
+
+/// How many bytes of Protocol Buffers a stream may batch into one response, so that [`whole_lines`] need not split its JSON.
+pub(crate) fn line_batch_bytes(account: &Account) -> usize {
+    // JSON is longer, and the line itself takes room in the budget while it is joined.
+    (account.batch(1).min(LINE_BYTES_MAX) / 4).max(1)
 }
 
 impl Pieces {

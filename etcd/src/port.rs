@@ -345,6 +345,8 @@ async fn serve_http1(
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE);
     builder.keep_alive(scope == Scope::Calls);
+    // Otherwise hyper copies the chunks for a TLS socket into a buffer that is not charged to the budget, and never shrinks.
+    builder.writev(true);
     let mut connection = pin!(
         builder
             .serve_connection(TokioIo::new(io), service)

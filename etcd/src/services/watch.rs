@@ -17,6 +17,7 @@ use super::kv::{key_value, keys};
 use crate::budget::{ALLOWANCE_BYTES, Charge};
 use crate::call::{Call, Streams};
 use crate::errors::{limited, name_of, refused};
+use crate::outgoing::line_batch_bytes;
 use crate::watches::{Turn, Watcher};
 use crate::wire::*;
 
@@ -247,6 +248,10 @@ impl Stream<'_> {
         loop {
             self.streams.ready().await?;
             let batch = self.call.peer.account.batch(size_of::<Event>());
+            let bytes_max = match self.call.format {
+                Format::Protobuf => BYTES_MAX,
+                Format::Json => BYTES_MAX.min(line_batch_bytes(&self.call.peer.account)),
+            };
             let turn = self.watcher.turn_within(batch, |id, event| {
                 let options = self.watches.get(&id);
                 if let Some(options) =
@@ -264,7 +269,7 @@ impl Stream<'_> {
                     bytes += event.encoded_len();
                     events.push(event);
                 }
-                events.len() < EVENTS_MAX && bytes < BYTES_MAX
+                events.len() < EVENTS_MAX && bytes < bytes_max
             });
             let (id, end) = match turn {
                 Some((id, Turn::Unfinished)) => (id, None),

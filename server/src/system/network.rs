@@ -7,6 +7,7 @@
 #[cfg_attr(not(feature = "tls"), path = "network/without_tls.rs")]
 pub mod tls;
 
+use std::borrow::Cow;
 use std::fmt::{self, Debug};
 use std::future::poll_fn;
 use std::io;
@@ -333,8 +334,8 @@ impl AsyncWrite for WriteHalf {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Tcp(writer) => Pin::new(writer).poll_write_vectored(context, slices),
-            Self::Tls(socket) => socket.poll_write(context, first_of(slices)),
-            Self::Simulated(stream) => stream.poll_write(context, first_of(slices)),
+            Self::Tls(socket) => socket.poll_write(context, &leading_bytes(slices)),
+            Self::Simulated(stream) => stream.poll_write(context, &leading_bytes(slices)),
         }
     }
 
@@ -365,9 +366,17 @@ impl AsyncWrite for WriteHalf {
     }
 }
 
-fn first_of<'a>(slices: &'a [io::IoSlice<'_>]) -> &'a [u8] {
-    let first = slices.iter().find(|slice| !slice.is_empty());
-    first.map_or(&[], |slice| &**slice)
+/// The first slice if it fills a TLS record, or else a copy of the first slices, so that small ones share a record.
+fn leading_bytes<'a>(slices: &'a [io::IoSlice<'_>]) -> Cow<'a, [u8]> {
+    const RECORD_BYTES: usize = 16 << 10;
+    if let Some(first) = slices.first().filter(|first| first.len() >= RECORD_BYTES) {
+        return Cow::Borrowed(first);
+    }
+    let mut bytes = Vec::new();
+    for slice in slices {
+        bytes.extend_from_slice(&slice[..slice.len().min(RECORD_BYTES - bytes.len())]);
+    }
+    Cow::Owned(bytes)
 }
 
 impl ReadHalf {
@@ -450,6 +459,19 @@ mod tests {
         assert_eq!(host_of("zk1:2888"), "zk1");
         assert_eq!(host_of("[::1]:2888"), "::1");
         assert_eq!(host_of("192.0.2.1:2888"), "192.0.2.1");
+    }
+
+    #[test]
+    fn small_slices_are_gathered_up_to_one_record() {
+        let large = vec![7; 100_000];
+        let slices = [&[][..], &[1, 2], &large, &[3]].map(io::IoSlice::new);
+        assert_eq!(*leading_bytes(&slices[..2]), [1, 2]);
+        assert_eq!(
+            *leading_bytes(&slices),
+            [&[1, 2], &large[..(16 << 10) - 2]].concat()
+        );
+        assert_eq!(*leading_bytes(&slices[2..]), large);
+        assert!(leading_bytes(&[]).is_empty());
     }
 
     /// TCP on a machine whose kernel has no IPv6.

@@ -65,45 +65,6 @@ fn a_timeout_header_ends_a_call_that_waits() {
     );
 }
 
-/// etcd3gw parses each chunk as one JSON document, and its watch stops silently at any other chunk.
-#[test]
-fn each_response_of_a_watch_is_one_http_chunk() {
-    let ensemble = started(ensemble(1));
-    let one = Gateway::of(&ensemble, 1);
-    let first = one.put("key", "small");
-    let mut stream = TcpStream::connect(one.address).unwrap();
-    stream
-        .set_read_timeout(Some(Duration::from_secs(60)))
-        .unwrap();
-    let body =
-        json!({ "create_request": { "key": base64("key"), "start_revision": first } }).to_string();
-    let length = body.len();
-    write!(
-        stream,
-        "POST /v3/watch HTTP/1.1\r\nHost: test\r\nContent-Length: {length}\r\n\r\n{body}"
-    )
-    .unwrap();
-    let mut stream = BufReader::new(stream);
-    let end_of_head = stream
-        .by_ref()
-        .lines()
-        .find(|line| line.as_ref().unwrap().is_empty());
-    assert!(end_of_head.is_some());
-    let mut next_result = || {
-        let mut size = String::new();
-        stream.read_line(&mut size).unwrap();
-        // A line break follows the data.
-        let mut chunk = vec![0; usize::from_str_radix(size.trim(), 16).unwrap() + 2];
-        stream.read_exact(&mut chunk).unwrap();
-        serde_json::from_slice::<Value>(&chunk).unwrap()["result"].take()
-    };
-    assert_eq!(next_result()["created"], true);
-    assert_eq!(next_result()["events"][0]["kv"]["value"], base64("small"));
-    let large = "x".repeat(1_000_000);
-    one.put("key", &large);
-    assert_eq!(next_result()["events"][0]["kv"]["value"], base64(large));
-}
-
 #[test]
 fn probes_have_named_checks() {
     let ensemble = started(ensemble(1));

@@ -16,7 +16,7 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 const RANGE_STREAM: &str = "/etcdserverpb.KV/RangeStream";
 const TXN: &str = "/etcdserverpb.KV/Txn";
 /// Well above what these tests make a server hold, and well below what their requests would expand to.
-const GROWTH_BYTES_MAX: usize = 64 << 20;
+pub(super) const GROWTH_BYTES_MAX: usize = 64 << 20;
 
 struct Scene {
     ensemble: Ensemble,
@@ -63,19 +63,6 @@ impl Scene {
         }
     }
 
-    /// The highest resident memory of the server so far.
-    fn peak_bytes(&self) -> usize {
-        let pid = self.ensemble.pid(1).unwrap();
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-        line.unwrap()
-            .trim_end_matches("kB")
-            .trim()
-            .parse::<usize>()
-            .unwrap()
-            << 10
-    }
-
     /// A connection that lets the server send `window_bytes` on each call.
     fn connect(&self, window_bytes: u32) -> SendRequest<Bytes> {
         self.runtime.block_on(async {
@@ -120,6 +107,19 @@ impl Scene {
             None => Ok(response.into_body()),
         }
     }
+}
+
+/// The highest resident memory of the server so far.
+pub(super) fn peak_bytes(ensemble: &Ensemble) -> usize {
+    let pid = ensemble.pid(1).unwrap();
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+    line.unwrap()
+        .trim_end_matches("kB")
+        .trim()
+        .parse::<usize>()
+        .unwrap()
+        << 10
 }
 
 fn framed(message: &[u8]) -> Bytes {
@@ -192,13 +192,13 @@ fn a_burst_of_keep_alives_in_separate_frames_is_answered_completely() {
 #[test]
 fn too_many_operations_are_rejected_before_they_are_decoded() {
     let scene = Scene::new(0);
-    let before = scene.peak_bytes();
+    let before = peak_bytes(&scene.ensemble);
     let empty_operations = b"\x12\0".repeat(700_000);
     let refusal = scene.ask(&mut scene.connect(0), TXN, &empty_operations);
     assert_eq!(refusal.err(), Some(Code::InvalidArgument));
     let objects = format!(r#"{{"success":[{}{{}}]}}"#, r#"{"a":1},"#.repeat(300_000));
     assert_eq!(scene.gateway.call("kv/txn", &objects)["code"], 3);
-    assert!(scene.peak_bytes() - before < GROWTH_BYTES_MAX);
+    assert!(peak_bytes(&scene.ensemble) - before < GROWTH_BYTES_MAX);
 }
 
 #[test]
@@ -206,11 +206,11 @@ fn a_response_is_not_copied_before_the_client_reads_it() {
     let scene = Scene::new(0);
     scene.gateway.put("k", "");
     scene.fill(1, 100_000);
-    let before = scene.peak_bytes();
+    let before = peak_bytes(&scene.ensemble);
     let _unread = scene
         .ask(&mut scene.connect(0), TXN, &sorted_ranges().encode_to_vec())
         .unwrap();
-    assert!(scene.peak_bytes() - before < GROWTH_BYTES_MAX);
+    assert!(peak_bytes(&scene.ensemble) - before < GROWTH_BYTES_MAX);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The etcd API on real servers, under faults and with misbehaving clients.
 
+mod chunks;
 mod ensemble;
 mod gateway;
 mod large;
