@@ -1,17 +1,20 @@
 //! Runs fuzz targets until each has been run as often as it is to be, over as many sittings as that
 //! takes.
 //!
-//! Runs are added up in a file outside of the repository. Without options every target is run
-//! to its own count, one after the other; what a target finds ends it, not the others, and the exit
-//! code tells.
+//! Runs are added up in a file outside of the repository. Without options, every target runs until it
+//! reaches its own count, with one target per core at a time. A finding stops its target but not the
+//! others, and makes the exit code nonzero.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
+use std::thread;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use quorate_checker::Figure;
 use quorate_fuzz_targets::{ALL, Target};
 use serde::{Deserialize, Serialize};
@@ -19,6 +22,7 @@ use serde::{Deserialize, Serialize};
 const USAGE: &str = "\
 usage: campaign [options] [target...]
   --build             build the fuzzer's binaries first
+  --jobs N            run N targets at a time (default: one per core)
   --minutes N         stop after so long (default: none)
   --record FILE       append a line for each target to FILE
   --unpack            run nothing: put what was found worth keeping where the fuzzer sets out from
@@ -53,6 +57,7 @@ struct Tally {
 #[derive(Default)]
 struct Options {
     build: bool,
+    jobs: Option<NonZeroUsize>,
     deadline: Option<Instant>,
     record: Option<PathBuf>,
     unpack: bool,
@@ -95,6 +100,10 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Options, String> {
             "--unpack" => options.unpack = true,
             "--pack" => options.pack = Some(value()?.into()),
             "--record" => options.record = Some(value()?.into()),
+            "--jobs" => {
+                let jobs = value()?.parse();
+                options.jobs = Some(jobs.map_err(|_| format!("{word} needs a number above 0"))?);
+            }
             "--minutes" => {
                 let minutes: Result<u64, _> = value()?.parse();
                 let minutes = minutes.map_err(|_| format!("{word} needs a number"))?;
@@ -102,8 +111,11 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Options, String> {
             }
             name => {
                 let target = ALL.into_iter().find(|target| target.name == name);
-                let target = target.ok_or(format!("there is no option or target {name:?}"));
-                options.targets.push(target?);
+                let target = target.ok_or(format!("there is no option or target {name:?}"))?;
+                // Two jobs on one target would overwrite each other's count.
+                if options.targets.iter().all(|other| other.name != name) {
+                    options.targets.push(target);
+                }
             }
         }
     }
@@ -127,35 +139,20 @@ fn run(options: &Options) -> io::Result<bool> {
     if options.unpack {
         return Ok(true);
     }
-    let state = root().join("target/fuzz-counts.json");
-    let mut tallies: BTreeMap<String, Tally> = match &read_if_there(&state)?[..] {
+    let tallies = match &read_if_there(&counts_file())?[..] {
         [] => BTreeMap::new(),
         counts => serde_json::from_slice(counts)?,
     };
     if options.build {
         build()?;
     }
-    let commit = quorate_checker::commit();
-    'targets: for target in &options.targets {
-        let mut tally = tallies.get(target.name).cloned().unwrap_or_default();
-        tally.commit.clone_from(&commit);
-        tally.open_findings = 0;
-        while tally.runs < target.runs && tally.open_findings == 0 {
-            let now = Instant::now();
-            let left = options
-                .deadline
-                .map(|end| end.saturating_duration_since(now));
-            if left.is_some_and(|left| left < Duration::from_secs(2)) {
-                break;
-            }
-            sitting(target, left, &mut tally)?;
-            tallies.insert(target.name.to_owned(), tally.clone());
-            replace(&state, &serde_json::to_vec_pretty(&tallies)?)?;
-            if tally.is_interrupted {
-                break 'targets;
-            }
-        }
-    }
+    let progress = Mutex::new(Progress {
+        waiting: options.targets.iter().collect(),
+        tallies,
+        is_stopped: false,
+    });
+    run_jobs(options, &progress)?;
+    let tallies = progress.into_inner().tallies;
     let mut all_well = true;
     for target in &options.targets {
         let tally = tallies.get(target.name).cloned().unwrap_or_default();
@@ -163,6 +160,67 @@ fn run(options: &Options) -> io::Result<bool> {
         report(target, &tally, options)?;
     }
     Ok(all_well)
+}
+
+/// The state that the jobs of a campaign share.
+struct Progress<'a> {
+    /// The targets that no job has taken yet.
+    waiting: VecDeque<&'a Target>,
+    tallies: BTreeMap<String, Tally>,
+    /// Set when a fuzzer is interrupted or a job fails: no job starts another fuzzer.
+    is_stopped: bool,
+}
+
+fn run_jobs(options: &Options, progress: &Mutex<Progress<'_>>) -> io::Result<()> {
+    let count = options
+        .jobs
+        .map_or_else(thread::available_parallelism, Ok)?;
+    let count = count.get().min(options.targets.len());
+    let commit = quorate_checker::commit();
+    let job = || {
+        let result = run_job(options, &commit, progress);
+        progress.lock().is_stopped |= result.is_err();
+        result
+    };
+    thread::scope(|scope| {
+        let jobs: Vec<_> = (0..count).map(|_| scope.spawn(job)).collect();
+        jobs.into_iter()
+            .try_for_each(|job| job.join().map_err(|_| io::Error::other("a job panicked"))?)
+    })
+}
+
+/// Takes waiting targets in turn, and runs each until it reaches its count or has a finding.
+fn run_job(options: &Options, commit: &str, progress: &Mutex<Progress<'_>>) -> io::Result<()> {
+    loop {
+        let Some(target) = progress.lock().waiting.pop_front() else {
+            return Ok(());
+        };
+        let saved = progress.lock().tallies.get(target.name).cloned();
+        let mut tally = saved.unwrap_or_default();
+        commit.clone_into(&mut tally.commit);
+        tally.open_findings = 0;
+        while tally.runs < target.runs && tally.open_findings == 0 {
+            let now = Instant::now();
+            let left = options
+                .deadline
+                .map(|end| end.saturating_duration_since(now));
+            let is_late = left.is_some_and(|left| left < Duration::from_secs(2));
+            if is_late || progress.lock().is_stopped {
+                return Ok(());
+            }
+            sitting(target, left, &mut tally)?;
+            let mut progress = progress.lock();
+            progress.is_stopped |= tally.is_interrupted;
+            let name = target.name.to_owned();
+            progress.tallies.insert(name, tally.clone());
+            let counts = serde_json::to_vec_pretty(&progress.tallies)?;
+            replace(&counts_file(), &counts)?;
+        }
+    }
+}
+
+fn counts_file() -> PathBuf {
+    root().join("target/fuzz-counts.json")
 }
 
 fn pack_file(target: &Target) -> PathBuf {
