@@ -38,7 +38,7 @@ impl fmt::Display for Place {
             // A key may contain any character, even a newline, as `\n` is an escape in properties
             // files.
             Self::Line { file, line, key } => {
-                write!(f, "{}:{line}: {}", file.display(), quotable(key))
+                write!(f, "{}:{line}: {}", one_line(file.display()), quotable(key))
             }
             Self::Setting { name } => f.write_str(name),
         }
@@ -48,23 +48,24 @@ impl fmt::Display for Place {
 /// Why the server does not start. All of these have the exit code of a configuration error.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    #[error("{}: cannot be read ({source}): check the path and permissions", path.display())]
+    #[error("{}: cannot be read ({}): check the path and permissions",
+            one_line(path.display()), one_line(source))]
     Unreadable {
         path: PathBuf,
         source: std::io::Error,
     },
     #[error("{}: is a directory: pass the path of the configuration file, such as {}",
-            path.display(), path.join("zoo.cfg").display())]
+            one_line(path.display()), one_line(path.join("zoo.cfg").display()))]
     IsDirectory { path: PathBuf },
-    #[error("{}: larger than {limit_bytes} bytes: check that this is the configuration file", path.display())]
+    #[error("{}: larger than {limit_bytes} bytes: check that this is the configuration file", one_line(path.display()))]
     TooLong { path: PathBuf, limit_bytes: u64 },
-    #[error("{}:{line}: {reason}", path.display())]
+    #[error("{}:{line}: {}", one_line(path.display()), one_line(reason))]
     Malformed {
         path: PathBuf,
         line: usize,
         reason: String,
     },
-    #[error("{place}: {reason}")]
+    #[error("{place}: {}", one_line(reason))]
     Invalid { place: Place, reason: String },
     #[error("{place}: {what} not supported yet: {remedy}")]
     NotSupported {
@@ -77,7 +78,7 @@ pub enum ConfigError {
          (concurrent writes share one fsync)"
     )]
     UnsafeSync { place: Place },
-    #[error("{}: {key} is not set: {remedy}", path.display())]
+    #[error("{}: {key} is not set: {remedy}", one_line(path.display()))]
     Missing {
         path: PathBuf,
         key: &'static str,
@@ -103,7 +104,7 @@ pub enum ConfigError {
         frame_bytes: u32,
         frame_place: Place,
     },
-    #[error("{}: {reason}", path.display())]
+    #[error("{}: {}", one_line(path.display()), one_line(reason))]
     MyId { path: PathBuf, reason: String },
 }
 
@@ -145,9 +146,27 @@ impl fmt::Display for ConfigWarning {
                 write!(f, "{place}: ignored, set again on line {later_line}")
             }
             Note::Adjusted { to, why } => write!(f, "{place}: using {to}: {why}"),
-            Note::Advice(what) | Note::Disagreement(what) => write!(f, "{place}: {what}"),
+            Note::Advice(what) | Note::Disagreement(what) => {
+                write!(f, "{place}: {}", one_line(what))
+            }
         }
     }
+}
+
+/// Escapes the control characters in a path, or in a reason that may name one.
+///
+/// A path from a properties file can contain them by accident: `C:\new` holds a newline.
+fn one_line(text: impl fmt::Display) -> String {
+    let text = text.to_string();
+    let mut line = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_control() {
+            line.extend(character.escape_debug());
+        } else {
+            line.push(character);
+        }
+    }
+    line
 }
 
 /// Text from a file for one line of a message: escaped, and cut to a readable length.

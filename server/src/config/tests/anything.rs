@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::config::keys;
 
 /// Lines that resemble a configuration, with everything that makes the format hard.
 fn lines() -> impl Strategy<Value = Vec<u8>> {
@@ -22,6 +23,32 @@ fn lines() -> impl Strategy<Value = Vec<u8>> {
         4 => proptest::collection::vec(line, 0..8).prop_map(|lines| lines.concat().into_bytes()),
         1 => proptest::collection::vec(any::<u8>(), 0..200),
     ]
+}
+
+#[test]
+fn a_path_with_control_characters_is_escaped_in_every_message() {
+    // In a properties file, this Windows path contains a newline and a tab.
+    let line = |key: &str| format!("{key}=C:\\new\\tree\n");
+    let error = Files::with(&line("dynamicConfigFile")).error();
+    has(&error, r"C:\new\tree");
+    for key in keys::known() {
+        let files = Files::with(&line(key));
+        let messages = match files.load() {
+            Ok((_, warnings)) => texts(&files, &warnings),
+            Err(error) => vec![error.to_string()],
+        };
+        for message in messages {
+            assert!(!message.contains(char::is_control), "{key}: {message:?}");
+        }
+    }
+}
+
+#[test]
+fn the_hint_about_a_txt_file_escapes_control_characters() {
+    let files = Files::with("");
+    files.write("new\nline.txt", b"");
+    let error = Config::load(Some(&files.path("new\nline")), &[]).unwrap_err();
+    has(&error.to_string(), r"new\nline.txt");
 }
 
 proptest! {
