@@ -77,15 +77,25 @@ pub(super) fn misspelt_server(key: &str) -> Option<u8> {
 
 /// Whether the two differ by at most one mistake. Two swapped letters count as one.
 fn is_alike(written: &str, known: &str) -> bool {
-    // The edit distance takes quadratic time, so two necessary conditions come first: one mistake changes the length
-    // by at most one character, and changes both ends only in a word of one or two characters.
-    let shares_an_end = || {
-        written.chars().next() == known.chars().next()
-            || written.chars().next_back() == known.chars().next_back()
-            || known.chars().nth(2).is_none()
+    // The edit distance takes quadratic time, so two necessary conditions come first. One mistake changes the length
+    // by at most one character, and leaves at most two characters between the common prefix and the common suffix.
+    let differing_bytes = || {
+        let (written, known) = (written.bytes(), known.bytes());
+        let length = known.len();
+        let is_same = |(a, b): &(u8, u8)| a == b;
+        let prefix = written.clone().zip(known.clone()).take_while(is_same);
+        let suffix = written.rev().zip(known.rev()).take_while(is_same);
+        length.saturating_sub(prefix.count() + suffix.count())
+    };
+    let character_bytes_max = || {
+        if known.is_ascii() {
+            1
+        } else {
+            char::MAX.len_utf8()
+        }
     };
     written.len().abs_diff(known.len()) <= char::MAX.len_utf8()
-        && shares_an_end()
+        && differing_bytes() <= 2 * character_bytes_max()
         && strsim::osa_distance(written, known) <= 1
 }
 
