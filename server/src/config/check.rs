@@ -2,7 +2,7 @@
 //!
 //! The order of the checks is ZooKeeper's where that is visible. Host names are resolved here.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
@@ -383,7 +383,7 @@ pub(super) fn resolve(host: &str, place: &Place) -> Result<IpAddr, ConfigError> 
             "\"{host}\" cannot be resolved ({why}): use an IP address of this machine"
         ))
     };
-    match (host, 0).to_socket_addrs() {
+    match super::lookup::addresses((host, 0)) {
         Ok(addresses) => {
             let addresses: Vec<IpAddr> = addresses.map(|address| address.ip()).collect();
             preferred(&addresses).ok_or_else(|| fail("no address".to_owned()))

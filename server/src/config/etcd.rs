@@ -1,6 +1,6 @@
 //! The port for etcd's clients: `etcdPort`, `etcd.*`.
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::Config;
@@ -134,8 +134,10 @@ fn listeners(set: &Settings, key: &'static str) -> Result<Vec<EtcdListener>, Con
         if tls && !set.is("etcd.tls") {
             return Err(invalid("requires etcd.tls=true"));
         }
-        let resolved = authority.to_socket_addrs().into_iter().flatten();
-        let address = resolved.min_by_key(SocketAddr::is_ipv6);
+        let address = authority.parse().ok().or_else(|| {
+            let resolved = super::lookup::addresses(authority).ok()?;
+            resolved.min_by_key(SocketAddr::is_ipv6)
+        });
         let address =
             address.ok_or_else(|| invalid("does not resolve: check the host and the port"))?;
         Ok(EtcdListener { address, tls })

@@ -25,6 +25,7 @@ mod java_format;
 pub(crate) mod kerberos;
 mod keys;
 mod kind;
+mod lookup;
 mod member;
 mod monitoring;
 mod my_id;

@@ -28,7 +28,7 @@ fn fill(file: &mut File, contents: &[u8]) -> PathBuf {
 
 /// `zoo.cfg`, and after the first NUL the `dynamicConfigFile` it points to.
 ///
-/// Overrides keep the rest of this machine out of it: no `myid` is found, and no name is looked up.
+/// An override ensures that no `myid` is found. The fuzzer's build of the server resolves no host names.
 pub fn zoo_cfg(input: &[u8]) {
     let mut files = FILES.lock().unwrap_or_else(|held| held.into_inner());
     let [main, dynamic] = &mut *files;
