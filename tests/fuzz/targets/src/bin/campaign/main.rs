@@ -1,9 +1,10 @@
-//! Runs fuzz targets until each has been run as often as it is to be, over as many sittings as that
-//! takes.
+//! Runs each fuzz target until it reaches its required number of executions, one target per core.
 //!
-//! Runs are added up in a file outside of the repository. Without options, every target runs until it
-//! reaches its own count, with one target per core at a time. A finding stops its target but not the
+//! The counts are saved, so an interrupted campaign resumes. A finding stops its target but not the
 //! others, and makes the exit code nonzero.
+
+mod binaries;
+mod tally;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
@@ -17,11 +18,13 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use quorate_checker::Figure;
 use quorate_fuzz_targets::{ALL, Target};
-use serde::{Deserialize, Serialize};
+
+use crate::tally::Tally;
 
 const USAGE: &str = "\
 usage: campaign [options] [target...]
   --build             build the fuzzer's binaries first
+  --counts FILE       resume from FILE and save progress there (default: target/fuzz-counts.json)
   --jobs N            run N targets at a time (default: one per core)
   --minutes N         stop after so long (default: none)
   --record FILE       append a line for each target to FILE
@@ -37,26 +40,10 @@ const SLICE_SECONDS: u64 = 300;
 /// The fuzzer's exit code when it was told to end.
 const INTERRUPTED: i32 = 72;
 
-/// The runs of one target so far.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Tally {
-    runs: u64,
-    seconds: f64,
-    /// Inputs that broke a promise, fixed since or not.
-    findings: u64,
-    /// Those that were there when it ran last.
-    open_findings: u64,
-    /// The seed of the fuzzer's random choices: each sitting takes the next.
-    last_seed: u64,
-    commit: String,
-    /// Somebody has ended the last sitting: so ends the campaign.
-    #[serde(skip)]
-    is_interrupted: bool,
-}
-
 #[derive(Default)]
 struct Options {
     build: bool,
+    counts: PathBuf,
     jobs: Option<NonZeroUsize>,
     deadline: Option<Instant>,
     record: Option<PathBuf>,
@@ -66,8 +53,8 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    if std::env::var_os(AS_COMPILER).is_some() {
-        return compile();
+    if std::env::var_os(binaries::AS_COMPILER).is_some() {
+        return binaries::compile();
     }
     let options = match parse(std::env::args().skip(1)) {
         Ok(options) => options,
@@ -92,11 +79,15 @@ fn say(text: &str) {
 }
 
 fn parse(mut words: impl Iterator<Item = String>) -> Result<Options, String> {
-    let mut options = Options::default();
+    let mut options = Options {
+        counts: root().join("target/fuzz-counts.json"),
+        ..Options::default()
+    };
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or(format!("{word} needs a value"));
         match word.as_str() {
             "--build" => options.build = true,
+            "--counts" => options.counts = value()?.into(),
             "--unpack" => options.unpack = true,
             "--pack" => options.pack = Some(value()?.into()),
             "--record" => options.record = Some(value()?.into()),
@@ -139,12 +130,16 @@ fn run(options: &Options) -> io::Result<bool> {
     if options.unpack {
         return Ok(true);
     }
-    let tallies = match &read_if_there(&counts_file())?[..] {
-        [] => BTreeMap::new(),
-        counts => serde_json::from_slice(counts)?,
-    };
+    let mut tallies = read_counts(&options.counts).map_err(|error| {
+        let path = options.counts.display();
+        io::Error::other(format!("cannot read {path} ({error}): repair or delete it"))
+    })?;
     if options.build {
-        build()?;
+        binaries::build()?;
+    }
+    for target in &options.targets {
+        let tally = tallies.entry(target.name.to_owned()).or_default();
+        tally.resume_with(binaries::fingerprint(target)?);
     }
     let progress = Mutex::new(Progress {
         waiting: options.targets.iter().collect(),
@@ -156,7 +151,7 @@ fn run(options: &Options) -> io::Result<bool> {
     let mut all_well = true;
     for target in &options.targets {
         let tally = tallies.get(target.name).cloned().unwrap_or_default();
-        all_well &= tally.open_findings == 0 && tally.runs >= target.runs;
+        all_well &= tally.has_passed(target.runs);
         report(target, &tally, options)?;
     }
     Ok(all_well)
@@ -198,8 +193,7 @@ fn run_job(options: &Options, commit: &str, progress: &Mutex<Progress<'_>>) -> i
         let saved = progress.lock().tallies.get(target.name).cloned();
         let mut tally = saved.unwrap_or_default();
         commit.clone_into(&mut tally.commit);
-        tally.open_findings = 0;
-        while tally.runs < target.runs && tally.open_findings == 0 {
+        while tally.needs_runs(target.runs) {
             let now = Instant::now();
             let left = options
                 .deadline
@@ -208,19 +202,22 @@ fn run_job(options: &Options, commit: &str, progress: &Mutex<Progress<'_>>) -> i
             if is_late || progress.lock().is_stopped {
                 return Ok(());
             }
-            sitting(target, left, &mut tally)?;
+            let is_interrupted = sitting(target, left, &mut tally)?;
             let mut progress = progress.lock();
-            progress.is_stopped |= tally.is_interrupted;
+            progress.is_stopped |= is_interrupted;
             let name = target.name.to_owned();
             progress.tallies.insert(name, tally.clone());
             let counts = serde_json::to_vec_pretty(&progress.tallies)?;
-            replace(&counts_file(), &counts)?;
+            replace(&options.counts, &counts)?;
         }
     }
 }
 
-fn counts_file() -> PathBuf {
-    root().join("target/fuzz-counts.json")
+fn read_counts(path: &Path) -> io::Result<BTreeMap<String, Tally>> {
+    match &read_if_there(path)?[..] {
+        [] => Ok(BTreeMap::new()),
+        counts => Ok(serde_json::from_slice(counts)?),
+    }
 }
 
 fn pack_file(target: &Target) -> PathBuf {
@@ -259,51 +256,6 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
 }
 
-/// Set while this program stands between cargo and the compiler.
-const AS_COMPILER: &str = "QUORATE_FUZZ_COMPILES";
-
-/// Optimised, and without a sanitizer: no code of ours is unsafe, and it takes half of the time. Nor are
-/// comparisons traced, which takes another third: the seeds know the words and numbers that matter.
-fn build() -> io::Result<()> {
-    let built = Command::new("cargo")
-        .args("fuzz build --sanitizer none --no-trace-compares".split(' '))
-        .current_dir(root().join("tests/fuzz"))
-        // The fuzzer's compiler flags, on a stable toolchain.
-        .env("RUSTC_BOOTSTRAP", "1")
-        .env("RUSTC_WRAPPER", std::env::current_exe()?)
-        .env(AS_COMPILER, "1")
-        // What other builds have made is instrumented otherwise, and cargo would not know.
-        .env("CARGO_TARGET_DIR", build_folder())
-        .status()?;
-    match built.success() {
-        true => Ok(()),
-        false => Err(io::Error::other("the targets do not build")),
-    }
-}
-
-fn build_folder() -> PathBuf {
-    root().join("tests/fuzz/target/campaign")
-}
-
-/// Calls the compiler, as cargo asked. Only what is ours is watched by the fuzzer: what others' code
-/// does with an input is of no interest in itself, and takes time.
-fn compile() -> ExitCode {
-    let mut words = std::env::args().skip(1);
-    let compiler = words.next().unwrap_or_default();
-    let words: Vec<String> = words.collect();
-    let name = words.windows(2).find(|pair| pair[0] == "--crate-name");
-    let is_ours = name.is_some_and(|pair| pair[1].starts_with("quorate"));
-    let is_kept =
-        |word: &&String| is_ours || !word.contains("sancov") && !word.contains("sanitizer-");
-    match Command::new(compiler)
-        .args(words.iter().filter(is_kept))
-        .status()
-    {
-        Ok(status) if status.success() => ExitCode::SUCCESS,
-        _ => ExitCode::FAILURE,
-    }
-}
-
 /// Nothing, if there is no such file.
 fn read_if_there(path: &Path) -> io::Result<Vec<u8>> {
     match fs::read(path) {
@@ -322,21 +274,8 @@ fn replace(path: &Path, contents: &[u8]) -> io::Result<()> {
     fs::rename(new, path)
 }
 
-/// Where the fuzzer's build has put a binary, whatever machine this is.
-fn binary(name: &str) -> io::Result<PathBuf> {
-    for entry in fs::read_dir(build_folder())? {
-        let path = entry?.path().join("release").join(name);
-        if path.is_file() {
-            return Ok(path);
-        }
-    }
-    Err(io::Error::other(format!(
-        "{name} is not built: use --build"
-    )))
-}
-
-/// Runs one target for a while, and adds up what it has run.
-fn sitting(target: &Target, left: Option<Duration>, tally: &mut Tally) -> io::Result<()> {
+/// Runs one target for a while, and adds up what it has run. Returns true if the fuzzer was interrupted.
+fn sitting(target: &Target, left: Option<Duration>, tally: &mut Tally) -> io::Result<bool> {
     let fuzz = root().join("tests/fuzz");
     let [corpus, seeds, artifacts] =
         ["corpus", "seeds", "artifacts"].map(|folder| fuzz.join(folder).join(target.name));
@@ -349,7 +288,7 @@ fn sitting(target: &Target, left: Option<Duration>, tally: &mut Tally) -> io::Re
     let runs = (target.runs - tally.runs).min(SLICE);
     let seconds = left.map_or(SLICE_SECONDS, |left| left.as_secs().min(SLICE_SECONDS));
     let begun = Instant::now();
-    let ended = Command::new(binary(target.name)?)
+    let ended = Command::new(binaries::path(target.name)?)
         .arg(format!("-runs={runs}"))
         .arg(format!("-max_total_time={}", seconds.max(1)))
         .arg(format!("-max_len={}", target.input_bytes_max))
@@ -364,10 +303,12 @@ fn sitting(target: &Target, left: Option<Duration>, tally: &mut Tally) -> io::Re
         .env("MALLOC_TOP_PAD_", "16777216")
         .arg(&corpus)
         .arg(seeds)
+        // Earlier findings are replayed first, so a rebuild that does not fix them still fails.
+        .arg(&artifacts)
         .stdout(Stdio::null())
         .stderr(File::create(&log)?)
         .status()?;
-    tally.seconds += begun.elapsed().as_secs_f64();
+    tally.seconds += begun.elapsed().as_secs_f64().round();
     let said = String::from_utf8_lossy(&fs::read(&log)?).into_owned();
     let counted = said
         .lines()
@@ -379,14 +320,12 @@ fn sitting(target: &Target, left: Option<Duration>, tally: &mut Tally) -> io::Re
         log.display()
     );
     tally.runs += counted.ok_or(io::Error::other(what))?;
-    if ended.code() == Some(INTERRUPTED) {
-        tally.is_interrupted = true;
-    } else if !ended.success() {
+    let is_interrupted = ended.code() == Some(INTERRUPTED);
+    if !is_interrupted && !ended.success() {
         tally.findings += 1;
-        tally.open_findings = 1;
         fs::rename(&log, log.with_extension("found.log"))?;
     }
-    Ok(())
+    Ok(is_interrupted)
 }
 
 /// The line of one target: for people, and for the record.
@@ -402,19 +341,16 @@ fn report(target: &Target, tally: &Tally, options: &Options) -> io::Result<()> {
         million(tally.runs),
         million(target.runs),
         tally.last_seed,
-        tally.open_findings,
+        tally.findings,
     ));
     // Nothing run proves nothing, and is no figure.
     let Some(record) = options.record.as_ref().filter(|_| tally.runs > 0) else {
         return Ok(());
     };
-    let mut notes = Vec::new();
-    if tally.findings > 0 {
-        notes.push(format!("{} found on the way", tally.findings));
-    }
-    if tally.runs < target.runs {
-        notes.push(format!("{} million wanted", million(target.runs)));
-    }
+    let note = match tally.runs < target.runs {
+        true => format!("{} million wanted", million(target.runs)),
+        false => String::new(),
+    };
     let figure = Figure {
         commit: tally.commit.clone(),
         command: format!(
@@ -422,9 +358,9 @@ fn report(target: &Target, tally: &Tally, options: &Options) -> io::Result<()> {
             target.name
         ),
         seeds: format!("1..{}", tally.last_seed),
-        violations: tally.open_findings,
+        violations: tally.findings,
         seconds: tally.seconds.round(),
-        note: notes.join("; "),
+        note,
         ..Figure::new(&name, tally.runs as f64, "executions")
     };
     figure.record(record)
