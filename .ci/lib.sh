@@ -22,14 +22,16 @@ build_once() {
 }
 
 # Prints a hash of the working tree, without the files in which results and releases are recorded. Recording a result
-# therefore does not invalidate it.
+# therefore does not invalidate it, and neither does committing.
 sources_id() {
     local records=(':!CHANGELOG.md' ':!docs/benchmarks.md' ':!docs/trust.md' ':!docs/trust')
-    {
-        git ls-files --stage -- "${records[@]}"
-        git diff -- "${records[@]}"
-        git ls-files -z --others --exclude-standard -- "${records[@]}" | xargs -0r cat
-    } | git hash-object --stdin | cut -c 1-12
+    local index=$PWD/target/sources-index.$BASHPID id
+    mkdir -p target
+    cp -p "$(git rev-parse --git-path index)" "$index" &&
+        GIT_INDEX_FILE=$index git add --all &&
+        id=$(GIT_INDEX_FILE=$index git ls-files --stage -z -- "${records[@]}" | git hash-object --stdin) &&
+        rm "$index" &&
+        echo "${id:0:12}"
 }
 
 # run_suite DIRECTORY NAME: runs a suite of .ci/suite, writes its output to DIRECTORY/NAME.log, and prints one line

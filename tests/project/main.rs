@@ -1,5 +1,6 @@
-//! Checks of the repository itself. They read files and start no server.
+//! Checks of the repository itself. They read files or run its scripts, and start no server.
 
+mod full_tier;
 mod manual;
 mod release;
 mod tiers;

@@ -1,0 +1,94 @@
+//! Checks which suites `.ci/full` repeats, in a temporary repository with mock suites.
+#![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
+
+use std::fs;
+use std::process::Command;
+
+use tempfile::TempDir;
+
+const MOCK_SUITES: &str = r#"#!/bin/sh
+printf '%s ' "$1" >>../ran
+[ "$1" != edits ] || echo edited >>source
+[ "$1" != fails ]
+"#;
+
+const COMMIT: &str =
+    "git add -A && git -c user.name=test -c user.email=test@localhost commit -qm test";
+
+struct Repository(TempDir);
+
+impl Repository {
+    fn new() -> Self {
+        let repository = Self(TempDir::new().unwrap());
+        let root = repository.0.path().join("repository");
+        fs::create_dir_all(root.join(".ci")).unwrap();
+        for (path, text) in [
+            (".ci/full", include_str!("../../.ci/full")),
+            (".ci/lib.sh", include_str!("../../.ci/lib.sh")),
+            (".ci/setup", "#!/bin/sh\n"),
+            (".ci/suite", MOCK_SUITES),
+            (".gitignore", "/target\n"),
+            ("rust-toolchain.toml", ""),
+            ("source", ""),
+        ] {
+            fs::write(root.join(path), text).unwrap();
+        }
+        repository.check(&format!("chmod +x .ci/* && git init -q && {COMMIT}"), 0, "");
+        repository
+    }
+
+    /// Runs a shell command, and checks its exit code and the suites that it ran.
+    #[track_caller]
+    fn check(&self, command: &str, code: i32, suites: &str) {
+        let ran = self.0.path().join("ran");
+        fs::write(&ran, "").unwrap();
+        let output = Command::new("sh")
+            .args(["-c", command])
+            .current_dir(self.0.path().join("repository"))
+            .env_clear()
+            .env("PATH", std::env::var_os("PATH").unwrap())
+            .env("HOME", self.0.path())
+            .output()
+            .unwrap();
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        assert_eq!(fs::read_to_string(ran).unwrap().trim_end(), suites);
+    }
+}
+
+mod ci_tier {
+    use super::*;
+
+    #[test]
+    #[ignore = "CI tier: needs git and bash"]
+    fn recorded_passes_are_resumed_in_another_clone_and_failures_are_repeated() {
+        let repository = Repository::new();
+        repository.check("echo uncommitted | tee source new", 0, "");
+        repository.check(".ci/full --record a-b fails c", 1, "a-b fails c");
+        let clone = format!("echo released >CHANGELOG.md && {COMMIT} && git clone -q . ../clone");
+        repository.check(&clone, 0, "");
+        repository.check("../clone/.ci/full --record a a-b fails c", 1, "a fails");
+    }
+
+    #[test]
+    #[ignore = "CI tier: needs git and bash"]
+    fn any_change_of_the_sources_repeats_a_suite() {
+        let repository = Repository::new();
+        repository.check(
+            ".ci/full a && git status --porcelain | cmp - /dev/null",
+            0,
+            "a",
+        );
+        for change in ["echo x >source", "touch new", "mv new old", "rm source"] {
+            repository.check(".ci/full a", 0, "");
+            repository.check(&format!("{change} && .ci/full a"), 0, "a");
+        }
+    }
+
+    #[test]
+    #[ignore = "CI tier: needs git and bash"]
+    fn a_pass_does_not_count_if_the_sources_changed_meanwhile() {
+        let repository = Repository::new();
+        repository.check(".ci/full edits a", 1, "edits");
+        repository.check("git checkout -q source && .ci/full edits a", 1, "edits");
+    }
+}
