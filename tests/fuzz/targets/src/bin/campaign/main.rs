@@ -4,10 +4,11 @@
 //! others, and makes the exit code nonzero.
 
 mod binaries;
+mod outcome;
 mod tally;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use quorate_checker::Figure;
 use quorate_fuzz_targets::{ALL, Target};
 
+use crate::outcome::Outcome;
 use crate::tally::Tally;
 
 const USAGE: &str = "\
@@ -26,19 +28,16 @@ usage: campaign [options] [target...]
   --build             build the fuzzer's binaries first
   --counts FILE       resume from FILE and save progress there (default: target/fuzz-counts.json)
   --jobs N            run N targets at a time (default: one per core)
-  --minutes N         stop after so long (default: none)
+  --minutes N         stop after N minutes (default: none)
   --record FILE       append a line for each target to FILE
-  --unpack            run nothing: put what was found worth keeping where the fuzzer sets out from
-  --pack FOLDER       run nothing: pack what is in FOLDER/<target>, as -merge=1 has left it there
+  --unpack            only extract the packed seeds into the corpus
+  --pack DIRECTORY    only pack DIRECTORY/<target>, the output of -merge=1, as seeds
 ";
 
 /// One sitting of the fuzzer: short, so that little is lost when it is ended.
 const SLICE: u64 = 20_000_000;
 /// How long a sitting may be, whatever it has run by then.
 const SLICE_SECONDS: u64 = 300;
-
-/// The fuzzer's exit code when it was told to end.
-const INTERRUPTED: i32 = 72;
 
 #[derive(Default)]
 struct Options {
@@ -67,7 +66,7 @@ fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            say(&format!("the campaign cannot go on: {error}\n"));
+            say(&format!("the campaign cannot continue: {error}\n"));
             ExitCode::from(2)
         }
     }
@@ -130,6 +129,7 @@ fn run(options: &Options) -> io::Result<bool> {
     if options.unpack {
         return Ok(true);
     }
+    let _lock = lock_checkout()?;
     let mut tallies = read_counts(&options.counts).map_err(|error| {
         let path = options.counts.display();
         io::Error::other(format!("cannot read {path} ({error}): repair or delete it"))
@@ -202,7 +202,7 @@ fn run_job(options: &Options, commit: &str, progress: &Mutex<Progress<'_>>) -> i
             if is_late || progress.lock().is_stopped {
                 return Ok(());
             }
-            let is_interrupted = sitting(target, left, &mut tally)?;
+            let is_interrupted = sitting(target, options, left, &mut tally)?;
             let mut progress = progress.lock();
             progress.is_stopped |= is_interrupted;
             let name = target.name.to_owned();
@@ -210,6 +210,19 @@ fn run_job(options: &Options, commit: &str, progress: &Mutex<Progress<'_>>) -> i
             let counts = serde_json::to_vec_pretty(&progress.tallies)?;
             replace(&options.counts, &counts)?;
         }
+    }
+}
+
+/// Excludes a second campaign, which could replace the binaries or overwrite the logs and counts.
+fn lock_checkout() -> io::Result<File> {
+    fs::create_dir_all(root().join("target"))?;
+    let lock = File::create(root().join("target/fuzz-campaign.lock"))?;
+    match lock.try_lock() {
+        Ok(()) => Ok(lock),
+        Err(TryLockError::WouldBlock) => Err(io::Error::other(
+            "another campaign is running in this checkout: stop it or wait for it",
+        )),
+        Err(TryLockError::Error(error)) => Err(error),
     }
 }
 
@@ -275,10 +288,19 @@ fn replace(path: &Path, contents: &[u8]) -> io::Result<()> {
 }
 
 /// Runs one target for a while, and adds up what it has run. Returns true if the fuzzer was interrupted.
-fn sitting(target: &Target, left: Option<Duration>, tally: &mut Tally) -> io::Result<bool> {
+fn sitting(
+    target: &Target,
+    options: &Options,
+    left: Option<Duration>,
+    tally: &mut Tally,
+) -> io::Result<bool> {
     let fuzz = root().join("tests/fuzz");
-    let [corpus, seeds, artifacts] =
-        ["corpus", "seeds", "artifacts"].map(|folder| fuzz.join(folder).join(target.name));
+    let [corpus, seeds] = ["corpus", "seeds"].map(|folder| fuzz.join(folder).join(target.name));
+    // Beside the counts, so that both are committed together.
+    let artifacts = options
+        .counts
+        .with_file_name("fuzz-findings")
+        .join(target.name);
     let logs = root().join("target/fuzz-logs");
     for folder in [&corpus, &seeds, &artifacts, &logs] {
         fs::create_dir_all(folder)?;
@@ -309,23 +331,25 @@ fn sitting(target: &Target, left: Option<Duration>, tally: &mut Tally) -> io::Re
         .stderr(File::create(&log)?)
         .status()?;
     tally.seconds += begun.elapsed().as_secs_f64().round();
-    let said = String::from_utf8_lossy(&fs::read(&log)?).into_owned();
-    let counted = said
-        .lines()
-        .find_map(|line| line.strip_prefix("stat::number_of_executed_units:"))
-        .and_then(|count| count.trim().parse::<u64>().ok());
-    let what = format!(
-        "{} has not said what it ran: see {}",
-        target.name,
-        log.display()
-    );
-    tally.runs += counted.ok_or(io::Error::other(what))?;
-    let is_interrupted = ended.code() == Some(INTERRUPTED);
-    if !is_interrupted && !ended.success() {
+    let outcome = Outcome::of(ended, &String::from_utf8_lossy(&fs::read(&log)?));
+    let outcome = outcome.ok_or_else(|| {
+        let (name, log) = (target.name, log.display());
+        io::Error::other(format!(
+            "{name} ended without statistics ({ended}): see {log}"
+        ))
+    })?;
+    tally.runs += outcome.runs;
+    if outcome.is_finding {
         tally.findings += 1;
-        fs::rename(&log, log.with_extension("found.log"))?;
+        let kept = log.with_extension("found.log");
+        fs::rename(&log, &kept)?;
+        say(&format!(
+            "{} failed ({ended}): see {}\n",
+            target.name,
+            kept.display()
+        ));
     }
-    Ok(is_interrupted)
+    Ok(outcome.is_interrupted)
 }
 
 /// The line of one target: for people, and for the record.

@@ -1,0 +1,68 @@
+//! Interprets the exit status and the log of one fuzzer process.
+
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
+
+use rustix::process::Signal;
+
+/// libFuzzer's exit code after SIGINT or SIGTERM.
+const INTERRUPTED: i32 = 72;
+
+/// Signals that a process causes itself. After a stack overflow, libFuzzer cannot handle them or print anything.
+const CRASHES: [Signal; 5] = [
+    Signal::SEGV,
+    Signal::BUS,
+    Signal::ILL,
+    Signal::ABORT,
+    Signal::FPE,
+];
+
+#[derive(Debug)]
+pub(crate) struct Outcome {
+    pub(crate) runs: u64,
+    pub(crate) is_finding: bool,
+    pub(crate) is_interrupted: bool,
+}
+
+impl Outcome {
+    /// Returns `None` if the fuzzer neither crashed nor reported its runs: it was killed, or could not start.
+    pub(crate) fn of(status: ExitStatus, log: &str) -> Option<Self> {
+        let runs = log
+            .lines()
+            .find_map(|line| line.strip_prefix("stat::number_of_executed_units:"))
+            .and_then(|count| count.trim().parse().ok());
+        let has_crashed = CRASHES
+            .iter()
+            .any(|it| status.signal() == Some(it.as_raw()));
+        let is_interrupted = status.code() == Some(INTERRUPTED);
+        Some(Self {
+            runs: runs.or(has_crashed.then_some(0))?,
+            is_finding: !is_interrupted && !status.success(),
+            is_interrupted,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_is_a_finding_and_an_interruption_is_not() {
+        let exited = |code: i32| {
+            let log = "#2 INITED\nstat::number_of_executed_units: 42\n";
+            let outcome = Outcome::of(ExitStatus::from_raw(code << 8), log).unwrap();
+            (outcome.runs, outcome.is_finding, outcome.is_interrupted)
+        };
+        assert_eq!(exited(0), (42, false, false));
+        assert_eq!(exited(77), (42, true, false));
+        assert_eq!(exited(INTERRUPTED), (42, false, true));
+    }
+
+    #[test]
+    fn a_crash_without_statistics_is_a_finding() {
+        let killed = |signal: Signal| Outcome::of(ExitStatus::from_raw(signal.as_raw()), "");
+        assert!(killed(Signal::SEGV).unwrap().is_finding);
+        assert!(killed(Signal::KILL).is_none());
+    }
+}
