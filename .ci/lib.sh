@@ -21,15 +21,16 @@ build_once() {
     export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 LIBSQLITE3_SYS_USE_PKG_CONFIG=1
 }
 
-# Prints a hash of the working tree, without the files in which results and releases are recorded. Recording a result
-# therefore does not invalidate it, and neither does committing.
+# A git pathspec that excludes the files in which results and releases are recorded.
+without_records=(':!CHANGELOG.md' ':!docs/benchmarks.md' ':!docs/trust.md' ':!docs/trust')
+
+# Prints a hash of the working tree without those files. Neither recording a result nor committing changes it.
 sources_id() {
-    local records=(':!CHANGELOG.md' ':!docs/benchmarks.md' ':!docs/trust.md' ':!docs/trust')
     local index=$PWD/target/sources-index.$BASHPID id
     mkdir -p target
     cp -p "$(git rev-parse --git-path index)" "$index" &&
         GIT_INDEX_FILE=$index git add --all &&
-        id=$(GIT_INDEX_FILE=$index git ls-files --stage -z -- "${records[@]}" | git hash-object --stdin) &&
+        id=$(GIT_INDEX_FILE=$index git ls-files --stage -z -- "${without_records[@]}" | git hash-object --stdin) &&
         rm "$index" &&
         echo "${id:0:12}"
 }

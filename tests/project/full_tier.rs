@@ -82,6 +82,7 @@ mod ci_tier {
             repository.check(".ci/full a", 0, "");
             repository.check(&format!("{change} && .ci/full a"), 0, "a");
         }
+        repository.check("rm old && git checkout -q source && .ci/full a", 0, "");
     }
 
     #[test]
