@@ -59,7 +59,9 @@ fn words(error: &Error) -> String {
     }
     match error.reason() {
         Some(Reason::NoNode) if target.operation() == "create" => {
-            format!("{target}: its parent does not exist: add --parents to create it, too")
+            format!(
+                "{target}: its parent does not exist: create it first, or add --parents to 'quorate create'"
+            )
         }
         Some(Reason::NoAuth) => {
             format!(
@@ -75,7 +77,9 @@ fn words(error: &Error) -> String {
             "{target}: the server is limiting the request rate: retry later, or see 'quorate limits'"
         ),
         Some(Reason::NotEmpty) => {
-            format!("{target}: it has children: add --recursive to delete them, too")
+            format!(
+                "{target}: it has children: delete them first, or add --recursive to 'quorate rm'"
+            )
         }
         _ => error.to_string(),
     }

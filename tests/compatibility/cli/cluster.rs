@@ -330,6 +330,18 @@ fn a_folder_of_a_server_may_be_named_perf() {
 }
 
 #[test]
+fn check_perf_reports_the_disk_without_a_server() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path().to_str().unwrap();
+    let check = format!("check perf --dir {dir} --timeout 1s");
+    let table = at(NOBODY, check.clone());
+    assert_eq!(table.code, Some(8), "{table:?}");
+    assert_has(&table.stdout, dir);
+    let json = at(NOBODY, format!("{check} -o json"));
+    assert_eq!((json.code, &*json.stdout), (Some(8), ""));
+}
+
+#[test]
 fn without_a_server_each_command_says_so() {
     for line in ["members", "sessions", "top", "check perf --duration 100ms"] {
         let done = at(NOBODY, format!("{line} --timeout 1s"));

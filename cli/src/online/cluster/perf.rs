@@ -47,6 +47,8 @@ const READ_P99_MS: f64 = 10.0;
     Exit codes:\n  \
     0  all results are within the limits\n  \
     1  at least one result is too slow\n  \
+    2  an argument is invalid\n  \
+    6  the znode in --below does not exist\n  \
     8  no server is reachable")]
 pub(crate) struct Perf {
     /// Measure sync latency on the disk that holds this directory, such as a server's dataDir
@@ -113,22 +115,17 @@ impl Line {
 }
 
 pub(crate) async fn run(cli: &Cli, given: &Perf) -> Result<Exit, Failure> {
-    let Perf {
-        duration, below, ..
-    } = given;
-    let duration = *duration;
-    if duration > DURATION_MAX || duration.is_zero() {
+    if given.duration > DURATION_MAX || given.duration.is_zero() {
         bail!(Usage: "--duration must be between 1ms and 1m");
     }
     let mut lines = Vec::new();
-    if let Some(dir) = &given.dir {
-        say!(err: "measuring {SYNCS} disk syncs in {}", dir.display());
-        lines.push(disk(dir).await?);
+    if let Err(failure) = measure(cli, given, &mut lines).await {
+        // A disk can be measured before any server runs. Scripts get either all results or none.
+        if cli.output.format == Format::Table && !lines.is_empty() {
+            cli.output.rows(&lines)?;
+        }
+        return Err(failure);
     }
-    let survey = survey(cli, &["srvr", "conf"]).await?;
-    lines.extend(round_trips(cli, &survey).await);
-    say!(err: "running {WORKERS} concurrent requests for {duration:?} under {}", escaped(below));
-    lines.extend(load(cli, below, duration).await?);
     cli.output.rows(&lines)?;
     let is_slow = lines.iter().any(|line| line.verdict == "slow");
     if cli.output.format == Format::Table {
@@ -137,6 +134,24 @@ pub(crate) async fn run(cli: &Cli, given: &Perf) -> Result<Exit, Failure> {
         }
     }
     Ok(if is_slow { Exit::Other } else { Exit::Graceful })
+}
+
+/// Appends the result of each test to `lines`, and stops at the first test that cannot run.
+async fn measure(cli: &Cli, given: &Perf, lines: &mut Vec<Line>) -> Result<(), Failure> {
+    let Perf {
+        dir,
+        duration,
+        below,
+    } = given;
+    if let Some(dir) = dir {
+        say!(err: "measuring {SYNCS} disk syncs in {}", dir.display());
+        lines.push(disk(dir).await?);
+    }
+    let survey = survey(cli, &["srvr", "conf"]).await?;
+    lines.extend(round_trips(cli, &survey).await);
+    say!(err: "running {WORKERS} concurrent requests for {duration:?} under {}", escaped(below));
+    lines.extend(load(cli, below, *duration).await?);
+    Ok(())
 }
 
 fn advise(line: &Line) {
