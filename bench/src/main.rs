@@ -85,7 +85,7 @@ enum Command {
     Failover(failover::FailoverArgs),
     /// Measure snapshots, a restart and a catch-up on three servers that hold gigabytes
     Gigabytes(gigabytes::GigabytesArgs),
-    /// Compare a build with an earlier one (--before), and exit with code 1 if it is slower
+    /// Compare a build with an earlier one (--before), and exit with code 1 if it is slower or cannot be measured
     Guard(guard::GuardArgs),
     /// Measure what one disruptive client does to a well-behaved one, on Quorate, ZooKeeper and etcd
     Isolation(isolation::IsolationArgs),

@@ -84,9 +84,11 @@ pub(crate) struct Programs {
     /// The Quorate binary to measure
     #[arg(long, default_value = "target/release/quorate")]
     quorate: PathBuf,
-    /// An earlier Quorate binary to compare with; required by `guard`
+    /// An earlier Quorate binary to compare with. Required by guard; also used by compare, compare-ensemble, failover,
+    /// kubernetes and paging
     #[arg(long, value_parser = parse_existing_file)]
     before: Option<PathBuf>,
+    /// The Java binary that runs ZooKeeper
     #[arg(long, default_value = "/usr/bin/java")]
     pub(crate) java: PathBuf,
     /// Class path of Apache ZooKeeper, such as 'apache-zookeeper-3.9.6-bin/lib/*'; the default is Debian's package
@@ -95,7 +97,7 @@ pub(crate) struct Programs {
         default_value = "/etc/zookeeper/conf:/usr/share/java/zookeeper.jar"
     )]
     zookeeper_classpath: String,
-    /// etcd's server, by default where Debian's package etcd-server has it
+    /// The etcd server binary; the default is Debian's package
     #[arg(long, default_value = "/usr/bin/etcd")]
     pub(crate) etcd: PathBuf,
     /// Use Quorate's etcd API instead of its ZooKeeper protocol
@@ -130,10 +132,10 @@ impl Programs {
         };
         let has_classes = || env::split_paths(&self.zookeeper_classpath).all(exists);
         match system {
-            System::Zookeeper => self.java.exists() && has_classes(),
-            System::Etcd => self.etcd.exists(),
+            System::Zookeeper => self.java.is_file() && has_classes(),
+            System::Etcd => self.etcd.is_file(),
             System::Before => self.before.is_some(),
-            System::Quorate => self.quorate.exists(),
+            System::Quorate => self.quorate.is_file(),
             System::Floor => true,
         }
     }
@@ -153,10 +155,16 @@ impl Programs {
                 System::Zookeeper => {
                     "ZooKeeper was not found: check --java and --zookeeper-classpath".to_owned()
                 }
-                System::Etcd => format!("{} does not exist: check --etcd", self.etcd.display()),
+                System::Etcd => format!(
+                    "{} is not a file: set --etcd to the etcd binary",
+                    self.etcd.display()
+                ),
                 System::Before => "no earlier build was given: add --before BINARY".to_owned(),
                 System::Quorate | System::Floor => {
-                    format!("{} does not exist: check --quorate", self.quorate.display())
+                    format!(
+                        "{} is not a file: set --quorate to the Quorate binary",
+                        self.quorate.display()
+                    )
                 }
             };
             ensure!(self.has(*system), problem);
@@ -572,6 +580,22 @@ mod tests {
         let programs = parse("/bin/false").unwrap().programs;
         assert!(programs.etcd_api_systems(&[]).contains(&System::Before));
         assert_eq!(programs.etcd_api_systems(&[System::Etcd]), [System::Etcd]);
+    }
+
+    #[test]
+    fn a_directory_is_not_a_server_binary() {
+        for (flag, system) in [("--etcd", System::Etcd), ("--quorate", System::Quorate)] {
+            let require = |path| {
+                let command = Programs::augment_args(clap::Command::new("bench"));
+                let matches = command.get_matches_from(["bench", flag, path]);
+                let programs = <Programs as clap::FromArgMatches>::from_arg_matches(&matches);
+                programs.unwrap().require(&[system])
+            };
+            assert!(
+                require("/bin/false").is_ok() && require("/bin").is_err(),
+                "{flag}"
+            );
+        }
     }
 
     #[tokio::test]

@@ -63,6 +63,10 @@ fn parse_gib(text: &str) -> Result<usize, String> {
 /// Prints the report in Markdown.
 pub(crate) async fn gigabytes(args: &GigabytesArgs) -> Result<()> {
     let programs = args.programs.with_etcd_api(true);
+    ensure!(
+        !programs.has(System::Before),
+        "gigabytes measures one build: remove --before, and run it once per build with --quorate"
+    );
     programs.require(&[System::Quorate])?;
     let heading = heading(&programs, &[System::Quorate], SERVERS)?;
     let value_bytes = args.value_bytes as usize;
