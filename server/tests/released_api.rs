@@ -1,4 +1,4 @@
-//! The names of release `c3bb978` that `24363aa` lacked, which `.ci/semver` therefore does not check.
+//! The names of release `c3bb978` that `24363aa` lacked.
 //!
 //! Do not adapt this file to a change of the crate: leave an alias of the old name in the crate instead.
 #![expect(deprecated, reason = "these are the old names")]
