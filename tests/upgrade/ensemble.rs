@@ -60,14 +60,7 @@ fn join(programs: [Option<PathBuf>; 3]) {
     let leader = ensemble.wait_for_leader(&[1, 2]).unwrap();
     match ensemble.launch(leader).program.clone() {
         Some(released) if is_first_release(&released).unwrap() => {}
-        Some(_) => until(|| {
-            // `24363aa` logs the first wording.
-            let log = ensemble.log(leader);
-            (log.contains("votes from now on") || log.contains("promoted to voters"))
-                .then_some(())
-                .ok_or(log)
-        }),
-        None => wait_for_vote(&ensemble, leader, 3),
+        _ => wait_for_vote(&ensemble, leader, 3),
     }
     ensemble.kill(1);
     ensemble.wait_for_leader(&[2, 3]).unwrap();
