@@ -196,24 +196,19 @@ impl SignatureVerificationAlgorithm for Ecdsa {
         use p521::ecdsa::signature::hazmat::PrehashVerifier as _;
 
         let digest = digest::digest(self.2, message);
-        // As the number that it is: the crates take none that is much shorter than the curve's.
         let digest = digest.as_ref();
-        let whole = |length: usize| match length.checked_sub(digest.len()) {
-            Some(zeros) => [&vec![0; zeros], digest].concat(),
-            None => digest.to_vec(),
-        };
         let verified = match self.0 {
             Curve::P256 => p256::ecdsa::VerifyingKey::from_sec1_bytes(key).and_then(|key| {
                 let signature = p256::ecdsa::Signature::from_der(signature)?;
-                key.verify_prehash(&whole(32), &signature)
+                key.verify_prehash(digest, &signature)
             }),
             Curve::P384 => p384::ecdsa::VerifyingKey::from_sec1_bytes(key).and_then(|key| {
                 let signature = p384::ecdsa::Signature::from_der(signature)?;
-                key.verify_prehash(&whole(48), &signature)
+                key.verify_prehash(digest, &signature)
             }),
             Curve::P521 => p521::ecdsa::VerifyingKey::from_sec1_bytes(key).and_then(|key| {
                 let signature = p521::ecdsa::Signature::from_der(signature)?;
-                key.verify_prehash(&whole(66), &signature)
+                key.verify_prehash(digest, &signature)
             }),
         };
         verified.map_err(|_| InvalidSignature)

@@ -124,7 +124,7 @@ fn first_element(bytes: &[u8]) -> der::Result<(u8, &[u8], usize)> {
         long @ 0x81..=0x84 => unsigned(reader.read_slice((long & 0x7f).into())?),
         _ => None,
     };
-    let value = reader.read_slice(length.ok_or(der::ErrorKind::Overlength)?.try_into()?)?;
+    let value = reader.read_slice(length.ok_or(der::ErrorKind::Overlength)?.into())?;
     Ok((tag, value, reader.position().try_into()?))
 }
 

@@ -72,7 +72,7 @@ impl sign::SigningKey for Key {
     }
 
     fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
-        let point = VerifyingKey::from(&*self.0).to_encoded_point(false);
+        let point = VerifyingKey::from(&*self.0).to_sec1_point(false);
         let bits = element(tag::BIT_STRING, &[&[0], point.as_bytes()].concat());
         let algorithm = element(tag::SEQUENCE, alg_id::ECDSA_P521.as_ref());
         let whole = element(tag::SEQUENCE, &[algorithm, bits].concat());

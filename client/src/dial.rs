@@ -26,7 +26,7 @@ use bytes::BytesMut;
 use parking_lot::Mutex;
 use quorate_protocol::frame::{FrameCodec, LENGTH_BYTES, write_frame};
 use quorate_protocol::handshake::{ConnectRequest, ConnectResponse};
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout_at};

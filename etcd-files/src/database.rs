@@ -7,7 +7,7 @@ use std::path::Path;
 use bytes::{Buf, Bytes};
 use prost::Message;
 use quorate_state::kv::{BuildError, Builder, Pair, Secret};
-use rand::RngCore;
+use rand::Rng as _;
 
 use crate::Error;
 use crate::auth::Accounts;

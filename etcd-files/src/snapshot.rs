@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::fs::File;
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufRead as _, BufReader, Read};
 use std::path::Path;
 
 use prost::Message;
@@ -51,7 +51,12 @@ pub fn load_snapshot(path: &Path) -> Result<State, Error> {
 fn has_valid_hash(file: &File, bytes: u64) -> io::Result<bool> {
     let mut input = BufReader::with_capacity(1 << 16, file);
     let (mut hasher, mut stored) = (Sha256::new(), [0; 32]);
-    io::copy(&mut input.by_ref().take(bytes - HASH_BYTES), &mut hasher)?;
+    let mut database = input.by_ref().take(bytes - HASH_BYTES);
+    while let chunk @ [_, ..] = database.fill_buf()? {
+        hasher.update(chunk);
+        let length = chunk.len();
+        database.consume(length);
+    }
     input.read_exact(&mut stored)?;
     Ok(hasher.finalize()[..] == stored)
 }

@@ -3,8 +3,8 @@
 //! Pure: the random numbers come in from outside, so a seed replays an order. Every host has its
 //! turn once in each round, whatever happens; there is no favourite and no memory of failures.
 
-use rand::Rng;
 use rand::seq::SliceRandom;
+use rand::{Rng, RngExt as _};
 
 /// Goes round the hosts for ever, by their index, in a new order each round.
 ///

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 /// The random source of a client and its recipes: host order, backoff jitter and unique name
 /// prefixes. See [`ClientBuilder::seed`](crate::ClientBuilder::seed).

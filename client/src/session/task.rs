@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use quorate_protocol::SessionId;
-use rand::Rng;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;

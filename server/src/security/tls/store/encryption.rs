@@ -8,7 +8,7 @@ use std::num::NonZeroU32;
 use aes::{Aes128, Aes192, Aes256};
 use cbc::Decryptor;
 use cbc::cipher::block_padding::Pkcs7;
-use cbc::cipher::{BlockCipher, BlockDecryptMut, KeyInit, KeyIvInit as _};
+use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt as _, KeyInit, KeyIvInit as _};
 use des::{TdesEde2, TdesEde3};
 use rc2::Rc2;
 use ring::{digest, pbkdf2};
@@ -147,11 +147,11 @@ pub(super) fn iterations(number: u32) -> Result<NonZeroU32, Fault> {
 /// Wrong padding means a wrong key, nearly always.
 fn decrypt_cbc<C>(key: &[u8], iv: &[u8], bytes: &[u8]) -> Result<Vec<u8>, Fault>
 where
-    C: BlockCipher + BlockDecryptMut + KeyInit,
+    C: BlockCipherDecrypt + KeyInit,
 {
     let cipher = Decryptor::<C>::new_from_slices(key, iv).map_err(|_| Fault::Damaged)?;
     cipher
-        .decrypt_padded_vec_mut::<Pkcs7>(bytes)
+        .decrypt_padded_vec::<Pkcs7>(bytes)
         .map_err(|_| Fault::WrongPassword)
 }
 
