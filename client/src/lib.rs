@@ -134,6 +134,7 @@ pub mod fuzzing;
 pub mod metrics;
 pub mod operation;
 mod pages;
+mod platform;
 mod read_many;
 mod recursive;
 mod sasl;

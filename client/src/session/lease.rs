@@ -21,6 +21,8 @@ use parking_lot::Mutex;
 use quorate_protocol::SessionId;
 use tokio::time::Instant;
 
+use crate::platform::since_boot;
+
 /// Sendings remembered until a proof covers them: two thirds of a timeout, however busy the client
 /// is. Only one that is a quarter older than a proof counts.
 const SENT_MAX: usize = 16;
@@ -95,30 +97,6 @@ impl LeaseInstant {
             }
         })
     }
-}
-
-/// Since the machine was started, or some other moment that stays where it is.
-#[cfg(unix)]
-fn since_boot() -> Duration {
-    use rustix::time::{ClockId, clock_gettime};
-
-    #[cfg(any(target_os = "linux", target_os = "android"))]
-    const CLOCK: ClockId = ClockId::Boottime;
-    #[cfg(not(any(target_os = "linux", target_os = "android")))]
-    const CLOCK: ClockId = ClockId::Monotonic;
-    let time = clock_gettime(CLOCK);
-    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
-    let nanoseconds = u32::try_from(time.tv_nsec).unwrap_or(0);
-    Duration::new(seconds, nanoseconds)
-}
-
-#[cfg(not(unix))]
-fn since_boot() -> Duration {
-    use std::sync::LazyLock;
-
-    static FIRST: LazyLock<std::time::Instant> = LazyLock::new(std::time::Instant::now);
-    // There have to be moments before the first.
-    FAR + FIRST.elapsed()
 }
 
 /// The lease, as the session's task publishes it. The session is in it: a holder in one session

@@ -54,12 +54,7 @@ impl SessionTicket {
         unfinished.push(".new");
         // It exists only after a crash, and may have other permissions.
         fs::remove_file(&unfinished).ok();
-        let mut options = fs::File::options();
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        #[cfg(not(unix))]
-        tracing::warn!(path = %path.as_ref().display(), "the session ticket file inherits its directory's permissions: restrict them");
-        let mut file = options.write(true).create_new(true).open(&unfinished)?;
+        let mut file = crate::platform::create_private(unfinished.as_ref())?;
         writeln!(file, "{}", self.export())?;
         fs::rename(&unfinished, path)
     }
