@@ -141,6 +141,12 @@ impl Piece {
 /// Bytes that no file system can store in less room, and that it finds in no other file.
 fn noise(seed: u32, offset: u64, length: u64) -> Vec<u8> {
     let mut state = u64::from(seed) << 32 ^ offset;
-    let words = (0..length.div_ceil(8)).flat_map(|_| next_word(&mut state).to_le_bytes());
-    words.take(usize::try_from(length).unwrap_or(0)).collect()
+    let length = usize::try_from(length).unwrap_or(0);
+    // A plain loop, because every start runs it over megabytes, also in unoptimized builds.
+    let mut bytes = vec![0; length.next_multiple_of(8)];
+    for word in bytes.as_chunks_mut().0 {
+        *word = next_word(&mut state).to_le_bytes();
+    }
+    bytes.truncate(length);
+    bytes
 }
