@@ -12,6 +12,7 @@ pub mod client_port;
 pub mod config;
 mod cursor;
 pub mod disk;
+pub mod foreign_files;
 pub mod peers;
 pub mod recipes;
 pub mod state;
@@ -26,33 +27,24 @@ pub struct Target {
     pub name: &'static str,
     /// Panics if what is promised does not hold.
     pub check: fn(&[u8]),
-    /// How often it is to be run in all before anybody trusts it.
-    pub runs: u64,
+    /// Whether any client of the client port can reach it without authenticating.
+    pub is_open_to_all: bool,
     /// Inputs beyond this length cost time and say nothing new.
     pub input_bytes_max: usize,
 }
 
-impl Target {
-    /// Whether whoever reaches the client port may send it something.
-    pub fn is_open_to_all(&self) -> bool {
-        self.runs == OPEN_TO_ALL
-    }
-}
-
-/// Whoever reaches the client port may send these without being known: they are run most.
-const OPEN_TO_ALL: u64 = 100_000_000;
-/// The others need a peer's or an administrator's access, or a znode.
-const INSIDE: u64 = 20_000_000;
+const OPEN_TO_ALL: bool = true;
+/// Needs a peer's or an administrator's access, or a znode.
+const INSIDE: bool = false;
 
 /// All targets, those that matter most first.
-pub const ALL: [Target; 23] = [
+pub const ALL: [Target; 27] = [
     target("frame_stream", client_port::frame_stream, OPEN_TO_ALL, 128),
     target("handshake", client_port::handshake, OPEN_TO_ALL, 96),
     target("jute_request", client_port::jute_request, OPEN_TO_ALL, 192),
     target("credentials", authentication::credentials, OPEN_TO_ALL, 512),
     target("multi", client_port::multi, OPEN_TO_ALL, 256),
     target("four_letter", client_port::four_letter, OPEN_TO_ALL, 128),
-    // Signatures take time: it cannot be run as often as the others that are open to all.
     target("certificates", certificates::certificates, INSIDE, 1024),
     target("kerberos_login", kerberos_login, INSIDE, 512),
     target("etcd_request", etcd_request, INSIDE, 512),
@@ -70,13 +62,42 @@ pub const ALL: [Target; 23] = [
     target("state_snapshot", state::state_snapshot, INSIDE, 512),
     target("snapshot_file", disk::snapshot_file, INSIDE, 768),
     target("zoo_cfg", config::zoo_cfg, INSIDE, 512),
+    target(
+        "etcd_database",
+        |input| _ = foreign_files::etcd_database(input),
+        INSIDE,
+        8192,
+    ),
+    target(
+        "etcd_wal",
+        |input| _ = foreign_files::etcd_wal(input),
+        INSIDE,
+        4096,
+    ),
+    target(
+        "zookeeper_log",
+        |input| _ = foreign_files::zookeeper_log(input),
+        INSIDE,
+        2048,
+    ),
+    target(
+        "zookeeper_snapshot",
+        |input| _ = foreign_files::zookeeper_snapshot(input),
+        INSIDE,
+        2048,
+    ),
 ];
 
-const fn target(name: &'static str, check: fn(&[u8]), runs: u64, input_bytes_max: usize) -> Target {
+const fn target(
+    name: &'static str,
+    check: fn(&[u8]),
+    is_open_to_all: bool,
+    input_bytes_max: usize,
+) -> Target {
     Target {
         name,
         check,
-        runs,
+        is_open_to_all,
         input_bytes_max,
     }
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::panic::{catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 
-use quorate_fuzz_targets::{ALL, Target, pack, unpack};
+use quorate_fuzz_targets::{ALL, Target, foreign_files, pack, unpack};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -70,6 +70,26 @@ fn every_seed_of_every_target_keeps_what_is_promised() {
             println!("{}: {}", target.name, path.display());
             (target.check)(&seed);
         }
+    }
+}
+
+/// A target that framed its input wrongly would only ever test the first error.
+#[test]
+fn the_files_of_real_etcd_and_zookeeper_are_accepted_by_their_targets() {
+    let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../seeds");
+    let seed = |name: &str| fs::read(seeds.join(name)).expect("the seed exists");
+    assert!(foreign_files::etcd_database(&seed(
+        "etcd_database/etcd-3.7"
+    )));
+    assert!(foreign_files::etcd_wal(&seed("etcd_wal/etcd-3.7")));
+    assert!(foreign_files::zookeeper_log(&seed(
+        "zookeeper_log/zookeeper-3.8"
+    )));
+    for name in ["plain", "gzip", "snappy"] {
+        assert!(
+            foreign_files::zookeeper_snapshot(&seed(&format!("zookeeper_snapshot/{name}"))),
+            "{name}"
+        );
     }
 }
 

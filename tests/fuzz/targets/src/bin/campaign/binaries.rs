@@ -1,12 +1,9 @@
-//! Builds the campaign's fuzzer binaries, and identifies them by their code.
+//! Builds the campaign's fuzzer binaries.
 
 use std::fs;
 use std::io;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
-
-use quorate_fuzz_targets::Target;
-use ring::digest::{Context, SHA256};
 
 use crate::root;
 
@@ -69,30 +66,4 @@ pub(crate) fn path(name: &str) -> io::Result<PathBuf> {
         .map(|triple| triple.path().join("release").join(name))
         .find(|path| path.is_file())
         .ok_or_else(|| io::Error::other(format!("{name} is not built: use --build")))
-}
-
-/// Returns a hash of the code and data in a target's binary, and of its input size limit.
-///
-/// Symbols and the build id are left out, because they also change with code that the linker has discarded.
-pub(crate) fn fingerprint(target: &Target) -> io::Result<String> {
-    let binary = path(target.name)?;
-    let image = binary.with_extension("image");
-    let copied = Command::new("objcopy")
-        .args(["-O", "binary", "--remove-section=.note.gnu.build-id"])
-        .args([&binary, &image])
-        .status()
-        .map_err(|error| {
-            io::Error::other(format!("cannot run objcopy ({error}): install binutils"))
-        })?;
-    if !copied.success() {
-        let binary = binary.display();
-        return Err(io::Error::other(format!("objcopy cannot read {binary}")));
-    }
-    let mut hash = Context::new(&SHA256);
-    hash.update(&target.input_bytes_max.to_le_bytes());
-    hash.update(&fs::read(&image)?);
-    fs::remove_file(image)?;
-    let hash = hash.finish();
-    let digits = hash.as_ref()[..8].iter().map(|byte| format!("{byte:02x}"));
-    Ok(digits.collect())
 }

@@ -1,16 +1,15 @@
-//! Runs each fuzz target until it reaches its required number of executions, one target per core.
+//! Runs the fuzz targets for a time budget, one target per core, with a fresh seed.
 //!
-//! The counts are saved, so an interrupted campaign resumes. A finding stops its target but not the
-//! others, and makes the exit code nonzero.
+//! A finding stops its target but not the others, and makes the exit code nonzero.
 
 mod binaries;
 mod outcome;
-mod tally;
+mod schedule;
 
-use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File, TryLockError};
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Write as _};
-use std::num::NonZeroUsize;
+use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::thread;
@@ -21,30 +20,28 @@ use quorate_checker::Figure;
 use quorate_fuzz_targets::{ALL, Target};
 
 use crate::outcome::Outcome;
-use crate::tally::Tally;
+use crate::schedule::Tally;
 
 const USAGE: &str = "\
 usage: campaign [options] [target...]
   --build             build the fuzzer's binaries first
-  --counts FILE       resume from FILE and save progress there (default: target/fuzz-counts.json)
   --jobs N            run N targets at a time (default: one per core)
-  --minutes N         stop after N minutes (default: none)
+  --minutes N         the time budget, not counting the build (default: 10)
+  --seed N            the seed of each target's first slice (default: a fresh one)
   --record FILE       append a line for each target to FILE
   --unpack            only extract the packed seeds into the corpus
   --pack DIRECTORY    only pack DIRECTORY/<target>, the output of -merge=1, as seeds
 ";
 
-/// One sitting of the fuzzer: short, so that little is lost when it is ended.
-const SLICE: u64 = 20_000_000;
-/// How long a sitting may be, whatever it has run by then.
-const SLICE_SECONDS: u64 = 300;
+/// How long one fuzzer process runs.
+const SLICE_SECONDS: u64 = 10;
 
 #[derive(Default)]
 struct Options {
     build: bool,
-    counts: PathBuf,
     jobs: Option<NonZeroUsize>,
-    deadline: Option<Instant>,
+    budget: Duration,
+    seed: u64,
     record: Option<PathBuf>,
     unpack: bool,
     pack: Option<PathBuf>,
@@ -79,14 +76,20 @@ fn say(text: &str) {
 
 fn parse(mut words: impl Iterator<Item = String>) -> Result<Options, String> {
     let mut options = Options {
-        counts: root().join("target/fuzz-counts.json"),
+        budget: Duration::from_secs(600),
+        // libFuzzer takes 32 bits, and 0 would make it choose a seed itself.
+        seed: RandomState::new().hash_one(()) % 1_000_000_000 + 1,
         ..Options::default()
     };
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or(format!("{word} needs a value"));
         match word.as_str() {
             "--build" => options.build = true,
-            "--counts" => options.counts = value()?.into(),
+            "--seed" => {
+                let seed = value()?.parse::<NonZeroU32>();
+                let seed = seed.map_err(|_| format!("{word} needs a number above 0"))?;
+                options.seed = seed.get().into();
+            }
             "--unpack" => options.unpack = true,
             "--pack" => options.pack = Some(value()?.into()),
             "--record" => options.record = Some(value()?.into()),
@@ -95,14 +98,14 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Options, String> {
                 options.jobs = Some(jobs.map_err(|_| format!("{word} needs a number above 0"))?);
             }
             "--minutes" => {
-                let minutes: Result<u64, _> = value()?.parse();
+                let minutes: Result<u32, _> = value()?.parse();
                 let minutes = minutes.map_err(|_| format!("{word} needs a number"))?;
-                options.deadline = Some(Instant::now() + Duration::from_secs(60 * minutes));
+                options.budget = Duration::from_secs(60) * minutes;
             }
             name => {
                 let target = ALL.into_iter().find(|target| target.name == name);
                 let target = target.ok_or(format!("there is no option or target {name:?}"))?;
-                // Two jobs on one target would overwrite each other's count.
+                // Two jobs on one target would overwrite each other's log.
                 if options.targets.iter().all(|other| other.name != name) {
                     options.targets.push(target);
                 }
@@ -115,7 +118,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Options, String> {
     Ok(options)
 }
 
-/// Whether all targets have been run as often as they are to be, and none has found anything.
+/// Returns true if every target has run, none has a finding, and the campaign was not interrupted.
 fn run(options: &Options) -> io::Result<bool> {
     if let Some(folder) = &options.pack {
         for target in &options.targets {
@@ -130,90 +133,76 @@ fn run(options: &Options) -> io::Result<bool> {
         return Ok(true);
     }
     let _lock = lock_checkout()?;
-    let mut tallies = read_counts(&options.counts).map_err(|error| {
-        let path = options.counts.display();
-        io::Error::other(format!("cannot read {path} ({error}): repair or delete it"))
-    })?;
     if options.build {
         binaries::build()?;
     }
-    for target in &options.targets {
-        let tally = tallies.entry(target.name.to_owned()).or_default();
-        tally.resume_with(binaries::fingerprint(target)?);
-    }
+    say(&format!("seed {}\n", options.seed));
     let progress = Mutex::new(Progress {
-        waiting: options.targets.iter().collect(),
-        tallies,
+        tallies: vec![Tally::default(); options.targets.len()],
         is_stopped: false,
     });
     run_jobs(options, &progress)?;
-    let tallies = progress.into_inner().tallies;
-    let mut all_well = true;
-    for target in &options.targets {
-        let tally = tallies.get(target.name).cloned().unwrap_or_default();
-        all_well &= tally.has_passed(target.runs);
-        report(target, &tally, options)?;
+    let progress = progress.into_inner();
+    let mut has_passed = !progress.is_stopped;
+    for (target, tally) in options.targets.iter().zip(&progress.tallies) {
+        has_passed &= tally.runs > 0 && !tally.has_finding;
+        report(target, tally, options)?;
     }
-    Ok(all_well)
+    Ok(has_passed)
 }
 
 /// The state that the jobs of a campaign share.
-struct Progress<'a> {
-    /// The targets that no job has taken yet.
-    waiting: VecDeque<&'a Target>,
-    tallies: BTreeMap<String, Tally>,
+struct Progress {
+    /// In the order of the targets.
+    tallies: Vec<Tally>,
     /// Set when a fuzzer is interrupted or a job fails: no job starts another fuzzer.
     is_stopped: bool,
 }
 
-fn run_jobs(options: &Options, progress: &Mutex<Progress<'_>>) -> io::Result<()> {
+fn run_jobs(options: &Options, progress: &Mutex<Progress>) -> io::Result<()> {
     let count = options
         .jobs
         .map_or_else(thread::available_parallelism, Ok)?;
-    let count = count.get().min(options.targets.len());
-    let commit = quorate_checker::commit();
+    let begun = Instant::now();
     let job = || {
-        let result = run_job(options, &commit, progress);
+        let result = run_job(options, begun, progress);
         progress.lock().is_stopped |= result.is_err();
         result
     };
     thread::scope(|scope| {
-        let jobs: Vec<_> = (0..count).map(|_| scope.spawn(job)).collect();
+        let jobs: Vec<_> = (0..count.get()).map(|_| scope.spawn(job)).collect();
         jobs.into_iter()
             .try_for_each(|job| job.join().map_err(|_| io::Error::other("a job panicked"))?)
     })
 }
 
-/// Takes waiting targets in turn, and runs each until it reaches its count or has a finding.
-fn run_job(options: &Options, commit: &str, progress: &Mutex<Progress<'_>>) -> io::Result<()> {
+/// Runs slices until no target is left for this job.
+fn run_job(options: &Options, begun: Instant, progress: &Mutex<Progress>) -> io::Result<()> {
     loop {
-        let Some(target) = progress.lock().waiting.pop_front() else {
-            return Ok(());
-        };
-        let saved = progress.lock().tallies.get(target.name).cloned();
-        let mut tally = saved.unwrap_or_default();
-        commit.clone_into(&mut tally.commit);
-        while tally.needs_runs(target.runs) {
-            let now = Instant::now();
-            let left = options
-                .deadline
-                .map(|end| end.saturating_duration_since(now));
-            let is_late = left.is_some_and(|left| left < Duration::from_secs(2));
-            if is_late || progress.lock().is_stopped {
-                return Ok(());
-            }
-            let is_interrupted = sitting(target, options, left, &mut tally)?;
+        let (index, seed) = {
             let mut progress = progress.lock();
-            progress.is_stopped |= is_interrupted;
-            let name = target.name.to_owned();
-            progress.tallies.insert(name, tally.clone());
-            let counts = serde_json::to_vec_pretty(&progress.tallies)?;
-            replace(&options.counts, &counts)?;
-        }
+            let next = schedule::next(&progress.tallies, begun.elapsed() >= options.budget);
+            let Some(index) = next.filter(|_| !progress.is_stopped) else {
+                return Ok(());
+            };
+            let tally = &mut progress.tallies[index];
+            tally.is_running = true;
+            (index, options.seed + u64::from(tally.slices))
+        };
+        let started = Instant::now();
+        let outcome = run_slice(&options.targets[index], seed)?;
+        let mut progress = progress.lock();
+        progress.is_stopped |= outcome.is_interrupted;
+        let tally = &mut progress.tallies[index];
+        tally.is_running = false;
+        tally.has_finding = outcome.is_finding;
+        tally.runs += outcome.runs;
+        tally.seconds += started.elapsed().as_secs_f64();
+        tally.add_slice(outcome.new_edges);
     }
 }
 
-/// Excludes a second campaign, which could replace the binaries or overwrite the logs and counts.
+/// Excludes a second campaign, which could replace the binaries or overwrite the logs.
 fn lock_checkout() -> io::Result<File> {
     fs::create_dir_all(root().join("target"))?;
     let lock = File::create(root().join("target/fuzz-campaign.lock"))?;
@@ -223,13 +212,6 @@ fn lock_checkout() -> io::Result<File> {
             "another campaign is running in this checkout: stop it or wait for it",
         )),
         Err(TryLockError::Error(error)) => Err(error),
-    }
-}
-
-fn read_counts(path: &Path) -> io::Result<BTreeMap<String, Tally>> {
-    match &read_if_there(path)?[..] {
-        [] => Ok(BTreeMap::new()),
-        counts => Ok(serde_json::from_slice(counts)?),
     }
 }
 
@@ -277,45 +259,21 @@ fn read_if_there(path: &Path) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Never half of it: the count of many hours is in there.
-fn replace(path: &Path, contents: &[u8]) -> io::Result<()> {
-    if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder)?;
-    }
-    let new = path.with_extension("new");
-    fs::write(&new, contents)?;
-    fs::rename(new, path)
-}
-
-/// Runs one target for a while, and adds up what it has run. Returns true if the fuzzer was interrupted.
-fn sitting(
-    target: &Target,
-    options: &Options,
-    left: Option<Duration>,
-    tally: &mut Tally,
-) -> io::Result<bool> {
+/// Runs one fuzzer process.
+fn run_slice(target: &Target, seed: u64) -> io::Result<Outcome> {
     let fuzz = root().join("tests/fuzz");
     let [corpus, seeds] = ["corpus", "seeds"].map(|folder| fuzz.join(folder).join(target.name));
-    // Beside the counts, so that both are committed together.
-    let artifacts = options
-        .counts
-        .with_file_name("fuzz-findings")
-        .join(target.name);
     let logs = root().join("target/fuzz-logs");
-    for folder in [&corpus, &seeds, &artifacts, &logs] {
+    for folder in [&corpus, &seeds, &logs] {
         fs::create_dir_all(folder)?;
     }
     let log = logs.join(format!("{}.log", target.name));
-    tally.last_seed += 1;
-    let runs = (target.runs - tally.runs).min(SLICE);
-    let seconds = left.map_or(SLICE_SECONDS, |left| left.as_secs().min(SLICE_SECONDS));
-    let begun = Instant::now();
     let ended = Command::new(binaries::path(target.name)?)
-        .arg(format!("-runs={runs}"))
-        .arg(format!("-max_total_time={}", seconds.max(1)))
+        .arg(format!("-max_total_time={SLICE_SECONDS}"))
         .arg(format!("-max_len={}", target.input_bytes_max))
-        .arg(format!("-seed={}", tally.last_seed))
-        .arg(format!("-artifact_prefix={}/", artifacts.display()))
+        .arg(format!("-seed={seed}"))
+        // A failing input becomes a seed, which every later campaign and the `replay` test run.
+        .arg(format!("-artifact_prefix={}/", seeds.display()))
         // By the wall clock, and a campaign gives way to whatever else runs: not what an input takes.
         .args(["-timeout=600", "-rss_limit_mb=2048", "-print_final_stats=1"])
         // Large buffers come and go with every input: asking the system for each takes a quarter of
@@ -324,13 +282,10 @@ fn sitting(
         .env("MALLOC_TRIM_THRESHOLD_", "536870912")
         .env("MALLOC_TOP_PAD_", "16777216")
         .arg(&corpus)
-        .arg(seeds)
-        // Earlier findings are replayed first, so a rebuild that does not fix them still fails.
-        .arg(&artifacts)
+        .arg(&seeds)
         .stdout(Stdio::null())
         .stderr(File::create(&log)?)
         .status()?;
-    tally.seconds += begun.elapsed().as_secs_f64().round();
     let outcome = Outcome::of(ended, &String::from_utf8_lossy(&fs::read(&log)?));
     let outcome = outcome.ok_or_else(|| {
         let (name, log) = (target.name, log.display());
@@ -338,53 +293,45 @@ fn sitting(
             "{name} ended without statistics ({ended}): see {log}"
         ))
     })?;
-    tally.runs += outcome.runs;
     if outcome.is_finding {
-        tally.findings += 1;
         let kept = log.with_extension("found.log");
         fs::rename(&log, &kept)?;
         say(&format!(
-            "{} failed ({ended}): see {}\n",
+            "{} failed with seed {seed} ({ended}): see {}\n",
             target.name,
             kept.display()
         ));
     }
-    Ok(outcome.is_interrupted)
+    Ok(outcome)
 }
 
 /// The line of one target: for people, and for the record.
 fn report(target: &Target, tally: &Tally, options: &Options) -> io::Result<()> {
     // As the page of figures tells them apart.
-    let name = match target.is_open_to_all() {
+    let name = match target.is_open_to_all {
         true => format!("fuzz-client-{}", target.name),
         false => format!("fuzz-{}", target.name),
     };
-    let million = |runs: u64| runs as f64 / 1e6;
+    let last_seed = options.seed + u64::from(tally.slices.max(1)) - 1;
+    let seeds = format!("{}..{last_seed}", options.seed);
+    let violations = u64::from(tally.has_finding);
     say(&format!(
-        "{name}: {:.1} of {:.1} million executions, seeds 1..{}, {} violations\n",
-        million(tally.runs),
-        million(target.runs),
-        tally.last_seed,
-        tally.findings,
+        "{name}: {} executions in {:.0} s, {} new edges, seeds {seeds}, {violations} violations\n",
+        tally.runs, tally.seconds, tally.new_edges,
     ));
     // Nothing run proves nothing, and is no figure.
     let Some(record) = options.record.as_ref().filter(|_| tally.runs > 0) else {
         return Ok(());
     };
-    let note = match tally.runs < target.runs {
-        true => format!("{} million wanted", million(target.runs)),
-        false => String::new(),
-    };
     let figure = Figure {
-        commit: tally.commit.clone(),
         command: format!(
             "cargo run -p quorate-fuzz-targets --bin campaign -- --build {}",
             target.name
         ),
-        seeds: format!("1..{}", tally.last_seed),
-        violations: tally.findings,
+        seeds,
+        violations,
         seconds: tally.seconds.round(),
-        note,
+        note: format!("{} new edges", tally.new_edges),
         ..Figure::new(&name, tally.runs as f64, "executions")
     };
     figure.record(record)

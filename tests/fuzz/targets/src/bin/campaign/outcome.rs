@@ -20,6 +20,8 @@ const CRASHES: [Signal; 5] = [
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) runs: u64,
+    /// Edges that the corpus did not cover when the process started.
+    pub(crate) new_edges: u64,
     pub(crate) is_finding: bool,
     pub(crate) is_interrupted: bool,
 }
@@ -35,7 +37,16 @@ impl Outcome {
             .iter()
             .any(|it| status.signal() == Some(it.as_raw()));
         let is_interrupted = status.code() == Some(INTERRUPTED);
+        // The first line with a coverage figure after the corpus was loaded, and the last one.
+        let mut edges = log
+            .lines()
+            .skip_while(|line| !line.contains("INITED"))
+            .filter_map(|line| line.split_once(" cov: ")?.1.split(' ').next()?.parse().ok());
+        let (before, after): (Option<u64>, _) = (edges.next(), edges.last());
         Some(Self {
+            new_edges: after
+                .zip(before)
+                .map_or(0, |(after, before)| after.saturating_sub(before)),
             runs: runs.or(has_crashed.then_some(0))?,
             is_finding: !is_interrupted && !status.success(),
             is_interrupted,
@@ -57,6 +68,14 @@ mod tests {
         assert_eq!(exited(0), (42, false, false));
         assert_eq!(exited(77), (42, true, false));
         assert_eq!(exited(INTERRUPTED), (42, false, true));
+    }
+
+    #[test]
+    fn only_edges_beyond_the_loaded_corpus_are_new() {
+        let log = "#64\tpulse  cov: 9 ft: 9\n#70\tINITED cov: 30 ft: 50\n#99\tNEW    cov: 32 ft: 60\n\
+                   #200\tDONE   cov: 33 ft: 70\nstat::number_of_executed_units: 200\n";
+        let outcome = Outcome::of(ExitStatus::from_raw(0), log).unwrap();
+        assert_eq!(outcome.new_edges, 3);
     }
 
     #[test]

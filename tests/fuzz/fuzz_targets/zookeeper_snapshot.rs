@@ -1,0 +1,7 @@
+//! See `quorate_fuzz_targets::foreign_files::zookeeper_snapshot`.
+
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    quorate_fuzz_targets::foreign_files::zookeeper_snapshot(input);
+});
