@@ -308,8 +308,9 @@ impl PeerPolicy for PeerAdmission {
     }
 
     fn versions(&self) -> (u16, u16) {
+        const FIRST_WITH_KV: u16 = 2;
         match self.view().is_some_and(|view| view.has_kv()) {
-            true => (VERSIONS.1, VERSIONS.1),
+            true => (FIRST_WITH_KV, VERSIONS.1),
             false => VERSIONS,
         }
     }

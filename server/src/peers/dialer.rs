@@ -87,6 +87,11 @@ impl Peers {
         self.traffic.with(server)
     }
 
+    /// The round trip to the most distant peer that was measured recently.
+    pub(crate) fn longest_round_trip(&self) -> Duration {
+        self.traffic.longest_round_trip()
+    }
+
     /// Has connections to them encrypted.
     #[must_use]
     pub fn with_tls(self, tls: Option<Arc<PeerTls>>) -> Self {
@@ -319,7 +324,7 @@ impl Peers {
             address: target.place(),
             reason,
         };
-        let frame = timeout(wait, asked)
+        let frame = timeout(target.with_round_trips(wait), asked)
             .await
             .map_err(|_| unreachable("no response".to_owned()))?
             .map_err(|error| unreachable(error.to_string()))?

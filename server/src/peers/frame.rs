@@ -3,10 +3,12 @@
 //! `length: u32 | kind: u8 | call: u64 | body`, big-endian. The length counts everything after
 //! itself, and the body is MessagePack. A response has the call number of its request. Memory is
 //! allocated for bytes that have arrived, not for the announced length.
+//!
+//! TCP's checksum misses some damage, such as two exchanged words, so frames carry a CRC-32C: see [`Framing`].
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, LazyLock};
 
 use bytes::{Buf, BufMut, BytesMut};
 use serde::de::DeserializeOwned;
@@ -14,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::storage::log::ENTRY_BYTES_MAX;
+use crate::system::log_limit::LogLimit;
 
 use super::traffic::PeerTraffic;
 
@@ -32,6 +35,75 @@ pub const STATUS_BYTES_MAX: usize = 64 << 10;
 const READ_AHEAD_BYTES: usize = 256 << 10;
 /// So that a batch of small entries needs few system calls.
 const READ_BYTES_MIN: usize = 16 << 10;
+
+const CHECKSUM_BYTES: usize = 4;
+/// The first protocol version with [`Framing::Checked`].
+const VERSION_WITH_CHECKSUMS: u16 = 3;
+
+/// Where the frames of a connection have their checksum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Framing {
+    /// Nowhere: protocol versions 1 and 2.
+    Plain,
+    /// In the call number, before a version is agreed. Earlier releases send 0 there, and ignore it.
+    Opening,
+    /// In four more bytes at the end of the frame.
+    Checked,
+}
+
+impl Framing {
+    pub(super) fn of_version(version: u16) -> Self {
+        match version {
+            VERSION_WITH_CHECKSUMS.. => Self::Checked,
+            _ => Self::Plain,
+        }
+    }
+
+    /// Adds the checksum to the plain frame that fills `out` from `start` on.
+    fn seal(self, out: &mut BytesMut, start: usize) {
+        let frame = &mut out[start..];
+        match self {
+            Self::Plain => {}
+            Self::Opening => {
+                let call = opening_checksum(frame[4], &frame[4 + HEAD_BYTES..]);
+                frame[5..4 + HEAD_BYTES].copy_from_slice(&call.to_be_bytes());
+            }
+            Self::Checked => {
+                // The checksum is as long as the length, which does not count itself.
+                let length = u32::try_from(frame.len()).expect("the frame is within its limit");
+                frame[..4].copy_from_slice(&length.to_be_bytes());
+                let checksum = crc32c::crc32c(&frame[4..]);
+                out.put_u32(checksum);
+            }
+        }
+    }
+
+    /// Verifies and removes the checksum of a frame without its length. Returns false if the frame is damaged.
+    fn open(self, frame: &mut BytesMut) -> bool {
+        match self {
+            Self::Plain => true,
+            Self::Opening => {
+                let expected = opening_checksum(frame[0], &frame[HEAD_BYTES..]);
+                let call = &mut frame[1..HEAD_BYTES];
+                let is_intact = *call == [0; 8] || *call == expected.to_be_bytes();
+                call.fill(0);
+                is_intact
+            }
+            Self::Checked => {
+                let (rest, checksum) = frame.split_at(frame.len() - CHECKSUM_BYTES);
+                let is_intact =
+                    rest.len() >= HEAD_BYTES && *checksum == crc32c::crc32c(rest).to_be_bytes();
+                frame.truncate(frame.len() - CHECKSUM_BYTES);
+                is_intact
+            }
+        }
+    }
+}
+
+/// Never 0.
+fn opening_checksum(kind: u8, body: &[u8]) -> u64 {
+    1 << 32 | u64::from(crc32c::crc32c_append(kind.into(), body))
+}
 
 /// The kind of a frame. The numbers are sent, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -223,6 +295,7 @@ pub struct FrameReader<R> {
     io: R,
     buffer: BytesMut,
     limit: usize,
+    framing: Framing,
     traffic: Option<Arc<PeerTraffic>>,
 }
 
@@ -232,8 +305,13 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             io,
             buffer: BytesMut::new(),
             limit: HANDSHAKE_BYTES_MAX,
+            framing: Framing::Plain,
             traffic: None,
         }
+    }
+
+    pub(super) fn set_framing(&mut self, framing: Framing) {
+        self.framing = framing;
     }
 
     /// Counts the bytes that are read from now on.
@@ -300,22 +378,28 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             .map_or(0, |length| (4 + length).saturating_sub(self.buffer.len()))
     }
 
-    fn take(&mut self) -> Result<Option<Frame>, WireError> {
+    fn take(&mut self) -> io::Result<Option<Frame>> {
         let Some(length) = self.announced() else {
             return Ok(None);
         };
-        if length > self.limit {
-            let limit = self.limit;
-            return Err(WireError::TooLong { length, limit });
+        let limit = match self.framing {
+            Framing::Checked => self.limit + CHECKSUM_BYTES,
+            Framing::Plain | Framing::Opening => self.limit,
+        };
+        if length > limit {
+            return Err(WireError::TooLong { length, limit }.into());
         }
         if length < HEAD_BYTES {
-            return Err(WireError::TooShort);
+            return Err(WireError::TooShort.into());
         }
         if self.buffer.len() < 4 + length {
             return Ok(None);
         }
         self.buffer.advance(4);
         let mut body = self.buffer.split_to(length);
+        if !self.framing.open(&mut body) {
+            return Err(damaged());
+        }
         let number = body.get_u8();
         let kind = Kind::of(number).ok_or(WireError::UnknownKind(number))?;
         let call = body.get_u64();
@@ -323,11 +407,25 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 }
 
+/// Logs a failed checksum, and returns the error that closes the connection.
+fn damaged() -> io::Error {
+    static WARNINGS: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
+    const TEXT: &str = "a message from a peer failed its checksum";
+    if let Some(left_out) = WARNINGS.next() {
+        tracing::warn!(
+            left_out,
+            "{TEXT}: reconnecting; check the network and the memory of both servers"
+        );
+    }
+    io::Error::new(io::ErrorKind::InvalidData, TEXT)
+}
+
 /// Writes frames to a stream of bytes.
 #[derive(Debug)]
 pub struct FrameWriter<W> {
     io: W,
     buffer: BytesMut,
+    framing: Framing,
     traffic: Option<Arc<PeerTraffic>>,
 }
 
@@ -336,8 +434,14 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         Self {
             io,
             buffer: BytesMut::new(),
+            framing: Framing::Plain,
             traffic: None,
         }
+    }
+
+    /// Applies to the frames that are queued from now on.
+    pub(super) fn set_framing(&mut self, framing: Framing) {
+        self.framing = framing;
     }
 
     /// Counts the bytes that are written from now on.
@@ -356,7 +460,10 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         call: u64,
         message: &T,
     ) -> Result<(), WireError> {
-        encode(&mut self.buffer, kind, call, message)
+        let start = self.buffer.len();
+        encode(&mut self.buffer, kind, call, message)?;
+        self.framing.seal(&mut self.buffer, start);
+        Ok(())
     }
 
     /// Queues a frame with an encoded message.
@@ -373,17 +480,26 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         if length > FRAME_BYTES_MAX {
             return Err(too_long);
         }
+        let start = self.buffer.len();
         self.buffer
             .put_u32(u32::try_from(length).map_err(|_| too_long)?);
         self.buffer.put_u8(kind as u8);
         self.buffer.put_u64(call);
         self.buffer.put_slice(body);
+        self.framing.seal(&mut self.buffer, start);
         Ok(())
     }
 
     /// Queues complete frames.
     pub fn queue_raw(&mut self, frames: &[u8]) {
         self.buffer.put_slice(frames);
+    }
+
+    /// Queues one frame from [`encode`].
+    pub(super) fn queue_frame(&mut self, frame: &[u8]) {
+        let start = self.buffer.len();
+        self.buffer.put_slice(frame);
+        self.framing.seal(&mut self.buffer, start);
     }
 
     pub fn is_empty(&self) -> bool {
@@ -423,6 +539,16 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     }
 }
 
+/// The two directions of a new connection.
+pub(super) fn opening<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+    (reader, writer): (R, W),
+) -> (FrameReader<R>, FrameWriter<W>) {
+    let (mut reader, mut writer) = (FrameReader::new(reader), FrameWriter::new(writer));
+    reader.set_framing(Framing::Opening);
+    writer.set_framing(Framing::Opening);
+    (reader, writer)
+}
+
 /// Opens a connection on the dialling side, with the magic number and a first frame.
 ///
 /// # Errors
@@ -451,4 +577,61 @@ pub async fn read_first_frame<R: AsyncRead + Unpin>(
         .next()
         .await?
         .ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    fn written(framing: Framing, call: u64) -> Vec<u8> {
+        let mut writer = FrameWriter::new(Vec::new());
+        writer.set_framing(framing);
+        writer.queue(Kind::Forward, call, &"pay=0019").unwrap();
+        writer.buffer.to_vec()
+    }
+
+    fn read(framing: Framing, bytes: &[u8]) -> io::Result<Option<(Kind, u64, BytesMut)>> {
+        let mut reader = FrameReader::new(bytes);
+        reader.set_framing(framing);
+        let frame = reader.next().now_or_never().unwrap()?;
+        Ok(frame.map(|frame| (frame.kind, frame.call, frame.body)))
+    }
+
+    #[test]
+    fn a_frame_with_a_flipped_bit_or_two_exchanged_words_is_refused() {
+        for (framing, call) in [(Framing::Opening, 0), (Framing::Checked, 7)] {
+            let intact = written(framing, call);
+            let plain = read(Framing::Plain, &written(Framing::Plain, call));
+            assert_eq!(read(framing, &intact).unwrap(), plain.unwrap());
+            for bit in 0..intact.len() * 8 {
+                let mut bytes = intact.clone();
+                bytes[bit / 8] ^= 1 << (bit % 8);
+                assert!(read(framing, &bytes).is_err(), "{framing:?}: bit {bit}");
+            }
+            for at in 0..intact.len() - 3 {
+                let mut bytes = intact.clone();
+                bytes[at..at + 4].rotate_left(2);
+                let is_harmless = bytes == intact || read(framing, &bytes).is_err();
+                assert!(is_harmless, "{framing:?}: byte {at}");
+            }
+        }
+    }
+
+    #[test]
+    fn opening_frames_are_exchanged_with_releases_that_have_no_checksums() {
+        let (old, new) = (written(Framing::Plain, 0), written(Framing::Opening, 0));
+        let (kind, _, body) = read(Framing::Plain, &new).unwrap().unwrap();
+        assert_eq!(read(Framing::Opening, &old).unwrap(), Some((kind, 0, body)));
+    }
+
+    /// The stored sample of version 3 of the peer protocol.
+    #[test]
+    fn a_frame_of_version_3_is_read() {
+        let sample = b"\0\0\0\x16\x40\0\0\0\0\0\0\0\x07\xa8pay=0019\xd7\xd6\xb7\x4a";
+        assert_eq!(written(Framing::of_version(3), 7), sample);
+        let frame = read(Framing::of_version(3), sample).unwrap().unwrap();
+        assert_eq!(frame, (Kind::Forward, 7, b"\xa8pay=0019"[..].into()));
+    }
 }

@@ -19,6 +19,7 @@ use tokio_util::task::TaskTracker;
 
 use self::lanes::ForwardStreams;
 use super::extension::{self, Extended};
+use super::frame::{self, Framing};
 use super::peer_processes::{self, Connected, PeerProcesses};
 use super::wire::{
     self, FrameReader, FrameWriter, Hello, Kind, PeerIdentity, PeerResponse, Probe, Refusal,
@@ -72,6 +73,10 @@ enum Ended {
     Refused(Refusal),
     #[error("the link to server {0} is partitioned")]
     Cut(u64),
+}
+
+fn agreed_version(hello: &Hello) -> u16 {
+    VERSIONS.1.min(hello.versions.1)
 }
 
 impl<S: Service> PeerPort<S> {
@@ -175,8 +180,7 @@ impl<S: Service> PeerPort<S> {
             Some(tls) => tls.accept(stream),
             None => stream,
         };
-        let (reader, writer) = stream.into_split();
-        let (mut reader, mut writer) = (FrameReader::new(reader), FrameWriter::new(writer));
+        let (mut reader, mut writer) = frame::opening(stream.into_split());
         let frame = timeout(HELLO_PATIENCE, wire::read_first_frame(&mut reader))
             .await
             .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
@@ -307,6 +311,9 @@ impl<S: Service> PeerPort<S> {
             }
         };
         reader.handshake_done();
+        let framing = Framing::of_version(agreed_version(&hello));
+        reader.set_framing(framing);
+        writer.set_framing(framing);
         if let Some(peers) = &self.peers {
             let traffic = peers.traffic_with(hello.from.server);
             reader.count_in(&traffic);
@@ -334,7 +341,7 @@ impl<S: Service> PeerPort<S> {
                 return Err(Ended::Refused(refusal));
             }
         };
-        let version = VERSIONS.1.min(hello.versions.1);
+        let version = agreed_version(hello);
         writer.queue(Kind::Welcome, 0, &Welcome { version, host })?;
         writer.flush().await?;
         Ok(connected)

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::HostCheck;
+use crate::peers::frame::{self, Framing};
 use crate::peers::traffic::PeerTraffic;
 use crate::peers::wire::{
     self, Frame, FrameReader, FrameWriter, Hello, Kind, Lane, PeerIdentity, Refusal, RefusalCode,
@@ -27,6 +28,8 @@ const RESOLVE_PATIENCE: Duration = Duration::from_secs(2);
 /// How long connecting may take. A lost packet is sent again only after a second, so a new attempt
 /// finds a returning server sooner.
 const CONNECT_PATIENCE: Duration = Duration::from_millis(400);
+/// Every fourth attempt waits this long, so that a peer is reached whose distance is not known yet.
+const LONG_CONNECT_TIMEOUT: Duration = Duration::from_millis(1600);
 /// How long the other side may take for its part: it may be busy.
 pub(super) const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(1);
 
@@ -37,7 +40,7 @@ pub(crate) struct Target {
     book: Arc<AddressBook>,
     tls: Option<Arc<PeerTls>>,
     pub(super) server: u64,
-    traffic: Arc<PeerTraffic>,
+    pub(super) traffic: Arc<PeerTraffic>,
     /// The address that worked last, which is tried first.
     reached_at: Mutex<Option<String>>,
     /// The problem that was logged last; `None` while all is well.
@@ -61,6 +64,11 @@ impl Target {
             reached_at: Mutex::new(None),
             trouble: Mutex::new(None),
         })
+    }
+
+    /// Extends a timeout by the round trips of a handshake.
+    pub(super) fn with_round_trips(&self, timeout: Duration) -> Duration {
+        timeout + 3 * self.traffic.round_trip()
     }
 
     /// Its addresses in the order to try them.
@@ -176,7 +184,7 @@ async fn dial_once(
         wire::send_first_frame(&mut connection.writer, Kind::Hello, &hello).await?;
         connection.reader.next().await
     };
-    let frame = timeout(HANDSHAKE_PATIENCE, greeted)
+    let frame = timeout(target.with_round_trips(HANDSHAKE_PATIENCE), greeted)
         .await
         .map_err(|_| unreachable("no response".to_owned()))?
         .map_err(|error| unreachable(error.to_string()))?
@@ -190,6 +198,9 @@ async fn dial_once(
                 .await
                 .map_err(refused)?;
             connection.incarnation = Some(welcome.host.incarnation);
+            let framing = Framing::of_version(welcome.version);
+            connection.reader.set_framing(framing);
+            connection.writer.set_framing(framing);
         }
         Kind::Refused => {
             let refusal = frame
@@ -233,10 +244,10 @@ pub(super) async fn connect(target: &Target) -> Result<Connection, PeerError> {
         match target.connect(&address).await {
             Ok(stream) => {
                 *target.reached_at.lock() = Some(address);
-                let (reader, writer) = stream.into_split();
+                let (reader, writer) = frame::opening(stream.into_split());
                 return Ok(Connection {
-                    reader: FrameReader::new(reader),
-                    writer: FrameWriter::new(writer),
+                    reader,
+                    writer,
                     incarnation: None,
                 });
             }
@@ -254,21 +265,22 @@ pub(super) async fn connect(target: &Target) -> Result<Connection, PeerError> {
 
 impl Target {
     async fn connect(&self, address: &str) -> io::Result<Stream> {
-        let stream = connect_any(&*self.network, address).await?;
+        let stream = connect_any(self, address).await?;
         let Some(tls) = &self.tls else {
             return Ok(stream);
         };
-        timeout(HANDSHAKE_PATIENCE, tls.connect(stream, address))
-            .await
-            .map_err(|_| {
-                io::Error::new(io::ErrorKind::TimedOut, "no response to the TLS handshake")
-            })?
+        timeout(
+            self.with_round_trips(HANDSHAKE_PATIENCE),
+            tls.connect(stream, address),
+        )
+        .await
+        .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no response to the TLS handshake"))?
     }
 }
 
 /// Tries each address that a name resolves to.
-async fn connect_any(network: &dyn Network, address: &str) -> io::Result<Stream> {
-    let resolved = timeout(RESOLVE_PATIENCE, network.resolve(address))
+async fn connect_any(target: &Target, address: &str) -> io::Result<Stream> {
+    let resolved = timeout(RESOLVE_PATIENCE, target.network.resolve(address))
         .await
         .map_err(|_| {
             io::Error::new(io::ErrorKind::TimedOut, "resolving its host name timed out")
@@ -278,7 +290,7 @@ async fn connect_any(network: &dyn Network, address: &str) -> io::Result<Stream>
         "its host name resolves to no address",
     );
     for address in resolved {
-        match connect_one(network, address).await {
+        match connect_one(target, address).await {
             Ok(stream) => return Ok(stream),
             Err(error) => last = error,
         }
@@ -295,7 +307,7 @@ pub(super) async fn is_port_closed(target: &Target) -> bool {
             return false;
         };
         for address in resolved {
-            match connect_one(&*target.network, address).await {
+            match connect_one(target, address).await {
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => is_refused = true,
                 // This machine has no such network, for instance no IPv6.
                 Err(error) if error.kind() == io::ErrorKind::NetworkUnreachable => {}
@@ -306,10 +318,23 @@ pub(super) async fn is_port_closed(target: &Target) -> bool {
     is_refused
 }
 
-async fn connect_one(network: &dyn Network, address: SocketAddr) -> io::Result<Stream> {
-    let stream = timeout(CONNECT_PATIENCE, network.connect(address))
-        .await
-        .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no answer"))??;
+/// Connects, and measures the round trip.
+async fn connect_one(target: &Target, address: SocketAddr) -> io::Result<Stream> {
+    let timeouts = &target.traffic.connect_timeouts;
+    let limit = match timeouts.load(Relaxed) % 4 {
+        3 => LONG_CONNECT_TIMEOUT,
+        _ => target.with_round_trips(CONNECT_PATIENCE),
+    };
+    let begun = Instant::now();
+    let Ok(connected) = timeout(limit, target.network.connect(address)).await else {
+        timeouts.fetch_add(1, Relaxed);
+        return Err(io::Error::new(io::ErrorKind::TimedOut, "no answer"));
+    };
+    let stream = connected?;
+    // A connection whose first packet was lost takes a second longer.
+    if begun.elapsed() < Duration::from_secs(1) {
+        target.traffic.on_round_trip(begun.elapsed());
+    }
     stream.prepare_for_peer()?;
     Ok(stream)
 }

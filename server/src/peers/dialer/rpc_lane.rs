@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::connection::{Connection, Target, dial, lost, read_answer};
 use super::{HostCheck, RETRY_PAUSE, SILENCE_MAX};
+use crate::peers::traffic::PeerTraffic;
 use crate::peers::wire::{Frame, FrameReader, FrameWriter, Kind, Lane};
 use crate::peers::{PeerError, PeerPolicy};
 use crate::system::network::{ReadHalf, WriteHalf};
@@ -227,6 +228,20 @@ impl RpcLane {
             }
             _ => None,
         }
+    }
+
+    pub(crate) fn traffic(&self) -> &PeerTraffic {
+        &self.target.traffic
+    }
+
+    /// Closes the connection if a response has been due for too long, counted from `since`. Returns whether it did.
+    pub(crate) fn close_if_silent(&mut self, since: Instant, timeout: Duration) -> bool {
+        let limit = self.target.with_round_trips(timeout.max(SILENCE_MAX / 2));
+        let is_silent = since.elapsed() >= limit;
+        if is_silent {
+            self.close();
+        }
+        is_silent
     }
 
     pub(crate) fn server(&self) -> u64 {

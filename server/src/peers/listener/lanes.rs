@@ -288,7 +288,7 @@ async fn serve_control<S: Service>(
             },
             Some(answer) = answers.join_next(), if !answers.is_empty() => {
                 let frame = answer.map_err(io::Error::other)??;
-                writer.queue_raw(&frame);
+                writer.queue_frame(&frame);
             }
             written = writer.write_some(), if !writer.is_empty() => written?,
             _ = busy.tick(), if !answers.is_empty() => writer.queue(Kind::Busy, 0, &())?,
