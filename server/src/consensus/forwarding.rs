@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::OptionalSend;
@@ -13,11 +14,12 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::Author;
+use super::election_pause::ElectionPause;
 use super::leader_gone::LostLeader;
 use super::leadership::Leadership;
 use super::proposals::{Next, Proposals};
 use super::raft::Raft;
-use super::timings::{FORWARD_PATIENCE, FORWARD_PAUSE_MAX, FORWARD_PAUSE_MIN, STALL};
+use super::timings::{FORWARD_PAUSE_MAX, FORWARD_PAUSE_MIN, RESPONSE_TIMEOUT, STALL};
 use super::types::{Proposal, TypeConfig};
 use crate::peers::{ForwardStream, Peers};
 
@@ -100,10 +102,10 @@ struct Stall<'a> {
 }
 
 impl<'a> Stall<'a> {
-    fn begin(proposals: &'a Proposals) -> Self {
+    fn begin(proposals: &'a Proposals, period: Duration) -> Self {
         Self {
             proposals,
-            looks: tokio::time::interval(STALL),
+            looks: tokio::time::interval(period),
             front: None,
         }
     }
@@ -127,6 +129,7 @@ pub(super) struct Forwarder {
     pub(super) author: Author,
     pub(super) proposals: Arc<Proposals>,
     pub(super) peers: Peers,
+    pub(super) election_pause: Arc<ElectionPause>,
     /// Is told when the stream to the leader ends, and when there is another.
     pub(super) lost: watch::Sender<LostLeader>,
 }
@@ -177,6 +180,8 @@ impl Route {
 enum SendEnd {
     /// The route is broken or outdated: find another.
     RouteEnded,
+    /// Nothing that was sent has been applied for too long: try a new route.
+    Stalled,
     /// The server is stopping.
     Stopping,
 }
@@ -185,6 +190,8 @@ impl Forwarder {
     pub(super) async fn run(self) {
         let mut pause = FORWARD_PAUSE_MIN;
         let mut before = Leadership::Unknown;
+        // The oldest write at the last stall, and how many epochs in a row have stalled on it.
+        let mut stalls = (None, 0);
         loop {
             let now = self.raft.leadership();
             if now != before {
@@ -194,9 +201,16 @@ impl Forwarder {
             if let Some(route) = self.open_route(now).await {
                 self.lost.send_if_modified(|lost| lost.take().is_some());
                 let begun = Instant::now();
-                if matches!(self.send_epoch(now, route).await, SendEnd::Stopping) {
-                    return;
-                }
+                // Writes wait for the marker of the newest epoch, so an epoch must outlast a commit, however slow that is.
+                let period = (STALL + self.election_pause.election_time()) * (1 << stalls.1.min(4));
+                stalls = match self.send_epoch(now, route, period).await {
+                    SendEnd::Stopping => return,
+                    SendEnd::RouteEnded => (None, 0),
+                    SendEnd::Stalled => match self.proposals.front() {
+                        front if front == stalls.0 => (front, stalls.1 + 1),
+                        front => (front, 0),
+                    },
+                };
                 if self.raft.leadership() == now {
                     self.lost.send_replace(Some(now));
                 }
@@ -232,11 +246,12 @@ impl Forwarder {
                 rejections: Arc::default(),
             }),
             Leadership::Other { leader, term } => {
-                match self
-                    .peers
-                    .open_forward(leader, term, FORWARD_PATIENCE)
-                    .await
-                {
+                let opened = tokio::select! {
+                    biased;
+                    opened = self.peers.open_forward(leader, term, RESPONSE_TIMEOUT) => opened,
+                    _ = self.raft.leadership_after(now) => return None,
+                };
+                match opened {
                     Ok(stream) => Some(Route::Remote(stream)),
                     Err(error) => {
                         tracing::debug!(%error, leader, term, "the leader is not accepting writes yet");
@@ -249,7 +264,12 @@ impl Forwarder {
     }
 
     /// One epoch: sends on this route until it ends.
-    async fn send_epoch(&self, now: Leadership, mut route: Route) -> SendEnd {
+    async fn send_epoch(
+        &self,
+        now: Leadership,
+        mut route: Route,
+        stall_period: Duration,
+    ) -> SendEnd {
         if let Some(marker) = self.begin()
             && let Err(end) = route.send(&self.raft, vec![marker]).await
         {
@@ -257,7 +277,7 @@ impl Forwarder {
         }
         let after = self.raft.leadership_after(now);
         tokio::pin!(after);
-        let mut stall = Stall::begin(&self.proposals);
+        let mut stall = Stall::begin(&self.proposals, stall_period);
         loop {
             match self.proposals.next() {
                 Next::Send(batch) => {
@@ -272,7 +292,7 @@ impl Forwarder {
                     after = &mut after => {
                         return if after.is_some() { SendEnd::RouteEnded } else { SendEnd::Stopping };
                     }
-                    () = stall.detected() => return SendEnd::RouteEnded,
+                    () = stall.detected() => return SendEnd::Stalled,
                 },
             }
         }

@@ -100,13 +100,20 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 "the term would go back from {from} to {to}: {ADVICE}"
             )));
         }
+        // Raft needs only the term and the candidate on disk. The library does nothing else while it waits here, so it does
+        // not wait for the news that this candidate has won, which reaches the disk before any of its entries.
+        let only_won = self.log.state().vote.is_some_and(|saved| {
+            (saved.term, saved.server) == (vote.term, vote.server) && vote.committed
+        });
         let (done, durable) = oneshot::channel();
         let completion = move |result| {
             // The Raft library may be gone by now.
             done.send(result).ok();
         };
         self.log.save_vote(vote, Box::new(completion))?;
-        durable.await.unwrap_or(Err(StorageError::Closed))?;
+        if !only_won {
+            durable.await.unwrap_or(Err(StorageError::Closed))?;
+        }
         Ok(())
     }
 

@@ -13,6 +13,7 @@ pub mod compaction;
 mod compat;
 pub(crate) mod copies;
 pub mod digest_check;
+mod election_pause;
 mod embedding;
 mod ensemble_view;
 mod explain;
@@ -21,6 +22,7 @@ mod extra;
 pub mod forwarding;
 pub mod hand_over;
 mod health;
+mod heartbeats;
 mod kv;
 mod leader_gone;
 pub mod leadership;
@@ -201,6 +203,7 @@ pub struct Consensus {
     ensemble_id: u64,
     pub(crate) cluster: Arc<Cluster>,
     backstop: Backstop,
+    election_pause: Arc<election_pause::ElectionPause>,
     silence: Silence,
     /// Everything that was committed before the start has been applied.
     settled: watch::Sender<bool>,

@@ -13,7 +13,6 @@ use std::future::Future;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
@@ -28,15 +27,17 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use super::election_pause::ElectionPause;
+use super::heartbeats::Heartbeats;
 use super::quorum_contact::QuorumContact;
 use super::quorum_loss::Silenced;
 use super::replication::Forwarders;
-use super::timings::{LEASE_HEARTBEATS, SNAPSHOT_PATIENCE};
+use super::timings::{RESPONSE_TIMEOUT, SNAPSHOT_PATIENCE};
 use super::types::{PeerNode, Snapshot, SnapshotData, TypeConfig, Vote};
 use super::{replication, translate};
 use crate::cluster::roster::Roster;
 use crate::metrics::Metrics;
-use crate::peers::wire::{Appended, Kind, SnapshotBegin, SnapshotChunk, SnapshotTaken, Voted};
+use crate::peers::wire::{Kind, SnapshotBegin, SnapshotChunk, SnapshotTaken, Voted};
 use crate::peers::{Lane, PeerError, Peers, RpcLane};
 use crate::storage::StorageError;
 
@@ -51,6 +52,7 @@ pub struct Network {
     metrics: Arc<Metrics>,
     silenced: Silenced,
     contact: Arc<QuorumContact>,
+    election_pause: Arc<ElectionPause>,
     pub(super) forwarders: Forwarders,
     outages: Arc<Mutex<BTreeMap<u64, watch::Sender<u64>>>>,
 }
@@ -62,6 +64,7 @@ impl Network {
         metrics: Arc<Metrics>,
         silenced: Silenced,
         contact: Arc<QuorumContact>,
+        election_pause: Arc<ElectionPause>,
     ) -> Self {
         Self {
             peers,
@@ -69,6 +72,7 @@ impl Network {
             metrics,
             silenced,
             contact,
+            election_pause,
             forwarders: Forwarders::default(),
             outages: Arc::default(),
         }
@@ -88,8 +92,8 @@ impl Network {
             silenced: self.silenced.clone(),
             contact: Arc::clone(&self.contact),
             forwarders: self.forwarders.clone(),
-            outages,
-            unanswered_since: None,
+            election_pause: Arc::clone(&self.election_pause),
+            heartbeats: Heartbeats::new(outages),
         }
     }
 }
@@ -121,61 +125,16 @@ pub struct PeerClient {
     silenced: Silenced,
     contact: Arc<QuorumContact>,
     forwarders: Forwarders,
-    /// Counts outages that have ended.
-    outages: watch::Sender<u64>,
-    /// When the first heartbeat since the last answer was sent.
-    unanswered_since: Option<Instant>,
+    election_pause: Arc<ElectionPause>,
+    heartbeats: Heartbeats,
 }
 
 impl PeerClient {
-    async fn heartbeat(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        patience: Duration,
-    ) -> Result<Appended, PeerError> {
-        // Before it is sent, as the library drops one that takes too long.
-        let since = *self.unanswered_since.get_or_insert_with(Instant::now);
-        let (term, sent_at) = (request.vote.leader_id.term, Instant::now());
-        let server = self.lane.server();
-        let appended = self.append(request, patience).await.inspect_err(|error| {
-            if !matches!(error, PeerError::Late { .. } | PeerError::Failed { .. }) {
-                self.contact.on_closed(server);
-            }
-        })?;
-        let traffic = self.peers.traffic_with(server);
-        traffic.round_trips.record_span(sent_at.elapsed());
-        if !matches!(appended, Appended::Outvoted(_)) {
-            self.contact.on_answer(server, term, sent_at);
-        }
-        if since.elapsed() >= patience {
-            self.outages.send_modify(|outages| *outages += 1);
-        }
-        self.unanswered_since = None;
-        Ok(appended)
-    }
-
-    async fn append(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        patience: Duration,
-    ) -> Result<Appended, PeerError> {
-        let server = self.lane.server();
-        self.silenced.check(server)?;
-        let append = translate::append(request).map_err(|error| PeerError::Failed {
-            server,
-            reason: error.to_string(),
-        })?;
-        self.lane
-            .call(Kind::Append, &append, Kind::Appended, patience)
-            .await
-    }
-
-    /// Requests a vote or a pre-vote.
+    /// Requests a vote or a pre-vote. A late response still counts, for as long as the peer's connection is alive.
     async fn canvass(
         &self,
         kind: Kind,
         request: &VoteRequest<TypeConfig>,
-        patience: Duration,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let server = self.lane.server();
         let expectation = self.roster.expectation(server).await;
@@ -184,9 +143,10 @@ impl PeerClient {
             (server, expectation.incarnation()),
             translate::vote_asked(request),
         );
+        let limit = RESPONSE_TIMEOUT + self.election_pause.election_time();
         let voted = self
             .peers
-            .request_of(to, kind, &asked, Kind::Voted, patience)
+            .request_of(to, kind, &asked, Kind::Voted, limit)
             .await;
         let voted: Voted = voted.map_err(|error| rpc_error(&error))?;
         if self
@@ -302,10 +262,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let appended = self
-            .heartbeat(request, option.hard_ttl() * LEASE_HEARTBEATS)
-            .await;
-        appended
+        let silenced = self.silenced.check(self.lane.server());
+        silenced.map_err(|error| rpc_error(&error))?;
+        self.heartbeats
+            .exchange(&mut self.lane, &self.contact, request, option.hard_ttl())
+            .await
             .map(translate::append_response)
             .map_err(|error| rpc_error(&error))
     }
@@ -321,7 +282,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         if self.is_heartbeat {
             return stream_append_sequential(self, requests, option);
         }
-        let outages = self.outages.subscribe();
+        let outages = self.heartbeats.outages.subscribe();
         let (silenced, forwarders) = (self.silenced.clone(), self.forwarders.clone());
         let answers = replication::answers(&mut self.lane, outages, silenced, forwarders, requests);
         Box::pin(async { Ok(answers) })
@@ -330,19 +291,34 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.canvass(Kind::Vote, &request, option.hard_ttl()).await
+        self.election_pause.on_vote(request.vote.leader_id.term);
+        self.canvass(Kind::Vote, &request).await
     }
 
     /// The default implementation grants every pre-vote, which would make it useless.
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.canvass(Kind::PreVote, &request, option.hard_ttl())
-            .await
+        let term = request.vote.leader_id.term;
+        let paused = || NetworkError::new(&io::Error::other("an election is in progress")).into();
+        if !self.election_pause.may_request_pre_vote(term) {
+            return Err(paused());
+        }
+        let begun = Instant::now();
+        let response = self.canvass(Kind::PreVote, &request).await?;
+        self.lane.traffic().on_round_trip(begun.elapsed());
+        match response.vote_granted
+            && !self
+                .election_pause
+                .may_count_pre_vote(term, begun.elapsed())
+        {
+            true => Err(paused()),
+            false => Ok(response),
+        }
     }
 
     async fn full_snapshot(

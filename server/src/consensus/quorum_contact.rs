@@ -193,7 +193,12 @@ impl QuorumContact {
     /// its followers.
     pub(crate) fn was_led_within(&self, limit: Duration, raft: &View, now: Instant) -> bool {
         self.followed_since(raft, now);
-        is_within(self.leader.at().max(self.majority.at()), limit, now)
+        is_within(self.led_at(), limit, now)
+    }
+
+    /// The last moment at which this server is known to have had a leader, which may be itself.
+    pub(crate) fn led_at(&self) -> Option<Instant> {
+        self.leader.at().max(self.majority.at())
     }
 
     /// Whether contact to a majority is recent enough to serve clients. Contact before an election counts as well, or every

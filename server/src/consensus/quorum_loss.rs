@@ -1,19 +1,24 @@
-//! A leader that hears no majority falls silent for a while, so that the others elect another.
+//! A leader that hears no majority, or whose entries reach none, falls silent for a while, so that the others elect another.
 //!
 //! They may hear it although it does not hear them, and as long as they do, none of them stands for election. The Raft
 //! library can see to that as well, but goes by the clock: a leader that had stood still for longer than its lease
 //! was silent as soon as it went on, and so was replaced for no reason. Here only those heartbeats count for which it
 //! could have heard an answer.
+//!
+//! A link that drops large packets passes heartbeats, but breaks the connection that carries entries. A follower that is
+//! merely slow keeps that connection, so it is no reason to give way.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::raft::Raft;
-use super::timings::{LEASE_HEARTBEATS, SILENCE_HEARTBEATS};
-use crate::peers::PeerError;
+use super::election_pause::ElectionPause;
+use super::raft::{Raft, View};
+use super::timings::{LEASE_HEARTBEATS, SILENCE_HEARTBEATS, UNDELIVERED_HEARTBEATS};
+use crate::peers::{PeerError, Peers};
 
 /// Whether this server, as the leader, sends nothing to its followers. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -41,30 +46,72 @@ pub(super) struct QuorumLoss {
     pub(super) raft: Raft,
     pub(super) heartbeat: Duration,
     pub(super) silenced: Silenced,
+    pub(super) peers: Peers,
+    pub(super) election_pause: Arc<ElectionPause>,
 }
 
 impl QuorumLoss {
     pub(super) async fn run(self) {
-        let (mut heard, mut unanswered) = (None, 0);
+        let (mut heard, mut unanswered, mut undelivered) = (None, 0, 0);
         loop {
             sleep(self.heartbeat).await;
             let now = self.raft.view();
             let leads_others = now.leads() && now.members().voter_ids().nth(1).is_some();
             // Answers to entries count as well: where packets are lost, one connection stalls while the other goes on.
             let answered = leads_others.then(|| self.raft.acknowledged_at());
-            unanswered = match answered.is_some() && answered == heard {
+            // A new leader first has to connect.
+            let is_due = answered == Some(None) && !self.election_pause.is_paused()
+                || answered.flatten().is_some();
+            unanswered = match is_due && answered == heard {
                 true => unanswered + 1,
                 false => 0,
             };
             heard = answered;
-            if unanswered >= LEASE_HEARTBEATS {
-                unanswered = 0;
+            undelivered = match self.loses_entries_to_majority(&now) {
+                true => undelivered + 1,
+                false => 0,
+            };
+            // Replacing a broken connection takes up to four round trips.
+            let reconnect = 4 * self.peers.longest_round_trip();
+            let is_over = |count: u32, limit: u32, extra: Duration| {
+                count >= limit && self.heartbeat * (count + 1) > self.heartbeat * limit + extra
+            };
+            let election_time = self.election_pause.election_time();
+            let cannot_commit = is_over(undelivered, UNDELIVERED_HEARTBEATS, election_time);
+            if cannot_commit {
+                tracing::warn!(
+                    "this leader's entries do not reach a quorum: pausing heartbeats to trigger an election; if only \
+                     large writes fail, check the MTU of the network"
+                );
+            }
+            if cannot_commit || is_over(unanswered, LEASE_HEARTBEATS, reconnect) {
+                (unanswered, undelivered) = (0, 0);
                 self.silenced.0.store(true, Relaxed);
                 let replaced = self.raft.leadership_after(now.leadership);
                 // Either is a reason to speak again.
-                let _ = timeout(self.heartbeat * SILENCE_HEARTBEATS, replaced).await;
+                let _ = timeout(
+                    self.heartbeat * SILENCE_HEARTBEATS + election_time,
+                    replaced,
+                )
+                .await;
                 self.silenced.0.store(false, Relaxed);
             }
         }
+    }
+
+    /// Returns true if this server leads, and the voters to which it can deliver entries are not a majority.
+    fn loses_entries_to_majority(&self, now: &View) -> bool {
+        let loses_entries = |server: &&u64| {
+            let flag = &self.peers.traffic_with(**server).loses_entries;
+            // The entries may have arrived although the connection broke.
+            if flag.load(Relaxed) && (!now.leads() || self.raft.logs().lag(**server) == Some(0)) {
+                flag.store(false, Relaxed);
+            }
+            flag.load(Relaxed)
+        };
+        let lacks_majority = |voters: &BTreeSet<u64>| {
+            2 * voters.iter().filter(loses_entries).count() >= voters.len().max(1)
+        };
+        now.voter_sets().iter().any(lacks_majority)
     }
 }

@@ -33,7 +33,7 @@ use super::leadership::Leadership;
 use super::membership::Members;
 use super::quorum_contact::QuorumContact;
 use super::raft::Raft;
-use super::timings::{READ_INDEX_PATIENCE, READ_INDEX_PAUSE};
+use super::timings::{READ_INDEX_PATIENCE, READ_INDEX_PAUSE, RESPONSE_TIMEOUT};
 use super::zxids::Zxids;
 use crate::peers::{PeerRequest, PeerResponse, Peers};
 use crate::replica::Replica;
@@ -178,7 +178,7 @@ impl ReadIndexes {
                 let asked_at = Instant::now();
                 let answered = tokio::select! {
                     biased;
-                    answered = self.peers.ask(leader, request, READ_INDEX_PATIENCE) => answered,
+                    answered = self.peers.ask(leader, request, RESPONSE_TIMEOUT) => answered,
                     // A leader that was lost without a word is given up as soon as there is another.
                     Some(_) = raft.leadership_after(now) => return None,
                 };

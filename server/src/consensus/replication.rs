@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
@@ -213,10 +214,18 @@ where
             tokio::select! {
                 biased;
                 answered = self.lane.response(Kind::Appended, APPEND_PATIENCE) => {
+                    if matches!(answered, Err(PeerError::Lost { .. })) && self.unanswered_bytes > 0 {
+                        self.lane.traffic().loses_entries.store(true, Relaxed);
+                    }
                     let (call, appended) = answered?;
                     // Earlier ones were given up when the Raft library asked for something else.
                     if call >= oldest.call && let Some(sent) = self.unanswered.pop_front() {
                         self.unanswered_bytes -= sent.bytes;
+                        if sent.last != sent.previous {
+                            let took_us = u64::try_from(sent.at.elapsed().as_micros());
+                            self.lane.traffic().append_us.store(took_us.unwrap_or(u64::MAX), Relaxed);
+                            self.lane.traffic().loses_entries.store(false, Relaxed);
+                        }
                         return Ok(Some((sent, appended)));
                     }
                 }

@@ -10,8 +10,9 @@ use rand::rngs::SmallRng;
 
 #[expect(deprecated, reason = "a released name")]
 pub use super::compat::EngineRuntime;
-use super::timings::LEASE_HEARTBEATS;
 use crate::system::tasks;
+
+const TIMEOUT_STRETCH: u32 = 1_000;
 
 /// The runtime that the library is built with.
 #[derive(Debug)]
@@ -47,13 +48,13 @@ impl AsyncRuntime for LibraryRuntime {
         TokioRuntime::sleep_until(deadline)
     }
 
-    /// The library waits for the answer to a heartbeat until the next one is due, so it would never
-    /// hear from a server that is further away. It waits for as long as its leader's lease instead.
+    /// The library's timeouts for heartbeats and votes are fixed, so it would never hear from a server that is far away or
+    /// has a slow disk. They are stretched until only the timeouts of `network` matter.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration * LEASE_HEARTBEATS, future)
+        TokioRuntime::timeout(duration * TIMEOUT_STRETCH, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
-use quorate_state::Command;
+use quorate_state::{Command, CommandDecoder};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
@@ -125,15 +125,26 @@ impl Service for Consensus {
             return Ok(self.no_vote());
         }
         let response = self.raft.vote(translate::vote_request(asked)).await;
-        Ok(translate::voted(&response.map_err(failed)?))
+        let voted = translate::voted(&response.map_err(failed)?);
+        if voted.granted {
+            self.election_pause.on_vote(asked.candidate.term);
+        }
+        Ok(voted)
     }
 
     async fn pre_vote(&self, asked: VoteAsked) -> Result<Voted, ServiceError> {
+        let Ballot { term, server, .. } = asked.candidate;
         if !self.may_vote(&asked).await {
             return Ok(self.no_vote());
         }
         let response = self.raft.pre_vote(translate::vote_request(asked)).await;
-        Ok(translate::voted(&response.map_err(failed)?))
+        let mut voted = translate::voted(&response.map_err(failed)?);
+        voted.granted &= !self.election_pause.is_paused();
+        if voted.granted {
+            self.election_pause
+                .on_pre_vote_granted(term, server < self.author.server);
+        }
+        Ok(voted)
     }
 
     async fn transfer(&self, transfer: Transfer) -> Result<Transferred, ServiceError> {
@@ -189,6 +200,7 @@ impl Service for Consensus {
             from,
             term,
             rejections: Arc::default(),
+            decoder: CommandDecoder::default(),
         }
     }
 }
@@ -199,6 +211,7 @@ pub struct ForwardedWrites {
     from: u64,
     term: u64,
     rejections: Arc<Rejections>,
+    decoder: CommandDecoder,
 }
 
 impl Forwarded for ForwardedWrites {
@@ -212,9 +225,15 @@ impl Forwarded for ForwardedWrites {
         let last = commands.len().saturating_sub(1);
         for (index, mut command) in commands.into_iter().enumerate() {
             Command::set_time(&mut command, time_ms).map_err(|error| error.to_string())?;
+            // Every server would stop at a committed entry that it cannot decode, and again after each restart.
+            let command = command.freeze();
+            if let Err(error) = self.decoder.decode(&command) {
+                tracing::warn!(server = self.from, %error, "refused a damaged write from a peer, which will resend it");
+                return Err(error.to_string());
+            }
             // One notification is enough: see [`forwarding`].
             let on_rejection = (index == last).then(|| Arc::clone(&self.rejections) as _);
-            forwarding::write(&self.consensus.raft, term, command.freeze(), on_rejection)
+            forwarding::write(&self.consensus.raft, term, command, on_rejection)
                 .await
                 .map_err(|stopped| stopped.to_string())?;
         }

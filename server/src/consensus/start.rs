@@ -15,6 +15,7 @@ use super::applier::Applier;
 use super::background::Tasks;
 use super::backstop::Backstop;
 use super::compaction::{Compaction, CompactionRules};
+use super::election_pause::ElectionPause;
 use super::extended_writes::Knowing;
 use super::formation::{Misfit, Plan};
 use super::forwarding::Forwarder;
@@ -102,12 +103,18 @@ impl Consensus {
         let silenced = Silenced::default();
         let applier = Applier::new(&parts);
         let shared = applier.shared.clone();
+        let election_pause = Arc::new(ElectionPause::new(
+            parts.peers.clone(),
+            Arc::clone(parts.log.log()),
+            Arc::clone(&contact),
+        ));
         let network = Network::new(
             parts.peers.clone(),
             Arc::clone(&shared.roster),
             Arc::clone(&parts.metrics),
             silenced.clone(),
             Arc::clone(&contact),
+            Arc::clone(&election_pause),
         );
         let forwarders = network.forwarders.clone();
         let raft = start_library(applier, network, &parts).await?;
@@ -146,6 +153,7 @@ impl Consensus {
             author: author.clone(),
             proposals: Arc::clone(&shared.proposals),
             peers: parts.peers.clone(),
+            election_pause: Arc::clone(&election_pause),
             lost: LeaderGone::start(&members, &tasks),
         };
         tasks.spawn(forwarder.run());
@@ -153,6 +161,8 @@ impl Consensus {
             raft: raft.clone(),
             heartbeat,
             silenced,
+            peers: parts.peers.clone(),
+            election_pause: Arc::clone(&election_pause),
         };
         tasks.spawn(quorum_loss.run());
         let reads = ReadIndexes::start(&members, parts.sessions, parts.touch_interval, &tasks);
@@ -176,6 +186,7 @@ impl Consensus {
             knowing: Knowing::default(),
             extra: std::sync::OnceLock::new(),
             backstop: Backstop::new(Arc::clone(&log)),
+            election_pause,
             log,
             sessions,
             recent: Recent::default(),

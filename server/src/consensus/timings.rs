@@ -42,6 +42,11 @@ pub(crate) const PORT_LOOK: Duration = ms(2);
 pub(crate) const VOTE_TURN: Duration = ms(20);
 /// How often one asks for votes in its turn: the others may not have noticed yet.
 pub(crate) const VOTE_AGAIN: Duration = ms(5);
+/// The limit for a vote, a read index and opening a stream of writes. It only bounds the requests in flight: a dead peer is noticed
+/// earlier by its connection, and a late response is as good as a timely one.
+pub(crate) const RESPONSE_TIMEOUT: Duration = seconds(10);
+/// A leader whose entries have not reached a majority for so many heartbeats, since their connections broke, gives way.
+pub(crate) const UNDELIVERED_HEARTBEATS: u32 = 10;
 /// After so long without a leader several elections have failed, and any leader is better than none.
 pub(crate) const LEADERLESS_MAX: Duration = heartbeats(40);
 
@@ -74,7 +79,7 @@ pub(crate) const TRANSFER_SILENCE: Duration = heartbeats(40);
 pub(crate) const HAND_OVER_PATIENCE: Duration = heartbeats(80);
 /// How long a server may take to hear of a new leader that the old one has made.
 pub(crate) const NEWS_PATIENCE: Duration = heartbeats(40);
-/// A leader whose disk takes so long for a write hands leadership over.
+/// A leader whose disk takes so long for a write hands leadership over, if a majority of other disks is faster.
 pub(crate) const DISK_PATIENCE: Duration = seconds(1);
 /// After that the server does not stand for election for so long, and does not hand over again.
 pub(crate) const HOLD_OFF: Duration = seconds(30);
@@ -93,7 +98,7 @@ const _: () = assert!(
 
 // Reads, and contact to a majority.
 
-/// How long a read index may take. After that it is requested again, perhaps from another leader.
+/// How long a leader waits for a majority to confirm a read index. After that it is requested again.
 pub(crate) const READ_INDEX_PATIENCE: Duration = heartbeats(20);
 /// Pause after a read index that was not confirmed.
 pub(crate) const READ_INDEX_PAUSE: Duration = ms(20);
@@ -112,10 +117,8 @@ const _: () = assert!(
 pub(crate) const FORWARD_PAUSE_MIN: Duration = ms(5);
 /// The pause grows up to this while the same leader takes nothing.
 pub(crate) const FORWARD_PAUSE_MAX: Duration = ms(160);
-/// How long the leader may take to accept a stream of writes.
-pub(crate) const FORWARD_PATIENCE: Duration = heartbeats(10);
-/// If nothing that was sent is applied for so long, the connection counts as broken. This is far
-/// longer than a busy disk needs, and a mistake costs only one marker.
+/// If nothing that was sent is applied for so long, plus the measured delays, the connection counts as broken. A mistake
+/// costs one marker, and repeated ones double the time.
 pub(crate) const STALL: Duration = seconds(3);
 /// How long a follower may take to store entries: a slow disk is no reason to send them again. Dead
 /// connections are noticed earlier.

@@ -108,7 +108,7 @@ impl Members {
             .log
             .stats()
             .writing_for
-            .is_some_and(|d| d >= DISK_PATIENCE);
+            .is_some_and(|d| d >= DISK_PATIENCE && self.others_are_faster(d));
         let last = match is_full {
             true => &mut since.handed_over_full,
             false => &mut since.handed_over,
@@ -124,6 +124,22 @@ impl Members {
             self.abstain(Abstention::SlowDisk, true);
         }
         self.transfer_leadership(TRANSFER_PATIENCE).await;
+    }
+
+    /// Returns true if a majority of other voters has stored entries that this server's disk has not, in less than half
+    /// the time that its current write has taken. If all disks are slow, another leader would do no better.
+    fn others_are_faster(&self, writing_for: Duration) -> bool {
+        let (voters, logs) = (self.raft.view().voters(), self.raft.logs());
+        let is_faster = |id: &&u64| {
+            let stored = logs
+                .acknowledged(**id)
+                .and_then(|index| self.log.id_at(index));
+            let took = Duration::from_micros(self.peers.traffic_with(**id).append_us.load(Relaxed));
+            **id != self.server
+                && stored.is_some_and(|entry| !self.log.is_durable(entry))
+                && took < writing_for / 2
+        };
+        voters.iter().filter(is_faster).count() > voters.len() / 2
     }
 
     /// Whether the others are a majority without this server.

@@ -245,6 +245,8 @@ struct Inner {
     remaining: u64,
     stats: LogStats,
     writing_since: Option<Instant>,
+    /// The times of the last two syncs.
+    recent_syncs: [Duration; 2],
     failed: Option<StorageError>,
     stop: Option<Stop>,
     /// Whether all was written and sealed before the writer ended.
@@ -426,6 +428,12 @@ impl Log {
             writing_for: writing_since.map(|since| since.elapsed()),
             ..inner.stats
         }
+    }
+
+    /// The shorter of the last two syncs, so that one stall does not count.
+    pub(crate) fn sync_time(&self) -> Duration {
+        let [previous, last] = self.shared.inner.lock().recent_syncs;
+        previous.min(last)
     }
 
     /// The id of the entry at `index`, also of the last purged one.

@@ -555,6 +555,7 @@ impl Writer {
         inner.stats.busy_max = inner.stats.busy_max.max(busy);
         let sync_us = u64::try_from(sync.as_micros()).unwrap_or(u64::MAX);
         inner.stats.syncs.record(sync_us);
+        inner.recent_syncs = [inner.recent_syncs[1], sync];
         if self.current.entries > 0 {
             inner.stats.entries.record(self.current.entries);
         }

@@ -120,6 +120,11 @@ impl SimDisk {
         self.memory.cut_power_at(0, 0);
     }
 
+    /// Makes every sync take this long from now on.
+    pub fn set_sync_ms(&self, ms: u64) {
+        self.time.lock().sync_ms = (ms, ms);
+    }
+
     /// No sync returns before that.
     pub fn hang_until(&self, until: Instant) {
         self.time.lock().hangs_until = Some(until);

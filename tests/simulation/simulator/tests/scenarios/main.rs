@@ -7,3 +7,4 @@ mod leader_gone;
 mod operators;
 mod short;
 mod silent_leader;
+mod slow;

@@ -1,0 +1,135 @@
+//! A leader's heartbeats to one follower, several of which may be in flight.
+//!
+//! The Raft library sends a heartbeat only when it has the response to the one before. A follower more than a lease away
+//! would then lose its leader between two heartbeats, and the leader its majority. So the library is given the newest
+//! response that has arrived within one interval, which may be that to an earlier heartbeat. It uses this only to decide
+//! whether to accept writes and refuse votes. Reads and sessions rely on [`QuorumContact`], which counts each response for
+//! its own heartbeat.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use openraft::raft::AppendEntriesRequest;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use super::quorum_contact::QuorumContact;
+use super::timings::{LEASE_HEARTBEATS, RESPONSE_TIMEOUT, SLOW_SYNC};
+use super::translate;
+use super::types::{LogId, TypeConfig};
+use crate::peers::wire::{Appended, Kind};
+use crate::peers::{PeerError, RpcLane};
+
+/// At this limit, no further heartbeat is sent until one is answered.
+const IN_FLIGHT_MAX: usize = 64;
+
+#[derive(Debug)]
+struct Sent {
+    call: u64,
+    at: Instant,
+    term: u64,
+    previous: Option<LogId>,
+}
+
+#[derive(Debug)]
+pub(super) struct Heartbeats {
+    in_flight: VecDeque<Sent>,
+    /// When the first heartbeat since the last response was due.
+    unanswered_since: Option<Instant>,
+    /// Counts outages that have ended.
+    pub(super) outages: watch::Sender<u64>,
+}
+
+impl Heartbeats {
+    pub(super) fn new(outages: watch::Sender<u64>) -> Self {
+        Self {
+            in_flight: VecDeque::new(),
+            unanswered_since: None,
+            outages,
+        }
+    }
+
+    /// Sends a heartbeat, and waits for its response for about one `interval`.
+    pub(super) async fn exchange(
+        &mut self,
+        lane: &mut RpcLane,
+        contact: &QuorumContact,
+        request: AppendEntriesRequest<TypeConfig>,
+        interval: Duration,
+    ) -> Result<Appended, PeerError> {
+        let exchanged = self.try_exchange(lane, contact, request, interval).await;
+        if !matches!(exchanged, Ok(_) | Err(PeerError::Late { .. })) {
+            // What is still in flight is answered on this connection or never.
+            self.in_flight.clear();
+            if !matches!(exchanged, Err(PeerError::Failed { .. })) {
+                contact.on_closed(lane.server());
+            }
+        }
+        exchanged
+    }
+
+    async fn try_exchange(
+        &mut self,
+        lane: &mut RpcLane,
+        contact: &QuorumContact,
+        request: AppendEntriesRequest<TypeConfig>,
+        interval: Duration,
+    ) -> Result<Appended, PeerError> {
+        let (server, lease) = (lane.server(), interval * LEASE_HEARTBEATS);
+        let (term, previous) = (request.vote.leader_id.term, request.prev_log_id);
+        let since = *self.unanswered_since.get_or_insert_with(Instant::now);
+        if self.in_flight.len() < IN_FLIGHT_MAX {
+            let append = translate::append(request).map_err(|error| PeerError::Failed {
+                server,
+                reason: error.to_string(),
+            })?;
+            // This only queues it, so it is not sent before `at`.
+            let call = lane.send(Kind::Append, &append).await?;
+            let at = Instant::now();
+            self.in_flight.push_back(Sent {
+                call,
+                at,
+                term,
+                previous,
+            });
+        }
+        // A follower with a slow disk takes `SLOW_SYNC` for each heartbeat.
+        let patience = interval.max(2 * SLOW_SYNC);
+        let deadline = Instant::now() + patience;
+        let mut newest = None;
+        while let Some(oldest) = self.in_flight.front() {
+            let response = lane.response(Kind::Appended, RESPONSE_TIMEOUT.max(lease));
+            let Ok(response) = timeout_at(deadline, response).await else {
+                if self.unanswered_since.is_some()
+                    && lane.close_if_silent(since.max(oldest.at), lease)
+                {
+                    self.in_flight.clear();
+                }
+                break;
+            };
+            let (call, appended): (u64, Appended) = response?;
+            if self
+                .unanswered_since
+                .take()
+                .is_some_and(|since| since.elapsed() >= lease)
+            {
+                self.outages.send_modify(|outages| *outages += 1);
+            }
+            self.in_flight.retain(|sent| sent.call >= call);
+            let Some(sent) = self.in_flight.pop_front_if(|sent| sent.call == call) else {
+                continue;
+            };
+            lane.traffic().round_trips.record_span(sent.at.elapsed());
+            lane.traffic().on_round_trip(sent.at.elapsed());
+            if matches!(appended, Appended::Outvoted(_)) {
+                return Ok(appended);
+            }
+            contact.on_answer(server, sent.term, sent.at);
+            // The library takes a conflict for one with the entry that this heartbeat names.
+            if appended == Appended::All || sent.previous == previous {
+                newest = Some(appended);
+            }
+        }
+        newest.ok_or(PeerError::Late { server, patience })
+    }
+}
