@@ -1,6 +1,7 @@
 //! The store against a model that keeps a whole copy of all keys for each revision.
 
 mod conflicts;
+mod deletes;
 mod extended;
 mod pages;
 

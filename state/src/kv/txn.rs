@@ -15,6 +15,11 @@ use super::{
 /// write, and again at each start, so all have to agree on this.
 const REPEATED_BYTES_MAX: u64 = 256 << 20;
 
+/// The keys that a delete copies at a time, so that its memory does not grow with its range.
+const DELETE_BATCH_KEYS: usize = 256;
+/// A batch also ends once its keys have this size.
+const DELETE_BATCH_BYTES: usize = 64 << 10;
+
 /// An operation with its comparisons made.
 enum Chosen<'a> {
     Range(&'a Range),
@@ -212,17 +217,33 @@ impl Store {
     }
 
     fn delete(&mut self, delete: &Delete, revision: i64) -> Done {
-        let found = self.versions.at(&delete.keys, revision);
-        let mut previous: Vec<Pair> = found.map(|version| version().pair()).collect();
-        for pair in &previous {
-            self.versions.delete(&pair.key, revision);
-            self.move_key(&pair.key, pair.lease, 0);
+        let wanted = delete
+            .wants_previous
+            .then(|| self.versions.at(&delete.keys, revision));
+        let previous = wanted.into_iter().flatten().map(|version| version().pair());
+        let previous: Vec<Pair> = previous.collect();
+        let (mut rest, mut deleted) = (delete.keys.clone(), 0);
+        loop {
+            let (mut batch, mut bytes, mut has_more) = (Vec::new(), 0, false);
+            for version in self.versions.at(&rest, revision) {
+                let version = version();
+                has_more = batch.len() >= DELETE_BATCH_KEYS || bytes >= DELETE_BATCH_BYTES;
+                if has_more {
+                    rest.key = version.key().to_vec().into();
+                    break;
+                }
+                bytes += version.key().len();
+                batch.push((version.key().to_vec(), version.lease));
+            }
+            for (key, lease) in batch {
+                self.versions.delete(&key, revision);
+                self.move_key(&key, lease, 0);
+                deleted += 1;
+            }
+            if !has_more {
+                return Done::Delete { deleted, previous };
+            }
         }
-        let deleted = i64::try_from(previous.len()).unwrap_or(i64::MAX);
-        if !delete.wants_previous {
-            previous = Vec::new();
-        }
-        Done::Delete { deleted, previous }
     }
 
     fn range(&self, range: &Range) -> Found {
