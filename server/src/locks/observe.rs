@@ -148,6 +148,8 @@ pub(crate) struct Step {
     pub(super) facts: Vec<Fact>,
     /// The facts describe the whole state: contenders that they do not mention are gone.
     pub(super) is_complete: bool,
+    /// The state has more contenders than the index may hold, so there are no facts.
+    pub(super) is_too_large: bool,
 }
 
 impl Step {
@@ -158,6 +160,7 @@ impl Step {
         changes: &[Change],
         store_before: Option<(i64, bool)>,
         state: &State,
+        capacity: usize,
     ) -> Option<Self> {
         let (mut facts, mut records) = (Vec::new(), BTreeSet::new());
         let is_transaction =
@@ -197,7 +200,7 @@ impl Step {
         let store = state.kv().filter(|store| !store.is_importing());
         if let Some((store, (before, was_importing))) = store.zip(store_before) {
             if was_importing {
-                return Some(Self::of_state(state));
+                return Some(Self::of_state(state, capacity));
             }
             add_events(store, before, time_ms, &mut facts);
         }
@@ -206,33 +209,44 @@ impl Step {
             actor,
             facts,
             is_complete: false,
+            is_too_large: false,
         })
     }
 
-    /// Finds all contenders, in time proportional to the number of ephemeral znodes and leased keys.
-    pub(crate) fn of_state(state: &State) -> Self {
+    /// Finds all contenders, in time proportional to the number of ephemeral znodes and leased keys. Stops if there are
+    /// more than `capacity`.
+    pub(crate) fn of_state(state: &State, capacity: usize) -> Self {
         let (mut facts, mut records) = (Vec::new(), BTreeSet::new());
         for path in state.sessions().flat_map(|(id, _)| state.ephemerals(id)) {
+            if facts.len() > capacity {
+                break;
+            }
             if let Some(name) = names::classify(&path, |other| state.stat(other).is_some())
                 && add_znode(&path, name, state, &mut facts)
             {
                 records.insert(name.lock.to_owned());
             }
         }
-        facts.extend(records.iter().filter_map(|lock| record_at(lock, state)));
         if let Some(store) = state.kv().filter(|store| !store.is_importing()) {
             let leased = store.leases().keys().flat_map(|id| store.keys_of(*id));
             let leased = leased.filter(|key| keys::may_contend(key));
             let ranges = leased.map(|key| Keys::one(key.clone()));
             for keys in ranges.chain([Keys::with_prefix(KUBERNETES_LEASES.into())]) {
-                facts.extend(store.pairs(&keys).filter_map(|pair| present_key(&pair, 0)));
+                let found = store.pairs(&keys).filter_map(|pair| present_key(&pair, 0));
+                facts.extend(found.take(capacity.saturating_add(1) - facts.len()));
             }
+        }
+        let is_too_large = facts.len() > capacity;
+        match is_too_large {
+            true => facts = Vec::new(),
+            false => facts.extend(records.iter().filter_map(|lock| record_at(lock, state))),
         }
         Self {
             time_ms: 0,
             actor: Actor::Server,
             facts,
             is_complete: true,
+            is_too_large,
         }
     }
 }

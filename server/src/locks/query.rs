@@ -144,7 +144,7 @@ impl Locks {
             return Err(OpError::NoAuth);
         }
         let mut tenures = self.history_of_lock(&query);
-        let is_truncated = tenures.len() >= TENURES_LISTED_MAX;
+        let is_truncated = tenures.len() >= TENURES_LISTED_MAX || self.is_suspended();
         tenures.retain(|it| reader.skip_acl || it.is_readable(state, reader.identities));
         tenures.iter_mut().for_each(Tenure::redact);
         let mut data = Data {

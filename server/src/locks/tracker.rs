@@ -1,9 +1,12 @@
 //! The index of all locks and their contenders, which turns changes of holders into tenures.
 //!
-//! The index has one entry for each ephemeral znode or key that is a contender, so the state bounds its size.
+//! The index has one entry for each ephemeral znode or key that is a contender, and an entry is several times as large as
+//! a small znode. Nothing depends on the index but reports, so it is dropped when it exceeds its capacity. A partial index
+//! would name the wrong holders. [`Locks::resume`] rebuilds it when the contenders fit again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::{Mutex, MutexGuard};
 use quorate_protocol::SessionId;
@@ -20,8 +23,24 @@ use super::query::{HistoryQuery, Readers};
 const HEAD_MAX: usize = 1_000;
 
 /// All locks and elections of a replica, with the history of their holders.
-#[derive(Debug, Default)]
-pub struct Locks(Mutex<Tracker>);
+#[derive(Debug)]
+pub struct Locks {
+    tracker: Mutex<Tracker>,
+    /// The most contenders in the index.
+    capacity: usize,
+    /// Whether the index was dropped. It changes under the tracker's lock, and becomes false only under the state's too.
+    is_suspended: AtomicBool,
+}
+
+impl Default for Locks {
+    fn default() -> Self {
+        Self {
+            tracker: Mutex::default(),
+            capacity: usize::MAX,
+            is_suspended: AtomicBool::new(false),
+        }
+    }
+}
 
 /// A contender's place in its queue. The path breaks ties.
 type Position = ((bool, i32, i64), Arc<str>);
@@ -58,15 +77,70 @@ struct Tracked {
 }
 
 impl Locks {
-    pub(crate) fn of(state: &State) -> Self {
-        let locks = Self::default();
-        locks.tracker().apply(Step::of_state(state));
+    pub(crate) fn of(state: &State, capacity: usize) -> Self {
+        let locks = Self {
+            capacity,
+            ..Self::default()
+        };
+        locks.rebuild(state);
         locks
+    }
+
+    pub(crate) fn capacity(&self) -> usize {
+        self.capacity
+    }
+
+    /// Returns true while there are too many contenders to index. No lock is listed then, and no tenure is recorded.
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.is_suspended.load(Relaxed)
+    }
+
+    /// Makes the index that of `state`, which must not change meanwhile.
+    pub(crate) fn rebuild(&self, state: &State) {
+        self.apply(self.tracker(), [Step::of_state(state, self.capacity)]);
+    }
+
+    /// Rebuilds a dropped index if the contenders fill at most half of its capacity. `state` must not change meanwhile.
+    pub(crate) fn resume(&self, state: &State) {
+        let step = Step::of_state(state, self.capacity / 2);
+        if !step.is_too_large {
+            self.apply(self.tracker(), [step]);
+        }
+    }
+
+    pub(crate) fn apply(
+        &self,
+        mut tracker: MutexGuard<'_, Tracker>,
+        steps: impl IntoIterator<Item = Step>,
+    ) {
+        for step in steps {
+            let (was_suspended, is_too_large) = (self.is_suspended(), step.is_too_large);
+            if was_suspended && !step.is_complete {
+                continue;
+            }
+            if !is_too_large {
+                tracker.apply(step);
+            }
+            let is_suspended = is_too_large || tracker.by_path.len() > self.capacity;
+            self.is_suspended.store(is_suspended, Relaxed);
+            if is_suspended && !was_suspended {
+                tracker.locks.clear();
+                tracker.by_path.clear();
+                tracker.conflicts.clear();
+                tracing::warn!(
+                    contenders_max = self.capacity,
+                    "too many lock contenders to index: locks keep working, but this server does not list them or record \
+                     their history until half are gone; add memory to raise the limit"
+                );
+            } else if was_suspended && !is_suspended {
+                tracing::info!("locks are indexed again");
+            }
+        }
     }
 
     /// Locks the index. The state must not be locked afterwards.
     pub(crate) fn tracker(&self) -> MutexGuard<'_, Tracker> {
-        self.0.lock()
+        self.tracker.lock()
     }
 
     /// Lists the locks that have contenders, with the number of these, ordered by path.
@@ -195,7 +269,7 @@ impl Locks {
 }
 
 impl Tracker {
-    pub(crate) fn apply(&mut self, mut step: Step) {
+    fn apply(&mut self, mut step: Step) {
         let facts = std::mem::take(&mut step.facts);
         let mut touched = BTreeSet::new();
         if step.is_complete {

@@ -93,6 +93,12 @@ pub(crate) fn heap_limit_bytes() -> Option<u64> {
     limits.into_iter().flatten().min()
 }
 
+/// [`heap_limit_bytes`], or 4 GiB where that is unknown and in a simulation.
+pub(crate) fn usable_memory_bytes() -> u64 {
+    let limit = (!crate::system::tasks::is_simulated()).then(heap_limit_bytes);
+    limit.flatten().unwrap_or(4 << 30)
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Path, Status, limit_files, parse_status};

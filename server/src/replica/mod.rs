@@ -39,7 +39,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::locks::Locks;
 use crate::locks::observe::{Actor, Step};
-use crate::metrics::{Metrics, Moment, Tally, Times, makes_sequential};
+use crate::metrics::{Metrics, Moment, Tally, Times, makes_sequential, process};
 use crate::replica::outbox::{
     Disconnect, Inner, LocalReply, LocalRequest, Outbox, PendingReply, ReplyHandle,
 };
@@ -60,6 +60,12 @@ const FORGOTTEN_AT_ONCE: usize = 2_000;
 /// How long one connection's answers may keep others from the state and from their thread: the rest is
 /// parked, and follows when others have had their turn. Most batches take a tenth of it.
 const TURN_MAX_US: u64 = 1_000;
+
+/// The contenders that fit a tenth of the memory limit.
+fn lock_index_capacity() -> usize {
+    const CONTENDER_BYTES: u64 = 1 << 10;
+    usize::try_from(process::usable_memory_bytes() / 10 / CONTENDER_BYTES).unwrap_or(usize::MAX)
+}
 
 /// A committed log entry on its way into the state.
 #[derive(Debug)]
@@ -160,7 +166,7 @@ impl Replica {
             skip_acl,
             kv: Kv::new(&state, clock.monotonic_ms()),
             kv_connection: 0,
-            locks: Arc::new(Locks::of(&state)),
+            locks: Arc::new(Locks::of(&state, lock_index_capacity())),
             extensions: Extensions::default(),
             state: RwLock::new(state),
             watches: Mutex::new(Watches::new(seed)),
@@ -225,7 +231,7 @@ impl Replica {
     /// are compared with the new state then.
     pub fn replace(&self, state: State) {
         let now_ms = self.clock.monotonic_ms();
-        self.locks.tracker().apply(Step::of_state(&state));
+        self.locks.rebuild(&state);
         {
             let mut current = self.state.write();
             self.sessions.clear();
@@ -538,12 +544,15 @@ impl Replica {
                 *last_heard_ms = silent_ms.map(|ms| now_ms.saturating_sub_unsigned(ms));
             }
             let applied = state.apply(zxid, command);
-            lock_steps.extend(Step::of_command(
-                (actor, now.time_ms),
-                &applied.changes,
-                store_before,
-                &state,
-            ));
+            if !self.locks.is_suspended() {
+                lock_steps.extend(Step::of_command(
+                    (actor, now.time_ms),
+                    &applied.changes,
+                    store_before,
+                    &state,
+                    self.locks.capacity(),
+                ));
+            }
             if let Some(draft) = draft {
                 self.audit.add_applied(draft, zxid, &applied);
             }
@@ -598,8 +607,8 @@ impl Replica {
         // Locked first, so that a client that sees the new state finds the index up to date.
         let tracker = (!lock_steps.is_empty()).then(|| self.locks.tracker());
         drop(state);
-        if let Some(mut tracker) = tracker {
-            lock_steps.into_iter().for_each(|step| tracker.apply(step));
+        if let Some(tracker) = tracker {
+            self.locks.apply(tracker, lock_steps);
         }
         // One line for all of them: a subtree beyond its quota may be written to very often.
         if exceeding > 0 {

@@ -73,7 +73,8 @@ impl Services {
             }
         }
         history.tenures = locks::merged(history.tenures);
-        history.is_truncated = history.tenures.len() >= TENURES_LISTED_MAX;
+        history.is_truncated =
+            history.tenures.len() >= TENURES_LISTED_MAX || self.locks().is_suspended();
         // A server that lags may have taken a tenure for current.
         history.tenures.retain(|it| query.overlaps(it));
         history

@@ -13,8 +13,6 @@ use crate::metrics::process;
 use crate::system::log_limit::LogLimit;
 use crate::system::tasks;
 
-/// Stands in for the memory limit where that is unknown, and in a simulation.
-const ASSUMED_LIMIT_BYTES: u64 = 4 << 30;
 /// The pool for responses to ZooKeeper clients needs no more than this, or than twice one connection's limit.
 const RESPONSES_BYTES: u64 = 32 << 20;
 /// What a znode takes beside its path and data.
@@ -22,6 +20,8 @@ const ZNODE_BYTES: u64 = 100;
 /// The share of the memory for data, in percent, beyond which the server warns.
 const WARNING_PERCENT: u64 = 80;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a dropped lock index is tried again. Each attempt visits up to half as many znodes as the index holds.
+const LOCK_INDEX_INTERVAL: Duration = Duration::from_secs(30);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// All sizes are in bytes.
@@ -54,12 +54,7 @@ pub(crate) struct MemoryShortage {
 impl MemoryBudget {
     /// Reads the memory limit from the operating system.
     pub(crate) fn of(config: &Config, extra: &ExtraConfig) -> Self {
-        let limit = (!tasks::is_simulated()).then(process::heap_limit_bytes);
-        Self::within(
-            limit.flatten().unwrap_or(ASSUMED_LIMIT_BYTES),
-            config,
-            extra,
-        )
+        Self::within(process::usable_memory_bytes(), config, extra)
     }
 
     fn within(limit: u64, config: &Config, extra: &ExtraConfig) -> Self {
@@ -123,7 +118,7 @@ impl Services {
     }
 }
 
-/// Logs the budget, and warns while the stored data is close to the limit. Runs until it is dropped.
+/// Logs the budget, warns while the stored data is close to the limit, and resumes the lock index. Runs until it is dropped.
 pub(crate) async fn watch(server: Arc<Services>) {
     let budget = server.memory_budget();
     let data_mib = budget.data_capacity() >> 20;
@@ -140,8 +135,15 @@ pub(crate) async fn watch(server: Arc<Services>) {
         );
     }
     let warnings = LogLimit::new(1, WARNING_INTERVAL);
+    let index_attempts = LogLimit::new(1, LOCK_INDEX_INTERVAL);
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
+        if server.locks().is_suspended() && index_attempts.next().is_some() {
+            let replica = Arc::clone(&server.replica);
+            let resumed =
+                tasks::blocking(move || replica.inspect(|state| replica.locks().resume(state)));
+            resumed.await.ok();
+        }
         if let Some(shortage) = server.memory_shortage()
             && warnings.next().is_some()
         {

@@ -27,9 +27,14 @@ impl Scene {
         self.log.push(command.clone());
         let (zxid, actor) = (Zxid(command.time_ms), Actor::of(&command));
         let applied = self.state.apply(zxid, command);
-        if let Some(step) = Step::of_command((actor, zxid.0), &applied.changes, None, &self.state) {
-            self.locks.tracker().apply(step);
-        }
+        let step = Step::of_command(
+            (actor, zxid.0),
+            &applied.changes,
+            None,
+            &self.state,
+            usize::MAX,
+        );
+        self.locks.apply(self.locks.tracker(), step);
         applied.reply
     }
 
@@ -186,7 +191,7 @@ fn a_restart_keeps_the_history_whether_the_log_is_replayed_before_or_after_the_f
         in_snapshot
             .iter()
             .for_each(|command| drop(restarted.replay(command.clone())));
-        restarted.locks = Locks::of(&restarted.state);
+        restarted.locks = Locks::of(&restarted.state, usize::MAX);
         if is_read_first {
             file.load(&restarted.locks).unwrap();
         }
@@ -205,12 +210,31 @@ fn a_restart_keeps_the_history_whether_the_log_is_replayed_before_or_after_the_f
 }
 
 #[test]
+fn an_index_beyond_its_capacity_is_dropped_whole_and_rebuilt_when_half_fits() {
+    let mut scene = Scene::default();
+    scene.locks = Locks::of(&scene.state, 4);
+    let [a, b, c, _] = ["a", "b", "c", "d"].map(|it| scene.join(it));
+    let lock = scene.locks.paths()[0].0.clone();
+    assert_eq!(scene.locks.paths(), [(lock.clone(), 4)]);
+    scene.join("e");
+    assert!(Locks::of(&scene.state, 4).is_suspended());
+    for (session, _) in [a, b, c] {
+        scene.locks.resume(&scene.state);
+        assert!(scene.locks.is_suspended() && scene.locks.paths().is_empty());
+        scene.expire(session, 0);
+    }
+    scene.locks.resume(&scene.state);
+    assert!(!scene.locks.is_suspended());
+    assert_eq!(scene.locks.get(&lock).unwrap().holders[0].identity, "d");
+}
+
+#[test]
 fn an_end_that_a_snapshot_hides_is_unknown_until_a_peer_supplies_it() {
     let mut scene = Scene::default();
     let [a, _] = ["a", "b"].map(|it| scene.join(it));
-    let lagging = Locks::of(&scene.state);
+    let lagging = Locks::of(&scene.state, usize::MAX);
     scene.expire(a.0, 0);
-    lagging.tracker().apply(Step::of_state(&scene.state));
+    lagging.rebuild(&scene.state);
     let own = lagging.history(&HistoryQuery::new("/", None, None));
     assert!(
         causes(&own).contains(&("a", Some(Cause::Unknown))),
