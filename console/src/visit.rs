@@ -179,6 +179,7 @@ impl Visit {
     }
 
     /// Returns the key-value store if the visitor could read it at the etcd port, or has logged in and `by_login` is true.
+    /// With etcd authentication enabled, only the superuser's login counts.
     pub(crate) fn readable_store<'a>(
         &self,
         server: &Services,
@@ -186,9 +187,12 @@ impl Visit {
         by_login: bool,
     ) -> Option<&'a Store> {
         let is_open = |store: &Store| !store.auth().is_enabled() && !server.config.etcd.tls;
-        state
-            .kv()
-            .filter(|store| by_login && self.login.is_some() || is_open(store))
+        let is_entitled = |store: &Store| {
+            !store.auth().is_enabled() || self.identities.iter().any(Id::is_superuser)
+        };
+        state.kv().filter(|store| {
+            by_login && self.login.is_some() && is_entitled(store) || is_open(store)
+        })
     }
 
     /// Returns true if the visitor may not read a znode, or a key whose name follows `etcd:`.

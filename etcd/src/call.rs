@@ -46,6 +46,8 @@ const DECODED_BYTES_MAX: usize = 16 << 20;
 const DECODED_BYTES_PER_OP: usize = 2 << 10;
 /// What a call holds apart from its messages.
 const CALL_BYTES: usize = 2 << 10;
+/// A stream also holds its handler's state, a channel and HTTP/2's buffers. An idle watch stream measures 11 KiB.
+const STREAM_BYTES: usize = 11 << 10;
 /// Large reads that run concurrently, each on its own thread. With two, one long read does not delay all others.
 const LARGE_READS_MAX: usize = 2;
 /// The keep-alive calls of one connection that the budget never refuses. A client normally has one for all its leases. The
@@ -73,6 +75,7 @@ pub(crate) struct Api {
     /// In the order of [`METHODS`].
     method_metrics: Vec<Arc<GrpcMethod>>,
     budget_warnings: LogLimit,
+    refusal_warnings: LogLimit,
     /// Whether there has been no leader for a while.
     is_leaderless: watch::Sender<bool>,
 }
@@ -104,6 +107,9 @@ pub(crate) struct Call {
     pub(crate) format: Format,
     needs_leader: bool,
     streams: bool,
+    login: Login,
+    /// The size of a unary call's request, once it is decoded.
+    request_bytes: usize,
     request_bytes_max: usize,
     /// Of a keep-alive call, whose requests renew it.
     token: Option<Arc<str>>,
@@ -120,10 +126,24 @@ pub(crate) struct Method {
     /// Of gRPC, and of the gateway below `/v3/`.
     pub(crate) path: &'static str,
     pub(crate) gateway: &'static [&'static str],
+    pub(crate) login: Login,
     pub(crate) handler: Handler,
     /// Its place in [`METHODS`].
     pub(crate) index: usize,
 }
+
+/// Who may make a call while authentication is enabled. Its handler or the store checks the exact permission; this is
+/// checked before a request of more than [`UNCHECKED_BYTES_MAX`] is read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Login {
+    None,
+    User,
+    Root,
+}
+
+/// The largest request that is read and replicated before its permission is checked. The store refuses it then, in the
+/// order of errors that etcd has, and the audit log records the refusal.
+const UNCHECKED_BYTES_MAX: usize = 4 << 10;
 
 type Unary = dyn Fn(Call, Bytes) -> BoxFuture<'static, Result<Outgoing, Status>> + Send + Sync;
 type Streaming = dyn Fn(Call, Messages, mpsc::Sender<Outgoing>) -> BoxFuture<'static, Result<(), Status>>
@@ -172,10 +192,12 @@ impl Handler {
     where
         F: Future<Output = Result<A, Status>> + Send + 'static,
     {
-        Self::Unary(Box::new(move |call, request| {
+        Self::Unary(Box::new(move |mut call, request| {
             Box::pin(async move {
+                call.authorize_size(request.len()).await?;
                 let (request, _request_charge) = call.decode::<Q>(request)?;
-                if request.encoded_len() > call.request_bytes_max {
+                call.request_bytes = request.encoded_len();
+                if call.request_bytes > call.request_bytes_max {
                     return Err(errors::too_large());
                 }
                 let response = answer(call.clone(), request).await?;
@@ -354,6 +376,7 @@ impl Api {
             large_reads: Turns::new(LARGE_READS_MAX),
             budget: Budget::new(server.kv_memory_budget_bytes()),
             budget_warnings: LogLimit::default(),
+            refusal_warnings: LogLimit::default(),
             is_leaderless: watch::Sender::new(false),
             server,
         }
@@ -407,11 +430,16 @@ impl Call {
         let keep_alive = (method.path == KEEP_ALIVE_PATH)
             .then(|| Arc::clone(&peer.keep_alives).try_acquire_owned().ok())
             .flatten();
+        let bytes = if method.streams() {
+            STREAM_BYTES
+        } else {
+            CALL_BYTES
+        };
         let mut charge = peer
             .account
-            .force(if keep_alive.is_some() { CALL_BYTES } else { 0 });
+            .force(if keep_alive.is_some() { bytes } else { 0 });
         charge
-            .resize(CALL_BYTES)
+            .resize(bytes)
             .map_err(|_| peer.over_budget(method.streams()))?;
         // A call has few headers, so comparing them is faster than parsing and hashing each name.
         let header = |name: &str| {
@@ -447,6 +475,8 @@ impl Call {
             format,
             needs_leader,
             streams: method.streams(),
+            login: method.login,
+            request_bytes: 0,
             keep_alive: keep_alive.map(Arc::new),
             _charge: Arc::new(charge),
         })
@@ -455,6 +485,47 @@ impl Call {
     /// The size of the largest message that is read at all, and above which a watch's response is split into fragments.
     pub(crate) fn message_bytes_max(&self) -> usize {
         self.request_bytes_max + MESSAGE_OVERHEAD_BYTES
+    }
+
+    /// Refuses to go on with a request of this size if the caller lacks the method's [`Login`].
+    pub(crate) async fn authorize_size(&self, bytes: usize) -> Result<(), Status> {
+        let check = |store: &Store| match self.login {
+            Login::None => Ok(()),
+            Login::User => store.auth().check_user(&self.caller),
+            Login::Root => store.auth().check_root(&self.caller),
+        };
+        self.check_if_large(bytes, check).await
+    }
+
+    /// Refuses a large write that the store would refuse, so that it is not replicated.
+    pub(crate) async fn check_large_write(
+        &self,
+        check: impl Fn(&Store) -> Result<(), kv::Error>,
+    ) -> Result<(), Status> {
+        self.check_if_large(self.request_bytes, check).await
+    }
+
+    async fn check_if_large(
+        &self,
+        bytes: usize,
+        check: impl Fn(&Store) -> Result<(), kv::Error>,
+    ) -> Result<(), Status> {
+        if bytes <= UNCHECKED_BYTES_MAX || self.look(&check).is_ok() {
+            return Ok(());
+        }
+        // This server may not have applied a new permission yet.
+        Box::pin(self.catch_up()).await?;
+        self.look(check).inspect_err(|refusal| {
+            if let Some(left_out) = self.api().refusal_warnings.next() {
+                tracing::warn!(
+                    peer = %self.peer.address,
+                    user = self.caller.user(),
+                    left_out,
+                    "refused a large etcd request without replicating it: {}",
+                    refusal.message()
+                );
+            }
+        })
     }
 
     /// Counts as a use of the call's token.

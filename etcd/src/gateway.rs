@@ -167,6 +167,7 @@ async fn read(call: &Call, mut body: Body) -> Result<(Bytes, Charge), Status> {
                 "the request body exceeds {bytes_max} bytes"
             )));
         }
+        call.authorize_size(whole.len() + part.len()).await?;
         whole.extend_from_slice(&part);
         call.resize(&mut charge, whole.capacity())?;
     }

@@ -93,6 +93,7 @@ async fn decompress(call: Call, message: Bytes) -> Result<Bytes, Status> {
                 call.message_bytes_max()
             )));
         }
+        call.authorize_size(whole.len()).await?;
         if (read as u64) < SLICE_BYTES {
             return Ok(whole.into());
         }
@@ -132,6 +133,7 @@ impl Reader {
                 "the request message has {length} bytes, and the limit is {bytes_max} bytes"
             )));
         }
+        self.call.authorize_size(length).await?;
         let message = self.take(length).await?;
         match is_compressed {
             true => decompress(self.call.clone(), message).await.map(Some),

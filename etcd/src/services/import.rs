@@ -1,6 +1,6 @@
 //! The one call that etcd does not have: a step of `quorate import --from-etcd`.
 
-use quorate_state::kv::{Import, Pair, Request, Step};
+use quorate_state::kv::{Error, Import, Pair, Request, Step, Store};
 use tonic::Status;
 
 use crate::call::Call;
@@ -41,6 +41,15 @@ pub(super) async fn step(call: Call, request: ImportRequest) -> Result<Acknowled
                 .collect(),
         ),
     };
+    let is_importing = |store: &Store| {
+        store
+            .is_importing()
+            .then_some(())
+            .ok_or(Error::ImportReplaced)
+    };
+    if !matches!(step, Step::Begin { .. }) {
+        call.check_large_write(is_importing).await?;
+    }
     call.acknowledge(Request::Import(Import {
         id: request.id,
         step,

@@ -12,6 +12,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use quorate_protocol::{Acl, Id, Perms};
+use quorate_state::State;
 
 use crate::serving::services::Services;
 use crate::system::random::{Randomness, SystemRandomness};
@@ -39,6 +40,11 @@ pub(super) enum Refusal {
     NotAuthenticated,
     #[error("Not authorized")]
     NotAuthorized,
+    #[error(
+        "Not authorized: a backup contains etcd's keys and users, and etcd authentication is enabled; log in as the \
+         superuser, or run `quorate snapshot save` on the server with its configuration file"
+    )]
+    NotAuthorizedForKeys,
 }
 
 /// The key of this process.
@@ -105,6 +111,18 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
+    /// Returns true if an authorized request may also read the key-value store. Unless the root's ACL is closed, any
+    /// ZooKeeper client can add itself to it, so that ACL does not override etcd's authentication.
+    pub(super) fn may_read_keys(&self, server: &Services) -> bool {
+        let is_protected =
+            |state: &State| state.kv().is_some_and(|store| store.auth().is_enabled());
+        let has_local_key = self.identities.is_empty();
+        self.result.is_ok()
+            && (has_local_key
+                || self.identities.iter().any(Id::is_superuser)
+                || !server.replica.inspect(is_protected))
+    }
+
     fn refused(refusal: Refusal) -> Self {
         Self {
             identities: Vec::new(),

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::answers::Data;
 use super::commands::Query;
 use super::json::Json;
-use crate::locks::{Contender, HistoryQuery, Lock, Tenure};
+use crate::locks::{Contender, ETCD_PREFIX, HistoryQuery, Lock, Tenure};
 use crate::serving::services::Services;
 
 /// Locks in one response; `after` continues the list.
@@ -16,10 +16,11 @@ const CONCURRENT_MAX: usize = 16;
 /// Holders or waiters of one lock.
 const CONTENDERS_MAX: usize = 1_000;
 
-/// `after=PATH`, or `path=PATH` for one lock.
-pub(super) async fn list(server: &Services, query: &Query) -> Data {
+/// `after=PATH`, or `path=PATH` for one lock. The locks of etcd's clients are listed only `with_keys`.
+pub(super) async fn list(server: &Services, query: &Query, with_keys: bool) -> Data {
     let (after, only) = (query.text("after"), query.text("path"));
     let paths = server.locks().paths().into_iter().map(|(path, _)| path);
+    let paths = paths.filter(|path| with_keys || !path.starts_with(ETCD_PREFIX));
     let mut paths = paths.filter(|path| **path > *after && (only.is_empty() || **path == *only));
     let page: Vec<_> = paths.by_ref().take(LOCKS_MAX).collect();
     let mut locks = Vec::new();
@@ -58,13 +59,20 @@ async fn describe(server: &Services, lock: Lock) -> Value {
 }
 
 /// `path=PATH`, `since_ms=MS` and `until_ms=MS`, each optional.
-pub(super) async fn history(server: &Services, query: &Query) -> Result<Data, String> {
+pub(super) async fn history(
+    server: &Services,
+    query: &Query,
+    with_keys: bool,
+) -> Result<Data, String> {
     let time = |name: &str| {
         let parsed = query.value(name).map(str::parse).transpose();
         parsed.map_err(|_| format!("{name} is not valid: expected milliseconds since 1970"))
     };
     let query = HistoryQuery::new(&query.text("path"), time("since_ms")?, time("until_ms")?);
     let mut history = server.query_lock_history(&query).await;
+    history
+        .tenures
+        .retain(|it| with_keys || !it.lock.starts_with(ETCD_PREFIX));
     history.tenures.iter_mut().for_each(Tenure::redact);
     Ok(data(serde_json::to_value(history).unwrap_or_default()))
 }

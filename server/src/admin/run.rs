@@ -146,11 +146,18 @@ pub(super) async fn run(
         Access::Nearby => is_nearby,
         Access::Authorized => false,
     };
-    let mut administrator = String::new();
+    let (mut administrator, mut may_read_keys) = (String::new(), false);
     if !is_open {
         let shown = request.headers.get(header::AUTHORIZATION);
         let shown = shown.and_then(|value| str::from_utf8(value.as_bytes()).ok());
-        let verdict = authorize(&server, &shared.key, peer.address, shown);
+        let mut verdict = authorize(&server, &shared.key, peer.address, shown);
+        may_read_keys = verdict.may_read_keys(&server);
+        let lacks_keys =
+            matches!(command.act, Act::Backup) && verdict.result.is_ok() && !may_read_keys;
+        if lacks_keys {
+            verdict.result = Err(Refusal::NotAuthorizedForKeys);
+            verdict.is_guessable = false;
+        }
         administrator = match describe(&verdict.identities) {
             user if user.is_empty() => {
                 format!("a user with access to dataDir at {}", peer.address.ip())
@@ -164,7 +171,7 @@ pub(super) async fn run(
         if let Err(refusal) = note(shared, &server, peer, asked, verdict).await {
             let status = match refusal {
                 Refusal::Missing | Refusal::NotAuthenticated => StatusCode::UNAUTHORIZED,
-                Refusal::NotAuthorized => StatusCode::FORBIDDEN,
+                Refusal::NotAuthorized | Refusal::NotAuthorizedForKeys => StatusCode::FORBIDDEN,
             };
             return Outcome::Failed(status, refusal.to_string());
         }
@@ -197,8 +204,8 @@ pub(super) async fn run(
         }
         Act::EndSession => end_session(&server, &query, administrator).await,
         Act::ChangeLimits(edit) => limits::change(&server, edit, &query).await,
-        Act::Locks => Outcome::Said(locks::list(&server, &query).await),
-        Act::LockHistory => locks::history(&server, &query)
+        Act::Locks => Outcome::Said(locks::list(&server, &query, may_read_keys).await),
+        Act::LockHistory => locks::history(&server, &query, may_read_keys)
             .await
             .map_or_else(Outcome::error, Outcome::Said),
         Act::Usage => Outcome::Said(limits::usage(&server).await),

@@ -2,8 +2,9 @@
 
 use std::net::{SocketAddr, TcpStream};
 
-use quorate_tests::client::{Connection, EPHEMERAL, SEQUENTIAL, create};
-use quorate_tests::etcd::{Gateway, base64, ensemble, started};
+use quorate_protocol::{AclEntry, Id, Perms};
+use quorate_tests::client::{Connection, EPHEMERAL, SEQUENTIAL, create, set_acl};
+use quorate_tests::etcd::{Gateway, base64, ensemble, number, started};
 use quorate_tests::http;
 use quorate_tests::this_test::{assert_has, until};
 use serde_json::json;
@@ -75,4 +76,79 @@ fn check_and_startup_warn_about_the_port_that_is_open() {
         log if log.contains("quorate.zookeeperPortEnabled") => Ok(()),
         log => Err(log),
     });
+}
+
+#[test]
+fn an_administrator_by_the_roots_acl_reads_no_etcd_data_while_etcd_authentication_is_on() {
+    let mut ensemble = ensemble(1).with("admin.enableServer", "true");
+    let admin = SocketAddr::new(ensemble.address(1).ip(), 8080);
+    ensemble.set("admin.serverAddress", &admin.ip().to_string());
+    ensemble.set(
+        "DigestAuthenticationProvider.superDigest",
+        &Id::digest(b"super:pw").id,
+    );
+    let ensemble = started(ensemble);
+    let gateway = Gateway::of(&ensemble, 1);
+    gateway.succeed("lease/grant", &json!({ "ID": 1, "TTL": 600 }));
+    gateway.succeed(
+        "lock/lock",
+        &json!({ "name": base64("secret-key"), "lease": 1 }),
+    );
+    let acl = vec![
+        AclEntry::new(Perms::ALL, "world", "anyone"),
+        AclEntry::new(Perms::ALL, "digest", &Id::digest(b"tenant:pw").id),
+    ];
+    Connection::open(ensemble.address(1), 60_000)
+        .unwrap()
+        .ask(&set_acl("/", acl));
+    let ask = |user: &str, command: &str| {
+        let head = format!("Authorization: digest {user}:pw\r\n");
+        http::ask(admin, &format!("/commands/{command}"), &head, None).unwrap()
+    };
+    assert_has(&ask("tenant", "locks").body, "secret-key");
+
+    gateway.enable_auth();
+    for command in ["backup", "backup?history=true"] {
+        assert_eq!(ask("tenant", command).status, 403);
+    }
+    for command in ["locks", "lock_history"] {
+        let answer = ask("tenant", command);
+        assert!(
+            answer.status == 200 && !answer.body.contains("secret-key"),
+            "{}",
+            answer.body
+        );
+        assert_has(&ask("super", command).body, "secret-key");
+    }
+}
+
+#[test]
+fn a_large_request_that_is_refused_is_not_replicated() {
+    let ensemble = started(ensemble(1));
+    let anonymous = Gateway::of(&ensemble, 1);
+    let user = json!({ "name": "user", "password": "pw" });
+    anonymous.succeed("auth/user/add", &user);
+    anonymous.enable_auth();
+    let token = anonymous.succeed("auth/authenticate", &user)["token"].clone();
+    let user = anonymous.with("Authorization", token.as_str().unwrap());
+    let root = anonymous.with("Authorization", &anonymous.log_in());
+    let index = || number(&root.succeed("maintenance/status", &json!({}))["raftIndex"]);
+    let large = base64([b'v'; 8 << 10]);
+    let put = json!({ "key": base64("k"), "value": large });
+    let calls = [
+        ("kv/put", put.clone()),
+        ("kv/txn", json!({ "failure": [{ "request_put": put }] })),
+        ("kv/deleterange", json!({ "key": large })),
+        ("auth/role/add", json!({ "name": large })),
+    ];
+    let before = index();
+    // InvalidArgument without a user, and PermissionDenied with one.
+    for (caller, code) in [(&anonymous, 3), (&user, 7)] {
+        for (call, body) in &calls {
+            assert_eq!(caller.call(call, body)["code"], code, "{call}");
+        }
+    }
+    assert_eq!(index(), before);
+    root.succeed("kv/put", &put);
+    assert_eq!(index(), before + 1);
 }
