@@ -19,7 +19,7 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     sweep: Sweep,
     /// Live this one again, and print what was done.
-    #[arg(long, conflicts_with = "seeds")]
+    #[arg(long, conflicts_with_all = ["seeds", "fresh"])]
     seed: Option<u64>,
     /// Only acts of this kind, as in `RollingRestart`; several, if it is given several times.
     #[arg(long = "act", value_parser = |text: &str| parse(text, &Act::ALL))]
@@ -71,18 +71,20 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         return tell(&arguments.live(seed));
     }
     let live = |seed| arguments.live(seed);
-    let swept = arguments.sweep.sweep(live, |sum: &mut Sum, verdict| {
-        *sum.beginnings.entry(verdict.seen.beginning).or_default() += 1;
-        for (act, count) in &verdict.seen.acts {
-            *sum.acts.entry(*act).or_default() += count;
-        }
-        for (moment, count) in &verdict.seen.fired {
-            *sum.fired.entry(*moment).or_default() += count;
-        }
-        sum.acknowledged += verdict.seen.acknowledged;
-        sum.applied += verdict.seen.applied;
-        sum.etcd += verdict.seen.etcd;
-    });
+    let swept = arguments
+        .sweep
+        .sweep("operators", live, |sum: &mut Sum, verdict| {
+            *sum.beginnings.entry(verdict.seen.beginning).or_default() += 1;
+            for (act, count) in &verdict.seen.acts {
+                *sum.acts.entry(*act).or_default() += count;
+            }
+            for (moment, count) in &verdict.seen.fired {
+                *sum.fired.entry(*moment).or_default() += count;
+            }
+            sum.acknowledged += verdict.seen.acknowledged;
+            sum.applied += verdict.seen.applied;
+            sum.etcd += verdict.seen.etcd;
+        });
     let sum = &swept.sum;
     let acts = sum
         .acts

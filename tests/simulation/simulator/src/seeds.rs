@@ -37,7 +37,7 @@ struct Sum {
 
 #[expect(clippy::print_stdout, reason = "what was asked for")]
 pub(crate) fn run(arguments: &Sweep) -> ExitCode {
-    let swept = arguments.sweep(watched, |sum: &mut Sum, verdict| {
+    let swept = arguments.sweep("run", watched, |sum: &mut Sum, verdict| {
         if !verdict.violations.is_empty() {
             keep(verdict);
         }

@@ -1,5 +1,6 @@
 //! Many seeds on several threads, and where their figures go.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -13,12 +14,27 @@ use quorate_sim::verdict::Verdict;
 const SHOWN: usize = 8;
 const SHOWN_CHARS: usize = 600;
 
+/// The seeds that have ever failed.
+const FAILED_SEEDS: &str = include_str!("../failed-seeds.txt");
+
+/// The seeds that have ever failed under `command`.
+fn failed_seeds(command: &str) -> Vec<u64> {
+    let lines = FAILED_SEEDS.lines().filter_map(|line| line.split_once(' '));
+    lines
+        .filter(|(name, _)| *name == command)
+        .map(|(_, seed)| seed.parse().expect("a test checks the file"))
+        .collect()
+}
+
 /// Which seeds.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Sweep {
     /// The first and the last seed, as in 1..1000.
     #[arg(long, default_value = "1..20", value_parser = parse_range)]
     seeds: (u64, u64),
+    /// Run the seeds that have ever failed, then consecutive seeds from a random one until `--seconds` have passed.
+    #[arg(long, conflicts_with = "seeds", requires = "seconds")]
+    fresh: bool,
     /// How many at a time.
     #[arg(long, default_value_t = 2)]
     threads: u64,
@@ -56,6 +72,8 @@ pub(crate) struct Swept<S> {
     pub(crate) failed: u64,
     pub(crate) violations: u64,
     pub(crate) range: String,
+    /// False if the time ran out before the first seed of the range.
+    has_searched: bool,
     pub(crate) seconds: f64,
 }
 
@@ -63,11 +81,26 @@ impl Sweep {
     /// Plays each seed once, in order, some of them twice, and adds them up.
     pub(crate) fn sweep<T, S: Default + Send>(
         &self,
+        command: &str,
         play: impl Fn(u64) -> Verdict<T> + Sync,
         add: impl Fn(&mut S, &Verdict<T>) + Sync,
     ) -> Swept<S> {
         let begun = Instant::now();
-        let (first, last) = self.seeds;
+        let (mut first, mut last) = self.seeds;
+        let mut failed_before = Vec::new();
+        if self.fresh {
+            (first, last) = (RandomState::new().hash_one(()) >> 24, u64::MAX);
+            failed_before = failed_seeds(command);
+            eprintln!("seeds that failed before: {failed_before:?}; then fresh seeds from {first}");
+        }
+        let failed_count = failed_before.len() as u64;
+        let failed_before = Mutex::new(failed_before);
+        let next_failed = || {
+            failed_before
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .pop()
+        };
         let next = AtomicU64::new(first);
         let is_late = || {
             self.seconds
@@ -86,6 +119,9 @@ impl Sweep {
                 eprintln!("seed {seed}: {what}");
             }
             let violations = verdict.violations.len() as u64;
+            if violations > 0 {
+                eprintln!("add `{command} {seed}` to tests/simulation/simulator/failed-seeds.txt");
+            }
             let mut swept = swept.lock().unwrap_or_else(PoisonError::into_inner);
             add(&mut swept.sum, &verdict);
             swept.simulated += verdict.simulated;
@@ -97,6 +133,9 @@ impl Sweep {
         std::thread::scope(|scope| {
             for _ in 0..self.threads.max(1) {
                 scope.spawn(|| {
+                    while let Some(seed) = next_failed() {
+                        play_one(seed);
+                    }
                     while !is_late() {
                         match next.fetch_add(1, Relaxed) {
                             seed if seed <= last => play_one(seed),
@@ -107,7 +146,9 @@ impl Sweep {
             }
         });
         let mut swept = swept.into_inner().unwrap_or_else(PoisonError::into_inner);
-        swept.range = format!("{first}..{}", first + swept.seeds.max(1) - 1);
+        let in_range = swept.seeds - failed_count;
+        swept.range = format!("{first}..{}", first + in_range.max(1) - 1);
+        swept.has_searched = in_range > 0;
         swept.seconds = begun.elapsed().as_secs_f64();
         swept
     }
@@ -129,7 +170,10 @@ impl Sweep {
             ..Figure::new(name, *count, unit)
         });
         let is_recorded = record(figures, self.record.as_deref());
-        exit_code(is_recorded && swept.violations == 0 && is_enough)
+        if !swept.has_searched {
+            eprintln!("the time ran out before the first new seed: raise --seconds");
+        }
+        exit_code(is_recorded && swept.violations == 0 && is_enough && swept.has_searched)
     }
 }
 
@@ -151,4 +195,16 @@ pub(crate) fn record(figures: impl IntoIterator<Item = Figure>, file: Option<&Pa
         eprintln!("cannot write {}: {error}", path.display());
     }
     error.is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_line_of_the_failed_seeds_is_run_by_a_command() {
+        let lines = FAILED_SEEDS.lines().filter(|line| !line.starts_with('#'));
+        let seeds = [failed_seeds("run"), failed_seeds("operators")].concat();
+        assert_eq!(seeds.len(), lines.count());
+    }
 }
