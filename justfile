@@ -93,7 +93,7 @@ fuzz target seconds="60":
     cargo run -p quorate-fuzz-targets --bin campaign -- --unpack {{target}}
     cargo +nightly fuzz run --fuzz-dir tests/fuzz {{target}} tests/fuzz/corpus/{{target}} tests/fuzz/seeds/{{target}} -- -max_total_time={{seconds}} -timeout=10
 
-# Run the resumable fuzzing campaign over all targets; add --minutes 30 or target names to limit it
+# Fuzz all targets, or the named ones, for ten minutes; --minutes N changes the budget
 fuzz-all *arguments:
     cargo run -p quorate-fuzz-targets --bin campaign -- --build {{arguments}}
 
@@ -123,7 +123,7 @@ recipes: binary
 lock-trials trials="200": binary
     QUORATE_TRIALS={{trials}} cargo test --workspace --test compatibility -- --test-threads=1 --nocapture lock_trials::
 
-# Simulate whole ensembles: `just sim run --seeds 1..1000`, `just sim --seed 52`, `just sim canaries`
+# Simulate whole ensembles: `just sim run --fresh --seconds 600`, `just sim --seed 52`, `just sim canaries`
 sim *arguments:
     {{ if arguments =~ 'canaries' { "tests/mutation/plant" } else { "cargo" } }} run --profile proof -p quorate-sim -- {{arguments}}
 

@@ -16,9 +16,9 @@ choose_toolchain() {
 }
 choose_toolchain
 
-# Settings for a build that is used once: no incremental state, no debug information, and the system's SQLite.
+# Settings for a build that is used once: no incremental state, and the system's SQLite.
 build_once() {
-    export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 LIBSQLITE3_SYS_USE_PKG_CONFIG=1
+    export CARGO_INCREMENTAL=0 LIBSQLITE3_SYS_USE_PKG_CONFIG=1
 }
 
 # A git pathspec that excludes documents, their images and recorded results. Any other file counts as code or as a build file.
