@@ -181,6 +181,9 @@ fn owners(visit: &Visit, top: &str) -> Shown {
             Some(ephemerals) => p.trouble { (count(ephemerals)) " of them are ephemeral znodes of live sessions." },
             None => p.trouble { "They may include ephemeral znodes of live sessions: there are too many to check." },
         }
+        @if server.locks().is_suspended() {
+            p.trouble { "They may include locks that are held: there are too many to check." }
+        }
         @if !locks.is_empty() {
             div.trouble {
                 "Locks or elections held here: " (count(locks.len())) ". A new holder could overlap with the current one."

@@ -136,6 +136,7 @@ pub(crate) struct Method {
 /// checked before a request of more than [`UNCHECKED_BYTES_MAX`] is read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Login {
+    /// Also for watches, where a refusal cancels one watch and not the stream.
     None,
     User,
     Root,
@@ -489,12 +490,24 @@ impl Call {
 
     /// Refuses to go on with a request of this size if the caller lacks the method's [`Login`].
     pub(crate) async fn authorize_size(&self, bytes: usize) -> Result<(), Status> {
-        let check = |store: &Store| match self.login {
+        self.check_if_large(bytes, |store| self.check_login(store))
+            .await
+    }
+
+    /// Returns `limit`, or less if the caller lacks the method's [`Login`] on this server now.
+    pub(crate) fn authorized_bytes(&self, limit: usize) -> usize {
+        match self.look(|store| self.check_login(store)) {
+            Ok(()) => limit,
+            Err(_) => limit.min(UNCHECKED_BYTES_MAX),
+        }
+    }
+
+    fn check_login(&self, store: &Store) -> Result<(), kv::Error> {
+        match self.login {
             Login::None => Ok(()),
             Login::User => store.auth().check_user(&self.caller),
             Login::Root => store.auth().check_root(&self.caller),
-        };
-        self.check_if_large(bytes, check).await
+        }
     }
 
     /// Refuses a large write that the store would refuse, so that it is not replicated.
@@ -636,6 +649,14 @@ impl Call {
     }
 
     pub(crate) async fn admit_write(&self, request: Request) -> Result<AdmittedWrite, Status> {
+        if let Request::Op(op) = &request {
+            let is_permitted = |store: &Store| match store.auth().check_root(&self.caller) {
+                Ok(()) => store.check_served(),
+                // An operation that exceeds its steps is checked for its permissions.
+                Err(_) => store.cost_within(&self.caller, op, 0).map(drop),
+            };
+            self.check_large_write(is_permitted).await?;
+        }
         let admitted = self.peer.client.admit_write(self.caller.clone(), request);
         admitted.await.map_err(|exceeded| limited(&exceeded))
     }

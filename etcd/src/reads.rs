@@ -3,7 +3,7 @@
 //! A small read runs under the read lock. A large one takes the lock only to freeze the keys, and reads that revision on a
 //! thread of its own, while writes and compactions continue.
 
-use quorate_state::kv::{Answer, Cost, Op, Request, Store};
+use quorate_state::kv::{Answer, Cost, Op, Request};
 use tonic::Status;
 
 use crate::budget::Charge;
@@ -52,12 +52,6 @@ impl Call {
     /// Writes, unless that would take too long or its response would not fit. Once a write is proposed, every replica has to
     /// apply it, and its response is never refused.
     pub(crate) async fn write_op(&self, op: Op) -> Result<(Answer, Charge), Status> {
-        // An operation that exceeds its steps is checked for its permissions.
-        let is_permitted = |store: &Store| match store.auth().check_root(&self.caller) {
-            Ok(()) => store.check_served(),
-            Err(_) => store.cost_within(&self.caller, &op, 0).map(drop),
-        };
-        self.check_large_write(is_permitted).await?;
         let cost = match &op {
             Op::Put(put) if !put.wants_previous => Cost::default(),
             op => self.look(|store| store.cost(&self.caller, op))?,

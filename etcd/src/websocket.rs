@@ -41,7 +41,8 @@ pub(crate) struct Upgrade {
     call: Call,
     method: &'static Method,
     /// The library buffers a whole message where the budget cannot see it, so the largest one is charged in advance.
-    _charge: Charge,
+    /// As large as the longest message.
+    charge: Charge,
 }
 
 pub(crate) fn is_requested(headers: &HeaderMap) -> bool {
@@ -86,7 +87,7 @@ pub(crate) fn accept(
     let response = response.map_err(|error| Status::internal(error.to_string()))?;
     let call = Call::new(peer, method, Format::Json, headers)?;
     let upgrade = Upgrade {
-        _charge: call.charge(message_bytes_max(&call, method))?,
+        charge: call.charge(message_bytes_max(&call, method))?,
         connection: hyper::upgrade::on(request),
         call,
         method,
@@ -104,7 +105,7 @@ fn token_in_subprotocols(headers: &HeaderMap) -> Option<HeaderValue> {
 fn message_bytes_max(call: &Call, method: &Method) -> usize {
     match method.streams() {
         true => 16 << 10,
-        false => gateway::json_bytes_max(call),
+        false => call.authorized_bytes(gateway::json_bytes_max(call)),
     }
 }
 
@@ -113,7 +114,7 @@ impl Upgrade {
     pub(crate) async fn serve(self) -> io::Result<()> {
         let (call, method) = (self.call, self.method);
         let io = TokioIo::new(self.connection.await.map_err(io::Error::other)?);
-        let bytes_max = Some(message_bytes_max(&call, method));
+        let bytes_max = Some(self.charge.bytes());
         let config = WebSocketConfig::default()
             .read_buffer_size(READ_BUFFER_BYTES)
             .write_buffer_size(0)

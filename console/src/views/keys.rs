@@ -30,7 +30,8 @@ fn read(visit: &Visit, keys: &Keys, count: usize) -> Result<Vec<Pair>, crate::fa
         // Reading all values past etcd's permissions is what the snapshot command does.
         let store = visit.readable_store(&server, state, server.config.admin.snapshot_enabled);
         let store = store.ok_or_else(|| {
-            failure!(Denied: "The etcd API is protected: reading its keys requires a login, and admin.snapshot.enabled")
+            failure!(Denied: "The etcd API is protected: reading its keys requires admin.snapshot.enabled and a login, which \
+                must be the superuser's if etcd authentication is enabled")
         })?;
         Ok(store.pairs(keys).take(count).collect())
     })

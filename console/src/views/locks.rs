@@ -40,6 +40,7 @@ fn serving(visit: &Visit) -> Result<std::sync::Arc<Services>, Failure> {
 /// Returns the lock at `path`, or `None` if it has no contenders.
 pub(crate) fn read(visit: &Visit, path: &str) -> Result<Option<Lock>, Failure> {
     let server = serving(visit)?;
+    check_indexed(&server)?;
     let lock = server.locks().get(path);
     let contenders = lock
         .iter()
@@ -117,6 +118,7 @@ pub(crate) async fn all(visit: &Visit) -> Shown {
         .map(|(directory, count)| (lock_of_queue(&server, &directory), count))
         .collect();
     let idle = handovers.keys().map(|path| (path.as_str().into(), 0));
+    check_indexed(&server)?;
     let paths: BTreeMap<_, _> = idle.chain(server.locks().paths()).collect();
     // Before the filter and the pages, which would give their names away.
     let mut found = Vec::new();
@@ -211,6 +213,14 @@ fn lock_of_queue(server: &Services, directory: &str) -> String {
     let contender = below(directory, "lock-0000000000");
     let lock = lock_of(&contender, exists).filter(|_| !directory.starts_with(ETCD_PREFIX));
     lock.unwrap_or(directory).to_owned()
+}
+
+/// Without its index, a server would show every lock as free.
+fn check_indexed(server: &Services) -> Result<(), Failure> {
+    if server.locks().is_suspended() {
+        bail!(Unavailable: "This server has too many lock contenders to list them: use `quorate who PATH`, or add memory");
+    }
+    Ok(())
 }
 
 /// The type of a lock, with the use of a semaphore's permits.

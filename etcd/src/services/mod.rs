@@ -41,7 +41,7 @@ pub(crate) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
             "Compact" "kv/compaction" => Root unary(kv::compact),
         }
         "etcdserverpb.Watch" {
-            "Watch" "watch" => User streaming(watch::watch),
+            "Watch" "watch" => None streaming(watch::watch),
         }
         "etcdserverpb.Lease" {
             "LeaseGrant" "lease/grant" => User unary(lease::grant),

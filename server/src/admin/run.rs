@@ -204,6 +204,10 @@ pub(super) async fn run(
         }
         Act::EndSession => end_session(&server, &query, administrator).await,
         Act::ChangeLimits(edit) => limits::change(&server, edit, &query).await,
+        Act::Locks if server.locks().is_suspended() => Outcome::Failed(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "this server has too many lock contenders to list them: use `quorate who PATH`, or add memory".to_owned(),
+        ),
         Act::Locks => Outcome::Said(locks::list(&server, &query, may_read_keys).await),
         Act::LockHistory => locks::history(&server, &query, may_read_keys)
             .await

@@ -168,6 +168,8 @@ impl PeerClient {
         let server = self.lane.server();
         self.lane.close();
         self.lane.open().await?;
+        // It has no use for entries until it has the snapshot.
+        self.lane.traffic().loses_entries.store(false, Relaxed);
         let lost = |reason: &str| PeerError::Lost {
             server,
             reason: reason.to_owned(),

@@ -10,9 +10,10 @@ use rand::rngs::SmallRng;
 
 #[expect(deprecated, reason = "a released name")]
 pub use super::compat::EngineRuntime;
+use super::timings::LEASE_HEARTBEATS;
 use crate::system::tasks;
 
-const TIMEOUT_STRETCH: u32 = 1_000;
+const TIMEOUT_EXTENSION: Duration = Duration::from_secs(30);
 
 /// The runtime that the library is built with.
 #[derive(Debug)]
@@ -54,7 +55,7 @@ impl AsyncRuntime for LibraryRuntime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration * TIMEOUT_STRETCH, future)
+        TokioRuntime::timeout(duration * LEASE_HEARTBEATS + TIMEOUT_EXTENSION, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

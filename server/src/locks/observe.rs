@@ -232,6 +232,9 @@ impl Step {
             let leased = leased.filter(|key| keys::may_contend(key));
             let ranges = leased.map(|key| Keys::one(key.clone()));
             for keys in ranges.chain([Keys::with_prefix(KUBERNETES_LEASES.into())]) {
+                if facts.len() > capacity {
+                    break;
+                }
                 let found = store.pairs(&keys).filter_map(|pair| present_key(&pair, 0));
                 facts.extend(found.take(capacity.saturating_add(1) - facts.len()));
             }

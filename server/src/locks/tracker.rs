@@ -91,7 +91,7 @@ impl Locks {
     }
 
     /// Returns true while there are too many contenders to index. No lock is listed then, and no tenure is recorded.
-    pub(crate) fn is_suspended(&self) -> bool {
+    pub fn is_suspended(&self) -> bool {
         self.is_suspended.load(Relaxed)
     }
 

@@ -26,7 +26,7 @@ pub(crate) struct PeerTraffic {
     pub(crate) received_bytes: AtomicU64,
     /// Connections to the peer that could not be made.
     pub(crate) failures: AtomicU64,
-    /// Attempts to connect that got no response in time.
+    /// Consecutive attempts to connect that got no response in time.
     pub(crate) connect_timeouts: AtomicU64,
     /// Of heartbeats, which only a leader sends.
     pub(crate) round_trips: SharedTimes,

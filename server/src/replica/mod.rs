@@ -231,9 +231,9 @@ impl Replica {
     /// are compared with the new state then.
     pub fn replace(&self, state: State) {
         let now_ms = self.clock.monotonic_ms();
-        self.locks.rebuild(&state);
         {
             let mut current = self.state.write();
+            self.locks.rebuild(&state);
             self.sessions.clear();
             self.checkpoints.lock().clear();
             self.metrics.lock_directories.clear();

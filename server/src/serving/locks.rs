@@ -63,7 +63,9 @@ impl Services {
             .consensus
             .ask_others_with::<LockHistory>(LOCK_HISTORY, query, TIMEOUT);
         let (mut history, peers) = tokio::join!(own_history(self, query.clone()), peers);
+        let mut has_gaps = history.is_truncated;
         for (server, theirs) in peers {
+            has_gaps |= theirs.as_ref().is_some_and(|it| it.is_truncated);
             match theirs {
                 // Release 0.2.0 ignores the time range.
                 Some(theirs) => history
@@ -73,8 +75,7 @@ impl Services {
             }
         }
         history.tenures = locks::merged(history.tenures);
-        history.is_truncated =
-            history.tenures.len() >= TENURES_LISTED_MAX || self.locks().is_suspended();
+        history.is_truncated = history.tenures.len() >= TENURES_LISTED_MAX || has_gaps;
         // A server that lags may have taken a tenure for current.
         history.tenures.retain(|it| query.overlaps(it));
         history
@@ -86,6 +87,7 @@ async fn own_history(server: &Services, query: HistoryQuery) -> LockHistory {
     let tenures = tasks::blocking(move || locks.history(&query)).await;
     LockHistory {
         tenures: tenures.unwrap_or_default(),
+        is_truncated: server.locks().is_suspended(),
         ..LockHistory::default()
     }
 }

@@ -20,7 +20,8 @@ const ZNODE_BYTES: u64 = 100;
 /// The share of the memory for data, in percent, beyond which the server warns.
 const WARNING_PERCENT: u64 = 80;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// How often a dropped lock index is tried again. Each attempt visits up to half as many znodes as the index holds.
+/// How often a dropped lock index is tried again. An attempt holds the state's read lock while it visits ephemeral
+/// znodes and leased keys, until it has found too many contenders.
 const LOCK_INDEX_INTERVAL: Duration = Duration::from_secs(30);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 

@@ -139,6 +139,7 @@ fn a_large_request_that_is_refused_is_not_replicated() {
         ("kv/put", put.clone()),
         ("kv/txn", json!({ "failure": [{ "request_put": put }] })),
         ("kv/deleterange", json!({ "key": large })),
+        ("lock/unlock", json!({ "key": large })),
         ("auth/role/add", json!({ "name": large })),
     ];
     let before = index();

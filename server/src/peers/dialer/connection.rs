@@ -330,6 +330,7 @@ async fn connect_one(target: &Target, address: SocketAddr) -> io::Result<Stream>
         timeouts.fetch_add(1, Relaxed);
         return Err(io::Error::new(io::ErrorKind::TimedOut, "no answer"));
     };
+    timeouts.store(0, Relaxed);
     let stream = connected?;
     // A connection whose first packet was lost takes a second longer.
     if begun.elapsed() < Duration::from_secs(1) {

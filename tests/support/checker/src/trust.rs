@@ -106,12 +106,12 @@ pub const AIMS: &[Aim] = &[
     ),
     at_least(
         "fuzz-client-*",
-        0.0,
+        1.0,
         "Minimum executions per fuzz target, client port",
     ),
     at_least(
         "fuzz-*",
-        0.0,
+        1.0,
         "Minimum executions per fuzz target, other inputs",
     ),
 ];
