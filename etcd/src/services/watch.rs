@@ -18,7 +18,7 @@ use crate::budget::{ALLOWANCE_BYTES, Charge};
 use crate::call::{Call, Streams};
 use crate::errors::{limited, name_of, refused};
 use crate::outgoing::line_batch_bytes;
-use crate::watches::{Turn, Watcher};
+use crate::watches::{SLICE_STEPS, Turn, Watcher};
 use crate::wire::*;
 
 /// A response takes no further revision beyond so many events or bytes.
@@ -93,6 +93,16 @@ pub(super) async fn watch(
 
 fn revision_of(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
+}
+
+/// How many events to charge for a list that holds a whole revision. A long list is charged for its capacity, and for
+/// doubling that before the next turn can make it do so.
+fn slots_needed(length: usize, capacity: usize, has_more: bool) -> usize {
+    match length {
+        ..SLICE_STEPS => length,
+        _ if has_more && length + SLICE_STEPS > capacity => 2 * capacity,
+        _ => capacity,
+    }
 }
 
 impl Stream<'_> {
@@ -279,10 +289,12 @@ impl Stream<'_> {
                 }
                 None => return Ok(()),
             };
-            if let Err(refusal) = self
-                .call
-                .resize(&mut charge, size_of_val(events.as_slice()))
-            {
+            let is_fragmented = self.watches.get(&id).is_some_and(|it| it.fragment);
+            let slots = match is_fragmented {
+                true => events.len(),
+                false => slots_needed(events.len(), events.capacity(), end.is_none()),
+            };
+            if let Err(refusal) = self.call.resize(&mut charge, slots * size_of::<Event>()) {
                 drop(charge);
                 return self.end_over_budget(id, events, refusal).await;
             }
@@ -409,5 +421,26 @@ impl Stream<'_> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_list_of_events_is_charged_before_it_grows() {
+        for turn in [SLICE_STEPS, 5_000] {
+            let mut events: Vec<u8> = Vec::new();
+            while events.len() < 300_000 {
+                let charged = slots_needed(events.len(), events.capacity(), true);
+                events.extend((0..turn).map(|_| 0));
+                assert!(
+                    events.capacity() <= charged.max(2 * SLICE_STEPS),
+                    "{}",
+                    events.len()
+                );
+            }
+        }
     }
 }

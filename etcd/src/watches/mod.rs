@@ -22,7 +22,7 @@ use tokio::sync::Notify;
 use tokio::task::yield_now;
 
 use self::table::Table;
-pub(crate) use self::table::Turn;
+pub(crate) use self::table::{SLICE_STEPS, Turn};
 
 pub(crate) struct Watches {
     replica: Arc<Replica>,

@@ -17,7 +17,7 @@ use super::index::Index;
 const WATCHES_MAX: usize = 1_000_000;
 const WATCH_BYTES: usize = 300;
 /// The events, index nodes or watches that one call visits: about a millisecond of work.
-pub(super) const SLICE_STEPS: usize = 8_192;
+pub(crate) const SLICE_STEPS: usize = 8_192;
 /// The steps of removing one watch.
 const REMOVAL_STEPS: usize = 16;
 /// Up to this many events are scanned without first trying the store's index.
