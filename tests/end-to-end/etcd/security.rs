@@ -139,7 +139,6 @@ fn a_large_request_that_is_refused_is_not_replicated() {
         ("kv/put", put.clone()),
         ("kv/txn", json!({ "failure": [{ "request_put": put }] })),
         ("kv/deleterange", json!({ "key": large })),
-        ("lock/unlock", json!({ "key": large })),
         ("auth/role/add", json!({ "name": large })),
     ];
     let before = index();
@@ -149,6 +148,11 @@ fn a_large_request_that_is_refused_is_not_replicated() {
             assert_eq!(caller.call(call, body)["code"], code, "{call}");
         }
     }
+    // The lock service reports the store's errors as Unknown, as in etcd.
+    assert_eq!(
+        user.call("lock/unlock", &json!({ "key": large }))["code"],
+        2
+    );
     assert_eq!(index(), before);
     root.succeed("kv/put", &put);
     assert_eq!(index(), before + 1);

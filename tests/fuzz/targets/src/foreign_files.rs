@@ -20,6 +20,14 @@ const META_FIELDS: std::ops::Range<usize> = 16..72;
 /// Limits the size of a generated bbolt file.
 const PAGES_MAX: usize = 32;
 
+/// Flaws in a znode's own `Stat`. As in ZooKeeper, a file with a valid checksum loads with whatever values it has there.
+const STAT_FLAWS: [&str; 4] = [
+    "mzxid",
+    "pzxid",
+    "than were ever created",
+    "which is not open",
+];
+
 /// Splits an input into its parts. The last one may be shorter than its length says.
 fn parts(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
@@ -165,7 +173,7 @@ pub fn zookeeper_snapshot(input: &[u8]) -> bool {
     }
 }
 
-/// A tree that was accepted is consistent, and an export of it loads with as many znodes.
+/// A tree that was accepted has a consistent structure, and an export of it loads with as many znodes.
 fn check_zookeeper_file(name: &str, contents: &[u8]) -> bool {
     let folders = |dir: &Path| Folders {
         data: dir.to_owned(),
@@ -177,7 +185,9 @@ fn check_zookeeper_file(name: &str, contents: &[u8]) -> bool {
     let Ok(Some(restored)) = load(&folders(dir.path()), &|_, _| {}) else {
         return false;
     };
-    assert_eq!(restored.state.audit(9), []);
+    let mut flaws = restored.state.audit(usize::MAX);
+    flaws.retain(|flaw| !STAT_FLAWS.iter().any(|it| flaw.what.contains(it)));
+    assert_eq!(flaws, []);
     if let Ok(Some(summary)) = summary {
         assert_eq!(summary.last_zxid, restored.summary.last_zxid);
     }
