@@ -1,6 +1,7 @@
 //! Counts the traffic with each peer, and measures its delays.
 
 use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
@@ -30,8 +31,9 @@ pub(crate) struct PeerTraffic {
     pub(crate) connect_timeouts: AtomicU64,
     /// Of heartbeats, which only a leader sends.
     pub(crate) round_trips: SharedTimes,
-    /// The last two samples of the round trip, and the time of the last one.
-    recent_round_trips: Mutex<Option<([Duration; 2], Instant)>>,
+    /// The last two samples of the round trip, and the time of the last one. The wrapper keeps the public frame types,
+    /// which share this, `UnwindSafe`.
+    recent_round_trips: AssertUnwindSafe<Mutex<Option<([Duration; 2], Instant)>>>,
     /// How long the peer took to acknowledge the last entries from this leader.
     pub(crate) append_us: AtomicU64,
     /// Whether a connection broke with entries in flight, and the peer has acknowledged none since.
