@@ -16,6 +16,9 @@ const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 /// An older sample is forgotten, because its peer may have left.
 const ROUND_TRIP_LIFETIME: Duration = Duration::from_secs(60);
 
+/// The last two samples of the round trip, and the time of the last one.
+type Samples = ([Duration; 2], Instant);
+
 /// The traffic with all peers.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic(Mutex<BTreeMap<u8, Arc<PeerTraffic>>>);
@@ -31,9 +34,8 @@ pub(crate) struct PeerTraffic {
     pub(crate) connect_timeouts: AtomicU64,
     /// Of heartbeats, which only a leader sends.
     pub(crate) round_trips: SharedTimes,
-    /// The last two samples of the round trip, and the time of the last one. The wrapper keeps the public frame types,
-    /// which share this, `UnwindSafe`.
-    recent_round_trips: AssertUnwindSafe<Mutex<Option<([Duration; 2], Instant)>>>,
+    /// The wrapper keeps the public frame types, which share this, `UnwindSafe`.
+    recent_round_trips: AssertUnwindSafe<Mutex<Option<Samples>>>,
     /// How long the peer took to acknowledge the last entries from this leader.
     pub(crate) append_us: AtomicU64,
     /// Whether a connection broke with entries in flight, and the peer has acknowledged none since.
