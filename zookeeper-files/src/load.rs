@@ -178,7 +178,8 @@ pub fn summarize(folders: &Folders) -> Result<Option<Summary>, LoadError> {
     let progress = Progress::new(0, &|_, _| {});
     for file in files.logs.iter().rev() {
         if let Some(zxid) = last_of(file, &progress)? {
-            last = last.max(Some(zxid));
+            // A replay begins after zxid 0, and skips anything lower.
+            last = last.max(Some(zxid.max(Zxid::ZERO)));
             break;
         }
     }
