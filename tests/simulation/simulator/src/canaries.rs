@@ -243,10 +243,7 @@ const PLANTED: &[(Canary, Weather)] = {
 
 /// Mutations whose effect a second guard prevents, each with that guard. They are tried on a few seeds, and are reported
 /// as masked, not as detected, unless one of those seeds shows them.
-const MASKED: [(Canary, &str); 1] = [(
-    Canary::EmptyDiskVotes,
-    "votes count only from the incarnation that the log names (see VotesCountById)",
-)];
+const MASKED: [(Canary, &str); 0] = [];
 const MASKED_SEEDS: u64 = 20;
 
 fn masking_guard(canary: Canary) -> Option<&'static str> {
