@@ -234,6 +234,7 @@ const PLANTED: &[(Canary, Weather)] = {
         ),
         (C::UsedDataGiveWay, life(ThreeAlone, &[Act::RollingRestart])),
         (C::GivenUpGoOn, life(Three, &[Act::Shrink])),
+        (C::EmptyDiskVotes, life(Three, &Act::MEMBERSHIP)),
         (C::VotesCountById, life(Three, &Act::MEMBERSHIP)),
         (C::StandaloneFencesMajority, life(Three, &Act::MEMBERSHIP)),
         (C::DeletesAreNoUse, life(Three, &Act::MEMBERSHIP)),
