@@ -488,7 +488,7 @@ impl Call {
         self.request_bytes_max + MESSAGE_OVERHEAD_BYTES
     }
 
-    /// Refuses to go on with a request of this size if the caller lacks the method's [`Login`].
+    /// Rejects a request of this size if the caller lacks the method's [`Login`].
     pub(crate) async fn authorize_size(&self, bytes: usize) -> Result<(), Status> {
         self.check_if_large(bytes, |store| self.check_login(store))
             .await

@@ -41,7 +41,6 @@ pub(crate) struct Upgrade {
     call: Call,
     method: &'static Method,
     /// The library buffers a whole message where the budget cannot see it, so the largest one is charged in advance.
-    /// As large as the longest message.
     charge: Charge,
 }
 

@@ -94,8 +94,8 @@ impl Heartbeats {
             });
         }
         // A follower with a slow disk takes `SLOW_SYNC` for each heartbeat.
-        let patience = interval.max(2 * SLOW_SYNC);
-        let deadline = Instant::now() + patience;
+        let timeout = interval.max(2 * SLOW_SYNC);
+        let deadline = Instant::now() + timeout;
         let mut newest = None;
         while let Some(oldest) = self.in_flight.front() {
             let response = lane.response(Kind::Appended, RESPONSE_TIMEOUT.max(lease));
@@ -130,6 +130,9 @@ impl Heartbeats {
                 newest = Some(appended);
             }
         }
-        newest.ok_or(PeerError::Late { server, patience })
+        newest.ok_or(PeerError::Late {
+            server,
+            patience: timeout,
+        })
     }
 }

@@ -45,7 +45,7 @@ pub(crate) const VOTE_AGAIN: Duration = ms(5);
 /// The limit for a vote, a read index and opening a stream of writes. It only bounds the requests in flight: a dead peer is noticed
 /// earlier by its connection, and a late response is as good as a timely one.
 pub(crate) const RESPONSE_TIMEOUT: Duration = seconds(10);
-/// A leader whose entries have not reached a majority for so many heartbeats, since their connections broke, gives way.
+/// Heartbeat intervals after which a leader steps down if broken connections keep its entries from a majority.
 pub(crate) const UNDELIVERED_HEARTBEATS: u32 = 10;
 /// After so long without a leader several elections have failed, and any leader is better than none.
 pub(crate) const LEADERLESS_MAX: Duration = heartbeats(40);
@@ -79,7 +79,7 @@ pub(crate) const TRANSFER_SILENCE: Duration = heartbeats(40);
 pub(crate) const HAND_OVER_PATIENCE: Duration = heartbeats(80);
 /// How long a server may take to hear of a new leader that the old one has made.
 pub(crate) const NEWS_PATIENCE: Duration = heartbeats(40);
-/// A leader whose disk takes so long for a write hands leadership over, if a majority of other disks is faster.
+/// Disk write latency at which a leader transfers leadership, if a majority of the other disks is faster.
 pub(crate) const DISK_PATIENCE: Duration = seconds(1);
 /// After that the server does not stand for election for so long, and does not hand over again.
 pub(crate) const HOLD_OFF: Duration = seconds(30);
@@ -117,8 +117,8 @@ const _: () = assert!(
 pub(crate) const FORWARD_PAUSE_MIN: Duration = ms(5);
 /// The pause grows up to this while the same leader takes nothing.
 pub(crate) const FORWARD_PAUSE_MAX: Duration = ms(160);
-/// If nothing that was sent is applied for so long, plus the measured delays, the connection counts as broken. A mistake
-/// costs one marker, and repeated ones double the time.
+/// Timeout for forwarded writes, to which the measured delays are added: if none is applied, the connection counts as
+/// broken. A spurious timeout costs one marker, and repeated ones double the timeout.
 pub(crate) const STALL: Duration = seconds(3);
 /// How long a follower may take to store entries: a slow disk is no reason to send them again. Dead
 /// connections are noticed earlier.
