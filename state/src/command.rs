@@ -7,6 +7,7 @@
 mod common;
 
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
@@ -14,17 +15,20 @@ use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request;
 use quorate_protocol::{AclEntry, Id, Password, SessionId, Zxid};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use crate::kv;
+use crate::{advance, kv};
 
 /// The version in front of a stored command: the lowest that can hold it, so that earlier releases read all that they
-/// can apply. The second is for the key-value store, the third for [extended writes](Write::is_extended), and the fourth
-/// for [extended requests](kv::Request::is_extended) to the key-value store.
+/// can apply. The second is for the key-value store, the third for [extended writes](Write::is_extended), the fourth
+/// for [extended requests](kv::Request::is_extended) to the key-value store, and the fifth for
+/// [advances](Action::enable_advances).
 const VERSION: u8 = 1;
 const VERSION_KV: u8 = 2;
 const VERSION_EXTENDED: u8 = 3;
 const VERSION_KV_EXTENDED: u8 = 4;
+const VERSION_ADVANCE: u8 = 5;
 /// The time follows the version, little-endian.
 const TIME: std::ops::Range<usize> = 1..9;
 
@@ -248,7 +252,7 @@ pub enum CommandError {
     #[error("the entry ends inside its timestamp")]
     Short,
     #[error(
-        "the entry has format version {0}, but this release reads up to {VERSION_KV_EXTENDED}: run a newer release"
+        "the entry has format version {0}, but this release reads up to {VERSION_ADVANCE}: run a newer release"
     )]
     Version(u8),
     #[error("cannot decode the entry: {0}")]
@@ -265,8 +269,23 @@ impl Command {
     ///
     /// [`CommandError::Encode`], which no command built from a decoded request meets.
     pub fn encode(&self, payload_bytes: usize) -> Result<Bytes, CommandError> {
+        self.encode_from(payload_bytes, None)
+    }
+
+    /// Like [`Command::encode`], and appends the address and the connection number of the client that sent the command.
+    /// Decoding ignores this trailer in every release, so it affects neither the result nor the format version.
+    ///
+    /// # Errors
+    ///
+    /// As [`Command::encode`].
+    pub fn encode_from(
+        &self,
+        payload_bytes: usize,
+        sender: Option<(IpAddr, u64)>,
+    ) -> Result<Bytes, CommandError> {
         let mut out = Vec::with_capacity(OVERHEAD_BYTES + payload_bytes);
         out.put_u8(match &self.action {
+            Action::Write { identities, .. } if advance::is_enabled(identities) => VERSION_ADVANCE,
             Action::Write { write, .. } if write.is_extended() => VERSION_EXTENDED,
             Action::Kv(command) if command.request.is_extended() => VERSION_KV_EXTENDED,
             Action::Kv(_) => VERSION_KV,
@@ -276,7 +295,17 @@ impl Command {
         if !common::encode(&mut out, &self.origin, &self.rules, &self.action)? {
             rmp_serde::encode::write(&mut out, &(&self.origin, &self.rules, &self.action))?;
         }
+        if let Some(sender) = sender {
+            rmp_serde::encode::write(&mut out, &sender)?;
+        }
         Ok(out.into())
+    }
+
+    /// Returns the sender that [`Command::encode_from`] has appended to a stored command.
+    pub fn sender_of(stored: &[u8]) -> Option<(IpAddr, u64)> {
+        let mut decoder = rmp_serde::Deserializer::from_read_ref(split(stored).ok()?.1);
+        IgnoredAny::deserialize(&mut decoder).ok()?;
+        Deserialize::deserialize(&mut decoder).ok()
     }
 
     /// Sets the time of a stored command.
@@ -331,7 +360,7 @@ impl CommandDecoder {
 fn split(stored: &[u8]) -> Result<(i64, &[u8]), CommandError> {
     match stored.split_first() {
         None => Err(CommandError::Empty),
-        Some((&(VERSION..=VERSION_KV_EXTENDED), rest)) => {
+        Some((&(VERSION..=VERSION_ADVANCE), rest)) => {
             let (time, body) = rest.split_first_chunk().ok_or(CommandError::Short)?;
             Ok((i64::from_le_bytes(*time), body))
         }

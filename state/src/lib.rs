@@ -8,6 +8,7 @@
 //! tells the leader which sessions are overdue. Nothing here knows a clock, a random number, a file,
 //! a socket or Raft: times and numbers arrive as arguments.
 
+mod advance;
 mod applied;
 mod apply;
 mod audit;
@@ -31,6 +32,7 @@ mod tree;
 mod walk;
 mod watches;
 
+pub use advance::Numbers;
 pub use applied::{Applied, Change, ChangeKind, Reply, SessionEvent, SessionGrant};
 pub use audit::Flaw;
 pub use builder::{BuildError, StateBuilder, StoredCreate, StoredZnode};

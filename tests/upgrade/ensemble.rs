@@ -6,8 +6,9 @@ use quorate_tests::scene::play;
 use quorate_tests::server::{has_etcd_and_extensions, is_first_release};
 use quorate_tests::this_test::until;
 
-use quorate_protocol::Request;
 use quorate_protocol::extension::{ExtendedWrite, Subtree};
+use quorate_protocol::{ErrorCode, Request};
+use quorate_state::Numbers;
 use quorate_tests::client::Connection;
 use quorate_tests::ensemble::Ensemble;
 
@@ -190,4 +191,36 @@ fn extended_writes_begin_with_the_last_released_server_gone_and_there_is_a_way_b
         }
     }
     write(&ensemble, 1, "/gone");
+}
+
+#[test]
+#[ignore = "CI tier: needs a released binary"]
+fn a_counter_is_raised_in_one_write_only_after_the_last_upgrade_and_there_is_a_way_back() {
+    let released = released();
+    let mut ensemble = ensemble(3);
+    ensemble.launch(3).program = Some(released.clone());
+    ensemble.start().unwrap();
+    write(&ensemble, 1, "/queue");
+    let advance = |ensemble: &Ensemble| {
+        let request = Request::SetData(Numbers::new(0, 0, 1_000).request("/queue"));
+        let mut client = Connection::open(ensemble.address(1), 10_000).unwrap();
+        client.ask(&request).code()
+    };
+    if has_etcd_and_extensions(&released).unwrap() {
+        until_offered(&ensemble, 1);
+    }
+    assert_eq!(advance(&ensemble), ErrorCode::NoNode.code());
+    write(&ensemble, 3, "/still-applying");
+    restart_as(&mut ensemble, 3, None);
+    until(|| match advance(&ensemble) {
+        0 => Ok(()),
+        code => Err(format!("error {code}")),
+    });
+    ensemble.set("quorate.extendedWrites", "false");
+    for program in [None, Some(&released)] {
+        for id in 1..=3 {
+            restart_as(&mut ensemble, id, program);
+        }
+    }
+    write(&ensemble, 1, "/queue/after");
 }

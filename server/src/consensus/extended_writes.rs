@@ -3,7 +3,7 @@
 //! Each server asks the others, again and again: nothing of it is in the log, so an ensemble whose clients use none of
 //! these writes can go back as before. What a server has said counts while it is silent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::Consensus;
+use super::extra::NoFields;
 use super::leadership::Leadership;
 use super::timings::ANSWER_PATIENCE;
 use crate::peers::{PeerError, PeerRequest, PeerResponse};
@@ -20,6 +21,9 @@ use crate::peers::{PeerError, PeerRequest, PeerResponse};
 const LOOK: Duration = Duration::from_millis(500);
 /// After so many looks all are asked again: one may have gone back to an earlier release.
 const LOOKS_PER_ROUND: u32 = 10;
+
+/// The name of the peer request for whether a server can apply version 5 of the command format.
+pub(crate) const ADVANCES: &str = "advances";
 
 /// What is known of each server, this one included.
 #[derive(Debug, Default)]
@@ -55,6 +59,8 @@ impl Consensus {
     pub(crate) async fn follow_extended_writes(self: Arc<Self>, is_enabled: bool) {
         let own = self.author.server;
         let mut refusing = None;
+        // The peers that have confirmed `ADVANCES` to this server.
+        let advancing = Mutex::new(BTreeSet::new());
         for look in (0..LOOKS_PER_ROUND).cycle() {
             let (others, is_member) = {
                 let now = self.raft.view();
@@ -65,6 +71,7 @@ impl Consensus {
                 let mut known = self.knowing.0.lock();
                 known.retain(|server, _| others.contains(server));
                 known.insert(own, is_enabled);
+                advancing.lock().retain(|server| others.contains(server));
             }
             let said = |server: &u64| self.knowing.0.lock().get(server).copied();
             let conclude = || {
@@ -72,6 +79,10 @@ impl Consensus {
                     && is_member
                     && others.iter().all(|server| said(server) == Some(true));
                 self.replica.extensions().set_writes(all_do);
+                let all_advance = others.iter().all(|it| advancing.lock().contains(it));
+                self.replica
+                    .extensions()
+                    .set_advances(all_do && all_advance);
             };
             conclude();
             if self.leadership() != Leadership::Unknown {
@@ -81,8 +92,22 @@ impl Consensus {
                 let ask = async |server: &u64| {
                     let request = PeerRequest::KnowExtendedWrites;
                     let answer = self.peers.ask(*server, request, ANSWER_PATIENCE).await;
+                    let is_up = answer.is_ok();
                     self.knowing.note(*server, answer);
                     conclude();
+                    if is_up {
+                        let asked =
+                            self.peers
+                                .ask_extra(*server, ADVANCES, &NoFields {}, ANSWER_PATIENCE);
+                        match asked.await {
+                            Ok(true) => drop(advancing.lock().insert(*server)),
+                            Ok(false) | Err(PeerError::Failed { .. }) => {
+                                advancing.lock().remove(server);
+                            }
+                            Err(_) => {}
+                        }
+                        conclude();
+                    }
                 };
                 join_all(due.map(ask)).await;
             }

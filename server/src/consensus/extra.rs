@@ -15,7 +15,7 @@ pub(crate) type Handler = Box<
 
 /// Encoded as an empty map, so that a later release can add fields.
 #[derive(Serialize)]
-struct NoFields {}
+pub(super) struct NoFields {}
 
 impl Consensus {
     /// Sets the handler for the peers' requests. Only the first call has an effect.

@@ -17,7 +17,7 @@ mod election_pause;
 mod embedding;
 mod ensemble_view;
 mod explain;
-mod extended_writes;
+pub(crate) mod extended_writes;
 mod extra;
 pub mod forwarding;
 pub mod hand_over;

@@ -111,7 +111,9 @@ pub fn describe(identities: &[Id]) -> String {
         _ if id.id.is_empty() => id.scheme.clone(),
         _ => id.id.clone(),
     };
-    let users: BTreeSet<String> = users.iter().map(user).collect();
+    // `Action::enable_advances` adds a marker that is not a user.
+    let users = users.iter().filter(|id| id.scheme != "advance");
+    let users: BTreeSet<String> = users.map(user).collect();
     let users = shortened(&Vec::from_iter(users).join(", "));
     match addresses.first() {
         Some(address) if users.is_empty() => address.id.clone(),

@@ -9,6 +9,9 @@ use quorate_state::{OpError, Query, Reader, State};
 use crate::config::Config;
 use crate::system::log_limit::LogLimit;
 
+/// The virtual znode that describes the ensemble to commands that restore or copy data.
+const ENSEMBLE_PATH: &str = "/zookeeper/ensemble";
+
 /// What it takes for a flag to be set.
 #[derive(Clone, Copy)]
 enum Needs {
@@ -53,6 +56,9 @@ pub(crate) struct Extensions {
     has_ttl: bool,
     has_unlimited_deletes: bool,
     has_writes: AtomicBool,
+    has_advances: AtomicBool,
+    ensemble: u64,
+    skips_acls: bool,
 }
 
 /// No history, and no bound.
@@ -66,12 +72,15 @@ impl Default for Extensions {
             has_ttl: true,
             has_unlimited_deletes: true,
             has_writes: AtomicBool::new(false),
+            has_advances: AtomicBool::new(false),
+            ensemble: 0,
+            skips_acls: false,
         }
     }
 }
 
 impl Extensions {
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config, ensemble: u64) -> Self {
         let bytes = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         Self {
             history_bytes: bytes(config.history_bytes),
@@ -79,8 +88,19 @@ impl Extensions {
             frame_bytes_max: config.frame_bytes_max,
             has_ttl: config.ttl_nodes_enabled,
             has_unlimited_deletes: config.recursive_delete_max >= i32::MAX.cast_unsigned(),
+            ensemble,
+            skips_acls: config.skip_acl,
             ..Self::default()
         }
+    }
+
+    /// Returns true if [advances](quorate_state::Action::enable_advances) may go into the log.
+    pub(crate) fn has_advances(&self) -> bool {
+        self.has_advances.load(Relaxed)
+    }
+
+    pub(crate) fn set_advances(&self, all_apply_them: bool) {
+        self.has_advances.store(all_apply_them, Relaxed);
     }
 
     /// Whether [extended writes](quorate_state::Write::is_extended) may go into the log.
@@ -147,6 +167,15 @@ impl Extensions {
 
     /// What `getData` is told of a path at which no znode stands. Nothing else sees these.
     fn data_of(&self, path: &str) -> Option<Vec<u8>> {
+        if path == ENSEMBLE_PATH {
+            let facts = serde_json::json!({
+                "id": format!("{:016x}", self.ensemble),
+                "request_bytes_max": self.frame_bytes_max,
+                "skips_acls": self.skips_acls,
+                "advances": self.has_advances(),
+            });
+            return Some(facts.to_string().into());
+        }
         match path.strip_prefix("/keeper/")? {
             "feature_flags" => {
                 let bits = self

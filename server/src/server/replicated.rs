@@ -81,7 +81,7 @@ impl Replicated {
         );
         let run = ServerRun::new(server, peer_side.run);
         let replica = replica.with_kv_connection(run.kv_connection());
-        let replica = replica.with_extensions(Extensions::new(config));
+        let replica = replica.with_extensions(Extensions::new(config, data.identity.cluster));
         let replica = Arc::new(replica.with_audit(audit.clone()));
         let proposal_budget = Arc::new(ProposalBudget::new(
             config.requests_outstanding_max as usize,

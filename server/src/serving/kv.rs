@@ -216,6 +216,8 @@ impl Services {
         }
         let payload_bytes = request.bytes_put();
         let quota_bytes = self.config.etcd.quota_bytes;
+        // `quorate undo` shows it.
+        let sender = writer.map(|(client, _)| client.address_and_number());
         let action = Action::Kv(Box::new(kv::Command {
             caller,
             quota_bytes,
@@ -224,7 +226,7 @@ impl Services {
         let sequence = self.kv.sequence.fetch_add(1, Relaxed);
         let connection = self.consensus.run().kv_connection();
         let command = self.consensus.command(connection, sequence, action);
-        let encoded = command.encode(usize::try_from(payload_bytes).unwrap_or(0));
+        let encoded = command.encode_from(usize::try_from(payload_bytes).unwrap_or(0), sender);
         let encoded = encoded.expect("texts, bytes and numbers can be encoded");
         drop(command);
         let units = u32::try_from(encoded.len().div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX);

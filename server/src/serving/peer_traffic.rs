@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::locks;
 use super::services::Services;
+use crate::consensus::extended_writes::ADVANCES;
 use crate::peers::{ExtraRequest, ExtraResponse, ServiceError};
 use crate::system::tasks;
 use crate::traffic::Usage;
@@ -88,7 +89,7 @@ async fn answer(
             ExtraResponse::new(&Writers { has_interactive })
         }
         USAGE => ExtraResponse::new(&server.own_usage().await),
-        EXTENDED_REQUESTS => ExtraResponse::new(&true),
+        EXTENDED_REQUESTS | ADVANCES => ExtraResponse::new(&true),
         locks::LOCK_HISTORY => locks::answer(&server, &request).await,
         _ => Err(request.unknown()),
     }

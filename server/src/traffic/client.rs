@@ -277,6 +277,11 @@ impl Client {
         fairness.enter(&self.account.writer, load, now_us)
     }
 
+    /// The number tells this connection from the others of one run of this server.
+    pub(crate) fn address_and_number(&self) -> (IpAddr, u64) {
+        (self.account.address, self.account.id)
+    }
+
     pub(crate) fn who<'a>(&self, identities: &'a [Id]) -> Who<'a> {
         let address = self.account.address;
         Who {

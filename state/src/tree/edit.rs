@@ -404,6 +404,11 @@ impl DataTree {
         self.index.remove(&self.nodes, id);
         self.unlink(id);
         self.release(id);
+        self.undo_count(parent, parent_before);
+    }
+
+    /// Undoes a change of a child list's counters.
+    pub(super) fn undo_count(&mut self, parent: NodeId, parent_before: Option<ChildList>) {
         self.drop_due(parent);
         match parent_before {
             Some(before) => self.restore_counters(parent, before),

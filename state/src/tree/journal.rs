@@ -33,6 +33,11 @@ pub(super) enum Undo {
         id: NodeId,
         record: RecordId,
     },
+    Counted {
+        id: NodeId,
+        /// `None` if the znode had no child list before.
+        before: Option<ChildList>,
+    },
 }
 
 impl DataTree {
@@ -57,7 +62,7 @@ impl DataTree {
         let journal = self.journal.take().expect("a multi has begun");
         for undo in journal.undo {
             match undo {
-                Undo::Inserted { .. } => {}
+                Undo::Inserted { .. } | Undo::Counted { .. } => {}
                 Undo::Removed { id, .. } => self.release(id),
                 Undo::Rewritten { record, .. } => self.free_record(record),
             }
@@ -76,6 +81,7 @@ impl DataTree {
                     parent_before,
                 } => self.undo_remove(id, was_first, parent_before),
                 Undo::Rewritten { id, record } => self.undo_rewrite(id, record),
+                Undo::Counted { id, before } => self.undo_count(id, before),
             }
         }
         self.totals = journal.totals;

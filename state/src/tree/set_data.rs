@@ -8,6 +8,7 @@ use quorate_protocol::{Perms, Stat};
 use super::edit::NewData;
 use super::znode::Znode;
 use super::{Author, CONFIG_PATH, DataTree, Found, check_version, next_version};
+use crate::advance;
 use crate::applied::{Change, ChangeKind};
 use crate::error::OpError;
 
@@ -21,6 +22,11 @@ impl DataTree {
         version: i32,
         changes: &mut Vec<Change>,
     ) -> Result<Stat, OpError> {
+        if let Some(target) = advance::target_of(path, version)
+            && advance::is_enabled(author.identities)
+        {
+            return self.advance(author, target, data.map_or(&[], |data| data), changes);
+        }
         let found = self.find_valid(path)?;
         let znode = self.nodes.znode(found.id);
         if !self.lets(author, &znode, Perms::WRITE) {

@@ -91,7 +91,7 @@ impl Connection {
                 Step::Propose {
                     received,
                     op,
-                    action,
+                    mut action,
                     payload_bytes,
                 } => {
                     let is_write = matches!(action, Action::Write { .. });
@@ -104,6 +104,9 @@ impl Connection {
                     {
                         self.core.refuse(received, op, ErrorCode::Unimplemented);
                         continue;
+                    }
+                    if self.shared.server.replica.extensions().has_advances() {
+                        action.enable_advances();
                     }
                     let pending = PendingReply::Write {
                         xid: received.xid,
