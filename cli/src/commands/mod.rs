@@ -22,4 +22,5 @@ pub(crate) mod progress;
 pub(crate) mod recover;
 pub(crate) mod serve;
 pub(crate) mod snapshot;
+pub(crate) mod time;
 pub(crate) mod zkserver;

@@ -1,14 +1,18 @@
 //! Carries sequence counters to the copy of a tree, so that sequential creates continue where the original left off.
 //!
-//! ZooKeeper's protocol cannot set a counter, which counts the children that a znode ever had. So it is advanced by
-//! transactions that create and delete a filler child. That works on every server, and no reader ever sees the filler.
+//! A counter counts the children that a znode ever had. Quorate raises it in one write for a client with the ADMIN
+//! permission. ZooKeeper's protocol cannot, so otherwise it is stepped by transactions that create and delete a filler
+//! child. That works on every server, and no reader ever sees the filler.
 
 use std::collections::BTreeMap;
 
 use quorate_client::{Stat, Transaction};
 use quorate_console::FILLER;
+use quorate_state::Numbers;
 
 use super::below;
+use super::ensemble::Ensemble;
+use super::throttle::unthrottled;
 use super::verb::*;
 
 const STEPS_PER_TRANSACTION: u64 = 500;
@@ -20,7 +24,7 @@ pub(super) const OPERATION_BYTES: usize = 80;
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[group(skip)]
 pub(crate) struct Budget {
-    /// Advance sequence counters and versions by at most this many steps in total; each step is a small write
+    /// Where the servers cannot set a sequence counter or version, advance it by small writes, at most N in total
     #[arg(long, value_name = "N", default_value_t = Budget::DEFAULT.max_steps)]
     max_steps: u64,
 }
@@ -39,11 +43,16 @@ impl Budget {
     }
 }
 
-/// The number of the next sequential child. `cversion` counts creates and deletes.
+/// A stat shows a higher counter only modulo 2^31.
+pub(super) const COUNTER_VISIBLE_MAX: u64 = (1 << 31) - 1;
+
+/// The number of the next sequential child. `cversion` counts creates and deletes, and is -1 on a new root.
 pub(super) fn counter_of(stat: &Stat) -> u64 {
-    u64::midpoint(
-        stat.cversion.cast_unsigned().into(),
-        stat.num_children.cast_unsigned().into(),
+    u64::from(
+        stat.cversion
+            .wrapping_add(stat.num_children)
+            .cast_unsigned()
+            / 2,
     )
 }
 
@@ -63,8 +72,16 @@ pub(super) fn steps_per_transaction(path: &str) -> u64 {
     (fitting as u64).clamp(1, STEPS_PER_TRANSACTION)
 }
 
-/// Adds the operations that advance the counter of `parent`.
-pub(super) fn advance(transaction: Transaction, parent: &str, steps: u64) -> Transaction {
+/// Adds the operation that raises the numbers of `path`. Only for an ensemble that [advances](Ensemble::advances).
+pub(super) fn raise(transaction: Transaction, path: &str, numbers: Numbers) -> Transaction {
+    let request = numbers.request(path);
+    transaction
+        .set(&request.path, request.data.unwrap_or_default())
+        .if_version(request.version)
+}
+
+/// Adds the operations that step the counter of `parent`.
+pub(super) fn step(transaction: Transaction, parent: &str, steps: u64) -> Transaction {
     let filler = below(parent, FILLER);
     (0..steps).fold(transaction, |transaction, _| {
         transaction.create(&filler, b"").delete(&filler)
@@ -135,8 +152,11 @@ impl Counters {
             .collect();
         due.sort_by_key(|(_, parent)| (!parent.has_numbered_child, parent.counter));
         let (mut first_failure, mut failures) = (None, 0);
+        let advances =
+            !due.is_empty() && Ensemble::read(client).await?.is_some_and(|it| it.advances);
         for (path, parent) in due {
-            let why = match raise(client, &path, parent.counter, &mut self.budget).await {
+            let advanced = advance(client, &path, parent.counter, advances, &mut self.budget);
+            let why = match advanced.await {
                 Ok(true) => continue,
                 Ok(false) => "that takes more than --max-steps".to_owned(),
                 Err(error) if error.reason().is_some() => error.to_string(),
@@ -153,20 +173,30 @@ impl Counters {
 }
 
 /// Advances a counter to at least `wanted`. Returns false if the budget does not cover that.
-async fn raise(
+async fn advance(
     client: &Client,
     path: &str,
     wanted: u64,
+    in_one_write: bool,
     budget: &mut Budget,
 ) -> Result<bool, Error> {
-    let stat = client.exists(path).await?;
+    let stat = unthrottled(|| client.exists(path)).await?;
     let mut left = stat.map_or(0, |stat| wanted.saturating_sub(counter_of(&stat)));
+    if left > 0 && in_one_write {
+        let numbers = Numbers::new(0, 0, wanted);
+        match unthrottled(|| raise(client.transaction(), path, numbers)).await {
+            Ok(_) => return Ok(true),
+            // Steps need other permissions.
+            Err(error) if error.reason().is_some() => {}
+            Err(error) => return Err(error),
+        }
+    }
     if !budget.take(left) {
         return Ok(false);
     }
     while left > 0 {
         let steps = left.min(steps_per_transaction(path));
-        advance(client.transaction(), path, steps).await?;
+        unthrottled(|| step(client.transaction(), path, steps)).await?;
         left -= steps;
     }
     Ok(true)

@@ -6,6 +6,7 @@ use quorate_client::operation::Sent;
 use quorate_client::{AclEntry, Bytes, Stat};
 
 use super::walk::{Walk, Znode};
+use crate::online::throttle::unthrottled;
 use crate::online::verb::*;
 
 /// Znodes whose data are under way.
@@ -72,7 +73,8 @@ impl Contents {
                 return Ok(None);
             };
             self.bytes -= reading.znode.data_bytes();
-            if let Some(content) = finish(reading).await? {
+            let retrying = self.walk.is_unthrottled().then_some(&self.client);
+            if let Some(content) = finish(reading, retrying).await? {
                 return Ok(Some(content));
             }
         }
@@ -91,22 +93,31 @@ impl Contents {
     }
 }
 
-/// `None` if it has vanished.
-async fn finish(reading: Reading) -> Result<Option<Content>, Error> {
+/// `None` if it has vanished. Reads that a rate limit has rejected are repeated with `retrying`.
+async fn finish(reading: Reading, retrying: Option<&Client>) -> Result<Option<Content>, Error> {
     let mut content = Content {
         znode: reading.znode,
         data: Bytes::new(),
         acl: Vec::new(),
     };
+    let path = &*content.znode.path;
+    let retrying = |error: &Error| retrying.filter(|_| error.is(Reason::Throttled));
     // Both, in their order.
-    let data = match reading.data {
-        Some(sent) => sent.await.map(|(data, _)| content.data = data),
-        None => Ok(()),
-    };
-    let acl = match reading.acl {
-        Some(sent) => sent.await.map(|(acl, _)| content.acl = acl),
-        None => Ok(()),
-    };
+    let (mut data, mut acl) = (Ok(()), Ok(()));
+    if let Some(sent) = reading.data {
+        let mut read = sent.await;
+        if let Some(client) = read.as_ref().err().and_then(retrying) {
+            read = unthrottled(|| client.get(path)).await;
+        }
+        data = read.map(|(data, _)| content.data = data);
+    }
+    if let Some(sent) = reading.acl {
+        let mut read = sent.await;
+        if let Some(client) = read.as_ref().err().and_then(retrying) {
+            read = unthrottled(|| client.acl(path)).await;
+        }
+        acl = read.map(|(acl, _)| content.acl = acl);
+    }
     match data.and(acl) {
         Ok(()) => Ok(Some(content)),
         Err(error) if error.is(Reason::NoNode) => Ok(None),

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use quorate_client::operation::{Page, Sent};
 use quorate_client::{Stat, Zxid};
 
+use crate::online::throttle::Wait;
 use crate::online::verb::*;
 
 /// Requests under way.
@@ -146,6 +147,10 @@ pub(in super::super) struct Walk {
     born_by: Option<Zxid>,
     leaves_system_out: bool,
     has_pages: bool,
+    /// How many requests may be in flight.
+    window: usize,
+    /// Present if rate limits are waited out.
+    wait: Option<Wait>,
     unsent: BTreeSet<Place>,
     sent: VecDeque<(Place, Request)>,
     /// In the order of their paths; `None` until it is read.
@@ -161,6 +166,8 @@ impl Walk {
             born_by: None,
             leaves_system_out: false,
             has_pages: true,
+            window: UNDER_WAY,
+            wait: None,
             unsent: BTreeSet::from([Place::new(top, 0, true)]),
             sent: VecDeque::new(),
             waiting: BTreeMap::new(),
@@ -191,6 +198,16 @@ impl Walk {
         self
     }
 
+    /// Slows down under a rate limit, instead of failing.
+    pub(in super::super) fn unthrottled(mut self) -> Self {
+        self.wait = Some(Wait::default());
+        self
+    }
+
+    pub(super) fn is_unthrottled(&self) -> bool {
+        self.wait.is_some()
+    }
+
     /// The next znode; `None` after the last. One that vanishes meanwhile is left out.
     /// Fails if there is no znode at the top, or the connection is lost.
     pub(in super::super) async fn next(&mut self) -> Result<Option<Znode>, Error> {
@@ -198,7 +215,7 @@ impl Walk {
             if let Some(znode) = self.ready() {
                 return Ok(Some(znode));
             }
-            while self.sent.len() < UNDER_WAY && self.may_send() {
+            while self.sent.len() < self.window && self.may_send() {
                 let Some(place) = self.unsent.pop_first() else {
                     break;
                 };
@@ -254,6 +271,15 @@ impl Walk {
                 .map(|stat| stat.map(|stat| (Vec::new(), stat, false))),
         };
         self.waiting.remove(&place);
+        if let Some(wait) = &mut self.wait {
+            if !found.as_ref().is_err_and(|it| it.is(Reason::Throttled)) {
+                *wait = Wait::default();
+            } else if !self.sent.is_empty() || wait.pause().await {
+                self.window = 1;
+                self.unsent.insert(place);
+                return Ok(());
+            }
+        }
         let is_rest = place.listed > 0;
         let (found, denied) = match found {
             Ok(found) => (found, false),

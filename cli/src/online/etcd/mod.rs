@@ -12,6 +12,7 @@ use quorate_state::kv::Keys;
 use tokio::time::timeout;
 
 use super::connection::{ETCD_SCHEME, Options};
+use super::throttle::Wait;
 use crate::{Exit, Failure};
 
 const PORT: u16 = 2379;
@@ -25,6 +26,7 @@ pub(super) struct Etcd {
     /// The one that answers is the first.
     urls: Vec<String>,
     options: Options,
+    is_unthrottled: bool,
 }
 
 impl Etcd {
@@ -63,6 +65,7 @@ impl Etcd {
                         client,
                         urls,
                         options,
+                        is_unthrottled: false,
                     });
                 }
                 Ok(Err(failure)) if failure.exit != Exit::Unavailable => return Err(failure),
@@ -74,7 +77,29 @@ impl Etcd {
         bail!(Unavailable: "{}: check that the server is running, that it serves the etcd API on that port, and that the TLS settings match", failures.join("; "))
     }
 
+    /// Makes calls wait out rate limits, and lists use smaller pages if a response would be too large.
+    pub(super) fn unthrottled(mut self) -> Self {
+        self.is_unthrottled = true;
+        self
+    }
+
     pub(super) async fn call<A: Message>(
+        &self,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<A, Failure> {
+        let mut wait = Wait::default();
+        loop {
+            match self.call_once(path, request).await {
+                Err(failure)
+                    if self.is_unthrottled && is_rate_limit(&failure) && wait.pause().await => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// Never waits for a rate limit.
+    pub(super) async fn call_once<A: Message>(
         &self,
         path: &'static str,
         request: &impl Message,
@@ -107,7 +132,15 @@ impl Etcd {
             ..RangeRequest::default()
         };
         loop {
-            let page: RangeResponse = self.call(RANGE, &request).await?;
+            let page: RangeResponse = match self.call(RANGE, &request).await {
+                Err(failure)
+                    if self.is_unthrottled && failure.exit == Exit::Other && request.limit > 1 =>
+                {
+                    request.limit /= 2;
+                    continue;
+                }
+                page => page?,
+            };
             if request.revision == 0 {
                 request.revision = page.header.as_ref().map_or(0, |header| header.revision);
             }
@@ -194,6 +227,12 @@ pub(super) async fn line(
         line.push((kv, (lease.ttl >= 0).then_some(lease.granted_ttl)));
     }
     Ok(line)
+}
+
+/// The status code does not tell a rate limit from a full store, so this reads the message.
+pub(super) fn is_rate_limit(failure: &Failure) -> bool {
+    let signs = ["send fewer or smaller requests", "too many requests"];
+    signs.iter().any(|sign| failure.message.contains(sign))
 }
 
 fn host_and_port(address: &str) -> (&str, Option<u16>) {

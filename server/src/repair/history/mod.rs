@@ -7,6 +7,9 @@
 mod archive;
 pub(crate) mod archiver;
 mod chunk;
+mod incidents;
+mod moment;
+mod sequel;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -16,6 +19,9 @@ use std::path::PathBuf;
 use quorate_protocol::Zxid;
 
 pub use self::archive::is_archive;
+pub use self::incidents::Incident;
+pub use self::moment::Candidate;
+pub use self::sequel::{Record, Sequel};
 pub use self::timeline::{Chain, Past, Timeline};
 use crate::repair::backup::SaveError;
 use crate::repair::offline::replay::Unreadable;
@@ -25,7 +31,8 @@ use crate::storage::StorageError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Moment {
-    /// Just before the first entry whose timestamp is later than this, in milliseconds since 1970.
+    /// Just before the first entry whose timestamp is later than this, in milliseconds since 1970. A time that a wrong
+    /// clock has made ambiguous is an error.
     At(i64),
     /// Just before the entry with this zxid.
     Before(Zxid),
@@ -34,7 +41,7 @@ pub enum Moment {
 }
 
 /// The zxid and the timestamp of a log entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct Stamp {
     pub zxid: i64,
@@ -58,6 +65,12 @@ pub enum HistoryError {
     },
     #[error("the history has a gap after zxid {:#x}, and the moment is in it: use another server's history", after.0)]
     Gap { after: Zxid },
+    #[error("the time is ambiguous, because a leader's clock was wrong")]
+    #[non_exhaustive]
+    Ambiguous {
+        /// The places that the time may mean, in the order of the log.
+        candidates: Vec<Candidate>,
+    },
     #[error("{path} holds the archives of several ensembles: name one of its subdirectories")]
     SeveralEnsembles { path: PathBuf },
     #[error(transparent)]

@@ -150,16 +150,16 @@ fn every_moment_since_the_oldest_snapshot_is_read_and_no_other() {
 }
 
 #[test]
-fn a_time_that_occurs_twice_means_its_first_occurrence_and_is_reported() {
+fn a_time_that_occurs_twice_is_refused_with_both_places() {
     let mut scene = Scene::new();
     scene.write([100, 300, 150, 400]);
     let timeline = Timeline::of_server(&scene.folders()).unwrap();
-    let past = timeline.read(Moment::At(200)).unwrap();
-    assert_eq!(
-        (past.state.last_zxid().0, past.backdated.map(|it| it.zxid)),
-        (1, Some(3))
-    );
-    assert_eq!(timeline.read(Moment::At(350)).unwrap().backdated, None);
+    let Err(HistoryError::Ambiguous { candidates }) = zxid_at(&timeline, 200) else {
+        panic!("the time occurs twice");
+    };
+    let first_undone = candidates.iter().map(|it| it.first_undone.unwrap().zxid);
+    assert_eq!(Vec::from_iter(first_undone), [2, 4]);
+    assert_eq!(zxid_at(&timeline, 350).unwrap(), 3);
 }
 
 #[test]

@@ -10,6 +10,9 @@ use serde::Serialize;
 
 use super::archive::{self, Listing};
 use super::chunk::Chunk;
+use super::incidents::{Incident, Incidents};
+use super::moment::{Search, Unresolved};
+use super::sequel::{Follower, Record, Sequel};
 use super::{HistoryError, Moment, Stamp};
 use crate::consensus::snapshot_io;
 use crate::consensus::types::Membership;
@@ -42,7 +45,7 @@ pub struct Past {
     pub state: State,
     /// The timestamp of the last command that was replayed for it.
     pub time_ms: Option<i64>,
-    /// The first later command whose timestamp is not after the requested time, because a leader's clock was behind.
+    /// Always `None`: a time that occurs twice causes [`HistoryError::Ambiguous`].
     pub backdated: Option<Stamp>,
     pub(crate) members: Membership,
 }
@@ -159,11 +162,69 @@ impl Timeline {
     ///
     /// [`HistoryError`]: the moment is not retained, or a file is damaged.
     pub fn read(&self, moment: Moment) -> Result<Past, HistoryError> {
-        let (index, backdated) = match moment {
-            Moment::At(time_ms) => self.index_at(time_ms)?,
-            Moment::Before(zxid) => (self.index_before(zxid)?, None),
-            Moment::Newest => (self.last_index(), None),
-        };
+        self.read_up_to(self.index_of(moment)?)
+    }
+
+    /// Returns the state at `moment`, and what the rest of the history did to the subtree at the absolute path `top`.
+    ///
+    /// # Errors
+    ///
+    /// As [`Timeline::read`].
+    pub fn read_for_undo(&self, moment: Moment, top: &str) -> Result<(Past, Sequel), HistoryError> {
+        /// Only so many entries that are not commands are expected in a row.
+        const LOOKED_BACK: u64 = 16;
+        let index = self.index_of(moment)?;
+        let mut last_kept = None;
+        self.visit(index.saturating_sub(LOOKED_BACK), |entry| {
+            if entry.id.index > index {
+                return Ok(ControlFlow::Break(()));
+            }
+            if let Contents::Command(command) = replay::read(entry)? {
+                let zxid = self.zxids.zxid(entry.id.index);
+                last_kept = Some(Record::of(zxid, &entry.payload, &command));
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        let mut later = self.read_up_to(index)?;
+        let (mut follower, mut next) = (Follower::new(top, &later.state, last_kept), index + 1);
+        self.visit(next, |entry| {
+            if entry.id.index != next {
+                return Ok(ControlFlow::Break(()));
+            }
+            self.apply(&mut later, entry, |command, applied, state| {
+                let zxid = self.zxids.zxid(next);
+                follower.note(zxid, &entry.payload, command, applied, state);
+            })?;
+            next += 1;
+            Ok(ControlFlow::Continue(()))
+        })?;
+        let sequel = follower.finish(&later.state);
+        drop(later);
+        Ok((self.read_up_to(index)?, sequel))
+    }
+
+    /// Lists the newest and the largest deletes and changes at or below `top`: an absolute path, or `etcd:` and a prefix.
+    ///
+    /// # Errors
+    ///
+    /// [`HistoryError`]: a file is damaged.
+    pub fn incidents(&self, top: &str) -> Result<(Chain, Vec<Incident>), HistoryError> {
+        let mut incidents = Incidents::new(top);
+        let chain = self.replay_all(false, &mut |zxid, stored, command, applied, state| {
+            incidents.note(zxid, stored, command, applied, state);
+        })?;
+        Ok((chain, incidents.finish()))
+    }
+
+    fn index_of(&self, moment: Moment) -> Result<u64, HistoryError> {
+        match moment {
+            Moment::At(time_ms) => self.index_at(time_ms),
+            Moment::Before(zxid) => self.index_before(zxid),
+            Moment::Newest => Ok(self.last_index()),
+        }
+    }
+
+    fn read_up_to(&self, index: u64) -> Result<Past, HistoryError> {
         let (mut past, mut next) = match self.snapshots.iter().rfind(|(last, _)| *last <= index) {
             Some((last, file)) => (load(file)?, last + 1),
             None if self.begins_at_birth() => (Past::of(State::new(), Membership::default()), 0),
@@ -183,7 +244,7 @@ impl Timeline {
             })?;
         }
         match next > index {
-            true => Ok(Past { backdated, ..past }),
+            true => Ok(past),
             false => Err(self.gap_after(next.saturating_sub(1))),
         }
     }
@@ -198,7 +259,9 @@ impl Timeline {
         &self,
         mut show: impl FnMut(Zxid, &Command, &Applied, &State),
     ) -> Result<Chain, HistoryError> {
-        self.replay_all(false, &mut show)
+        self.replay_all(false, &mut |zxid, _, command, applied, state| {
+            show(zxid, command, applied, state);
+        })
     }
 
     /// Reads every file, and checks that the entries between two snapshots lead from the one to the other.
@@ -211,13 +274,13 @@ impl Timeline {
         self.chunks
             .iter()
             .try_for_each(|chunk| self.entries(*chunk).map(drop))?;
-        self.replay_all(true, &mut |_, _, _, _| {})
+        self.replay_all(true, &mut |_, _, _, _, _| {})
     }
 
     fn replay_all(
         &self,
         compares: bool,
-        show: &mut dyn FnMut(Zxid, &Command, &Applied, &State),
+        show: &mut impl FnMut(Zxid, &[u8], &Command, &Applied, &State),
     ) -> Result<Chain, HistoryError> {
         let (mut oldest, mut newest, mut entries, mut problems) = (None, None, 0, Vec::new());
         let mut snapshots = self.snapshots.iter().peekable();
@@ -244,7 +307,7 @@ impl Timeline {
                         time_ms: command.time_ms,
                     });
                     oldest = oldest.or(newest);
-                    show(zxid, command, applied, state);
+                    show(zxid, &entry.payload, command, applied, state);
                 })?;
                 if let Some((_, file)) = snapshots.next_if(|(last, _)| *last == next)
                     && compares
@@ -318,41 +381,19 @@ impl Timeline {
         }
     }
 
-    /// Returns the index before the first command that is later than `time_ms`, and the first backdated command after it.
-    fn index_at(&self, time_ms: i64) -> Result<(u64, Option<Stamp>), HistoryError> {
-        let earlier = self
-            .chunks
-            .iter()
-            .take_while(|chunk| chunk.newest_ms < time_ms);
-        let from = earlier
-            .filter(|chunk| chunk.newest_ms > 0)
-            .last()
-            .map_or(0, |chunk| chunk.first);
-        // The last command at or before the time, and the end of the run of entries that follows it.
-        let mut reach: Option<u64> = None;
-        let (mut is_exact, mut cut, mut backdated) = (false, None, None);
-        self.visit(from, |entry| {
-            let (index, time) = (entry.id.index, time_of(entry));
-            match (cut, time) {
-                (None, Some(time)) if time > time_ms => cut = Some(index),
-                (None, Some(time)) => (reach, is_exact) = (Some(index), time == time_ms),
-                (None, None) => reach = reach.map(|last| last + u64::from(last + 1 == index)),
-                (Some(_), Some(time)) if time <= time_ms => backdated = self.stamp(entry),
-                (Some(_), _) => {}
-            }
-            let is_far = time.is_some_and(|time| time > time_ms.saturating_add(SKEW_SEARCHED_MS));
-            Ok(match is_far || backdated.is_some() {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
-            })
+    fn index_at(&self, time_ms: i64) -> Result<u64, HistoryError> {
+        let mut search = Search::new(time_ms);
+        self.visit(0, |entry| {
+            search.note(entry.id.index, time_of(entry));
+            Ok(ControlFlow::Continue(()))
         })?;
-        match (reach, cut) {
-            (Some(reach), Some(cut)) if reach + 1 == cut => Ok((reach, backdated)),
-            (Some(reach), Some(_)) => Err(self.gap_after(reach)),
-            (Some(reach), None) if is_exact => Ok((reach, None)),
-            (Some(_), None) => Err(self.too_new()),
-            (None, _) => Err(self.too_old()),
-        }
+        let found = search.finish(|index| self.zxids.zxid(index));
+        found.map_err(|unresolved| match unresolved {
+            Unresolved::TooOld => self.too_old(),
+            Unresolved::TooNew => self.too_new(),
+            Unresolved::Gap { after } => self.gap_after(after),
+            Unresolved::Ambiguous(candidates) => HistoryError::Ambiguous { candidates },
+        })
     }
 
     fn entries(&self, chunk: Chunk) -> Result<Cow<'_, [LogEntry]>, StorageError> {
@@ -428,9 +469,6 @@ impl Timeline {
         }
     }
 }
-
-/// Backdated commands are looked for until a timestamp is this far past the requested time.
-const SKEW_SEARCHED_MS: i64 = 3_600_000;
 
 impl Past {
     fn of(state: State, members: Membership) -> Self {

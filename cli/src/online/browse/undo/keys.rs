@@ -1,35 +1,31 @@
-//! Restores a key prefix through the etcd API. A restored key has its old value, and a new revision and version.
+//! Restores a key prefix through the etcd API. A restored key has its old value and lease, and a new revision and version.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use quorate_etcd::wire::{
-    Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, TxnResponse,
+    KeyValue, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse,
 };
-use quorate_server::locks::{ETCD_PREFIX, KUBERNETES_LEASES};
+use quorate_server::locks::{ETCD_PREFIX, KUBERNETES_LEASES, name_and_lease};
 use quorate_state::State;
-use quorate_state::kv::Keys;
+use quorate_state::kv::{Keys, Pair};
 
-use super::{ADDED, Action, CHANGED, RACED, Step, Undo};
-use crate::online::counters::TRANSACTION_BYTES;
+use super::Undo;
+use super::key_writes::{self, RANGE, Write};
+use super::report::{ADDED, Action, CHANGED, Progress, Step};
+use crate::online::connection::ETCD_SCHEME;
 use crate::online::etcd::Etcd;
 use crate::online::verb::*;
 
-/// etcd's default limit.
-const OPERATIONS_MAX: usize = 128;
-/// `Compare.CompareTarget.MOD`.
-const MOD_REVISION: i32 = 2;
-
-/// A put, or a delete without a value.
-struct Write {
-    key: Bytes,
-    value: Option<Bytes>,
-    /// What the plan saw; 0 for a missing key.
-    mod_revision: i64,
-}
-
-pub(super) struct Plan {
+pub(super) struct Prefix {
     etcd: Etcd,
+    keys: Keys,
+    olds: Vec<Pair>,
+    overwrite: bool,
+    delete: bool,
+    /// Without credentials, a client that can read can also write.
+    has_credentials: bool,
+    /// The identity of the live ensemble.
+    pub(super) ensemble: Option<u64>,
     writes: Vec<Write>,
 }
 
@@ -38,136 +34,144 @@ pub(super) fn name(key: &[u8]) -> String {
     format!("{ETCD_PREFIX}{text}")
 }
 
-/// Returns true if a client may rely on being the only writer of the key.
-fn is_leased(key: &[u8], lease: i64) -> bool {
-    lease != 0 || key.starts_with(KUBERNETES_LEASES.as_bytes())
+/// Returns true for a key whose revision decides who holds a lock or leads.
+fn is_lock(key: &[u8], lease: i64) -> bool {
+    key.starts_with(KUBERNETES_LEASES.as_bytes())
+        || lease != 0 && name_and_lease(key).is_some_and(|(_, named)| named == lease)
 }
 
-pub(super) async fn plan(
-    cli: &Cli,
-    given: &Undo,
-    state: &State,
-    prefix: &str,
-) -> Result<(Vec<Step>, Plan), Failure> {
-    let keys = Keys::with_prefix(prefix.to_owned().into());
-    let olds: Vec<_> = state
-        .kv()
-        .into_iter()
-        .flat_map(|store| store.pairs(&keys))
-        .collect();
-    if olds.is_empty() {
-        bail!(NotFound: "no key began with {} at that moment: omit the moment to list when they were deleted", escaped(prefix));
-    }
-    let etcd = Etcd::connect(&cli.options, given.endpoint.as_deref()).await?;
-    let live = etcd.all(keys, 0).await?.into_iter();
-    let mut live: BTreeMap<_, _> = live.map(|pair| (pair.key.clone(), pair)).collect();
-    let (mut steps, mut writes) = (Vec::new(), Vec::new());
-    let mut add = |(action, detail): (Action, &str), write: Write| {
-        steps.push(Step::new(action, &name(&write.key), detail));
-        writes.extend(Some(write).filter(|_| action.writes()));
-    };
-    for old in olds {
-        let now = live.remove(&old.key);
-        let verdict = match &now {
-            _ if is_leased(&old.key, old.lease) => {
-                (Action::Skip, "leased: only its client can put it again")
-            }
-            None => (Action::Create, ""),
-            Some(now) if now.lease != 0 => (Action::Conflict, "it has a lease now"),
-            Some(now) if now.value == old.value => continue,
-            Some(_) if given.overwrite => (Action::Overwrite, ""),
-            Some(_) => (Action::Conflict, CHANGED),
+impl Prefix {
+    pub(super) async fn open(
+        cli: &Cli,
+        given: &Undo,
+        state: &State,
+        prefix: &str,
+    ) -> Result<Self, Failure> {
+        let keys = Keys::with_prefix(prefix.to_owned().into());
+        let stores = state.kv().into_iter();
+        let olds: Vec<_> = stores.flat_map(|store| store.pairs(&keys)).collect();
+        let Some(first) = olds.first() else {
+            bail!(NotFound: "no key began with {} at that moment: omit the moment to list when they were deleted", escaped(prefix));
         };
-        add(
-            verdict,
-            Write {
-                key: old.key,
-                value: Some(old.value),
-                mod_revision: now.map_or(0, |now| now.mod_revision),
-            },
-        );
-    }
-    for (key, now) in live {
-        let verdict = match given.delete {
-            _ if is_leased(&key, now.lease) => (Action::Keep, "leased"),
-            true => (Action::Delete, ""),
-            false => (Action::Keep, ADDED),
+        let etcd = Etcd::connect(&cli.options, given.endpoint.as_deref()).await?;
+        let etcd = etcd.unthrottled();
+        let request = RangeRequest {
+            key: first.key.clone(),
+            count_only: true,
+            ..RangeRequest::default()
         };
-        add(
-            verdict,
-            Write {
-                key,
-                value: None,
-                mod_revision: now.mod_revision,
-            },
-        );
+        let response: RangeResponse = etcd.call(RANGE, &request).await?;
+        let options = &cli.options;
+        Ok(Self {
+            etcd,
+            keys,
+            olds,
+            overwrite: given.overwrite,
+            delete: given.delete,
+            has_credentials: options.tls.is_some()
+                || options.auth.iter().any(|it| it.0 == ETCD_SCHEME),
+            ensemble: response.header.map(|header| header.cluster_id),
+            writes: Vec::new(),
+        })
     }
-    Ok((steps, Plan { etcd, writes }))
-}
 
-impl Plan {
-    /// Adds a conflict to `rejected` for each key that was written since the plan was made.
-    pub(super) async fn apply(self, rejected: &mut Vec<Step>) -> Result<(), Failure> {
-        let mut rest = &self.writes[..];
-        while !rest.is_empty() {
-            let mut bytes = 0;
-            let fits = |write: &&Write| {
-                bytes += 2 * write.key.len() + write.value.as_ref().map_or(0, Bytes::len);
-                bytes <= TRANSACTION_BYTES
-            };
-            let batch;
-            (batch, rest) = rest.split_at(
-                rest.iter()
-                    .take(OPERATIONS_MAX)
-                    .take_while(fits)
-                    .count()
-                    .max(1),
-            );
-            if self.commit(batch).await? {
-                continue;
-            }
-            for write in batch {
-                if !self.commit(std::slice::from_ref(write)).await? {
-                    rejected.push(Step::new(Action::Conflict, &name(&write.key), RACED));
-                }
+    /// Compares the moment with one revision of the live keys, and keeps the writes that follow for [`Prefix::apply`].
+    pub(super) async fn compare(&mut self) -> Result<Vec<Step>, Failure> {
+        let live = self.etcd.all(self.keys.clone(), 0).await?.into_iter();
+        let mut live: BTreeMap<_, _> = live.map(|pair| (pair.key.clone(), pair)).collect();
+        let mut differing = Vec::new();
+        for old in &self.olds {
+            // A key that its client has put again is equal, although it has another lease.
+            let is_equal =
+                |now: &KeyValue| now.value == old.value && (now.lease == 0) == (old.lease == 0);
+            let now = live.remove(&old.key);
+            if !now.as_ref().is_some_and(is_equal) {
+                differing.push((old, now));
             }
         }
-        Ok(())
+        let leases = differing.iter().map(|(old, _)| old.lease);
+        let expired = self.expired(leases.collect()).await?;
+        let mut decided = Vec::new();
+        for (old, now) in differing {
+            let write = Write {
+                key: old.key.clone(),
+                value: Some(old.value.clone()),
+                lease: old.lease,
+                mod_revision: now.as_ref().map_or(0, |now| now.mod_revision),
+            };
+            let verdict = self.verdict(old, now.as_ref(), expired.contains(&old.lease));
+            decided.push((verdict, write));
+        }
+        for (key, now) in live {
+            let verdict = match self.delete {
+                _ if now.lease != 0 || is_lock(&key, 0) => {
+                    (Action::Keep, "added since, and leased")
+                }
+                true => (Action::Delete, ""),
+                false => (Action::Keep, ADDED),
+            };
+            let write = Write {
+                key,
+                value: None,
+                lease: 0,
+                mod_revision: now.mod_revision,
+            };
+            decided.push((verdict, write));
+        }
+        let writes = decided.iter().filter(|((action, _), _)| action.writes());
+        let writes: Vec<&Write> = writes.map(|(_, write)| write).collect();
+        let impossible = key_writes::check(&self.etcd, &writes, self.has_credentials).await?;
+        let mut steps = Vec::new();
+        self.writes.clear();
+        for ((action, detail), write) in decided {
+            let (action, detail) = match impossible.get(&write.key) {
+                Some(why) => (Action::Conflict, &**why),
+                None => (action, detail),
+            };
+            steps.push(Step::new(action, &name(&write.key), detail));
+            self.writes.extend(Some(write).filter(|_| action.writes()));
+        }
+        Ok(steps)
     }
 
-    async fn commit(&self, writes: &[Write]) -> Result<bool, Failure> {
-        let compare = |write: &Write| Compare {
-            key: write.key.clone(),
-            target: MOD_REVISION,
-            mod_revision: write.mod_revision,
-            ..Compare::default()
-        };
-        let operation = |write: &Write| {
-            let key = write.key.clone();
-            match write.value.clone() {
-                Some(value) => RequestOp {
-                    request_put: Some(PutRequest {
-                        key,
-                        value,
-                        ..PutRequest::default()
-                    }),
-                    ..RequestOp::default()
-                },
-                None => RequestOp {
-                    request_delete_range: Some(DeleteRangeRequest {
-                        key,
-                        ..DeleteRangeRequest::default()
-                    }),
-                    ..RequestOp::default()
-                },
+    fn verdict(
+        &self,
+        old: &Pair,
+        now: Option<&KeyValue>,
+        is_expired: bool,
+    ) -> (Action, &'static str) {
+        match now {
+            _ if is_lock(&old.key, old.lease) => (
+                Action::Skip,
+                "part of a lock or an election: only its client can put it again",
+            ),
+            Some(now) if now.lease != 0 && now.lease != old.lease => {
+                (Action::Conflict, "it has another lease now")
             }
-        };
-        let request = TxnRequest {
-            compare: writes.iter().map(compare).collect(),
-            success: writes.iter().map(operation).collect(),
-            failure: Vec::new(),
-        };
-        let response: TxnResponse = self.etcd.call("/etcdserverpb.KV/Txn", &request).await?;
-        Ok(response.succeeded)
+            _ if is_expired => (
+                Action::Skip,
+                "its lease has ended: only its client can put it again",
+            ),
+            None => (Action::Create, ""),
+            Some(_) if self.overwrite => (Action::Overwrite, ""),
+            Some(_) => (Action::Conflict, CHANGED),
+        }
+    }
+
+    async fn expired(&self, leases: BTreeSet<i64>) -> Result<BTreeSet<i64>, Failure> {
+        let mut expired = BTreeSet::new();
+        for id in leases.into_iter().filter(|id| *id != 0) {
+            let request = LeaseTimeToLiveRequest { id, keys: false };
+            let call = self
+                .etcd
+                .call("/etcdserverpb.Lease/LeaseTimeToLive", &request);
+            let lease: LeaseTimeToLiveResponse = call.await?;
+            expired.extend(Some(id).filter(|_| lease.ttl < 0));
+        }
+        Ok(expired)
+    }
+
+    pub(super) async fn apply(&self, progress: &mut Progress) -> Result<(), Failure> {
+        key_writes::apply(&self.etcd, &self.writes, progress).await
     }
 }

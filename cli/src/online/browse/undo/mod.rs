@@ -1,26 +1,30 @@
 //! `quorate undo`: puts a subtree or a key prefix back as it was at a past moment.
 //!
 //! The plan is the difference between that moment and the live data, and every write is conditional on what the plan saw. So
-//! no state is kept between runs: running the command again resumes it.
+//! no state is kept between runs: running the command again resumes it. After the writes, the same comparison runs again,
+//! and only a comparison without differences leads to exit code 0.
 
+mod key_writes;
 mod keys;
 mod recent;
+mod report;
+mod rights;
 mod tree;
+mod tree_plan;
 mod tree_writes;
 
 use std::path::PathBuf;
 
 use quorate_console::text::shell_word;
 use quorate_server::locks::ETCD_PREFIX;
+use quorate_server::repair::history::{Moment, Record, Sequel};
 
+use self::report::{NAMED_MAX, Outcome, Progress, Step, summarize};
 use super::arguments::path_of;
 use crate::commands::past::{self, When};
 use crate::online::contexts::unless_empty;
 use crate::online::counters::Budget;
 use crate::online::verb::*;
-
-/// So many paths of each kind are named before the confirmation.
-const NAMED_MAX: usize = 10;
 
 /// Restore a subtree or a key prefix to a past moment, in a running ensemble
 #[derive(clap::Args)]
@@ -28,17 +32,19 @@ const NAMED_MAX: usize = 10;
     quorate undo /brokers --from /etc/quorate/zoo.cfg    list recent deletes and changes, with their zxids\n  \
     quorate undo /brokers --from /etc/quorate/zoo.cfg --before 0x1cfd894926019\n  \
     quorate undo etcd:/registry/configmaps/ --from /archive --at '20m ago' --dry-run\n\n\
-    The command shows its plan and asks before it writes. It recreates what is missing, with the data, ACLs, versions and \
-    sequence counters of that moment. What has been changed or recreated since is a conflict, and is left alone unless you \
-    pass --overwrite. What has been added since is kept unless you pass --delete.\n\n\
-    Ephemeral znodes and leased keys belong to their clients: they are never restored, overwritten or deleted. Neither is a \
-    znode with ephemeral children, such as a held lock, overwritten or deleted.\n\n\
-    The restore is a series of transactions. If it is interrupted, run the same command again.\n\n\
+    The command shows its plan and asks before it writes. It recreates what is missing, with the data and ACLs of that \
+    moment, and the highest versions and sequence counters that the history has. What has been changed or recreated since is a \
+    conflict, and is left alone unless you pass --overwrite. What has been added since is kept unless you pass --delete.\n\n\
+    Ephemeral znodes, lock keys and keys whose lease has ended belong to their clients: they are never restored, overwritten \
+    or deleted. Neither is the data of a znode with ephemeral children, such as a held lock.\n\n\
+    The restore is a series of transactions. If it is interrupted, run the same command again. It ends by comparing the live \
+    data with the moment, and lists every difference that remains, including what it kept, skipped or could not read.\n\n\
     Exit codes:\n  \
-    0  restored, or nothing to do\n  \
+    0  the live data equals the moment; or the list or --dry-run was printed\n  \
+    2  the time is ambiguous, or the history is from another ensemble\n  \
     3  the history cannot be read\n  \
     6  the moment is not retained, or PATH did not exist then\n  \
-    7  conflicts remain; everything else was restored\n\
+    7  the listed differences remain; everything else equals the moment\n\
     Other failures use the common exit codes.")]
 pub(crate) struct Undo {
     /// Znode path, or etcd:PREFIX for keys
@@ -61,6 +67,9 @@ pub(crate) struct Undo {
     /// Also delete what has been added since
     #[arg(long)]
     delete: bool,
+    /// Accept a history from another ensemble, such as one from before a restore or a recovery
+    #[arg(long)]
+    other_ensemble: bool,
     /// Print the whole plan without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -71,78 +80,35 @@ pub(crate) struct Undo {
     endpoint: Option<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Action {
-    Create,
-    Overwrite,
-    Delete,
-    /// Only its version or its sequence counter is behind.
-    Advance,
-    Keep,
-    Skip,
-    Conflict,
+/// The data to restore, with its past and a connection to its servers.
+enum Work {
+    Tree(Box<tree::Tree>),
+    Prefix(Box<keys::Prefix>),
 }
 
-impl Action {
-    const ALL: [Self; 7] = [
-        Self::Create,
-        Self::Overwrite,
-        Self::Delete,
-        Self::Advance,
-        Self::Keep,
-        Self::Skip,
-        Self::Conflict,
-    ];
-
-    fn word(self) -> String {
-        format!("{self:?}").to_lowercase()
-    }
-
-    fn writes(self) -> bool {
-        matches!(
-            self,
-            Self::Create | Self::Overwrite | Self::Delete | Self::Advance
-        )
-    }
-}
-
-/// One line of a plan.
-#[derive(Clone, Debug, Serialize)]
-struct Step {
-    action: Action,
-    path: String,
-    detail: String,
-}
-
-columns!(Step: |it| "ACTION" => it.action.word(), "PATH" => it.path, "DETAIL" => it.detail);
-
-impl Step {
-    fn new(action: Action, path: &str, detail: impl Into<String>) -> Self {
-        Self {
-            action,
-            path: path.to_owned(),
-            detail: detail.into(),
+impl Work {
+    fn ensemble(&self) -> Option<u64> {
+        match self {
+            Self::Tree(tree) => tree.ensemble,
+            Self::Prefix(prefix) => prefix.ensemble,
         }
     }
-}
 
-const CHANGED: &str = "changed since; --overwrite restores it";
-const RACED: &str = "another client wrote it after the plan was made";
-const ADDED: &str = "added since; --delete removes it";
+    /// Returns a step for each difference between the moment and the live data.
+    async fn compare(&mut self, progress: &Progress) -> Result<Vec<Step>, Failure> {
+        match self {
+            Self::Tree(tree) => tree.compare(progress).await,
+            Self::Prefix(prefix) => prefix.compare().await,
+        }
+    }
 
-enum Work {
-    Tree(tree::Plan),
-    Keys(Box<keys::Plan>),
-}
-
-#[derive(Serialize)]
-struct Outcome {
-    zxid: String,
-    created: usize,
-    overwritten: usize,
-    deleted: usize,
-    conflicts: Vec<Step>,
+    /// Makes the writes of the last comparison.
+    async fn apply(&self, cli: &Cli, progress: &mut Progress) -> Result<(), Failure> {
+        match self {
+            Self::Tree(tree) => tree.apply(cli, progress).await,
+            Self::Prefix(prefix) => prefix.apply(progress).await,
+        }
+    }
 }
 
 pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
@@ -152,124 +118,108 @@ pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
         None => path_of(&given.path)?,
     };
     let timeline = past::open(&given.from, given.log_dir.as_deref())?;
-    if given.when.moment().is_none() && !given.latest {
-        let absolute = match prefix {
-            Some(_) => top,
-            None => cli.client().await?.chroot().absolute(&top).to_string(),
-        };
-        let from = given.from.to_string_lossy();
-        let command = format!(
-            "quorate undo {} --from {}",
-            shell_word(&given.path),
-            shell_word(&from)
-        );
-        return recent::list(cli, &timeline, &absolute, &command).map(|()| Exit::Graceful);
-    }
-    let past = past::read(&timeline, given.when.moment())?;
-    let zxid = format!("{:#x}", past.state.last_zxid().0);
-    drop(timeline);
-    let (steps, work) = match prefix {
-        Some(prefix) => keys::plan(cli, given, &past.state, prefix)
-            .await
-            .map(|(steps, plan)| (steps, Work::Keys(Box::new(plan))))?,
-        None => tree::plan(cli, given, &past.state, &top)
-            .await
-            .map(|(steps, plan)| (steps, Work::Tree(plan)))?,
+    let absolute = match prefix {
+        Some(_) => top.clone(),
+        None => cli.client().await?.chroot().absolute(&top).to_string(),
     };
-    let time = past
-        .time_ms
-        .map(|ms| format!(", last written {}", past::time_text(ms)))
-        .unwrap_or_default();
-    drop(past);
-    let target = given
-        .endpoint
-        .as_ref()
-        .filter(|_| prefix.is_some())
-        .unwrap_or(&cli.options.server);
+    let latest = given.latest.then_some(Moment::Newest);
+    let Some(moment) = given.when.moment().or(latest) else {
+        let from = given.from.to_string_lossy();
+        let (path, from) = (shell_word(&given.path), shell_word(&from));
+        let command = format!("quorate undo {path} --from {from}");
+        let incidents = timeline.incidents(&absolute).map_err(past::failure)?;
+        return recent::list(cli, incidents, &absolute, &command).map(|()| Exit::Graceful);
+    };
+    let read = timeline.read_for_undo(moment, &absolute);
+    let (past, sequel) = read.map_err(past::failure)?;
+    let (state, source) = (past.state, timeline.identity().cluster);
+    drop(timeline);
+    let zxid = format!("{:#x}", state.last_zxid().0);
+    let mut work = match prefix {
+        Some(prefix) => Work::Prefix(keys::Prefix::open(cli, given, &state, prefix).await?.into()),
+        None => Work::Tree(
+            tree::Tree::open(cli, given, (&state, &sequel), &top)
+                .await?
+                .into(),
+        ),
+    };
+    drop(state);
+    let endpoint = given.endpoint.as_ref().filter(|_| prefix.is_some());
+    let target = endpoint.unwrap_or(&cli.options.server);
+    check_ensemble(given, source, (target, work.ensemble()))?;
+    let plan = work.compare(&Progress::default()).await?;
     say(&format!(
-        "plan to restore {top} on {target} to zxid {zxid}{time}:"
+        "plan to restore {} on {target} to zxid {zxid}:",
+        escaped(&top)
     ));
-    summarize(&steps, if given.dry_run { 0 } else { NAMED_MAX });
-    if given.dry_run {
-        return cli.output.rows(&steps).map(|()| Exit::Graceful);
+    describe_moment(&sequel, prefix.is_none());
+    summarize(&plan, if given.dry_run { 0 } else { NAMED_MAX });
+    match given.dry_run {
+        true => cli.output.rows(&plan).map(|()| Exit::Graceful),
+        false => restore(cli, work, &plan, zxid).await,
     }
-    let mut rejected = Vec::new();
-    if steps.iter().any(|step| step.action.writes()) {
+}
+
+fn check_ensemble(
+    given: &Undo,
+    source: u64,
+    (target, live): (&str, Option<u64>),
+) -> Result<(), Failure> {
+    match live {
+        Some(live) if live != source && !given.other_ensemble => {
+            bail!(Usage: "the history in {} is from ensemble {source:016x}, but {target} is ensemble {live:016x}: check --from and \
+                the server, or pass --other-ensemble if that is intended, as after a restore or a recovery", given.from.display())
+        }
+        Some(_) => {}
+        None => say(&format!(
+            "warning: {target} does not report its ensemble, so the plan cannot check permissions, or that the history is its own"
+        )),
+    }
+    Ok(())
+}
+
+fn describe_moment(sequel: &Sequel, has_numbers: bool) {
+    let text = |record: Option<&Record>, otherwise: &str| {
+        record.map_or(otherwise.to_owned(), |it| {
+            format!("{}  {}", past::stamp_text(it.stamp), escaped(&it.summary))
+        })
+    };
+    say!(err: "  last kept:    {}", text(sequel.last_kept.as_ref(), "not in this history"));
+    say!(err: "  first undone: {}", text(sequel.first_undone.as_ref(), "after the end of this history"));
+    if has_numbers {
+        say!(err: "  versions and counters: the highest up to zxid {:#x}", sequel.complete_to);
+    }
+}
+
+/// Applies the plan, compares again, and reports what still differs, however the writes have ended.
+async fn restore(cli: &Cli, mut work: Work, plan: &[Step], zxid: String) -> Result<Exit, Failure> {
+    let (mut progress, mut remaining) = (Progress::default(), None);
+    let mut result = Ok(());
+    if plan.iter().any(|step| step.action.writes()) {
         cli.confirm("Apply this plan?")?;
-        let applied = async {
-            match work {
-                Work::Tree(plan) => tree_writes::apply(cli.client().await?, plan, &mut rejected)
-                    .await
-                    .map_err(Failure::from),
-                Work::Keys(plan) => plan.apply(&mut rejected).await,
-            }
+        let applied_and_compared = async {
+            let applied = work.apply(cli, &mut progress).await;
+            let compared = work.compare(&progress).await;
+            applied.and(compared.map(|steps| remaining = Some(steps)))
         };
-        let applied = tokio::select! {
-            applied = applied => applied,
+        result = tokio::select! {
+            // Signals are handled from the first poll of `told` on, which must precede the first write.
+            biased;
             exit = cli.ending.told() => Err(Failure::new(exit, "interrupted")),
+            result = applied_and_compared => result,
         };
-        applied.map_err(|mut failure| {
+    } else {
+        remaining = Some(plan.to_vec());
+    }
+    let outcome = Outcome::new(zxid, plan, &progress, remaining);
+    outcome.print(&cli.output)?;
+    match result {
+        _ if outcome.is_verified() => Ok(Exit::Graceful),
+        Ok(()) => Ok(Exit::Conflict),
+        Err(mut failure) => {
             failure.message +=
                 "; the restore is incomplete: run the same command again to resume it";
-            failure
-        })?;
-        summarize(&rejected, NAMED_MAX);
-    }
-    report(cli, zxid, steps, rejected)
-}
-
-fn summarize(steps: &[Step], named_max: usize) {
-    for action in Action::ALL {
-        let of_action: Vec<&Step> = steps.iter().filter(|step| step.action == action).collect();
-        if of_action.is_empty() {
-            continue;
-        }
-        say!(err: "  {}: {}", action.word(), of_action.len());
-        for step in of_action.iter().take(named_max) {
-            say!(err: "{}", format!("    {}  {}", escaped(&step.path), escaped(&step.detail)).trim_end());
-        }
-        if (1..of_action.len()).contains(&named_max) {
-            say!(err: "    and {} more; --dry-run lists all", of_action.len() - named_max);
+            Err(failure)
         }
     }
-}
-
-/// `rejected` has the writes of the plan that the servers refused.
-fn report(cli: &Cli, zxid: String, steps: Vec<Step>, rejected: Vec<Step>) -> Result<Exit, Failure> {
-    let failed: std::collections::BTreeSet<&str> =
-        rejected.iter().map(|step| &*step.path).collect();
-    let count = |action| {
-        steps
-            .iter()
-            .filter(|step| step.action == action && !failed.contains(&*step.path))
-            .count()
-    };
-    let (created, overwritten, deleted) = (
-        count(Action::Create),
-        count(Action::Overwrite),
-        count(Action::Delete),
-    );
-    let conflicts = steps
-        .into_iter()
-        .filter(|step| step.action == Action::Conflict)
-        .chain(rejected);
-    let outcome = Outcome {
-        zxid,
-        created,
-        overwritten,
-        deleted,
-        conflicts: conflicts.collect(),
-    };
-    let conflicts = outcome.conflicts.len();
-    cli.output.done(
-        &outcome,
-        &format!(
-            "created {created}, overwritten {overwritten}, deleted {deleted}, conflicts {conflicts}"
-        ),
-    )?;
-    Ok(if conflicts == 0 {
-        Exit::Graceful
-    } else {
-        Exit::Conflict
-    })
 }

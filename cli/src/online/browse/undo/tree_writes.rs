@@ -1,30 +1,56 @@
 //! Applies the plan for a subtree in bounded transactions.
 //!
-//! A version is restored by setting the data that often, and a counter as in [`counters`]. Every transaction leaves each
-//! znode with its right data.
+//! A znode's numbers are raised in the transaction that creates it. Where the servers cannot do that, a version is restored
+//! by setting the data that often, and a counter as in [`counters`]. Every transaction leaves each znode with its right
+//! data, except a znode that is created empty because its data fits no transaction.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_client::Transaction;
-use quorate_state::ZnodeKind;
+use quorate_client::{Stat, Transaction, Zxid};
+use quorate_state::{Numbers, ZnodeKind};
 
-use super::tree::{Old, Plan, Restore, is_same_acl};
-use super::{Action, RACED, Step};
-use crate::commands::progress;
+use super::report::{Progress, RACED};
+use super::tree_plan::{Carry, Old, Plan, Restore, is_same_acl};
+use crate::commands::progress::Line;
 use crate::online::counters::{self, OPERATION_BYTES, TRANSACTION_BYTES};
+use crate::online::throttle::unthrottled;
 use crate::online::verb::*;
 
-/// Operations on one znode that must be in one transaction.
+/// A stat that matches any znode.
+const ANY: Stat = Stat {
+    czxid: Zxid(-1),
+    mzxid: Zxid(-1),
+    ctime: -1,
+    mtime: -1,
+    version: -1,
+    cversion: -1,
+    aversion: -1,
+    ephemeral_owner: -1,
+    data_length: -1,
+    num_children: -1,
+    pzxid: Zxid(-1),
+};
+
+/// Creates a znode if `version` is `None`, then sets its data `sets` times, and then raises its numbers.
+#[derive(Clone, Copy)]
+struct Write<'a> {
+    restore: &'a Restore,
+    version: Option<i32>,
+    sets: u64,
+    raise: Option<Numbers>,
+}
+
+/// Operations on one znode that must be in one request.
 #[derive(Clone, Copy)]
 enum Unit<'a> {
-    /// Creates the znode if `version` is `None`, and then sets its data `sets` times.
-    Write {
+    Write(Write<'a>),
+    /// Creates the znode if `version` is `None`, or sets its data, outside a transaction.
+    Alone {
         old: &'a Old,
         version: Option<i32>,
-        sets: u64,
     },
-    Advance {
+    Step {
         path: &'a str,
         steps: u64,
     },
@@ -34,68 +60,32 @@ enum Unit<'a> {
     },
 }
 
-impl<'a> Unit<'a> {
-    fn all_of(restore: &'a Restore) -> impl Iterator<Item = Self> {
-        let (old, path) = (&restore.old, &*restore.old.path);
-        let at_once = counters::steps_per_transaction(path);
-        let writes = restore
-            .sets
-            .div_ceil(at_once)
-            .max(u64::from(restore.live.is_none()));
-        let writes = (0..writes).map(move |number| {
-            let done = number * at_once;
-            let first = restore
-                .live
-                .map(|(version, _)| version)
-                .or(Some(0).filter(|_| number > 0));
-            let version = first.map(|first| first.wrapping_add(i32::try_from(done).unwrap_or(0)));
-            Self::Write {
-                old,
-                version,
-                sets: at_once.min(restore.sets - done),
-            }
-        });
-        let advances =
-            (0..restore.counter_steps.div_ceil(at_once)).map(move |number| Self::Advance {
-                path,
-                steps: at_once.min(restore.counter_steps - number * at_once),
-            });
-        writes.chain(advances)
-    }
-
-    fn path(self) -> &'a str {
-        match self {
-            Self::Write { old, .. } => &old.path,
-            Self::Advance { path, .. } | Self::Delete { path, .. } => path,
+impl<'a> Write<'a> {
+    fn data(self) -> &'a [u8] {
+        let is_written = self.version.is_none() || self.sets > 0;
+        match is_written && self.restore.carry == Carry::InTransaction {
+            true => &self.restore.old.data,
+            false => &[],
         }
     }
 
-    fn bytes(self) -> usize {
-        let (operations, more) = match self {
-            Self::Write { old, sets, .. } => {
-                let acl = old
-                    .acl
-                    .iter()
-                    .map(|entry| OPERATION_BYTES + entry.grantee().1.len());
-                (sets + 1, old.data.len() + acl.sum::<usize>())
-            }
-            Self::Advance { steps, .. } => (2 * steps, 0),
-            Self::Delete { .. } => (1, 0),
-        };
-        usize::try_from(operations).unwrap_or(0) * (self.path().len() + OPERATION_BYTES) + more
-    }
-
     fn add_to(self, mut transaction: Transaction) -> Transaction {
-        let (old, version, sets) = match self {
-            Self::Advance { path, steps } => return counters::advance(transaction, path, steps),
-            Self::Delete { path, version } => return transaction.delete(path).if_version(version),
-            Self::Write { old, version, sets } => (old, version, sets),
-        };
+        let old = &self.restore.old;
+        // Raising the ACL version would hide a concurrent change of the ACL from the conditional `setACL` that follows.
+        if let Some(live) = self.restore.live.filter(|_| self.raise.is_some()) {
+            let (czxid, aversion) = (live.czxid, live.aversion);
+            let unchanged = Stat {
+                czxid,
+                aversion,
+                ..ANY
+            };
+            transaction = transaction.check_stat(&old.path, unchanged);
+        }
         // Only the last operation carries the data.
-        let data = |sets_left: u64| if sets_left == 0 { &old.data[..] } else { &[] };
-        if version.is_none() {
+        let data = |sets_left: u64| if sets_left == 0 { self.data() } else { &[] };
+        if self.version.is_none() {
             transaction = transaction
-                .create(&old.path, data(sets))
+                .create(&old.path, data(self.sets))
                 .acl(old.acl.to_vec());
             transaction = match old.kind {
                 ZnodeKind::Container => transaction.container(),
@@ -103,8 +93,8 @@ impl<'a> Unit<'a> {
                 ZnodeKind::Persistent | ZnodeKind::Ephemeral(_) => transaction,
             };
         }
-        let mut expected = version;
-        for sets_left in (0..sets).rev() {
+        let mut expected = self.version;
+        for sets_left in (0..self.sets).rev() {
             transaction = transaction
                 .set(&old.path, data(sets_left))
                 .if_version(expected.take().unwrap_or(-1));
@@ -113,23 +103,150 @@ impl<'a> Unit<'a> {
     }
 }
 
-/// Adds a conflict to `rejected` for each znode that the servers refuse to write.
+impl<'a> Unit<'a> {
+    fn all_of(restore: &'a Restore) -> impl Iterator<Item = Self> {
+        let (old, path) = (&restore.old, &*restore.old.path);
+        let (mut version, mut sets, mut raise) = (
+            restore.live.map(|it| it.version),
+            restore.sets,
+            restore.raise,
+        );
+        let (mut first, mut last) = (None, None);
+        match restore.carry {
+            Carry::InTransaction => {}
+            Carry::Alone => {
+                first = (version.is_none() || sets > 0).then_some(Self::Alone { old, version });
+                (version, sets) = (version.or(Some(0)), 0);
+            }
+            Carry::AfterCreate => {
+                // The write of the data is the last step of the version.
+                sets = sets.saturating_sub(1);
+                let mut reached = u32::try_from(sets).unwrap_or(0);
+                if let Some(numbers) = &mut raise {
+                    numbers.version = numbers.version.saturating_sub(1);
+                    reached = numbers.version;
+                }
+                let version = Some(reached.cast_signed());
+                last = Some(Self::Alone { old, version });
+            }
+        }
+        let at_once = counters::steps_per_transaction(path);
+        let is_due = version.is_none() || raise.is_some();
+        let writes = (0..sets.div_ceil(at_once).max(is_due.into())).map(move |number| {
+            let done = number * at_once;
+            let first = version.or(Some(0).filter(|_| number > 0));
+            Self::Write(Write {
+                restore,
+                version: first.map(|first| first.wrapping_add(i32::try_from(done).unwrap_or(0))),
+                sets: at_once.min(sets - done),
+                raise,
+            })
+        });
+        let steps = (0..restore.counter_steps.div_ceil(at_once)).map(move |number| Self::Step {
+            path,
+            steps: at_once.min(restore.counter_steps - number * at_once),
+        });
+        first.into_iter().chain(writes).chain(last).chain(steps)
+    }
+
+    /// Splits a unit of several steps.
+    fn halves(self) -> Option<(Self, Self)> {
+        match self {
+            Self::Step { path, steps } if steps > 1 => {
+                let part = |steps| Self::Step { path, steps };
+                Some((part(steps / 2), part(steps - steps / 2)))
+            }
+            Self::Write(write) if write.sets > 1 => {
+                let sets = write.sets / 2;
+                let version = write
+                    .version
+                    .unwrap_or(0)
+                    .wrapping_add(i32::try_from(sets).ok()?);
+                let second = Write {
+                    version: Some(version),
+                    sets: write.sets - sets,
+                    ..write
+                };
+                Some((Self::Write(Write { sets, ..write }), Self::Write(second)))
+            }
+            _ => None,
+        }
+    }
+
+    fn path(self) -> &'a str {
+        match self {
+            Self::Write(write) => &write.restore.old.path,
+            Self::Alone { old, .. } => &old.path,
+            Self::Step { path, .. } | Self::Delete { path, .. } => path,
+        }
+    }
+
+    fn bytes(self) -> usize {
+        let (operations, more) = match self {
+            Self::Write(write) => (
+                write.sets + 1 + 2 * u64::from(write.raise.is_some()),
+                write.data().len() + write.restore.old.acl_bytes(),
+            ),
+            // More than fits beside any other unit.
+            Self::Alone { .. } => (1, TRANSACTION_BYTES),
+            Self::Step { steps, .. } => (2 * steps, 0),
+            Self::Delete { .. } => (1, 0),
+        };
+        usize::try_from(operations).unwrap_or(0) * (self.path().len() + OPERATION_BYTES) + more
+    }
+}
+
+/// Sends the units in one request.
+async fn send(client: &Client, units: &[Unit<'_>]) -> Result<(), Error> {
+    let mut transaction = client.transaction();
+    for unit in units {
+        transaction = match *unit {
+            Unit::Write(write) => write.add_to(transaction),
+            Unit::Step { path, steps } => counters::step(transaction, path, steps),
+            Unit::Delete { path, version } => transaction.delete(path).if_version(version),
+            Unit::Alone { old, version } => return send_alone(client, old, version).await,
+        };
+    }
+    // Last, so that the children that this transaction creates do not add to their parent's counter.
+    for unit in units {
+        if let Unit::Write(Write {
+            raise: Some(numbers),
+            ..
+        }) = unit
+        {
+            transaction = counters::raise(transaction, unit.path(), *numbers);
+        }
+    }
+    transaction.await.map(drop)
+}
+
+async fn send_alone(client: &Client, old: &Old, version: Option<i32>) -> Result<(), Error> {
+    if let Some(version) = version {
+        let set = client.set(&old.path, &old.data).if_version(version);
+        return set.await.map(drop);
+    }
+    let create = client.create(&old.path, &old.data).acl(old.acl.to_vec());
+    let create = match old.kind {
+        ZnodeKind::Container => create.container(),
+        ZnodeKind::Ttl(ms) => create.ttl(Duration::from_millis(ms.unsigned_abs())),
+        ZnodeKind::Persistent | ZnodeKind::Ephemeral(_) => create,
+    };
+    create.await.map(drop)
+}
+
+/// Continues after a znode that the servers refuse to write. Fails if they cannot be reached.
 pub(super) async fn apply(
     client: &Client,
-    plan: Plan,
-    rejected: &mut Vec<Step>,
+    plan: &Plan,
+    progress: &mut Progress,
 ) -> Result<(), Error> {
     let deletes = plan.deletes.iter().map(|(path, version)| Unit::Delete {
         path,
         version: *version,
     });
-    let mut units = plan
-        .restores
-        .iter()
-        .flat_map(Unit::all_of)
-        .chain(deletes)
-        .peekable();
-    let (mut failed, mut line) = (BTreeSet::new(), progress::Line::new());
+    let restores = plan.restores.iter().flat_map(Unit::all_of);
+    let mut units = restores.chain(deletes).peekable();
+    let mut line = Line::new();
     while let Some(first) = units.next() {
         let (mut batch, mut bytes) = (vec![first], first.bytes());
         while let Some(unit) = units.next_if(|unit| bytes + unit.bytes() <= TRANSACTION_BYTES) {
@@ -137,121 +254,146 @@ pub(super) async fn apply(
             batch.push(unit);
         }
         line.show(|| format!("restoring {}", escaped(first.path())));
-        let paths = batch
-            .iter()
-            .map(|unit| unit.path())
-            .filter(|path| !failed.contains(path));
-        for path in replaced(client, &plan, paths.collect()).await? {
-            failed.insert(path);
-            rejected.push(Step::new(Action::Conflict, path, RACED));
-        }
-        batch.retain(|unit| !failed.contains(unit.path()));
-        match batch
-            .iter()
-            .fold(client.transaction(), |transaction, unit| {
-                unit.add_to(transaction)
-            })
-            .await
-        {
-            Ok(_) => continue,
-            Err(error) if error.reason().is_none() => return Err(error),
-            Err(_) => {}
-        }
-        // One at a time, to find the znodes that are in the way.
-        for unit in batch {
-            if !failed.contains(unit.path())
-                && let Err(error) = unit.add_to(client.transaction()).await
-            {
-                failed.insert(unit.path());
-                let mut step = conflict(unit.path(), &error)?;
-                // A znode that we may create but not write gets its data, at version 0.
-                if let (
-                    Unit::Write {
-                        old,
-                        version: None,
-                        sets: 1..,
-                    },
-                    true,
-                ) = (unit, error.is(Reason::NoAuth))
-                    && (Unit::Write {
-                        old,
-                        version: None,
-                        sets: 0,
-                    })
-                    .add_to(client.transaction())
-                    .await
-                    .is_ok()
-                {
-                    step.detail = "restored at version 0: run the command again as the superuser to advance it".to_owned();
-                }
-                rejected.push(step);
+        // A request that is refused, or is too large for a rate limit, is split until the znodes in the way are found.
+        let mut parts = vec![batch];
+        while let Some(mut part) = parts.pop() {
+            refuse_replaced(
+                client,
+                plan,
+                part.iter().map(|it| it.path()).collect(),
+                progress,
+            )
+            .await?;
+            part.retain(|unit| !progress.refused.contains_key(unit.path()));
+            if part.is_empty() {
+                continue;
+            }
+            let Err(error) = send(client, &part).await else {
+                part.iter()
+                    .for_each(|unit| progress.note_written(unit.path().to_owned()));
+                continue;
+            };
+            let is_throttled = error.is(Reason::Throttled);
+            if !is_throttled {
+                refusal(&error)?;
+            }
+            match part[..] {
+                [unit] => match unit.halves().filter(|_| is_throttled) {
+                    Some((first, second)) => parts.extend([vec![second], vec![first]]),
+                    None => finish_unit(client, unit, error, progress).await?,
+                },
+                _ => parts.extend([part.split_off(part.len() / 2), part]),
             }
         }
     }
+    // Last, because an ACL can forbid the writes above.
     for restore in plan
         .restores
         .iter()
-        .filter(|it| !failed.contains(&*it.old.path))
+        .filter(|it| it.acl_sets > 0 || it.checks_acl)
     {
         let path = &*restore.old.path;
-        if restore.acl_sets > 0
-            && !replaced(client, &plan, BTreeSet::from([path]))
-                .await?
-                .is_empty()
-        {
-            rejected.push(Step::new(Action::Conflict, path, RACED));
-        } else if let Err(error) = restore_acl(client, restore).await {
-            rejected.push(conflict(path, &error)?);
+        refuse_replaced(client, plan, BTreeSet::from([path]), progress).await?;
+        if !progress.refused.contains_key(path) {
+            note(progress, path, restore_acl(client, restore).await)?;
         }
     }
     Ok(())
 }
 
-/// Returns those of `paths` that have been deleted, or created again, since the plan saw them.
-async fn replaced<'a>(
+/// Handles the refusal of a unit that cannot be split.
+async fn finish_unit(
     client: &Client,
-    plan: &Plan,
-    paths: BTreeSet<&'a str>,
-) -> Result<Vec<&'a str>, Error> {
-    let look = |path| Some((path, *plan.czxids.get(path)?, client.exists(path).send()));
-    let mut replaced = Vec::new();
-    for (path, czxid, stat) in paths.into_iter().filter_map(look).collect::<Vec<_>>() {
-        match stat.await {
-            Ok(Some(stat)) if stat.czxid == czxid => {}
-            Err(error) if error.reason().is_none() => return Err(error),
-            _ => replaced.push(path),
-        }
+    unit: Unit<'_>,
+    error: Error,
+    progress: &mut Progress,
+) -> Result<(), Error> {
+    let units = [unit];
+    let result = match error.is(Reason::Throttled) {
+        true => unthrottled(|| send(client, &units)).await,
+        false => Err(error),
+    };
+    // A znode that may be created but not written still gets its data, at version 0.
+    if let (Unit::Write(write), Err(error)) = (unit, &result)
+        && error.is(Reason::NoAuth)
+        && (write.version, write.restore.carry) == (None, Carry::InTransaction)
+        && write.sets > 0
+    {
+        let units = [Unit::Write(Write { sets: 0, ..write })];
+        note(
+            progress,
+            unit.path(),
+            unthrottled(|| send(client, &units)).await,
+        )?;
     }
-    Ok(replaced)
+    note(progress, unit.path(), result)
 }
 
-/// Turns a refusal into a conflict. Other errors end the restore.
-fn conflict(path: &str, error: &Error) -> Result<Step, Error> {
-    let detail = match error.reason() {
-        None => return Err(error.clone()),
+fn note(progress: &mut Progress, path: &str, result: Result<(), Error>) -> Result<(), Error> {
+    match result {
+        Ok(()) => progress.note_written(path.to_owned()),
+        Err(error) if error.is(Reason::Throttled) && progress.note_starved(path.to_owned()) => {}
+        Err(error) => drop(progress.refused.insert(path.to_owned(), refusal(&error)?)),
+    }
+    Ok(())
+}
+
+/// Refuses those of `paths` that have been deleted, or created again, since the plan saw them.
+async fn refuse_replaced(
+    client: &Client,
+    plan: &Plan,
+    paths: BTreeSet<&str>,
+    progress: &mut Progress,
+) -> Result<(), Error> {
+    let look = |path| Some((path, *plan.czxids.get(path)?, client.exists(path).send()));
+    for (path, czxid, stat) in paths.into_iter().filter_map(look).collect::<Vec<_>>() {
+        let stat = match stat.await {
+            Err(error) if error.is(Reason::Throttled) => unthrottled(|| client.exists(path)).await,
+            stat => stat,
+        };
+        let why = match stat {
+            Ok(Some(stat)) if stat.czxid == czxid => continue,
+            Ok(_) => RACED.to_owned(),
+            Err(error) => refusal(&error)?,
+        };
+        progress.refused.entry(path.to_owned()).or_insert(why);
+    }
+    Ok(())
+}
+
+/// Explains an error that concerns one znode. Other errors end the restore.
+fn refusal(error: &Error) -> Result<String, Error> {
+    Ok(match error.reason() {
+        None if matches!(error, Error::TooLarge { .. }) => error.to_string(),
+        None | Some(Reason::Throttled | Reason::NotReadOnly | Reason::ServerFault) => {
+            return Err(error.clone());
+        }
         Some(Reason::NodeExists | Reason::BadVersion | Reason::NotEmpty) => RACED.to_owned(),
-        Some(Reason::NoNode) => "its parent is missing".to_owned(),
+        Some(Reason::NoNode) => "it or its parent is missing".to_owned(),
         Some(Reason::NoAuth) => {
-            format!("{error}: run the command again as the superuser, with --auth")
+            "an ACL forbids it: run the command as the superuser, with --auth".to_owned()
         }
         Some(_) => error.to_string(),
-    };
-    Ok(Step::new(Action::Conflict, path, detail))
+    })
 }
 
 async fn restore_acl(client: &Client, restore: &Restore) -> Result<(), Error> {
     let old = &restore.old;
     let mut sets = restore.acl_sets;
-    if sets == 0 && restore.checks_acl {
-        sets = u64::from(!is_same_acl(&old.acl, &client.acl(&old.path).await?.0));
+    if sets == 0 {
+        let (acl, _) = unthrottled(|| client.acl(&old.path)).await?;
+        sets = u64::from(!is_same_acl(&old.acl, &acl));
     }
-    let mut version = restore.live.map_or(0, |(_, aversion)| aversion);
+    let live = restore.live.map_or(0, |it| it.aversion.cast_unsigned());
+    let raised = restore.raise.map_or(0, |it| it.acl_version);
+    let mut version = live.max(raised).cast_signed();
     for _ in 0..sets {
-        version = client
-            .set_acl(&old.path, old.acl.to_vec())
-            .if_version(version)
-            .await?
-            .aversion;
+        let set = || {
+            client
+                .set_acl(&old.path, old.acl.to_vec())
+                .if_version(version)
+        };
+        version = unthrottled(set).await?.aversion;
     }
     Ok(())
 }

@@ -1,0 +1,208 @@
+//! Checks and applies the writes that restore keys, in bounded transactions.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_etcd::wire::{
+    Compare, DeleteRangeRequest, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
+    TxnRequest, TxnResponse,
+};
+
+use super::keys::name;
+use super::report::{Progress, RACED};
+use crate::online::counters::TRANSACTION_BYTES;
+use crate::online::etcd::{Etcd, is_rate_limit};
+use crate::online::verb::*;
+
+pub(super) const RANGE: &str = "/etcdserverpb.KV/Range";
+const TXN: &str = "/etcdserverpb.KV/Txn";
+/// etcd's default limit.
+const OPERATIONS_MAX: usize = 128;
+/// `Compare.CompareTarget.MOD`.
+const MOD_REVISION: i32 = 2;
+
+/// A put, or a delete without a value.
+#[derive(Clone)]
+pub(super) struct Write {
+    pub(super) key: Bytes,
+    pub(super) value: Option<Bytes>,
+    pub(super) lease: i64,
+    /// What the plan saw; 0 for a missing key.
+    pub(super) mod_revision: i64,
+}
+
+impl Write {
+    fn bytes(&self) -> usize {
+        self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
+    }
+
+    fn put(&self) -> Option<PutRequest> {
+        Some(PutRequest {
+            key: self.key.clone(),
+            value: self.value.clone()?,
+            lease: self.lease,
+            ..PutRequest::default()
+        })
+    }
+}
+
+fn is_too_large(failure: &Failure) -> bool {
+    failure.message.contains("request is too large")
+        || failure.message.contains("the request message has")
+}
+
+/// Returns the keys that the servers would refuse to write, and why. Changes nothing.
+pub(super) async fn check(
+    etcd: &Etcd,
+    writes: &[&Write],
+    checks_permissions: bool,
+) -> Result<BTreeMap<Bytes, String>, Failure> {
+    let mut impossible = BTreeMap::new();
+    let mut by_size = writes.to_vec();
+    by_size.sort_by_key(|write| Reverse(write.bytes()));
+    for write in by_size {
+        // The API does not report its limit. This read of an empty range is encoded as long as the put.
+        let probe = RangeRequest {
+            key: write.key.clone(),
+            range_end: vec![0; (write.bytes() - write.key.len()).max(2)].into(),
+            limit: write.lease,
+            ..RangeRequest::default()
+        };
+        match etcd.call::<RangeResponse>(RANGE, &probe).await {
+            Err(failure) if is_too_large(&failure) => {
+                let why = "its value is over the servers' limit: raise etcd.requestBytesMax";
+                impossible.insert(write.key.clone(), why.to_owned());
+            }
+            _ => break,
+        }
+    }
+    // The servers check the permissions of a transaction's branch even if it is not taken, and no key has the revision -1.
+    let never = |write: &&Write| Write {
+        key: write.key.clone(),
+        value: Some(Bytes::new()),
+        lease: 0,
+        mod_revision: -1,
+    };
+    let probes = Vec::from_iter(writes.iter().filter(|_| checks_permissions).map(never));
+    let mut parts = Vec::from_iter(probes.chunks(OPERATIONS_MAX));
+    while let Some(part) = parts.pop() {
+        match (commit(etcd, part).await, part) {
+            (Err(failure), _) if failure.exit == Exit::Unavailable => return Err(failure),
+            (Err(failure), [write]) if failure.exit == Exit::Denied => {
+                let why = "this user may not write it: authenticate with --auth etcd:root:PASSWORD";
+                impossible.insert(write.key.clone(), why.to_owned());
+            }
+            (Ok(_), _) | (Err(_), [_]) => {}
+            (Err(_), _) => parts.extend(part.chunks(part.len().div_ceil(2))),
+        }
+    }
+    Ok(impossible)
+}
+
+/// Continues after a key that the servers refuse to write. Fails if they cannot be reached.
+pub(super) async fn apply(
+    etcd: &Etcd,
+    mut rest: &[Write],
+    progress: &mut Progress,
+) -> Result<(), Failure> {
+    while !rest.is_empty() {
+        let mut bytes = 0;
+        let fits = |write: &&Write| {
+            bytes += write.key.len() + write.bytes();
+            bytes <= TRANSACTION_BYTES
+        };
+        let fitting = rest.iter().take(OPERATIONS_MAX).take_while(fits).count();
+        let batch;
+        (batch, rest) = rest.split_at(fitting.max(1));
+        // A request that is refused, or is too large for a rate limit, is split until the keys in the way are found.
+        let mut parts = vec![batch];
+        while let Some(part) = parts.pop() {
+            let result = match part {
+                [write] => commit_one(etcd, write).await,
+                _ => commit(etcd, part).await,
+            };
+            let first = name(&part[0].key);
+            match result {
+                Ok(true) => part
+                    .iter()
+                    .for_each(|it| progress.note_written(name(&it.key))),
+                Err(failure) if failure.exit == Exit::Unavailable => return Err(failure),
+                _ if part.len() > 1 => parts.extend(part.chunks(part.len().div_ceil(2)).rev()),
+                Ok(false) => drop(progress.refused.insert(first, RACED.to_owned())),
+                Err(failure) if !is_rate_limit(&failure) => {
+                    progress.refused.insert(first, failure.message);
+                }
+                Err(_) if progress.note_starved(first) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns false if the key was written since the plan was made.
+async fn commit_one(etcd: &Etcd, write: &Write) -> Result<bool, Failure> {
+    match (commit(etcd, std::slice::from_ref(write)).await, write.put()) {
+        (Err(failure), Some(put)) if is_too_large(&failure) => put_alone(etcd, write, &put).await,
+        (result, _) => result,
+    }
+}
+
+/// A value just below the limit leaves no room for a condition. So the key is checked before the put, and again after it:
+/// a write that came between the two is put back.
+async fn put_alone(etcd: &Etcd, write: &Write, put: &PutRequest) -> Result<bool, Failure> {
+    let read = async |revision| {
+        let request = RangeRequest {
+            key: write.key.clone(),
+            revision,
+            ..RangeRequest::default()
+        };
+        let response: RangeResponse = etcd.call(RANGE, &request).await?;
+        Ok::<_, Failure>(response.kvs.into_iter().next())
+    };
+    if read(0).await?.map_or(0, |it| it.mod_revision) != write.mod_revision {
+        return Ok(false);
+    }
+    let response: PutResponse = etcd.call("/etcdserverpb.KV/Put", put).await?;
+    let revision = response.header.map_or(0, |header| header.revision);
+    let replaced = read(revision - 1).await?;
+    if replaced.as_ref().map_or(0, |it| it.mod_revision) == write.mod_revision {
+        return Ok(true);
+    }
+    let back = Write {
+        key: write.key.clone(),
+        lease: replaced.as_ref().map_or(0, |it| it.lease),
+        value: replaced.map(|it| it.value),
+        mod_revision: revision,
+    };
+    commit(etcd, &[back]).await.map(|_| false)
+}
+
+/// Waits for a rate limit only if there is one write. Several may be too many for the limit.
+async fn commit(etcd: &Etcd, writes: &[Write]) -> Result<bool, Failure> {
+    let compare = |write: &Write| Compare {
+        key: write.key.clone(),
+        target: MOD_REVISION,
+        mod_revision: write.mod_revision,
+        ..Compare::default()
+    };
+    let operation = |write: &Write| RequestOp {
+        request_put: write.put(),
+        request_delete_range: write.value.is_none().then(|| DeleteRangeRequest {
+            key: write.key.clone(),
+            ..DeleteRangeRequest::default()
+        }),
+        ..RequestOp::default()
+    };
+    let request = TxnRequest {
+        compare: writes.iter().map(compare).collect(),
+        success: writes.iter().map(operation).collect(),
+        failure: Vec::new(),
+    };
+    let response: TxnResponse = match writes {
+        [_] => etcd.call(TXN, &request).await?,
+        _ => etcd.call_once(TXN, &request).await?,
+    };
+    Ok(response.succeeded)
+}

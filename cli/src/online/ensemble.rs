@@ -1,0 +1,37 @@
+//! What a Quorate server reports about its ensemble in the virtual znode `/zookeeper/ensemble`.
+
+use serde::Deserialize;
+
+use super::throttle::unthrottled;
+use super::verb::*;
+
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct Ensemble {
+    /// In hexadecimal.
+    pub(super) id: String,
+    /// `jute.maxbuffer`.
+    pub(super) request_bytes_max: usize,
+    pub(super) skips_acls: bool,
+    /// Every member can raise a znode's versions and counter in one write.
+    pub(super) advances: bool,
+}
+
+impl Ensemble {
+    /// Returns `None` for ZooKeeper and for releases up to 0.2.0.
+    pub(super) async fn read(client: &Client) -> Result<Option<Self>, Error> {
+        read_virtual(client, "/zookeeper/ensemble").await
+    }
+}
+
+/// Reads the JSON of a virtual znode. A real znode of that name, which any client could have created, does not count.
+pub(super) async fn read_virtual<T: serde::de::DeserializeOwned>(
+    client: &Client,
+    path: &str,
+) -> Result<Option<T>, Error> {
+    let root = client.at_root();
+    match unthrottled(|| root.get(path)).await {
+        Ok((data, stat)) if stat.czxid.0 == 0 => Ok(serde_json::from_slice(&data).ok()),
+        Err(error) if error.reason().is_none() => Err(error),
+        _ => Ok(None),
+    }
+}

@@ -1,0 +1,204 @@
+//! What a restore must know about the history around and after its moment.
+
+use std::collections::{BTreeMap, HashMap};
+use std::convert::Infallible;
+
+use quorate_protocol::Zxid;
+use quorate_protocol::extension::ExtendedWrite;
+use quorate_state::{
+    Action, Applied, ChangeKind, Command, Numbers, State, StoredZnode, Write, ZnodeKind,
+};
+use serde::{Deserialize, Serialize};
+
+use super::Stamp;
+use super::incidents::{client_of, parent_of};
+use crate::traffic::targets::paths_of_write;
+
+const SUMMARY_CHARS_MAX: usize = 200;
+
+/// One command of the log, described without its data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Record {
+    pub stamp: Stamp,
+    pub summary: String,
+}
+
+impl Record {
+    /// `stored` is the encoded `command`.
+    pub(crate) fn of(zxid: Zxid, stored: &[u8], command: &Command) -> Self {
+        let request = match &command.action {
+            Action::Write { write, .. } => {
+                let verb = match write {
+                    Write::Create(_)
+                    | Write::Create2(_)
+                    | Write::CreateContainer(_)
+                    | Write::CreateTtl(_) => "create".to_owned(),
+                    Write::Delete(_) => "delete".to_owned(),
+                    Write::Extended(ExtendedWrite::RemoveRecursive(_)) => {
+                        "recursively delete".to_owned()
+                    }
+                    Write::SetData(_) => "set".to_owned(),
+                    Write::SetAcl(_) => "set the ACL of".to_owned(),
+                    Write::Multi(ops) => format!("multi of {}, first on", ops.len()),
+                    Write::Extended(_) | Write::Reconfig(_) => "write".to_owned(),
+                };
+                format!("{verb} {}", paths_of_write(write).next().unwrap_or("/"))
+            }
+            Action::Kv(command) => format!("etcd {}", command.request),
+            Action::OpenSession { .. } | Action::AttachSession { .. } => {
+                "a session connects".to_owned()
+            }
+            Action::CloseSession { session } | Action::ExpireSession { session, .. } => {
+                format!("session {session} ends")
+            }
+            Action::Reap { .. } => "the leader deletes containers and TTL znodes".to_owned(),
+            Action::Marker { .. } | Action::Admit { .. } => "an internal entry".to_owned(),
+        };
+        let mut summary: String = request.chars().take(SUMMARY_CHARS_MAX).collect();
+        summary.extend(client_of(stored, command).map(|client| format!(", by {}", client.name)));
+        let (zxid, time_ms) = (zxid.0, command.time_ms);
+        Self {
+            stamp: Stamp { zxid, time_ms },
+            summary,
+        }
+    }
+}
+
+/// The commands on both sides of a moment, and what happened later to the znodes of a subtree and its ancestors.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Sequel {
+    /// `None` if the command is not retained.
+    pub last_kept: Option<Record>,
+    /// `None` at the end of the history.
+    pub first_undone: Option<Record>,
+    /// By absolute path, the highest numbers that a znode of the moment has had since, if it was written since.
+    pub highest: BTreeMap<String, Numbers>,
+    /// By absolute path, the `czxid` of each znode that was created again as another type. Clients cannot read the type.
+    pub retyped: BTreeMap<String, i64>,
+    /// The zxid up to which the history was followed.
+    pub complete_to: i64,
+}
+
+/// Follows the commands after a moment. Its memory is proportional to the subtree at the moment.
+#[derive(Debug)]
+pub(crate) struct Follower {
+    top: String,
+    /// The type of each znode at the moment, and its current numbers.
+    znodes: HashMap<String, (ZnodeKind, Numbers)>,
+    sequel: Sequel,
+}
+
+/// Visits the subtree at `top` and its ancestors. A key prefix has none.
+fn for_each(state: &State, top: &str, mut visit: impl FnMut(&str, &StoredZnode<'_>)) {
+    if !top.starts_with('/') {
+        return;
+    }
+    let view = state.view();
+    for ancestor in std::iter::successors(parent_of(top), |path| parent_of(path)) {
+        let _stopped = view.for_each_znode_below(ancestor, |path, znode, _| {
+            visit(path, znode);
+            Err(())
+        });
+    }
+    let Ok(()) = view.for_each_znode_below::<Infallible>(top, |path, znode, _| {
+        visit(path, znode);
+        Ok(())
+    });
+}
+
+fn numbers_of(znode: &StoredZnode<'_>) -> Numbers {
+    Numbers::new(znode.version, znode.aversion, znode.children_created)
+}
+
+impl Follower {
+    /// `state` is that of the moment.
+    pub(crate) fn new(top: &str, state: &State, last_kept: Option<Record>) -> Self {
+        let mut znodes = HashMap::new();
+        for_each(state, top, |path, znode| {
+            znodes.insert(path.to_owned(), (znode.kind, numbers_of(znode)));
+        });
+        Self {
+            top: top.to_owned(),
+            znodes,
+            sequel: Sequel {
+                last_kept,
+                ..Sequel::default()
+            },
+        }
+    }
+
+    /// Takes each later command, with its result and the state after it.
+    pub(crate) fn note(
+        &mut self,
+        zxid: Zxid,
+        stored: &[u8],
+        command: &Command,
+        applied: &Applied,
+        state: &State,
+    ) {
+        let first_undone = &mut self.sequel.first_undone;
+        first_undone.get_or_insert_with(|| Record::of(zxid, stored, command));
+        // Counted, not read from the state: one transaction can hand out a number and delete the znode.
+        for change in &applied.changes {
+            match change.kind {
+                ChangeKind::Created => {
+                    self.update(&change.path, |numbers| *numbers = Numbers::default());
+                    let parent = parent_of(&change.path).unwrap_or_default();
+                    self.update(parent, |numbers| numbers.counter += 1);
+                }
+                ChangeKind::DataChanged => self.update(&change.path, |numbers| {
+                    numbers.version = numbers.version.wrapping_add(1);
+                }),
+                ChangeKind::Deleted => {}
+            }
+        }
+        let Action::Write { write, .. } = &command.action else {
+            return;
+        };
+        if let Write::SetAcl(set) = write
+            && let Some(stat) = state.stat(&set.path)
+        {
+            let acl_version = stat.aversion.cast_unsigned();
+            self.update(&set.path, |numbers| numbers.acl_version = acl_version);
+        }
+        let mut view = None;
+        for path in write.advanced_paths() {
+            let view = view.get_or_insert_with(|| state.view());
+            let found = view.for_each_znode_below(path, |_, znode, _| Err(numbers_of(znode)));
+            if let Err(now) = found {
+                self.update(path, |numbers| *numbers = now);
+            }
+        }
+    }
+
+    fn update(&mut self, path: &str, change: impl FnOnce(&mut Numbers)) {
+        let Some((_, numbers)) = self.znodes.get_mut(path) else {
+            return;
+        };
+        change(numbers);
+        match self.sequel.highest.get_mut(path) {
+            Some(highest) => *highest = highest.max(*numbers),
+            None => drop(self.sequel.highest.insert(path.to_owned(), *numbers)),
+        }
+    }
+
+    /// `state` is the newest one.
+    pub(crate) fn finish(mut self, state: &State) -> Sequel {
+        let top = std::mem::take(&mut self.top);
+        for_each(state, &top, |path, znode| {
+            let Some((kind, numbers)) = self.znodes.get(path).copied() else {
+                return;
+            };
+            if kind != znode.kind {
+                self.sequel.retyped.insert(path.to_owned(), znode.czxid.0);
+            }
+            if numbers != numbers_of(znode) {
+                self.update(path, |numbers| *numbers = numbers_of(znode));
+            }
+        });
+        self.sequel.complete_to = state.last_zxid().0;
+        self.sequel
+    }
+}
