@@ -23,6 +23,7 @@ use crate::digest;
 use crate::history::History;
 use crate::kv::{self, Store};
 use crate::pages::Pages;
+use crate::partial::{Allowance, Filter, Subtree, ZNODE_BYTES};
 use crate::sessions::{Session, Sessions};
 use crate::state::State;
 use crate::tree::acl::AclId;
@@ -278,6 +279,14 @@ impl State {
     ///
     /// [`SnapshotError`]: the bytes are damaged, incomplete, or from a newer version.
     pub fn load(reader: &mut impl Read) -> Result<Self, SnapshotError> {
+        Self::load_filtered(reader, &mut Filter::None, Allowance(u64::MAX))
+    }
+
+    pub(crate) fn load_filtered(
+        reader: &mut impl Read,
+        filter: &mut Filter,
+        mut allowance: Allowance,
+    ) -> Result<Self, SnapshotError> {
         let mut reader = BufReader::with_capacity(BUFFER, reader);
         let version = read_version(&mut reader)?;
         let mut records = rmp_serde::Deserializer::new(reader);
@@ -289,30 +298,51 @@ impl State {
         if sessions.len() as u64 != header.sessions {
             return Err(SnapshotError::Contradiction("a session appears twice"));
         }
-        let mut tree = Loader::default().load(&mut records, header.znodes, &sessions)?;
+        let mut load_tree = |subtree| {
+            let part = (subtree, &mut allowance);
+            Loader::default().load(&mut records, header.znodes, &sessions, part)
+        };
+        let mut tree = match &*filter {
+            Filter::None => Some(load_tree(None)?),
+            Filter::Znodes(subtree) => Some(load_tree(Some(subtree))?),
+            Filter::Keys(_) => {
+                for _ in 0..header.znodes {
+                    ZnodeRecord::deserialize(&mut records)?;
+                }
+                None
+            }
+        };
         for _ in 0..header.quotas {
             let quota = QuotaRecord::deserialize(&mut records)?;
-            tree.restore_quota(&quota.path, quota.count, quota.bytes);
+            if let Some(tree) = &mut tree {
+                tree.restore_quota(&quota.path, quota.count, quota.bytes);
+            }
         }
         let has_kv = match version {
             VERSION_INHERITED => bool::deserialize(&mut records)?,
             version => version == VERSION_KV,
         };
-        let kv = has_kv.then(|| Store::load(&mut records)).transpose()?;
-        if records.into_inner().read(&mut [0])? != 0 {
+        let mut load_store = |prefix| Store::load_filtered(&mut records, prefix, &mut allowance);
+        let is_whole = matches!(filter, Filter::None);
+        let kv = match filter {
+            Filter::None if has_kv => Some(load_store(None)?),
+            Filter::Keys(prefix) if has_kv => Some(load_store(Some(prefix))?),
+            _ => None,
+        };
+        if is_whole && records.into_inner().read(&mut [0])? != 0 {
             return Err(SnapshotError::Contradiction(
                 "unexpected data after the end",
             ));
         }
         let state = Self {
             last_zxid: header.last_zxid,
-            tree,
+            tree: tree.unwrap_or_else(DataTree::new),
             sessions,
             incarnations: header.incarnations,
             kv: kv.map(Box::new),
             history: History::default(),
         };
-        if state.digest() != header.digest {
+        if is_whole && state.digest() != header.digest {
             return Err(SnapshotError::Digest {
                 announced: header.digest,
                 computed: state.digest(),
@@ -356,10 +386,23 @@ impl Loader {
         records: &mut rmp_serde::Deserializer<ReadReader<R>>,
         count: u64,
         sessions: &Sessions,
+        (subtree, allowance): (Option<&Subtree>, &mut Allowance),
     ) -> Result<DataTree, SnapshotError> {
-        let mut tree = None;
+        let (mut tree, mut path) = (None, String::new());
         for _ in 0..count {
-            let record = ZnodeRecord::deserialize(&mut *records)?;
+            let mut record = ZnodeRecord::deserialize(&mut *records)?;
+            let parent = (record.depth as usize).checked_sub(1);
+            if let Some(subtree) = subtree
+                && let Some((_, _, parent_len)) = parent.and_then(|at| self.ancestors.get(at))
+            {
+                path.truncate(*parent_len);
+                path.extend(["/", &record.name]);
+                record
+                    .data
+                    .take_if(|data| subtree.omits(&path, data.as_ref().len()));
+            }
+            let data_bytes = record.data.as_ref().map_or(0, |data| data.as_ref().len());
+            allowance.take((record.name.len() + data_bytes) as u64 + ZNODE_BYTES)?;
             match &mut tree {
                 None => tree = Some(self.root(&record)?),
                 Some(tree) => self.znode(tree, &record, sessions)?,

@@ -56,7 +56,7 @@ impl Builder {
     ///
     /// [`BuildError`].
     pub fn add_version(&mut self, pair: &Pair) -> Result<(), BuildError> {
-        let store = &mut self.store;
+        let store = &self.store;
         let numbers = [pair.mod_revision, pair.create_revision, pair.version];
         if !numbers.iter().all(|it| (0..=REVISION_MAX).contains(it))
             || !matches!(u32::try_from(pair.key.len()), Ok(1..))
@@ -66,11 +66,22 @@ impl Builder {
         if pair.mod_revision < store.revision() || pair.mod_revision <= store.compacted() {
             return Err(BuildError::OutOfOrder);
         }
+        self.copy_version(pair);
+        Ok(())
+    }
+
+    /// Like [`Builder::add_version`], for a version that another store has accepted.
+    pub(super) fn copy_version(&mut self, pair: &Pair) {
+        let store = &mut self.store;
         let before = store.versions.get(&pair.key).map_or(0, |old| old.lease);
         let after = if pair.version > 0 { pair.lease } else { 0 };
         store.move_key(&pair.key, before, after);
         store.versions.copy_event(pair);
-        Ok(())
+    }
+
+    /// Sets the current revision to that of the store that the versions come from.
+    pub(super) fn copy_revision(&mut self, revision: i64) {
+        self.store.versions.counters.revision = revision;
     }
 
     /// Sets the compacted revision, which is 0 for none, and the current one. Versions that the compaction removes are dropped.

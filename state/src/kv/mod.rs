@@ -10,6 +10,7 @@ mod builder;
 mod import;
 mod keys;
 mod notes;
+pub(crate) mod partial;
 mod reading;
 mod request;
 mod snapshot;

@@ -8,9 +8,11 @@ use quorate_protocol::Zxid;
 use rmp_serde::decode::ReadReader;
 use serde::{Deserialize, Serialize};
 
+use super::partial::Prefix;
 use super::versions::{Counters, Version};
 use super::{Auth, Error, Keys, Lease, Pair, Settings, Store};
 use crate::pages::Pages;
+use crate::partial::Allowance;
 use crate::snapshot::SnapshotError;
 
 /// An immutable view of a store.
@@ -48,6 +50,14 @@ impl Store {
     pub(crate) fn load<R: Read>(
         records: &mut rmp_serde::Deserializer<ReadReader<R>>,
     ) -> Result<Self, SnapshotError> {
+        Self::load_filtered(records, None, &mut Allowance(u64::MAX))
+    }
+
+    pub(crate) fn load_filtered<R: Read>(
+        records: &mut rmp_serde::Deserializer<ReadReader<R>>,
+        mut prefix: Option<&mut Prefix>,
+        allowance: &mut Allowance,
+    ) -> Result<Self, SnapshotError> {
         let (header, versions) = <(Header, u64)>::deserialize(&mut *records)?;
         let mut store = Self::new(Arc::unwrap_or_clone(header.settings));
         store.written_at = header.written_at;
@@ -55,7 +65,12 @@ impl Store {
             store.set_lease(id, Some(lease));
         }
         for _ in 0..versions {
-            if !store.versions.restore(Version::deserialize(&mut *records)?) {
+            let mut version = Version::deserialize(&mut *records)?;
+            if let Some(prefix) = prefix.as_mut().filter(|_| version.has_whole_key()) {
+                prefix.reduce_version(&mut version);
+            }
+            allowance.take(version.bytes())?;
+            if !store.versions.restore(version) {
                 return Err(SnapshotError::Contradiction(
                     "a key's versions are out of order",
                 ));

@@ -13,7 +13,7 @@ use super::{
 
 /// How much more than the store holds the ranges of one transaction may return. Every replica makes the answer to a
 /// write, and again at each start, so all have to agree on this.
-const REPEATED_BYTES_MAX: u64 = 256 << 20;
+pub(super) const REPEATED_BYTES_MAX: u64 = 256 << 20;
 
 /// The keys that a delete copies at a time, so that its memory does not grow with its range.
 const DELETE_BATCH_KEYS: usize = 256;

@@ -100,6 +100,14 @@ impl Version {
         &self.data[self.key_len as usize..]
     }
 
+    pub(super) fn set_value(&mut self, value: &[u8]) {
+        self.data = [self.key(), value].concat().into();
+    }
+
+    pub(super) fn has_whole_key(&self) -> bool {
+        self.key_len as usize <= self.data.len()
+    }
+
     /// The order of the history.
     fn place(&self) -> (i64, u32) {
         (self.mod_revision, self.position)
@@ -499,7 +507,7 @@ impl Versions {
     /// Adds a version of a snapshot, which has them in order. Returns whether it can be the next one.
     pub(super) fn restore(&mut self, version: Version) -> bool {
         let last = self.history.back().map(|slot| self.slot(*slot).place());
-        let fits = version.key_len as usize <= version.data.len() && last < Some(version.place());
+        let fits = version.has_whole_key() && last < Some(version.place());
         if fits {
             self.add(version);
         }

@@ -101,6 +101,12 @@ impl Quotas {
             .map(|(path, quota)| (path.as_str(), quota))
     }
 
+    /// Returns true if any quota has a hard limit on bytes.
+    pub(crate) fn limit_bytes(&self) -> bool {
+        let mut quotas = self.by_path.values();
+        quotas.any(|quota| quota.limits.hard_bytes > -1)
+    }
+
     /// The deepest path with a quota that `path` is, or is below of.
     fn covering<'a>(&self, path: &'a str) -> Option<&'a str> {
         if self.by_path.is_empty() {
