@@ -26,6 +26,13 @@ pub(super) fn peer(server: &Services, states: Option<(u64, Vec<MemberState>)>) -
     if let Some(shortage) = server.memory_shortage() {
         let _ = writeln!(text, "warning\tmemory\t{shortage}");
     }
+    for finding in server.history_findings() {
+        let kind = match finding.is_problem {
+            true => "condition",
+            false => "warning",
+        };
+        let _ = writeln!(text, "{kind}\t{}\t{}", finding.name, finding.text);
+    }
     if !server.config.enforce_quota && !server.traffic().limits.enforces_quotas() {
         text.push_str("setting\tenforceQuota\tfalse\n");
     }

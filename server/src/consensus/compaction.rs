@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::applier::Applier;
 use super::background::Tasks;
+use super::disk_pressure;
 use super::membership::Members;
 use super::raft::Raft;
 use super::snapshot_io::{self, WriteError};
@@ -187,6 +188,24 @@ impl Compaction {
 
     /// Takes snapshots when they are due, until `stop`.
     pub async fn run(self, stop: CancellationToken) {
+        let Some(kept) = self.kept_without_history() else {
+            return self.take_snapshots(&stop).await;
+        };
+        let relieve = disk_pressure::relieve(&self.members, &self.snapshots, kept);
+        let ended = stop.child_token();
+        let take_snapshots = async {
+            self.take_snapshots(&stop).await;
+            ended.cancel();
+        };
+        tokio::join!(take_snapshots, ended.run_until_cancelled(relieve));
+    }
+
+    /// The number of snapshots that must stay, if `quorate.historyHours` may keep more.
+    fn kept_without_history(&self) -> Option<usize> {
+        self.rules.kept.filter(|_| self.snapshots.has_retention())
+    }
+
+    async fn take_snapshots(&self, stop: &CancellationToken) {
         let state_bytes = || self.replica.inspect(snapshot_bytes);
         // Who has asked for no bound in bytes wants no snapshots by them.
         let minds_bytes = self.rules.log_bytes_max < u64::MAX;
@@ -219,7 +238,10 @@ impl Compaction {
                 Ok(()) => {}
                 Err(CompactError::Write(error @ WriteError::NoSpace(_))) => {
                     tracing::error!(%error, "cannot compact the log, which keeps growing: free disk space in dataDir");
-                    self.give_up_history().await;
+                    if let Some(kept) = self.kept_without_history() {
+                        let missing = self.members.headroom();
+                        disk_pressure::shrink(&self.members, &self.snapshots, kept, missing).await;
+                    }
                     if !self.members.give_back_room().await {
                         tokio::select! {
                             () = tokio::time::sleep(NO_SPACE_PAUSE) => {}
@@ -234,23 +256,6 @@ impl Compaction {
                     return;
                 }
             }
-        }
-    }
-
-    /// Deletes the snapshots and the log that only `quorate.historyHours` keeps, to make room for a new snapshot.
-    async fn give_up_history(&self) {
-        let (store, Some(kept)) = (self.snapshots.clone(), self.rules.kept) else {
-            return;
-        };
-        let purged = crate::system::tasks::blocking(move || match store.retained() {
-            Ok(retained) if retained > kept => store.purge(kept),
-            _ => Ok(None),
-        });
-        if let Ok(Ok(Some(oldest))) = purged.await {
-            tracing::warn!(
-                "the disk is full: deleted history that quorate.historyHours would keep"
-            );
-            self.raft.trigger().purge_log(oldest.index).await.ok();
         }
     }
 
@@ -283,17 +288,8 @@ impl Compaction {
             return Ok(());
         };
         let store = self.snapshots.clone();
-        // Staying up comes before the history.
-        let keeps_history = self.members.has_room();
-        let purged = crate::system::tasks::blocking(move || match store.retained()? {
-            retained if retained > kept && !keeps_history => {
-                tracing::warn!(
-                    "the disk is nearly full: deleting history that quorate.historyHours would keep"
-                );
-                store.purge(kept)
-            }
-            retained => store.purge(kept.max(retained)),
-        });
+        let purged =
+            crate::system::tasks::blocking(move || store.purge(kept.max(store.retained()?)));
         let purged = purged.await;
         let oldest = match purged.map_err(|_| CompactError::Stopping)? {
             // The next one makes up for it.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_state::State;
 use quorate_state::kv::Store;
 
 use super::applier::Applier;
@@ -20,6 +21,13 @@ pub(crate) struct Current {
     pub(crate) bytes: u64,
 }
 
+/// About the size of a snapshot of `state`, at most.
+pub(super) fn snapshot_bytes_max(state: &State) -> u64 {
+    state.approximate_data_size()
+        + state.node_count() * ZNODE_BYTES
+        + state.kv().map_or(0, Store::bytes)
+}
+
 impl Consensus {
     /// Fails with the reason why this server's state must not be copied now.
     pub(crate) async fn current_state(&self) -> Result<Current, &'static str> {
@@ -31,11 +39,7 @@ impl Consensus {
         if self.members.out_of_service() == Some(OutOfService::Differs) {
             return Err("this server's state differs from that of the majority");
         }
-        let bytes = self.replica.inspect(|state| {
-            state.approximate_data_size()
-                + state.node_count() * ZNODE_BYTES
-                + state.kv().map_or(0, Store::bytes)
-        });
+        let bytes = self.replica.inspect(snapshot_bytes_max);
         Ok(Current { state, bytes })
     }
 

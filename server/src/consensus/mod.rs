@@ -13,6 +13,7 @@ pub mod compaction;
 mod compat;
 pub(crate) mod copies;
 pub mod digest_check;
+mod disk_pressure;
 mod election_pause;
 mod embedding;
 mod ensemble_view;

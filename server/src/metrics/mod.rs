@@ -7,6 +7,7 @@ mod answers;
 mod disconnect;
 mod ends;
 mod grpc;
+mod history;
 pub(crate) mod lock_directories;
 mod operations;
 pub(crate) mod process;
@@ -26,6 +27,7 @@ use self::answers::Answers;
 pub use self::disconnect::{Disconnect, OutOfService};
 use self::ends::ConnectionEnds;
 pub use self::grpc::{GrpcMethod, GrpcMetrics};
+use self::history::HistoryStatus;
 pub use self::lock_directories::{LockDirectories, Moment, directory_of};
 use self::recent::Recent;
 pub use self::sequential::makes_sequential;
@@ -106,6 +108,7 @@ pub struct Metrics {
     follows: AtomicBool,
     pub(crate) archive_errors: AtomicU64,
     pub(crate) archive_gaps: AtomicU64,
+    pub(crate) history: Mutex<HistoryStatus>,
     pub(crate) recent: Recent,
     pub(crate) started_ms: OnceLock<i64>,
 }
@@ -154,6 +157,7 @@ impl Metrics {
             snapshot_errors: AtomicU64::default(),
             archive_errors: AtomicU64::default(),
             archive_gaps: AtomicU64::default(),
+            history: Mutex::default(),
             digest_mismatches: AtomicU64::default(),
             answers: Answers::default(),
             responses: SharedSizes::default(),

@@ -11,7 +11,7 @@ use crate::admin::metrics;
 use crate::consensus::{Consensus, timers};
 use crate::locks::HistoryFile;
 use crate::repair::backup::schedule::Schedule;
-use crate::repair::history::archiver::Archiver;
+use crate::repair::history::archiving;
 use crate::serving::services::Services;
 use crate::serving::{drain, limits, memory, peer_traffic, room};
 use crate::storage::{DataDir, Joining};
@@ -106,13 +106,17 @@ pub(super) fn spawn(
         let state = (!extra.backup_history).then(|| Arc::clone(consensus));
         tracker.spawn(on_this_host(schedule.run(state, stop.clone())));
     }
-    if let Some((root, identity)) = extra.archive_dir.as_ref().zip(dir.identity()) {
-        let archiver = Archiver::new(root, identity, extra.archive_retention);
-        let archive = archiver.run(
-            Arc::clone(consensus),
-            Arc::clone(&services.metrics),
-            extra.archive_interval,
-        );
+    if let Some((root, identity)) = extra.archive_dir.clone().zip(dir.identity()) {
+        let (_, data, log) = dir.places();
+        let settings = archiving::Settings {
+            root,
+            identity,
+            retention: extra.archive_retention,
+            interval: extra.archive_interval,
+            own_folders: [data.to_owned(), log.to_owned()],
+        };
+        let metrics = Arc::clone(&services.metrics);
+        let archive = archiving::run(settings, Arc::clone(consensus), metrics);
         tracker.spawn(on_this_host(
             stop.clone().run_until_cancelled_owned(archive),
         ));

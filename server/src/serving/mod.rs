@@ -4,6 +4,7 @@ pub mod admission;
 pub(crate) mod conditions;
 pub mod drain;
 pub mod health;
+mod history;
 pub mod inside;
 pub mod kv;
 pub mod kv_client;

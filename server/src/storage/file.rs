@@ -85,6 +85,12 @@ pub trait File: Debug + Send + Sync + 'static {
     }
 }
 
+/// Returns true if both paths exist on one file system of the operating system.
+pub(crate) fn is_on_one_disk(one: &Path, other: &Path) -> bool {
+    let device = |path| fs::metadata(path).ok().map(|found| found.dev());
+    device(one).is_some() && device(one) == device(other)
+}
+
 /// Writes all of `bytes`. Repeats an interrupted call and continues a short write. Fails if a call
 /// makes no progress.
 pub fn write_all_at(file: &dyn File, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {

@@ -13,6 +13,7 @@ mod forecast;
 mod joining;
 pub mod log;
 pub mod memory;
+pub(crate) mod retention;
 mod set_aside;
 pub(crate) mod small_file;
 pub mod snapshots;

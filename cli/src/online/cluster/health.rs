@@ -35,8 +35,8 @@ const DESCRIPTORS_SHARE_MAX: f64 = 0.9;
     failure.\n\n\
     Exit codes:\n  \
     0  healthy: reads and writes succeed, and the ensemble tolerates another failure\n  \
-    1  degraded: one more failure may lose the quorum, replicas differ, etcd clients are rejected, or \
-       --require-all is not met\n  \
+    1  degraded: one more failure may lose the quorum, replicas differ, etcd clients are rejected, an archive \
+       has a gap, or --require-all is not met\n  \
     8  unavailable: reads and writes fail")]
 pub(crate) struct Health {
     /// Require every member to be up and not drained, including observers

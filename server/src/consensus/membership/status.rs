@@ -4,8 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::Members;
+use crate::consensus::copies::snapshot_bytes_max;
 use crate::consensus::leadership::Leadership;
 use crate::peers::traffic::PeerTraffic;
+use crate::storage::log::Log;
+
+/// After a full disk, the log resumes only when three segments are free.
+const HEADROOM_SEGMENTS: u64 = 4;
 
 /// A leader's knowledge of its followers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -76,8 +81,13 @@ impl Members {
         std::future::pending::<()>().await;
     }
 
-    pub(in crate::consensus) fn has_room(&self) -> bool {
-        self.log.has_space()
+    pub(in crate::consensus) fn log(&self) -> &Arc<Log> {
+        &self.log
+    }
+
+    /// The disk space that history must leave free, for the next log segments and the next snapshot.
+    pub(crate) fn headroom(&self) -> u64 {
+        HEADROOM_SEGMENTS * self.log.segment_bytes() + self.replica.inspect(snapshot_bytes_max)
     }
 
     /// This server's followers; `None` if it does not lead a majority.

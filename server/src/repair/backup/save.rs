@@ -3,10 +3,9 @@
 //! So whatever has a backup's name was complete once. A failure removes the temporary file, and a killed
 //! process leaves it to the next attempt.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Write};
 use std::ops::ControlFlow;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use tar::{Builder, EntryType, Header};
@@ -18,7 +17,7 @@ use super::reader::{PIECE, Progress, Reader, Unread, Watcher};
 use super::source::{Source, SourceFile};
 use super::temporary::{self, Temporary};
 use crate::storage::StorageError;
-use crate::storage::file::sync_name;
+use crate::storage::file::{is_on_one_disk, sync_name};
 use crate::storage::snapshots::BYTES_PER_SYNC;
 use crate::system::platform;
 
@@ -237,11 +236,6 @@ fn check_room(source: &Source, folder: &Path) -> Result<(), SaveError> {
 fn free_bytes(path: &Path) -> Option<u64> {
     let disk = rustix::fs::statvfs(path).ok()?;
     Some(disk.f_bavail.saturating_mul(disk.f_frsize))
-}
-
-fn is_on_one_disk(one: &Path, other: &Path) -> bool {
-    let device = |path| fs::metadata(path).ok().map(|found| found.dev());
-    device(one).is_some() && device(one) == device(other)
 }
 
 /// Copies the files into an archive. `path` is for errors.

@@ -2,107 +2,74 @@
 //!
 //! Each round compares the archive with the server's own log and adds what is missing, so a restart, a failed round and a
 //! second server in the same directory need no special case. The server never waits for its archive: if it purges entries
-//! that nobody has archived, the next round reports the gap and continues from a later snapshot.
+//! that nobody has archived, the next round reports the gap and continues from a later snapshot. On a nearly full disk,
+//! the oldest part of the archive makes room for the newest.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::archive::{self, Listing};
+use super::archive_space::Sizes;
 use super::chunk::{self, Chunk};
 use super::timeline::time_of;
-use crate::consensus::Consensus;
-use crate::metrics::Metrics;
 use crate::storage::file::sync_name;
 use crate::storage::log::Log;
+use crate::storage::retention::Remainder;
 use crate::storage::snapshots::{self, SnapshotFile, SnapshotStore};
 use crate::storage::{Identity, StorageError};
-use crate::system::tasks;
 
-/// A round that takes this long counts as an error, because a mount that hangs never reports one.
-const OVERDUE: Duration = Duration::from_secs(300);
 const CHUNK_BYTES: usize = 8 << 20;
-/// A snapshot is archived this often, which bounds the replay for one moment.
+/// A snapshot is archived at least this often, which bounds the replay for one moment.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
+/// What the archive's disk offers.
+#[derive(Clone, Copy)]
+pub(super) struct Space<'a> {
+    /// Measures the free bytes at a path.
+    pub(super) free: &'a dyn Fn(&Path) -> Option<u64>,
+    /// The bytes that the server needs to be free on this disk; 0 if its own files are elsewhere.
+    pub(super) headroom: u64,
+}
+
+/// The archive leaves this multiple of the headroom free, so that it shrinks before the server's own history does.
+pub(super) const HEADROOM_FACTOR: u64 = 2;
+/// File systems need space for metadata, and servers that share the archive write concurrently.
+const SLACK_BYTES: u64 = 64 << 10;
+
 #[derive(Debug)]
-pub(crate) struct Archiver {
+pub(super) struct Archiver {
     root: PathBuf,
     folder: PathBuf,
     identity: Identity,
     retention: Duration,
     /// As of the last round that could read the directory.
     listing: Listing,
+    sizes: Sizes,
+    /// The newest chunk that is known to be complete.
+    checked: Option<Chunk>,
+    /// What was left when the archive last shrank for lack of space.
+    pub(super) shortened: Option<Remainder>,
 }
 
 impl Archiver {
-    pub(crate) fn new(root: &Path, identity: Identity, retention: Duration) -> Self {
+    pub(super) fn new(root: &Path, identity: Identity, retention: Duration) -> Self {
         Self {
             root: root.to_owned(),
             folder: archive::folder_of(root, identity.cluster),
             identity,
             retention,
             listing: Listing::default(),
+            sizes: Sizes::default(),
+            checked: None,
+            shortened: None,
         }
     }
 
-    /// Runs a round at each interval, until the future is dropped.
-    pub(crate) async fn run(
-        mut self,
-        consensus: Arc<Consensus>,
-        metrics: Arc<Metrics>,
-        interval: Duration,
-    ) {
-        let mut has_failed = false;
-        loop {
-            if let Some(applied) = consensus.applied_index() {
-                let (log, snapshots) = consensus.files();
-                let round = tasks::blocking(move || {
-                    let done = self.round(&log, &snapshots, applied);
-                    (self.gaps(&log), done, self)
-                });
-                let mut round = std::pin::pin!(round);
-                let ended = loop {
-                    if let Ok(ended) = tokio::time::timeout(OVERDUE, &mut round).await {
-                        break ended;
-                    }
-                    metrics.archive_errors.fetch_add(1, Relaxed);
-                    tracing::error!(
-                        error = "the disk is very slow or hangs",
-                        "cannot write to quorate.archiveDir"
-                    );
-                };
-                let Ok((gaps, done, archiver)) = ended else {
-                    return;
-                };
-                self = archiver;
-                if std::mem::replace(&mut has_failed, done.is_err()) && done.is_ok() {
-                    tracing::info!("the archive is being written again");
-                }
-                if let Err(error) = done {
-                    metrics.archive_errors.fetch_add(1, Relaxed);
-                    // The advice of a storage error is for the server's own files.
-                    let error = match error {
-                        StorageError::Io {
-                            operation,
-                            path,
-                            source,
-                        } => format!("cannot {operation} {}: {source}", path.display()),
-                        error => error.to_string(),
-                    };
-                    tracing::error!(error, "cannot write to quorate.archiveDir");
-                }
-                if metrics.archive_gaps.swap(gaps, Relaxed) < gaps {
-                    tracing::error!(archive = %self.folder.display(), "the archive has a gap: this server has purged log \
-                        entries that are not archived; raise quorate.historyHours to bridge longer outages");
-                }
-            }
-            tokio::time::sleep(interval).await;
-        }
+    pub(super) fn is_empty(&self) -> bool {
+        self.listing.snapshots.is_empty()
     }
 
     /// Counts the gaps that this server can no longer fill.
@@ -117,6 +84,7 @@ impl Archiver {
         log: &Log,
         store: &SnapshotStore,
         applied: u64,
+        space: Space<'_>,
     ) -> Result<(), StorageError> {
         // Not the root, whose absence may mean that a disk is not mounted.
         match DirBuilder::new().mode(0o700).create(&self.folder) {
@@ -126,8 +94,10 @@ impl Archiver {
                 .map_err(StorageError::during("create a directory in", &self.root))?,
         }
         self.listing = Listing::read(&self.folder)?;
+        self.set_aside_torn_end()?;
         // First, because it may free the space that the rest needs.
         self.prune()?;
+        self.yield_space(space)?;
         let purged = log.state().purged.map_or(0, |it| it.index);
         let own = store.list()?.into_iter().flatten();
         let own = own.filter_map(|file| Some((file.info().last?.index, file)));
@@ -138,7 +108,7 @@ impl Archiver {
         if !self.listing.snapshots.iter().any(is_anchored)
             && let Some((index, oldest)) = own.last()
         {
-            self.add_snapshot(store, *index, oldest)?;
+            self.add_snapshot(store, *index, oldest, space)?;
         }
         let Some(oldest) = self.listing.snapshots.first() else {
             return Ok(());
@@ -160,15 +130,22 @@ impl Archiver {
                 newest_ms: entries.iter().filter_map(time_of).max().unwrap_or(0),
             };
             let bytes = chunk::encode(self.identity.cluster, entries);
+            self.make_room(bytes.len() as u64, false, space)?;
             self.write(&chunk.path(&self.folder), |file| file.write_all(&bytes))?;
             let at = self.listing.chunks.partition_point(|it| *it < chunk);
             self.listing.chunks.insert(at, chunk);
+            self.checked = Some(chunk);
             reach = self.listing.reach(chunk.last);
+            if let Some((index, file)) = own.iter().find(|(index, _)| *index <= reach)
+                && self.measure().is_snapshot_due(*index, file.length())
+            {
+                self.add_snapshot(store, *index, file, space)?;
+            }
         }
         let due = SNAPSHOT_INTERVAL.min(self.retention);
         match own.first().zip(self.listing.snapshots.last()) {
             Some(((index, newest), archived)) if index > archived && self.age(*archived) >= due => {
-                self.add_snapshot(store, *index, newest)
+                self.add_snapshot(store, *index, newest, space)
             }
             _ => Ok(()),
         }
@@ -179,8 +156,10 @@ impl Archiver {
         store: &SnapshotStore,
         index: u64,
         snapshot: &SnapshotFile,
+        space: Space<'_>,
     ) -> Result<(), StorageError> {
         store.verify(snapshot)?;
+        self.make_room(snapshot.length(), true, space)?;
         self.write(&self.folder.join(snapshots::name_upto(index)), |file| {
             let (mut piece, mut offset) = (vec![0; 1 << 20], 0);
             loop {
@@ -194,6 +173,107 @@ impl Archiver {
         })?;
         let at = self.listing.snapshots.partition_point(|it| *it < index);
         self.listing.snapshots.insert(at, index);
+        Ok(())
+    }
+
+    /// Renames the newest chunks while they are torn, so that they are archived again or count as a gap. Some network file
+    /// systems, and copies of an archive, leave such a file.
+    fn set_aside_torn_end(&mut self) -> Result<(), StorageError> {
+        while let Some(last) = self.listing.chunks.last().copied()
+            && self.checked != Some(last)
+            && last.is_torn(&self.folder)
+        {
+            let path = last.path(&self.folder);
+            fs::rename(&path, path.with_extension("damaged"))
+                .map_err(StorageError::during("rename", &path))?;
+            tracing::warn!(file = %path.display(), "renamed a damaged file of the archive to *.damaged");
+            self.listing.chunks.pop();
+            self.sizes.chunks.remove(&last);
+        }
+        self.checked = self.listing.chunks.last().copied();
+        Ok(())
+    }
+
+    /// Returns the lengths of the listed files. Files never change, so each is measured once.
+    fn measure(&mut self) -> &Sizes {
+        let (sizes, listing, folder) = (&mut self.sizes, &self.listing, &self.folder);
+        let length = |path: PathBuf| fs::metadata(path).map_or(0, |found| found.len());
+        let Sizes { snapshots, chunks } = sizes;
+        snapshots.retain(|index, _| listing.snapshots.binary_search(index).is_ok());
+        chunks.retain(|chunk, _| listing.chunks.binary_search(chunk).is_ok());
+        for index in &listing.snapshots {
+            let measure = || length(folder.join(snapshots::name_upto(*index)));
+            snapshots.entry(*index).or_insert_with(measure);
+        }
+        for chunk in &listing.chunks {
+            let measure = || length(chunk.path(folder));
+            chunks.entry(*chunk).or_insert_with(measure);
+        }
+        &self.sizes
+    }
+
+    fn missing_bytes(&self, wanted: u64, space: Space<'_>) -> u64 {
+        (space.free)(&self.folder).map_or(0, |free| wanted.saturating_sub(free))
+    }
+
+    /// Shrinks an archive on the server's own disk. The newest snapshot and its entries go only if the server needs their space.
+    fn yield_space(&mut self, space: Space<'_>) -> Result<(), StorageError> {
+        let wanted = self.missing_bytes(space.headroom * HEADROOM_FACTOR, space);
+        let needed = self.missing_bytes(space.headroom, space);
+        let Some(newest) = self.listing.snapshots.last().copied() else {
+            return match needed {
+                0 => Ok(()),
+                _ => self.delete_before(u64::MAX).map(drop),
+            };
+        };
+        let sizes = self.measure();
+        let cut = |bytes| sizes.cut(bytes).unwrap_or(u64::MAX);
+        match wanted {
+            0 => Ok(()),
+            _ => {
+                let kept = cut(wanted).min(newest).max(cut(needed));
+                self.shrink_to(kept)
+            }
+        }
+    }
+
+    /// Deletes the oldest files, if that lets a new file of `bytes` fit. Only a snapshot can replace the whole archive.
+    fn make_room(
+        &mut self,
+        bytes: u64,
+        is_snapshot: bool,
+        space: Space<'_>,
+    ) -> Result<(), StorageError> {
+        let wanted = space.headroom * HEADROOM_FACTOR + bytes + SLACK_BYTES;
+        let missing = self.missing_bytes(wanted, space);
+        if missing == 0 {
+            return Ok(());
+        }
+        let kept = self.measure().cut(missing);
+        if let Some(kept) = kept.filter(|kept| is_snapshot || *kept < u64::MAX) {
+            return self.shrink_to(kept);
+        }
+        let reason = match space.headroom {
+            0 => "its disk is full: free some space, or enlarge it".to_owned(),
+            headroom => format!(
+                "it must leave {} MiB free for the server's own files on this disk: put the archive on another disk",
+                (headroom * HEADROOM_FACTOR) >> 20
+            ),
+        };
+        let error = io::Error::new(io::ErrorKind::StorageFull, reason);
+        Err(StorageError::io("extend", &self.folder, error))
+    }
+
+    fn shrink_to(&mut self, kept: u64) -> Result<(), StorageError> {
+        if self.delete_before(kept)? {
+            let left = Remainder::of(self.age(kept));
+            self.shortened = Some(left);
+            tracing::warn!(
+                archive = %self.folder.display(),
+                "the archive's disk is nearly full: deleted the oldest part of the archive, which now reaches back {left}, \
+                 less than quorate.archiveHours asks for; free some space or enlarge the disk"
+            );
+        }
         Ok(())
     }
 
@@ -232,9 +312,15 @@ impl Archiver {
             .snapshots
             .iter()
             .take_while(|it| self.age(**it) >= self.retention);
-        let Some(kept) = old.last().copied() else {
-            return Ok(());
-        };
+        match old.last().copied() {
+            Some(kept) => self.delete_before(kept).map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Deletes what the moments from the snapshot at `kept` on do not need. Returns true if there was any such file.
+    fn delete_before(&mut self, kept: u64) -> Result<bool, StorageError> {
+        let mut has_deleted = false;
         let snapshots = self.listing.snapshots.extract_if(.., |index| *index < kept);
         let snapshots = snapshots.map(|index| self.folder.join(snapshots::name_upto(index)));
         let chunks = self
@@ -247,9 +333,9 @@ impl Archiver {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     return Err(StorageError::io("delete", &path, error));
                 }
-                _ => {}
+                _ => has_deleted = true,
             }
         }
-        Ok(())
+        Ok(has_deleted)
     }
 }

@@ -46,15 +46,17 @@ impl Chunk {
         (chunk.first <= chunk.last && chunk.last < u64::MAX).then_some(chunk)
     }
 
+    /// Returns true if the file can be read and fails its checksum.
+    pub(super) fn is_torn(self, folder: &Path) -> bool {
+        fs::read(self.path(folder)).is_ok_and(|bytes| checked(&bytes).is_none())
+    }
+
     /// Reads the entries, and checks that they are the ones that the name promises.
     pub(super) fn read(self, folder: &Path, cluster: u64) -> Result<Vec<LogEntry>, StorageError> {
         let path = self.path(folder);
         let damaged = |what: &str| StorageError::damaged(&path, 0, what);
         let bytes = fs::read(&path).map_err(StorageError::during("read", &path))?;
-        let checked = bytes
-            .split_last_chunk()
-            .filter(|(rest, sum)| crc32c::crc32c(rest) == u32::from_le_bytes(**sum));
-        let (checked, _) = checked
+        let checked = checked(&bytes)
             .ok_or_else(|| damaged("checksum mismatch: the file is truncated or corrupt"))?;
         let Some([VERSION, body @ ..]) = checked.strip_prefix(MAGIC) else {
             return Err(damaged(
@@ -80,6 +82,12 @@ impl Chunk {
         };
         Ok(entries.into_iter().map(entry).collect())
     }
+}
+
+/// Returns the bytes before the checksum, if they match it.
+fn checked(bytes: &[u8]) -> Option<&[u8]> {
+    let (rest, sum) = bytes.split_last_chunk()?;
+    (crc32c::crc32c(rest) == u32::from_le_bytes(*sum)).then_some(rest)
 }
 
 pub(super) fn encode(cluster: u64, entries: Vec<LogEntry>) -> Vec<u8> {

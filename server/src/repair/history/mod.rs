@@ -5,7 +5,9 @@
 //! entries and snapshots to an archive directory.
 
 mod archive;
-pub(crate) mod archiver;
+mod archive_space;
+mod archiver;
+pub(crate) mod archiving;
 mod chunk;
 mod incidents;
 mod moment;

@@ -11,7 +11,7 @@ use quorate_state::{Action, Command, Origin, Rules};
 use tempfile::TempDir;
 
 use super::archive::{self, Listing};
-use super::archiver::Archiver;
+use super::archiver::{Archiver, Space};
 use super::chunk::Chunk;
 use super::timeline::time_of;
 use super::{HistoryError, Moment, Timeline};
@@ -92,7 +92,11 @@ impl Scene {
     }
 
     fn round(&self, archiver: &mut Archiver, applied: u64) -> Result<(), StorageError> {
-        archiver.round(&self.maker.log, &self.store(), applied)
+        let space = Space {
+            free: &|_| None,
+            headroom: 0,
+        };
+        archiver.round(&self.maker.log, &self.store(), applied, space)
     }
 
     fn archived(&self) -> Timeline {

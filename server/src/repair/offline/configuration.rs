@@ -21,6 +21,7 @@ use crate::repair::founding::Legacy;
 use crate::repair::founding::first_start::{check_data, check_folders, has_data};
 use crate::security::tls::ServerTls;
 use crate::storage::DataDir;
+use crate::storage::file::is_on_one_disk;
 
 /// How long all names together may take to be resolved.
 const NAMES_LIMIT: Duration = Duration::from_secs(5);
@@ -89,8 +90,36 @@ pub fn check_with(file: &Path, overrides: &[Override]) -> (Verdict, Option<FullC
             "quorate.backupDir: {folder} is not a directory, so scheduled backups would fail: create it"
         ));
     }
+    if let Some(archive) = &extra.archive_dir {
+        verdict.warnings.extend(misplaced_archive(config, archive));
+    }
     verdict.error = errors.into_iter().next();
     (verdict, Some(full))
+}
+
+fn misplaced_archive(config: &Config, archive: &Path) -> Option<String> {
+    let name = archive.display();
+    if !archive.is_dir() {
+        return Some(format!(
+            "quorate.archiveDir: {name} is not a directory, so nothing would be archived: create it"
+        ));
+    }
+    // The server creates its directories at startup.
+    let shares_disk = |folder: &Path| {
+        let folder = std::path::absolute(folder).unwrap_or_default();
+        let existing = folder.ancestors().find(|path| path.exists());
+        existing.is_some_and(|existing| is_on_one_disk(existing, archive))
+    };
+    let (key, _) = [
+        ("dataDir", &config.data_dir),
+        ("dataLogDir", &config.log_dir),
+    ]
+    .into_iter()
+    .find(|(_, folder)| shares_disk(folder))?;
+    Some(format!(
+        "quorate.archiveDir: {name} is on the same disk as {key}, so it is lost with that disk, and is deleted when the \
+         server needs the space: put it on another disk"
+    ))
 }
 
 /// Directories that the server could not create, because a file is in the way.

@@ -194,6 +194,8 @@ struct Shared {
     /// Wakes callers that wait for room in the queue.
     room: Notify,
     space: watch::Sender<bool>,
+    /// See [`Log::space_changes`].
+    space_changes: watch::Sender<()>,
     on_fatal: FatalHook,
 }
 
@@ -480,6 +482,38 @@ impl Log {
     /// Notifies of changes of [`Log::has_space`].
     pub fn space(&self) -> watch::Receiver<bool> {
         self.shared.space.subscribe()
+    }
+
+    /// Notifies after each attempt to allocate a segment, and every [`LogOptions::look_interval`].
+    pub(crate) fn space_changes(&self) -> watch::Receiver<()> {
+        self.shared.space_changes.subscribe()
+    }
+
+    /// The free space on the disk of the log or that of the snapshots, whichever has less. Blocks.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        let folders = self.shared.folders().into_iter();
+        let rooms = folders.filter_map(|folder| self.shared.disk.room(&folder));
+        rooms.map(|room| room.free).min()
+    }
+
+    /// Returns true if a write or the next segment has failed for lack of disk space.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        let inner = self.shared.inner.lock();
+        inner.lacks_room
+            || inner.reserve.is_given_back()
+            || inner.full.as_ref().is_some_and(StorageError::is_no_space)
+    }
+
+    pub(crate) fn segment_bytes(&self) -> u64 {
+        self.shared.options.segment_bytes
+    }
+
+    /// The size of the segments that a purge up to `index` would remove.
+    pub(crate) fn bytes_freed_by_purge(&self, index: u64) -> u64 {
+        let inner = self.shared.inner.lock();
+        let active = inner.files.keys().next_back().copied();
+        let needed = inner.view.segment_after(index).or(active).unwrap_or(0);
+        inner.files.range(..needed).count() as u64 * self.segment_bytes()
     }
 
     /// Gives back what is kept back on the disk, if that is full. Returns whether there was any.

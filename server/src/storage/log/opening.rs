@@ -137,6 +137,7 @@ impl Log {
             chores: Signal::new(tasks::is_simulated()),
             room: Notify::new(),
             space: watch::Sender::new(true),
+            space_changes: watch::Sender::new(()),
             on_fatal,
         });
         shared.publish_space(&shared.inner.lock());

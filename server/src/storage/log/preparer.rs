@@ -199,6 +199,7 @@ impl Preparer {
             }
         }
         self.shared.inner.lock().stats.disk_free = least;
+        self.shared.space_changes.send_replace(());
         // There may be more to keep back by now.
         self.keeps_more = true;
         Ok(())
@@ -269,6 +270,7 @@ impl Preparer {
         }
         shared.publish_space(&inner);
         drop(inner);
+        shared.space_changes.send_replace(());
         shared.work.wake();
         Ok(())
     }
@@ -310,6 +312,7 @@ impl Preparer {
             segment::remove_if_there(&*shared.disk, &path)?;
         }
         let synced = shared.disk.sync_folder(&shared.folder);
+        shared.space_changes.send_replace(());
         synced.map_err(StorageError::during("sync", &shared.folder))
     }
 }

@@ -223,6 +223,12 @@ impl View {
         self.runs.front().map(|run| run.segment)
     }
 
+    /// The segment with the oldest durable entry after `index`.
+    pub(crate) fn segment_after(&self, index: u64) -> Option<u64> {
+        let at = self.runs.partition_point(|run| run.last <= index);
+        self.runs.get(at).map(|run| run.segment)
+    }
+
     /// Notes how far the applier has read.
     pub(crate) fn set_applied_next(&mut self, index: u64) {
         self.applied_next = self.applied_next.max(index);

@@ -97,6 +97,10 @@ impl SnapshotStore {
         self.retention = retention;
     }
 
+    pub(crate) fn has_retention(&self) -> bool {
+        !self.retention.is_zero()
+    }
+
     /// How many snapshots the retention needs: all that are younger, and the one before them.
     pub(crate) fn retained(&self) -> Result<usize, StorageError> {
         if self.retention.is_zero() {

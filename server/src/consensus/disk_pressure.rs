@@ -1,0 +1,85 @@
+//! Shortens the history that `quorate.historyHours` keeps, before the disk is full.
+//!
+//! The log reports each segment that it allocates or removes. If less than the headroom is free then, the oldest history makes up the
+//! difference, so writes do not fail and the newest history stays.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::membership::Members;
+use crate::storage::retention;
+use crate::storage::snapshots::SnapshotStore;
+use crate::system::tasks;
+
+/// How long a deletion may take to free its space. File systems free it late, and a backup keeps deleted files open.
+const RELEASE_TIME: Duration = Duration::from_secs(5);
+
+/// What was measured when history was last deleted.
+#[derive(Clone, Copy, Debug)]
+struct Deletion {
+    free: u64,
+    at: Instant,
+}
+
+impl Deletion {
+    /// A smaller rise may come from other programs.
+    fn has_freed_space(self, free: u64, segment_bytes: u64) -> bool {
+        free.saturating_sub(self.free) >= segment_bytes / 2
+    }
+}
+
+/// Returns how many bytes to free now. `is_full` means that a write has failed, which a quota causes with any `free`.
+fn missing_bytes(free: u64, headroom: u64, is_full: bool, last: Option<Deletion>) -> u64 {
+    let is_released = last.is_none_or(|last| last.at.elapsed() >= RELEASE_TIME);
+    match headroom.saturating_sub(free) {
+        0 if is_full && is_released => headroom,
+        // Unless the disk has filled further, the last deletion may still be enough.
+        missing if is_full && is_released || last.is_none_or(|last| free < last.free) => missing,
+        _ => 0,
+    }
+}
+
+/// Runs until it is dropped. The newest `kept` snapshots and their log always stay.
+pub(super) async fn relieve(members: &Members, store: &SnapshotStore, kept: usize) {
+    let mut measured = members.log().space_changes();
+    let mut last = None;
+    while measured.changed().await.is_ok() {
+        let log = Arc::clone(members.log());
+        let free = tasks::blocking(move || log.free_bytes()).await;
+        let free = free.ok().flatten().unwrap_or(u64::MAX);
+        let (headroom, is_full) = (members.headroom(), members.log().is_disk_full());
+        let segment_bytes = members.log().segment_bytes();
+        last.take_if(|last: &mut Deletion| {
+            !is_full && (free >= headroom || last.has_freed_space(free, segment_bytes))
+        });
+        let missing = missing_bytes(free, headroom, is_full, last);
+        if missing > 0 && shrink(members, store, kept, missing).await {
+            let at = Instant::now();
+            last = Some(Deletion { free, at });
+        }
+    }
+}
+
+/// Deletes about `missing_bytes` of the oldest history. Returns true if there was any.
+pub(super) async fn shrink(
+    members: &Members,
+    store: &SnapshotStore,
+    kept: usize,
+    missing_bytes: u64,
+) -> bool {
+    let (store, log) = (store.clone(), Arc::clone(members.log()));
+    let shrunk = tasks::blocking(move || retention::shrink(&store, &log, kept, missing_bytes));
+    // The next snapshot reports a failure of the disk.
+    let Ok(Ok(Some((upto, left)))) = shrunk.await else {
+        return false;
+    };
+    members.metrics.history.lock().shortened = Some(left);
+    tracing::warn!(
+        "the disk is nearly full: deleted the oldest history, which now reaches back {left}, less than \
+         quorate.historyHours asks for; free some space or enlarge the disk"
+    );
+    members.raft.trigger().purge_log(upto.index).await.ok();
+    true
+}

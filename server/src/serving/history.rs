@@ -1,0 +1,62 @@
+//! Reports history that is missing although the configuration asks for it.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::services::Services;
+
+/// One line of the response to `peer`.
+pub(crate) struct Finding {
+    /// Makes `quorate health` fail.
+    pub(crate) is_problem: bool,
+    /// The stable name that programs match.
+    pub(crate) name: &'static str,
+    pub(crate) text: String,
+}
+
+impl Services {
+    pub(crate) fn history_findings(&self) -> Vec<Finding> {
+        let (status, extra) = (*self.metrics.history.lock(), self.extra_config());
+        let (server, mut findings) = (self.config.server_id, Vec::new());
+        let mut add = |is_problem, name, text| {
+            findings.push(Finding {
+                is_problem,
+                name,
+                text,
+            });
+        };
+        if self.metrics.archive_gaps.load(Relaxed) > 0 {
+            let text = format!(
+                "the archive of server {server} has a gap, which `quorate snapshot verify` shows: to accept the loss, \
+                 move the snapshots before the gap out of quorate.archiveDir"
+            );
+            add(true, "archive-gap", text);
+        }
+        if status.archive_fails && status.archive_is_empty {
+            let text = format!(
+                "server {server} has no archive, because it cannot write to quorate.archiveDir: see its log"
+            );
+            add(true, "archive-missing", text);
+        } else if status.archive_fails {
+            let text = "cannot write to quorate.archiveDir, which will lead to a gap: see the server's log";
+            add(false, "archive-failing", text.to_owned());
+        }
+        for (left, wanted, name, key) in [
+            (status.shortened, extra.history, "history", "historyHours"),
+            (
+                status.archive_shortened,
+                extra.archive_retention,
+                "archive",
+                "archiveHours",
+            ),
+        ] {
+            if let Some(left) = left.filter(|left| left.reach() < wanted) {
+                let text = format!(
+                    "the {name} reaches back only {left}, less than quorate.{key}, because its disk was nearly full: \
+                     free some space or enlarge the disk"
+                );
+                add(false, name, text);
+            }
+        }
+        findings
+    }
+}
