@@ -16,6 +16,11 @@ const NAME: &str = "quorate-advance";
 const VERSION: i32 = i32::MIN;
 const MARKER_SCHEME: &str = "advance";
 
+/// Returns true if the data of a write to `path` may be the argument of an advance.
+pub(crate) fn is_name(path: &str) -> bool {
+    path.ends_with(NAME)
+}
+
 /// The numbers of a znode that must never go down.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

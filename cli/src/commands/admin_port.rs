@@ -4,7 +4,7 @@
 //! From elsewhere it takes a password.
 
 use std::fs;
-use std::io::{self, BufRead as _, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::Path;
 use std::time::Duration;
@@ -130,12 +130,13 @@ impl AdminPort {
         self.interpret(&String::from_utf8_lossy(&answer))
     }
 
-    /// Runs a command that responds with a tar file, and returns the stream of that file.
+    /// Runs a command that responds with a file of `content_type`, and returns the stream of that file.
     pub(crate) fn download(
         &self,
         command: &str,
+        content_type: &str,
         limit: Duration,
-    ) -> Result<impl Read + use<>, Failure> {
+    ) -> Result<impl BufRead + use<>, Failure> {
         // HTTP/1.0 has no chunks: the body ends with the connection.
         let mut stream = BufReader::new(self.send("GET", command, "1.0", limit)?);
         let mut answer = String::new();
@@ -148,7 +149,7 @@ impl AdminPort {
         {}
         if answer
             .to_ascii_lowercase()
-            .contains("content-type: application/x-tar")
+            .contains(&format!("content-type: {content_type}"))
         {
             return Ok(stream);
         }
@@ -246,7 +247,7 @@ impl AdminPort {
     }
 }
 
-fn is_host_and_port(place: &Path) -> bool {
+pub(super) fn is_host_and_port(place: &Path) -> bool {
     let parts = place.to_str().and_then(|text| text.rsplit_once(':'));
     parts.is_some_and(|(host, port)| !host.contains('/') && port.parse::<u16>().is_ok())
 }

@@ -12,6 +12,7 @@ pub(crate) mod dev;
 pub(crate) mod etcd;
 pub(crate) mod export;
 pub(crate) mod files;
+pub(crate) mod history_source;
 mod holdings;
 pub(crate) mod import;
 pub(crate) mod lines;

@@ -10,6 +10,7 @@ use quorate_server::offline::Folders;
 use quorate_server::repair::history::{
     Candidate, HistoryError, Moment, Past, Stamp, Timeline, is_archive,
 };
+use quorate_state::State;
 
 use super::files::{self, Places};
 use super::time::parse_time;
@@ -98,6 +99,16 @@ fn candidate_text(candidate: &Candidate) -> String {
     }
 }
 
+/// Reads only the subtree or `etcd:PREFIX` at `top`, at a moment or in the newest state.
+pub(crate) fn read_below(
+    (place, log_dir): (&Path, Option<&Path>),
+    moment: Option<Moment>,
+    top: &str,
+) -> Result<State, Failure> {
+    let read = open(place, log_dir)?.read_below(moment.unwrap_or(Moment::Newest), top);
+    read.map_err(failure)
+}
+
 pub(crate) fn time_text(ms: i64) -> String {
     let time = lines::time(ms).map(humantime::format_rfc3339_millis);
     time.map_or_else(|| format!("{ms} ms"), |time| time.to_string())
@@ -130,6 +141,7 @@ pub(crate) fn failure(error: HistoryError) -> Failure {
         }
         HistoryError::Gap { .. } => Failure::new(Exit::NotFound, error),
         HistoryError::SeveralEnsembles { .. } => Failure::new(Exit::Usage, error),
+        HistoryError::Transfer { .. } => Failure::new(Exit::Unavailable, error),
         HistoryError::Source(error) => snapshot::not_saved(error),
         HistoryError::Storage(error) => files::unusable(error),
         error => Failure::new(Exit::DataDirectory, error),

@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
 
 mod randomized;
+mod sources;
 
 use std::fs;
 use std::process::Output;

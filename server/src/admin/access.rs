@@ -41,8 +41,8 @@ pub(super) enum Refusal {
     #[error("Not authorized")]
     NotAuthorized,
     #[error(
-        "Not authorized: a backup contains etcd's keys and users, and etcd authentication is enabled; log in as the \
-         superuser, or run `quorate snapshot save` on the server with its configuration file"
+        "Not authorized: backups and the history contain etcd's data, and etcd authentication is enabled; log in as \
+         the superuser, or run the command on the server with its configuration file"
     )]
     NotAuthorizedForKeys,
 }

@@ -72,7 +72,8 @@ pub(super) async fn prepare(shared: &Shared, server: &Services, query: &Query) -
     }
 }
 
-struct Pieces(mpsc::Sender<Vec<u8>>);
+/// Passes what is written to the body of a response.
+pub(super) struct Pieces(pub(super) mpsc::Sender<Vec<u8>>);
 
 impl Write for Pieces {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

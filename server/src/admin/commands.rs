@@ -34,6 +34,7 @@ pub(super) enum Act {
     /// The same, or why not.
     Ask(fn(&Services, &Query) -> Result<Data, String>),
     Backup,
+    History,
     Snapshot,
     Restore,
     MoveLeader,
@@ -107,6 +108,7 @@ pub(super) static COMMANDS: &[Command] = &[
         answers::trace_mask(server.trace_mask.load(Relaxed))
     }),
     look(&["hash"], answers::digests),
+    act(Method::Get, &["history"], Act::History),
     look(
         &["initial_configuration", "icfg"],
         answers::initial_configuration,

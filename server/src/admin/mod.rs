@@ -20,6 +20,8 @@ mod commands;
 #[cfg(feature = "http")]
 pub mod handle;
 #[cfg(feature = "http")]
+mod history;
+#[cfg(feature = "http")]
 mod hosts;
 #[cfg(feature = "http")]
 pub mod http;

@@ -64,6 +64,8 @@ pub(super) struct Shared {
     pub(super) snapshot: tokio::sync::Mutex<Option<tokio::time::Instant>>,
     /// Held while a backup is prepared and sent.
     pub(super) backup: Arc<tokio::sync::Mutex<()>>,
+    /// Held while the history is read and sent.
+    pub(super) history: Arc<tokio::sync::Mutex<()>>,
     pub(super) refusals: LogLimit,
     hosts: AllowedHosts,
     /// Held while a page of metrics is made: however many ask, one thread works for them.
@@ -98,6 +100,7 @@ impl AdminPort {
             key: LocalKey::new(),
             snapshot: tokio::sync::Mutex::default(),
             backup: Arc::default(),
+            history: Arc::default(),
             refusals: LogLimit::default(),
             hosts: AllowedHosts::new(full),
             metrics: tokio::sync::Mutex::default(),

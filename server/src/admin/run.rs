@@ -17,6 +17,7 @@ use super::access::{Refusal, Verdict, authorize};
 use super::answers::Data;
 use super::backup;
 use super::commands::{self, Access, Act, Command, Method, Query};
+use super::history;
 use super::json::Json;
 use super::limits;
 use super::locks;
@@ -48,6 +49,7 @@ pub(super) enum Outcome {
     /// With a status that scripts look at.
     Failed(StatusCode, String),
     Backup(backup::Prepared),
+    History(history::Accepted),
     Snapshot(Snapshot),
     /// The same without the file.
     SnapshotTaken(Snapshot),
@@ -103,6 +105,7 @@ pub(super) async fn answer(
             json(status, commands::render(name, Data::new(), Some(&error)))
         }
         Outcome::Backup(prepared) => backup::send(prepared, peer.begin_transfer()),
+        Outcome::History(accepted) => history::send(accepted, peer.begin_transfer()),
         Outcome::Snapshot(snapshot) => send(snapshot, peer.begin_transfer()),
         Outcome::SnapshotTaken(snapshot) => {
             let text = commands::render(name, Data::new(), None);
@@ -152,8 +155,9 @@ pub(super) async fn run(
         let shown = shown.and_then(|value| str::from_utf8(value.as_bytes()).ok());
         let mut verdict = authorize(&server, &shared.key, peer.address, shown);
         may_read_keys = verdict.may_read_keys(&server);
-        let lacks_keys =
-            matches!(command.act, Act::Backup) && verdict.result.is_ok() && !may_read_keys;
+        let lacks_keys = matches!(command.act, Act::Backup | Act::History)
+            && verdict.result.is_ok()
+            && !may_read_keys;
         if lacks_keys {
             verdict.result = Err(Refusal::NotAuthorizedForKeys);
             verdict.is_guessable = false;
@@ -191,8 +195,9 @@ pub(super) async fn run(
             Err(error) => Outcome::Failed(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         },
         Act::Ask(ask) => ask(&server, &query).map_or_else(Outcome::error, Outcome::Said),
-        Act::Backup if !shared.config.snapshot_enabled => disabled("admin.snapshot.enabled=false"),
+        Act::Backup | Act::History if !shared.config.snapshot_enabled => disabled("admin.snapshot.enabled=false"),
         Act::Backup => backup::prepare(shared, &server, &query).await,
+        Act::History => history::accept(shared, server, &query).await,
         Act::Snapshot => take_snapshot(shared, &server, &query).await,
         Act::Restore if !shared.config.restore_enabled => disabled("admin.restore.enabled=false"),
         Act::Restore => Outcome::Failed(StatusCode::CONFLICT, NO_RESTORE.to_owned()),

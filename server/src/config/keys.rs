@@ -111,13 +111,15 @@ pub(super) const TABLES: &[&[Key]] = &[
         key("quorate.backupHistory", Switch, "false",
             "Include the log in scheduled backups, so that they [contain past moments](guides/backup.md#what-a-backup-contains)."),
         key("quorate.historyHours", Number(0, I32_MAX), "0",
-            "Keep snapshots and the log for at least this many hours, for [undo](guides/undo.md#retention)."),
+            "Keep snapshots and the log for this many hours, for [undo](guides/undo.md#retention). A nearly full disk \
+             shortens the history, oldest first."),
         key("quorate.archiveDir", Path, "",
             "Directory for a [continuous archive](guides/undo.md#continuous-archive) of the log. Setting it enables the \
              archive. The directory must exist."),
         key("quorate.archiveIntervalMs", Number(100, BYTES_MAX), "60000",
             "Milliseconds between two copies to the archive. The minimum is 100."),
-        key("quorate.archiveHours", Number(1, I32_MAX), "168", "Keep the archive for at least this many hours."),
+        key("quorate.archiveHours", Number(1, I32_MAX), "168",
+            "Keep the archive for this many hours. A nearly full disk shortens it, oldest first."),
     ],
     // Client port.
     &[

@@ -211,7 +211,7 @@ pub(crate) fn decode_membership(file: &SnapshotFile) -> Result<StoredMembership,
     rmp_serde::from_slice(&file.info().membership).map_err(|error| damaged(file, &error))
 }
 
-fn damaged(file: &SnapshotFile, error: &dyn std::fmt::Display) -> StorageError {
+pub(crate) fn damaged(file: &SnapshotFile, error: &dyn std::fmt::Display) -> StorageError {
     StorageError::Damaged {
         path: file.path().to_owned(),
         offset: 0,

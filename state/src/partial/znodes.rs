@@ -8,12 +8,13 @@ use quorate_protocol::Password;
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 
+use crate::advance;
 use crate::builder::{StateBuilder, StoredZnode};
 use crate::command::{Rules, Write};
 use crate::state::State;
 use crate::tree::znode::Kind;
 
-/// Data up to this size is kept everywhere, because it may be the argument of a command.
+/// Data up to this size takes less memory than its znode, and is kept everywhere.
 const KEPT_BYTES: usize = 64;
 /// Quotas, limits and the configuration are below this path.
 const SYSTEM: &str = "/zookeeper";
@@ -55,7 +56,7 @@ impl Subtree {
         for_each_part(write, |part| match part {
             Part::Data(path, data) => {
                 limits_bytes |= path.starts_with(QUOTAS);
-                data.take_if(|data| self.omits(path, data.len()));
+                data.take_if(|data| self.omits(path, data.len()) && !advance::is_name(path));
             }
             Part::LengthCheck(path) => checks_length |= !self.contains(path),
         });

@@ -108,7 +108,7 @@ fn an_administrator_by_the_roots_acl_reads_no_etcd_data_while_etcd_authenticatio
     assert_has(&ask("tenant", "locks").body, "secret-key");
 
     gateway.enable_auth();
-    for command in ["backup", "backup?history=true"] {
+    for command in ["backup", "backup?history=true", "history?path=/"] {
         assert_eq!(ask("tenant", command).status, 403);
     }
     for command in ["locks", "lock_history"] {

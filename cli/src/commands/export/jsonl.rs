@@ -20,7 +20,7 @@ pub(super) fn run(given: &Export) -> Result<(), Failure> {
         bail!(Usage: "--path {top}: {error}");
     }
     let (place, log_dir) = (&given.place.dir, given.place.log_dir.as_deref());
-    let state = past::read(&past::open(place, log_dir)?, given.when.moment())?.state;
+    let state = past::read_below((place, log_dir), given.when.moment(), top)?;
     let write = |out: &mut dyn Write| match prefix {
         Some(prefix) => keys::write(&state, prefix, out),
         None => lines::write(&state.view(), state.last_zxid(), top, out),

@@ -6,6 +6,7 @@
 mod json;
 mod words;
 
+use std::fmt::Display;
 use std::io::{self, Write};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -15,7 +16,7 @@ use quorate_server::offline::merge::{MergeError, Merged, Source, merge};
 use quorate_server::offline::{Folders, ZxidBase};
 use quorate_server::storage::StorageError;
 use quorate_server::storage::log::inspect::{Batch, Item};
-use quorate_server::storage::log::{EntryId, LogState, SavedVote};
+use quorate_server::storage::log::{EntryId, LogEntry, LogState, SavedVote};
 use serde::Serialize;
 
 use super::files::{self, Form, Place, Places};
@@ -31,7 +32,7 @@ pub(crate) enum Log {
     Merge(Merge),
 }
 
-/// Print the log of a server or a backup, one line per entry
+/// Print the log of a server, a backup or an archive, one line per entry
 #[derive(clap::Args)]
 #[command(
     after_help = "Each line shows the index, zxid, Raft term, the leader's timestamp, the session and the request. \
@@ -40,7 +41,7 @@ pub(crate) enum Log {
         Exit codes:\n  \
         0  success\n  \
         2  invalid arguments or configuration\n  \
-        3  the log is corrupt"
+        3  the log is corrupt, or the archive has a damaged file or a gap"
 )]
 pub(crate) struct Dump {
     #[command(flatten)]
@@ -89,41 +90,66 @@ pub(crate) fn run(given: &Log) -> Result<Exit, Failure> {
 }
 
 fn dump(given: &Dump) -> Result<Exit, Failure> {
-    let folders = readable(&given.place)?;
     let range = given.from.unwrap_or(0)..=given.to.unwrap_or(u64::MAX);
+    if past::is_only_archive(&given.place.dir) {
+        let archive = past::open(&given.place.dir, None)?;
+        let entries = archive.entries(*range.start());
+        return print_entries(entries, Some(archive.zxids()), &range, &given.form);
+    }
+    let folders = readable(&given.place)?;
     if given.all {
         return dump_all(&folders, &range, given.form.is_json());
     }
-    let outlook = folders.whole_log().map_err(files::unusable)?;
-    let zxids = folders.zxids(&outlook.state).map_err(files::unusable)?;
-    if outlook.entries.is_empty() && past::is_backup(&given.place.dir) {
+    let log = folders.stored_log().map_err(files::unusable)?;
+    let state = log.state();
+    let zxids = folders.zxids(&state).map_err(files::unusable)?;
+    if state.last == state.purged && past::is_backup(&given.place.dir) {
         say!(err: "quorate: this backup has no log entries: only one saved with --with-history has them");
     }
-    let wanted = outlook.entries.iter();
-    let wanted = wanted.filter(|entry| range.contains(&entry.id.index));
-    if given.form.is_json() {
-        let zxids = known(zxids)?;
-        print::out(|out| {
-            json::begin(out)?;
-            wanted
-                .into_iter()
-                .try_for_each(|entry| json::entry(entry, zxids, out))
-        })?;
-    } else {
-        print::out(|out| {
-            wanted
-                .into_iter()
-                .try_for_each(|entry| writeln!(out, "{}", words::line(entry, zxids)))
-        })?;
-    }
-    Ok(Exit::Graceful)
+    print_entries(log.entries(*range.start()), zxids, &range, &given.form)
+}
+
+/// Reports damaged files and gaps within `range`, and continues after them.
+fn print_entries(
+    entries: impl Iterator<Item = Result<LogEntry, impl Display>>,
+    zxids: Option<ZxidBase>,
+    range: &RangeInclusive<u64>,
+    form: &Form,
+) -> Result<Exit, Failure> {
+    let json_zxids = form.is_json().then(|| known(zxids)).transpose()?;
+    let (mut exit, mut next) = (Exit::Graceful, None);
+    print::out(|out| {
+        json_zxids.map_or(Ok(()), |_| json::begin(out))?;
+        for entry in entries {
+            let entry = match entry {
+                Ok(entry) => entry,
+                Err(error) => {
+                    say!(err: "quorate: {error}");
+                    exit = Exit::DataDirectory;
+                    continue;
+                }
+            };
+            let index = entry.id.index;
+            if let Some(first) = next.replace(index + 1).filter(|first| *first < index) {
+                say!(err: "quorate: entries {first} to {} are missing", index - 1);
+                exit = Exit::DataDirectory;
+            }
+            match json_zxids {
+                _ if !range.contains(&index) => {}
+                Some(zxids) => json::entry(&entry, zxids, out)?,
+                None => writeln!(out, "{}", words::line(&entry, zxids))?,
+            }
+            if index >= *range.end() {
+                break;
+            }
+        }
+        Ok(())
+    })?;
+    Ok(exit)
 }
 
 /// A stopped server's files as they are, damaged or not; a running server's as far as they are complete.
 fn readable(place: &Place) -> Result<Folders, Failure> {
-    if past::is_only_archive(&place.dir) {
-        bail!(Usage: "{} is an archive, which has no log to dump: list its changes with 'quorate undo / --from'", place.dir.display());
-    }
     if past::is_backup(&place.dir) {
         return past::folders(&place.dir, None);
     }

@@ -21,6 +21,7 @@ use crate::{Failure, print};
 const PROBE_LIMIT: Duration = Duration::from_secs(2);
 /// For a server to write its snapshot.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(600);
+const TAR: &str = "application/x-tar";
 
 /// Back up a running or stopped server
 #[derive(clap::Args)]
@@ -64,7 +65,7 @@ fn download(given: &Save) -> Result<Option<impl io::Read>, Failure> {
     let command = format!("backup?history={}", given.with_history);
     let port = AdminPort::find(place, || given.auth.identities());
     if place.to_string_lossy().contains("://") && !place.exists() {
-        return port?.download(&command, SNAPSHOT_LIMIT).map(Some);
+        return port?.download(&command, TAR, SNAPSHOT_LIMIT).map(Some);
     }
     // A copy of a running server's directory has the original's key.
     let places = given.place.find()?;
@@ -75,7 +76,7 @@ fn download(given: &Save) -> Result<Option<impl io::Read>, Failure> {
     let port = port.ok().filter(|port| {
         is_running && !given.with_history && port.ask("GET", "ruok", PROBE_LIMIT).is_ok()
     });
-    Ok(port.and_then(|port| port.download(&command, SNAPSHOT_LIMIT).ok()))
+    Ok(port.and_then(|port| port.download(&command, TAR, SNAPSHOT_LIMIT).ok()))
 }
 
 fn source(given: &Save) -> Result<Source, Failure> {

@@ -150,6 +150,7 @@ async fn every_command_that_only_looks_answers_anybody() {
         "end_session",
         "enforce_quotas",
         "backup",
+        "history",
         "lock_history",
         "locks",
         "move_leader",

@@ -11,7 +11,7 @@ use super::save::SaveError;
 use crate::repair::offline::{Folders, Part, ZxidBase};
 use crate::storage::data_dir::IDENTITY_FILE;
 use crate::storage::file::File;
-use crate::storage::log::inspect;
+use crate::storage::log::{StoredLog, inspect};
 use crate::storage::{Identity, StorageError};
 
 /// A server removes files once for each snapshot that it takes, and writes no faster than its log is read, so one more
@@ -70,7 +70,7 @@ impl Source {
     /// [`SaveError`]: they belong to no server, to one that has not joined its ensemble yet, or are
     /// damaged.
     pub fn open(folders: &Folders) -> Result<Self, SaveError> {
-        Self::open_with(folders, Older::None)
+        Ok(Self::open_with(folders, Older::None)?.0)
     }
 
     /// Like [`Source::open`], with the snapshot from which every moment of the log can be replayed.
@@ -79,14 +79,14 @@ impl Source {
     ///
     /// As [`Source::open`].
     pub fn with_history(folders: &Folders) -> Result<Self, SaveError> {
-        Self::open_with(folders, Older::Oldest)
+        Ok(Self::open_with(folders, Older::Oldest)?.0)
     }
 
-    pub(crate) fn with_all_snapshots(folders: &Folders) -> Result<Self, SaveError> {
+    pub(crate) fn with_all_snapshots(folders: &Folders) -> Result<(Self, StoredLog), SaveError> {
         Self::open_with(folders, Older::All)
     }
 
-    fn open_with(folders: &Folders, older: Older) -> Result<Self, SaveError> {
+    fn open_with(folders: &Folders, older: Older) -> Result<(Self, StoredLog), SaveError> {
         let mut before = String::new();
         for _ in 1..ATTEMPTS {
             match Self::find(folders, older) {
@@ -101,7 +101,7 @@ impl Source {
         Self::find(folders, older)
     }
 
-    fn find(folders: &Folders, older: Older) -> Result<Self, SaveError> {
+    fn find(folders: &Folders, older: Older) -> Result<(Self, StoredLog), SaveError> {
         let data_dir = folders.data().to_owned();
         let Some(identity) = folders.identity() else {
             return Err(SaveError::Nobodys { data_dir });
@@ -110,7 +110,8 @@ impl Source {
             return Err(SaveError::Joining { data_dir });
         }
         // The log first: the snapshots of a later moment reach at least as far as it was purged.
-        let log = inspect::written(&**folders.disk(), folders.log(), identity)?;
+        let written = inspect::written(&**folders.disk(), folders.log(), identity)?;
+        let log = written.log.state();
         let purged = log.purged.map(|purged| purged.index);
         let snapshot = folders
             .snapshots()?
@@ -150,17 +151,18 @@ impl Source {
             let length = found.length();
             SourceFile::new(found.path(), found.file(), length, length)
         }));
-        let segments = log.segments.into_iter();
+        let segments = written.segments.into_iter();
         files
             .extend(segments.map(|found| {
                 SourceFile::new(&found.path, found.file, found.length, found.written)
             }));
-        Ok(Self {
+        let source = Self {
             data_dir,
             identity,
             zxid: base.zxid(last).0,
             files,
-        })
+        };
+        Ok((source, written.log))
     }
 
     /// Whose files they are.

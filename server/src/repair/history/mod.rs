@@ -9,8 +9,11 @@ mod archive_space;
 mod archiver;
 pub(crate) mod archiving;
 mod chunk;
+mod entries;
 mod incidents;
 mod moment;
+pub(crate) mod remote;
+mod replaying;
 mod sequel;
 #[cfg(test)]
 mod tests;
@@ -23,6 +26,7 @@ use quorate_protocol::Zxid;
 pub use self::archive::is_archive;
 pub use self::incidents::Incident;
 pub use self::moment::Candidate;
+pub use self::remote::{Excerpt, Overview};
 pub use self::sequel::{Record, Sequel};
 pub use self::timeline::{Chain, Past, Timeline};
 use crate::repair::backup::SaveError;
@@ -75,6 +79,19 @@ pub enum HistoryError {
     },
     #[error("{path} holds the archives of several ensembles: name one of its subdirectories")]
     SeveralEnsembles { path: PathBuf },
+    #[error(
+        "reading this path needs more than the {} MiB that the server can spare: name a smaller subtree or prefix, or save \
+         a backup with `quorate snapshot save --with-history` and pass that to --from",
+        bytes_max >> 20
+    )]
+    #[non_exhaustive]
+    TooLarge { bytes_max: u64 },
+    #[error("the server cannot read its history: {reason}")]
+    #[non_exhaustive]
+    Remote { reason: String },
+    #[error("the server's response is incomplete ({reason}): try again, or use another server")]
+    #[non_exhaustive]
+    Transfer { reason: String },
     #[error(transparent)]
     Source(#[from] SaveError),
     #[error(transparent)]

@@ -1,21 +1,22 @@
-//! Finds the entry of a moment, and replays the history up to it.
+//! Opens a history, and finds the entry of a moment.
 
-use std::borrow::Cow;
-use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use quorate_protocol::Zxid;
-use quorate_state::{Applied, Command, State};
-use serde::Serialize;
+use quorate_state::{Applied, Command, Scope, State};
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
 
 use super::archive::{self, Listing};
-use super::chunk::Chunk;
-use super::incidents::{Incident, Incidents};
+use super::entries::Entries;
+use super::incidents::Incidents;
 use super::moment::{Search, Unresolved};
-use super::sequel::{Follower, Record, Sequel};
-use super::{HistoryError, Moment, Stamp};
+use super::replaying::damage_of;
+use super::sequel::{Follower, Record};
+use super::{Excerpt, HistoryError, Moment, Overview, Stamp};
 use crate::consensus::snapshot_io;
 use crate::consensus::types::Membership;
+use crate::locks::ETCD_PREFIX;
 use crate::repair::backup::{SaveError, Source};
 use crate::repair::offline::replay::{self, Contents};
 use crate::repair::offline::{Folders, ZxidBase};
@@ -24,18 +25,24 @@ use crate::storage::log::LogEntry;
 use crate::storage::snapshots::SnapshotFile;
 use crate::storage::{Identity, StorageError};
 
-/// The retained history of one ensemble.
+/// Only so many entries that are not commands are expected in a row.
+const LOOKED_BACK: u64 = 16;
+
+/// The retained history of one ensemble. Its entries are read on demand.
 #[derive(Debug)]
 pub struct Timeline {
     pub(crate) place: PathBuf,
     pub(crate) identity: Identity,
     pub(crate) continued: Continued,
-    zxids: ZxidBase,
+    pub(super) zxids: ZxidBase,
     /// With the last index that each covers, the oldest first.
-    snapshots: Vec<(u64, SnapshotFile)>,
-    /// Ordered by their first index. A server's log is one chunk, whose entries are in `log`.
-    chunks: Vec<Chunk>,
-    log: Option<Vec<LogEntry>>,
+    pub(super) snapshots: Vec<(u64, SnapshotFile)>,
+    /// The first snapshot of an archive whose header cannot be read.
+    damage: Option<StorageError>,
+    entries: Entries,
+    /// The most memory that a replayed state may take.
+    pub(super) bytes_max: u64,
+    stop: CancellationToken,
 }
 
 /// The state at one moment.
@@ -51,14 +58,14 @@ pub struct Past {
 }
 
 /// The result of [`Timeline::verify`].
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Chain {
     pub oldest: Option<Stamp>,
     pub newest: Option<Stamp>,
     pub snapshots: usize,
     pub entries: u64,
-    /// Gaps, and snapshots that differ from the replayed state.
+    /// Gaps, files that cannot be read, and snapshots that differ from the replayed state.
     pub problems: Vec<String>,
 }
 
@@ -70,48 +77,64 @@ pub(super) fn time_of(entry: &LogEntry) -> Option<i64> {
     }
 }
 
+fn scope_of(top: &str) -> Scope {
+    match top.strip_prefix(ETCD_PREFIX) {
+        Some(prefix) => Scope::Keys(prefix.to_owned().into()),
+        None => Scope::Znodes(top.to_owned()),
+    }
+}
+
 impl Timeline {
-    /// Reads the history of a server, which may be running, or of a backup. The whole log is loaded into memory.
+    /// Opens the history of a server, which may be running, or of a backup.
     ///
     /// # Errors
     ///
     /// [`HistoryError`]: the files are missing or damaged.
     pub fn of_server(folders: &Folders) -> Result<Self, HistoryError> {
+        Self::of_server_up_to(folders, None)
+    }
+
+    /// Like [`Timeline::of_server`], without the entries after `last`, which may not be committed.
+    pub(crate) fn of_server_up_to(
+        folders: &Folders,
+        last: Option<u64>,
+    ) -> Result<Self, HistoryError> {
         let identity = folders.identity().ok_or_else(|| SaveError::Nobodys {
             data_dir: folders.data().to_owned(),
         })?;
-        let opened = Source::with_all_snapshots(folders)?.folders()?;
-        let mut log = opened.whole_log()?;
-        let snapshots: Vec<_> = opened.snapshots()?.list()?.into_iter().flatten().collect();
+        let (source, log) = Source::with_all_snapshots(folders)?;
+        let snapshots = source.folders()?.snapshots()?.list()?;
+        let snapshots: Vec<_> = snapshots.into_iter().flatten().collect();
         let newest = snapshots.first().and_then(|file| file.info().last);
-        if let Some(overruled) = replay::overruled_from(&log.state, &log.entries, newest) {
-            log.entries.retain(|entry| entry.id.index < overruled);
-        }
-        let chunk = |(first, last): (&LogEntry, &LogEntry)| Chunk {
-            first: first.id.index,
-            last: last.id.index,
-            newest_ms: i64::MAX,
+        let overruled = newest.and_then(|newest| {
+            let keep = snapshot_io::contradicted(&log.state(), log.id_at(newest.index), newest)?;
+            Some(keep.map_or(0, |keep| keep.index + 1))
+        });
+        let ends = overruled.into_iter().chain(last.map(|last| last + 1));
+        let entries = Entries::Log {
+            log: Box::new(log),
+            end: ends.min().unwrap_or(u64::MAX),
         };
-        let chunks = Vec::from_iter(log.entries.first().zip(log.entries.last()).map(chunk));
         Ok(Self {
             continued: folders.continued(),
-            log: Some(log.entries),
-            ..Self::new(folders.data(), identity, snapshots, chunks)
+            ..Self::new(folders.data(), identity, snapshots, entries)
         })
     }
 
-    /// Opens an archive, to which servers may be writing.
+    /// Opens an archive, to which servers may be writing. A damaged file affects only the moments that need it.
     ///
     /// # Errors
     ///
-    /// [`HistoryError`]: `path` is not the archive of exactly one ensemble, or a snapshot's header is damaged.
+    /// [`HistoryError`]: `path` is not the archive of exactly one ensemble, or has no readable snapshot.
     pub fn of_archive(path: &Path) -> Result<Self, HistoryError> {
         let (folder, cluster) = archive::find(path)?;
-        let snapshots = Folders::snapshots_in(&folder, cluster)?.list()?;
-        let snapshots: Vec<_> = snapshots.into_iter().collect::<Result<_, _>>()?;
+        let listed = Folders::snapshots_in(&folder, cluster)?.list()?;
+        let damage = listed.iter().find_map(|it| it.as_ref().err()).cloned();
+        let snapshots: Vec<_> = listed.into_iter().flatten().collect();
         let Some(newest) = snapshots.first() else {
             let what = "the archive has no snapshot yet".to_owned();
-            return Err(StorageError::Missing { path: folder, what }.into());
+            let missing = StorageError::Missing { path: folder, what };
+            return Err(damage.unwrap_or(missing).into());
         };
         let members = snapshot_io::decode_membership(newest)?;
         let server = members.membership().voter_ids().next().unwrap_or(0);
@@ -120,12 +143,24 @@ impl Timeline {
             server,
             incarnation: 0,
         };
-        Ok(Self::new(
-            &folder,
-            identity,
-            snapshots,
-            Listing::read(&folder)?.chunks,
-        ))
+        let entries = Entries::Archive {
+            chunks: Listing::read(&folder)?.chunks,
+            folder: folder.clone(),
+            cluster,
+        };
+        Ok(Self {
+            damage,
+            ..Self::new(&folder, identity, snapshots, entries)
+        })
+    }
+
+    /// Opens the part of a `quorate.archiveDir` that belongs to the ensemble of `server`.
+    ///
+    /// # Errors
+    ///
+    /// As [`Timeline::of_archive`].
+    pub fn of_own_archive(root: &Path, server: Identity) -> Result<Self, HistoryError> {
+        Self::of_archive(&archive::folder_of(root, server.cluster))
     }
 
     /// `snapshots` has the newest first.
@@ -133,7 +168,7 @@ impl Timeline {
         place: &Path,
         identity: Identity,
         snapshots: Vec<SnapshotFile>,
-        chunks: Vec<Chunk>,
+        entries: Entries,
     ) -> Self {
         let zxids = snapshots.iter().find_map(ZxidBase::of_snapshot);
         let indexed = snapshots
@@ -146,8 +181,20 @@ impl Timeline {
             continued: Continued::default(),
             zxids: zxids.unwrap_or(ZxidBase::new(0)),
             snapshots: indexed.collect(),
-            chunks,
-            log: None,
+            damage: None,
+            entries,
+            bytes_max: u64::MAX,
+            stop: CancellationToken::new(),
+        }
+    }
+
+    /// Makes every replay fail once its state exceeds `bytes_max`, or `stop` is cancelled.
+    #[cfg_attr(not(feature = "http"), allow(dead_code))]
+    pub(crate) fn limited(self, bytes_max: u64, stop: CancellationToken) -> Self {
+        Self {
+            bytes_max,
+            stop,
+            ..self
         }
     }
 
@@ -156,112 +203,111 @@ impl Timeline {
         self.identity
     }
 
-    /// Returns the state at `moment`.
+    /// How the indexes of entries become zxids.
+    pub fn zxids(&self) -> ZxidBase {
+        self.zxids
+    }
+
+    /// Yields each entry from the index `next` on once, in order. Indexes jump at a gap. A [`HistoryError::Storage`] stands
+    /// for the entries of a damaged file, and later entries may follow it.
+    pub fn entries(&self, next: u64) -> impl Iterator<Item = Result<LogEntry, HistoryError>> {
+        let entries = self.entries.starting_at(next);
+        entries.map(|entry| match self.stop.is_cancelled() {
+            true => Err(SaveError::Stopped.into()),
+            false => Ok(entry?),
+        })
+    }
+
+    /// Returns the whole state at `moment`.
     ///
     /// # Errors
     ///
     /// [`HistoryError`]: the moment is not retained, or a file is damaged.
     pub fn read(&self, moment: Moment) -> Result<Past, HistoryError> {
-        self.read_up_to(self.index_of(moment)?)
+        let cursor = self.seek(self.index_of(moment)?, &Scope::All)?;
+        Ok(Past {
+            state: cursor.state.into_state(),
+            time_ms: cursor.time_ms,
+            backdated: None,
+            members: cursor.members,
+        })
     }
 
-    /// Returns the state at `moment`, and what the rest of the history did to the subtree at the absolute path `top`.
+    /// Returns a state that is exact at `moment` only for `top`: an absolute path, or `etcd:` and a key prefix. It needs no
+    /// memory for other values.
     ///
     /// # Errors
     ///
     /// As [`Timeline::read`].
-    pub fn read_for_undo(&self, moment: Moment, top: &str) -> Result<(Past, Sequel), HistoryError> {
-        /// Only so many entries that are not commands are expected in a row.
-        const LOOKED_BACK: u64 = 16;
-        let index = self.index_of(moment)?;
-        let mut last_kept = None;
-        self.visit(index.saturating_sub(LOOKED_BACK), |entry| {
-            if entry.id.index > index {
-                return Ok(ControlFlow::Break(()));
-            }
-            if let Contents::Command(command) = replay::read(entry)? {
-                let zxid = self.zxids.zxid(entry.id.index);
-                last_kept = Some(Record::of(zxid, &entry.payload, &command));
-            }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        let mut later = self.read_up_to(index)?;
-        let (mut follower, mut next) = (Follower::new(top, &later.state, last_kept), index + 1);
-        self.visit(next, |entry| {
-            if entry.id.index != next {
-                return Ok(ControlFlow::Break(()));
-            }
-            self.apply(&mut later, entry, |command, applied, state| {
-                let zxid = self.zxids.zxid(next);
-                follower.note(zxid, &entry.payload, command, applied, state);
-            })?;
-            next += 1;
-            Ok(ControlFlow::Continue(()))
-        })?;
-        let sequel = follower.finish(&later.state);
-        drop(later);
-        Ok((self.read_up_to(index)?, sequel))
+    pub fn read_below(&self, moment: Moment, top: &str) -> Result<State, HistoryError> {
+        let cursor = self.seek(self.index_of(moment)?, &scope_of(top))?;
+        Ok(cursor.state.into_state())
+    }
+
+    /// Returns `top` at `moment`, and what the history did to it from then up to its end or its next gap.
+    ///
+    /// # Errors
+    ///
+    /// As [`Timeline::read`].
+    pub fn excerpt(&self, moment: Moment, top: &str) -> Result<Excerpt, HistoryError> {
+        let (index, scope) = (self.index_of(moment)?, scope_of(top));
+        let mut cursor = self.seek(index, &scope)?;
+        let state = cursor.state.excerpt(&scope).unwrap_or_default();
+        let mut follower = Follower::new(top, cursor.state.state(), self.last_record(index)?);
+        let followed = self.advance(
+            &mut cursor,
+            u64::MAX,
+            &mut |zxid, stored, command, applied, state| {
+                follower.note(zxid, stored, command, applied, state);
+            },
+        );
+        // The sequel says how far it reaches.
+        damage_of(followed)?.ok();
+        Ok(Excerpt {
+            cluster: self.identity.cluster,
+            state,
+            sequel: follower.finish(cursor.state.state()),
+        })
     }
 
     /// Lists the newest and the largest deletes and changes at or below `top`: an absolute path, or `etcd:` and a prefix.
     ///
     /// # Errors
     ///
-    /// [`HistoryError`]: a file is damaged.
-    pub fn incidents(&self, top: &str) -> Result<(Chain, Vec<Incident>), HistoryError> {
+    /// [`HistoryError`]: an entry cannot be applied.
+    pub fn overview(&self, top: &str) -> Result<Overview, HistoryError> {
         let mut incidents = Incidents::new(top);
-        let chain = self.replay_all(false, &mut |zxid, stored, command, applied, state| {
-            incidents.note(zxid, stored, command, applied, state);
-        })?;
-        Ok((chain, incidents.finish()))
+        let chain = self.replay_all(
+            &scope_of(top),
+            false,
+            &mut |zxid, stored, command, applied, state| {
+                incidents.note(zxid, stored, command, applied, state);
+            },
+        )?;
+        Ok(Overview {
+            cluster: self.identity.cluster,
+            chain,
+            incidents: incidents.finish(),
+        })
     }
 
-    fn index_of(&self, moment: Moment) -> Result<u64, HistoryError> {
-        match moment {
-            Moment::At(time_ms) => self.index_at(time_ms),
-            Moment::Before(zxid) => self.index_before(zxid),
-            Moment::Newest => Ok(self.last_index()),
-        }
-    }
-
-    fn read_up_to(&self, index: u64) -> Result<Past, HistoryError> {
-        let (mut past, mut next) = match self.snapshots.iter().rfind(|(last, _)| *last <= index) {
-            Some((last, file)) => (load(file)?, last + 1),
-            None if self.begins_at_birth() => (Past::of(State::new(), Membership::default()), 0),
-            None => return Err(self.too_old()),
-        };
-        if next <= index {
-            self.visit(next, |entry| {
-                if entry.id.index != next {
-                    return Ok(ControlFlow::Break(()));
-                }
-                next += 1;
-                self.apply(&mut past, entry, |_, _, _| {})?;
-                Ok(match next > index {
-                    true => ControlFlow::Break(()),
-                    false => ControlFlow::Continue(()),
-                })
-            })?;
-        }
-        match next > index {
-            true => Ok(past),
-            false => Err(self.gap_after(next.saturating_sub(1))),
-        }
-    }
-
-    /// Replays the whole history and shows each command with its zxid, its result and the state after it. After a gap, it continues from the next
-    /// snapshot.
+    /// Replays the whole history and shows each command with its zxid, its result and the state after it. After a gap or a
+    /// damaged file, it continues from the next snapshot.
     ///
     /// # Errors
     ///
-    /// [`HistoryError`]: a file is damaged.
+    /// [`HistoryError`]: an entry cannot be applied.
     pub fn replay(
         &self,
         mut show: impl FnMut(Zxid, &Command, &Applied, &State),
     ) -> Result<Chain, HistoryError> {
-        self.replay_all(false, &mut |zxid, _, command, applied, state| {
-            show(zxid, command, applied, state);
-        })
+        self.replay_all(
+            &Scope::All,
+            false,
+            &mut |zxid, _, command, applied, state| {
+                show(zxid, command, applied, state);
+            },
+        )
     }
 
     /// Reads every file, and checks that the entries between two snapshots lead from the one to the other.
@@ -270,106 +316,29 @@ impl Timeline {
     ///
     /// [`HistoryError`]: a file is damaged.
     pub fn verify(&self) -> Result<Chain, HistoryError> {
-        // A replay skips chunks that others overlap.
-        self.chunks
-            .iter()
-            .try_for_each(|chunk| self.entries(*chunk).map(drop))?;
-        self.replay_all(true, &mut |_, _, _, _, _| {})
+        self.damage.clone().map_or(Ok(()), Err)?;
+        self.entries.verify()?;
+        self.replay_all(&Scope::All, true, &mut |_, _, _, _, _| {})
     }
 
-    fn replay_all(
-        &self,
-        compares: bool,
-        show: &mut impl FnMut(Zxid, &[u8], &Command, &Applied, &State),
-    ) -> Result<Chain, HistoryError> {
-        let (mut oldest, mut newest, mut entries, mut problems) = (None, None, 0, Vec::new());
-        let mut snapshots = self.snapshots.iter().peekable();
-        let mut birth = self
-            .begins_at_birth()
-            .then(|| (Past::of(State::new(), Membership::default()), 0));
-        loop {
-            let (mut past, mut next) = match (birth.take(), snapshots.peek()) {
-                (Some(birth), _) => birth,
-                (None, Some((last, file))) => {
-                    snapshots.next();
-                    (load(file)?, last + 1)
-                }
-                (None, None) => break,
-            };
-            self.visit(next, |entry| {
-                if entry.id.index != next {
-                    return Ok(ControlFlow::Break(()));
-                }
-                let zxid = self.zxids.zxid(next);
-                self.apply(&mut past, entry, |command, applied, state| {
-                    newest = Some(Stamp {
-                        zxid: zxid.0,
-                        time_ms: command.time_ms,
-                    });
-                    oldest = oldest.or(newest);
-                    show(zxid, &entry.payload, command, applied, state);
-                })?;
-                if let Some((_, file)) = snapshots.next_if(|(last, _)| *last == next)
-                    && compares
-                    && load(file)?.state.digest() != past.state.digest()
-                {
-                    problems.push(format!(
-                        "the log does not lead to the state in {}",
-                        file.path().display()
-                    ));
-                }
-                (next, entries) = (next + 1, entries + 1);
-                Ok(ControlFlow::Continue(()))
-            })?;
-            if next <= self.last_index() {
-                let resumed = snapshots.peek().map(|(last, _)| self.zxids.zxid(*last).0);
-                let until = resumed.map_or("the end".to_owned(), |zxid| format!("{zxid:#x}"));
-                problems.push(format!(
-                    "gap: no moment from zxid {:#x} to {until} can be read",
-                    self.zxids.zxid(next).0
-                ));
-            }
+    /// Returns the index of the last entry that `moment` includes.
+    fn index_of(&self, moment: Moment) -> Result<u64, HistoryError> {
+        match moment {
+            Moment::At(time_ms) => self.index_at(time_ms),
+            Moment::Before(zxid) => self.index_before(zxid),
+            Moment::Newest => Ok(self.last_index()),
         }
-        Ok(Chain {
-            oldest,
-            newest,
-            snapshots: self.snapshots.len(),
-            entries,
-            problems,
-        })
-    }
-
-    fn apply(
-        &self,
-        past: &mut Past,
-        entry: &LogEntry,
-        show: impl FnOnce(&Command, &Applied, &State),
-    ) -> Result<(), HistoryError> {
-        if let Contents::Command(command) = replay::read(entry)? {
-            past.time_ms = Some(command.time_ms);
-            let applied = past
-                .state
-                .apply(self.zxids.zxid(entry.id.index), (*command).clone());
-            show(&command, &applied, &past.state);
-            return Ok(());
-        }
-        if let Some(members) = replay::membership(entry)? {
-            past.members = members;
-        }
-        Ok(replay::apply(&mut past.state, self.zxids, entry)?)
     }
 
     /// Only the log of the first releases begins without a snapshot.
-    fn begins_at_birth(&self) -> bool {
-        self.chunks.first().is_some_and(|chunk| chunk.first == 0)
+    pub(super) fn begins_at_birth(&self) -> bool {
+        self.entries.span().is_some_and(|(first, _)| first == 0)
     }
 
-    fn last_index(&self) -> u64 {
-        let snapshots = self.snapshots.iter().map(|(last, _)| *last);
-        snapshots
-            .chain(self.chunks.iter().map(|chunk| chunk.last))
-            .max()
-            .unwrap_or(0)
+    pub(super) fn last_index(&self) -> u64 {
+        let snapshot = self.snapshots.last().map(|(last, _)| *last);
+        let entry = self.entries.span().map(|(_, last)| last);
+        snapshot.max(entry).unwrap_or(0)
     }
 
     fn index_before(&self, zxid: Zxid) -> Result<u64, HistoryError> {
@@ -382,109 +351,70 @@ impl Timeline {
     }
 
     fn index_at(&self, time_ms: i64) -> Result<u64, HistoryError> {
-        let mut search = Search::new(time_ms);
-        self.visit(0, |entry| {
-            search.note(entry.id.index, time_of(entry));
-            Ok(ControlFlow::Continue(()))
-        })?;
+        let (mut search, mut last) = (Search::new(time_ms), 0);
+        for entry in self.entries(0) {
+            if let Ok(entry) = damage_of(entry)? {
+                last = entry.id.index;
+                search.note(last, time_of(&entry));
+            }
+        }
+        let damage_after = |index: u64| self.entries(index + 1).next()?.err();
         let found = search.finish(|index| self.zxids.zxid(index));
         found.map_err(|unresolved| match unresolved {
             Unresolved::TooOld => self.too_old(),
-            Unresolved::TooNew => self.too_new(),
-            Unresolved::Gap { after } => self.gap_after(after),
+            Unresolved::TooNew => damage_after(last).unwrap_or_else(|| self.too_new()),
+            Unresolved::Gap { after } => {
+                damage_after(after).unwrap_or_else(|| self.gap_after(after))
+            }
             Unresolved::Ambiguous(candidates) => HistoryError::Ambiguous { candidates },
         })
     }
 
-    fn entries(&self, chunk: Chunk) -> Result<Cow<'_, [LogEntry]>, StorageError> {
-        match &self.log {
-            Some(log) => Ok(Cow::Borrowed(log)),
-            None => chunk
-                .read(&self.place, self.identity.cluster)
-                .map(Cow::Owned),
-        }
-    }
-
-    /// Shows each entry from the index `next` on once, in order. Indexes jump at a gap.
-    fn visit(
-        &self,
-        mut next: u64,
-        mut visit: impl FnMut(&LogEntry) -> Result<ControlFlow<()>, HistoryError>,
-    ) -> Result<(), HistoryError> {
-        for chunk in &self.chunks {
-            if chunk.last < next {
+    /// The last command up to `index`, if it is retained and near.
+    fn last_record(&self, index: u64) -> Result<Option<Record>, HistoryError> {
+        let mut found = None;
+        for entry in self.entries(index.saturating_sub(LOOKED_BACK)) {
+            let Ok(entry) = damage_of(entry)? else {
+                found = None;
                 continue;
+            };
+            if entry.id.index <= index
+                && let Contents::Command(command) = replay::read(&entry)?
+            {
+                let zxid = self.zxids.zxid(entry.id.index);
+                found = Some(Record::of(zxid, &entry.payload, &command));
             }
-            let entries = self.entries(*chunk)?;
-            for entry in &entries[entries.partition_point(|entry| entry.id.index < next)..] {
-                if visit(entry)?.is_break() {
-                    return Ok(());
-                }
+            if entry.id.index >= index {
+                break;
             }
-            next = chunk.last + 1;
         }
-        Ok(())
+        Ok(found)
     }
 
-    fn stamp(&self, entry: &LogEntry) -> Option<Stamp> {
-        let zxid = self.zxids.zxid(entry.id.index).0;
-        time_of(entry).map(|time_ms| Stamp { zxid, time_ms })
+    /// The stamps of the readable commands from the index `next` on.
+    fn stamps(&self, next: u64) -> impl Iterator<Item = Stamp> {
+        self.entries.starting_at(next).filter_map(|entry| {
+            let entry = entry.ok()?;
+            let zxid = self.zxids.zxid(entry.id.index).0;
+            time_of(&entry).map(|time_ms| Stamp { zxid, time_ms })
+        })
     }
 
-    fn too_old(&self) -> HistoryError {
+    pub(super) fn too_old(&self) -> HistoryError {
         let first = self.snapshots.first().filter(|_| !self.begins_at_birth());
-        let first = first.map_or(0, |(last, _)| last + 1);
-        let oldest = self
-            .chunks
-            .iter()
-            .filter(|chunk| chunk.last >= first)
-            .find_map(|chunk| {
-                let entries = self.entries(*chunk).ok()?;
-                entries
-                    .iter()
-                    .filter(|it| it.id.index >= first)
-                    .find_map(|it| self.stamp(it))
-            });
+        let oldest = self.stamps(first.map_or(0, |(last, _)| last + 1)).next();
         HistoryError::TooOld { oldest }
     }
 
     fn too_new(&self) -> HistoryError {
-        let mut chunks = self.chunks.clone();
-        chunks.sort_by_key(|chunk| std::cmp::Reverse(chunk.last));
-        let last_of = |chunk| {
-            self.entries(chunk)
-                .ok()?
-                .iter()
-                .rev()
-                .find_map(|it| self.stamp(it))
-        };
-        HistoryError::TooNew {
-            newest: chunks.into_iter().find_map(last_of),
-        }
+        let near = self.last_index().saturating_sub(LOOKED_BACK);
+        let newest = self.stamps(near).last().or_else(|| self.stamps(0).last());
+        HistoryError::TooNew { newest }
     }
 
-    fn gap_after(&self, index: u64) -> HistoryError {
+    pub(super) fn gap_after(&self, index: u64) -> HistoryError {
         HistoryError::Gap {
             after: self.zxids.zxid(index),
         }
     }
-}
-
-impl Past {
-    fn of(state: State, members: Membership) -> Self {
-        Self {
-            state,
-            time_ms: None,
-            backdated: None,
-            members,
-        }
-    }
-}
-
-fn load(file: &SnapshotFile) -> Result<Past, StorageError> {
-    let members = snapshot_io::decode_membership(file)?;
-    Ok(Past::of(
-        snapshot_io::read_state(file)?,
-        members.membership().clone(),
-    ))
 }

@@ -27,8 +27,8 @@ use crate::consensus::snapshot_io;
 pub use crate::consensus::zxids::ZxidBase;
 use crate::storage::data_dir::Continued;
 use crate::storage::file::Disk;
-use crate::storage::log::LogState;
 use crate::storage::log::inspect::{self, Batch, Outlook, Scanned};
+use crate::storage::log::{LogState, StoredLog};
 use crate::storage::snapshots::{self, SnapshotStore};
 use crate::storage::{DataDir, Identity, StorageError};
 
@@ -173,10 +173,24 @@ impl Folders {
     ///
     /// Those of a start.
     pub fn whole_log(&self) -> Result<Outlook, StorageError> {
-        self.outlook()?.ok_or_else(|| StorageError::Missing {
+        self.outlook()?.ok_or_else(|| self.no_log())
+    }
+
+    /// Like [`Folders::whole_log`], but entries are read on demand instead of being loaded into memory.
+    ///
+    /// # Errors
+    ///
+    /// Those of a start.
+    pub fn stored_log(&self) -> Result<StoredLog, StorageError> {
+        let identity = self.identity.ok_or_else(|| self.no_log())?;
+        Ok(inspect::written(&**self.disk(), self.log(), identity)?.log)
+    }
+
+    fn no_log(&self) -> StorageError {
+        StorageError::Missing {
             path: self.log().to_owned(),
             what: "this directory contains no log".to_owned(),
-        })
+        }
     }
 
     /// Reads everything that is left of the log, damaged or not.

@@ -12,7 +12,7 @@ use super::super::data_dir::Identity;
 use super::super::file::{Disk, read_exact_at};
 use super::entry::{BatchHeader, Record, SECTOR, checksum_seed, is_zero};
 use super::segment::{self, SEGMENT_HEADER, Segment};
-use super::{EntryId, LogEntry, LogState, SavedVote, recovery};
+use super::{EntryId, LogEntry, LogState, SavedVote, StoredLog, recovery};
 
 /// One record of the log, as it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -165,9 +165,7 @@ pub fn outlook(
 pub(crate) struct Written {
     /// They are open, so that they stay readable when the server removes them. What follows `written` counts as zeros.
     pub(crate) segments: Vec<Segment>,
-    /// The last entry that was purged: a snapshot has to cover it.
-    pub(crate) purged: Option<EntryId>,
-    pub(crate) last: Option<EntryId>,
+    pub(crate) log: StoredLog,
 }
 
 /// The log of a server that may be running. What it writes or removes meanwhile may look like damage: that is gone
@@ -182,11 +180,9 @@ pub(crate) fn written(
         path: folder.join(segment::name(1)),
         what: super::LOG_GONE.to_owned(),
     })?;
-    Ok(Written {
-        segments: found.segments.into_values().collect(),
-        purged: found.view.purged,
-        last: found.view.last,
-    })
+    let segments: Vec<Segment> = found.segments.into_values().collect();
+    let log = StoredLog::new(found.view, &segments, folder, identity);
+    Ok(Written { segments, log })
 }
 
 /// The first segment with contents, in a directory without an identity.

@@ -20,6 +20,7 @@ mod reserve;
 mod segment;
 mod selection;
 mod signal;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -51,6 +52,7 @@ use segment::SEGMENT_HEADER;
 pub(crate) use segment::{Segment, is_file_of_log, remove_if_there};
 pub use selection::Selection;
 use signal::Signal;
+pub use stored::StoredLog;
 use view::{Run, View};
 
 /// Of a log whose server has no data. Most often those are somewhere else.
@@ -484,7 +486,7 @@ impl Log {
         self.shared.space.subscribe()
     }
 
-    /// Notifies after each attempt to allocate a segment, and every [`LogOptions::look_interval`].
+    /// Notifies after each attempt to allocate a segment, after each removal, and every [`LogOptions::look_interval`].
     pub(crate) fn space_changes(&self) -> watch::Receiver<()> {
         self.shared.space_changes.subscribe()
     }

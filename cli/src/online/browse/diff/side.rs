@@ -129,9 +129,8 @@ impl Given {
         (cli, endpoint): (&Cli, Option<&str>),
         moment: Option<Moment>,
     ) -> Result<Side, Failure> {
-        let state_at = |place: &str| {
-            Ok::<_, Failure>(past::read(&past::open(Path::new(place), None)?, moment)?.state)
-        };
+        let state_at =
+            |place: &str, top: &str| past::read_below((Path::new(place), None), moment, top);
         let keys = |prefix: &str| Keys::with_prefix(prefix.to_owned().into());
         let has_history = self.has_history();
         match (self, client) {
@@ -146,7 +145,8 @@ impl Given {
                 ))
             }
             (Self::PastKeys { place, prefix }, _) => {
-                let (state, keys) = (state_at(&place)?, keys(&prefix));
+                let state = state_at(&place, &format!("{ETCD_PREFIX}{prefix}"))?;
+                let keys = keys(&prefix);
                 let pairs = state.kv().into_iter().flat_map(|store| store.pairs(&keys));
                 Ok(Side::of_keys(
                     &prefix,
@@ -154,11 +154,8 @@ impl Given {
                 ))
             }
             (Self::File { name, top }, _) if has_history => {
-                let (state, top, mut text) = (
-                    state_at(&name)?,
-                    top.unwrap_or_else(|| "/".to_owned()),
-                    Vec::new(),
-                );
+                let top = top.unwrap_or_else(|| "/".to_owned());
+                let (state, mut text) = (state_at(&name, &top)?, Vec::new());
                 if lines::write(&state.view(), state.last_zxid(), &top, &mut text)
                     .or_fail(Exit::Other)?
                     == 0

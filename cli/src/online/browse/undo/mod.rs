@@ -13,14 +13,13 @@ mod tree;
 mod tree_plan;
 mod tree_writes;
 
-use std::path::PathBuf;
-
 use quorate_console::text::shell_word;
 use quorate_server::locks::ETCD_PREFIX;
 use quorate_server::repair::history::{Moment, Record, Sequel};
 
 use self::report::{NAMED_MAX, Outcome, Progress, Step, summarize};
 use super::arguments::path_of;
+use crate::commands::history_source::HistorySource;
 use crate::commands::past::{self, When};
 use crate::online::contexts::unless_empty;
 use crate::online::counters::Budget;
@@ -31,6 +30,7 @@ use crate::online::verb::*;
 #[command(after_help = "Examples:\n  \
     quorate undo /brokers --from /etc/quorate/zoo.cfg    list recent deletes and changes, with their zxids\n  \
     quorate undo /brokers --from /etc/quorate/zoo.cfg --before 0x1cfd894926019\n  \
+    quorate undo /brokers --server zk1 --from http://zk1:8080 --auth digest:super:password\n  \
     quorate undo etcd:/registry/configmaps/ --from /archive --at '20m ago' --dry-run\n\n\
     The command shows its plan and asks before it writes. It recreates what is missing, with the data and ACLs of that \
     moment, and the highest versions and sequence counters that the history has. What has been changed or recreated since is a \
@@ -50,12 +50,8 @@ pub(crate) struct Undo {
     /// Znode path, or etcd:PREFIX for keys
     #[arg(id = "PATH")]
     path: String,
-    /// Where the history is: a server's zoo.cfg or data directory, an archive directory, or a backup
-    #[arg(long, value_name = "PLACE")]
-    from: PathBuf,
-    /// Log directory, if separate from the data directory
-    #[arg(long, value_name = "DIR")]
-    log_dir: Option<PathBuf>,
+    #[command(flatten)]
+    source: HistorySource,
     #[command(flatten)]
     when: When,
     /// Use the newest state in PLACE, such as that of a backup
@@ -117,23 +113,26 @@ pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
         Some(_) => given.path.clone(),
         None => path_of(&given.path)?,
     };
-    let timeline = past::open(&given.from, given.log_dir.as_deref())?;
     let absolute = match prefix {
         Some(_) => top.clone(),
         None => cli.client().await?.chroot().absolute(&top).to_string(),
     };
     let latest = given.latest.then_some(Moment::Newest);
     let Some(moment) = given.when.moment().or(latest) else {
-        let from = given.from.to_string_lossy();
+        let from = given.source.from.to_string_lossy();
         let (path, from) = (shell_word(&given.path), shell_word(&from));
-        let command = format!("quorate undo {path} --from {from}");
-        let incidents = timeline.incidents(&absolute).map_err(past::failure)?;
+        let archive = if given.source.archive {
+            " --archive"
+        } else {
+            ""
+        };
+        let command = format!("quorate undo {path} --from {from}{archive}");
+        let overview = given.source.overview(&absolute, &cli.options.auth)?;
+        let incidents = (overview.chain, overview.incidents);
         return recent::list(cli, incidents, &absolute, &command).map(|()| Exit::Graceful);
     };
-    let read = timeline.read_for_undo(moment, &absolute);
-    let (past, sequel) = read.map_err(past::failure)?;
-    let (state, source) = (past.state, timeline.identity().cluster);
-    drop(timeline);
+    let excerpt = given.source.excerpt(moment, &absolute, &cli.options.auth)?;
+    let (state, sequel, source) = (excerpt.state, excerpt.sequel, excerpt.cluster);
     let zxid = format!("{:#x}", state.last_zxid().0);
     let mut work = match prefix {
         Some(prefix) => Work::Prefix(keys::Prefix::open(cli, given, &state, prefix).await?.into()),
@@ -168,7 +167,7 @@ fn check_ensemble(
     match live {
         Some(live) if live != source && !given.other_ensemble => {
             bail!(Usage: "the history in {} is from ensemble {source:016x}, but {target} is ensemble {live:016x}: check --from and \
-                the server, or pass --other-ensemble if that is intended, as after a restore or a recovery", given.from.display())
+                the server, or pass --other-ensemble if that is intended, as after a restore or a recovery", given.source.from.display())
         }
         Some(_) => {}
         None => say(&format!(
