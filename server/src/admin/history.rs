@@ -158,3 +158,29 @@ pub(super) fn send(accepted: Accepted, transfer: Transfer) -> Response {
     let kind = [(header::CONTENT_TYPE, "application/x-quorate-history")];
     (kind, Body::from_stream(body)).into_response()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_with_an_unclear_path_or_moment_is_rejected() {
+        let parsed = |text| parse(&Query::new(Some(text)));
+        assert_eq!(
+            parsed("path=etcd%3A%2Fa+b&at_ms=-5&archive=true"),
+            Ok(("etcd:/a b".to_owned(), Some(Moment::At(-5)), true))
+        );
+        for text in [
+            "",
+            "path=a",
+            "path=/a/",
+            "path=/a&before=0x10",
+            "path=/a&at=5",
+            "path=/a&latest=false",
+            "path=/a&before=1&latest=true",
+            "path=/a&before=1&before=2",
+        ] {
+            parsed(text).unwrap_err();
+        }
+    }
+}

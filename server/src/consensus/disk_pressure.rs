@@ -83,3 +83,23 @@ pub(super) async fn shrink(
     members.raft.trigger().purge_log(upto.index).await.ok();
     true
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn history_is_deleted_again_only_if_the_disk_fills_further_or_stays_full() {
+        assert_eq!(missing_bytes(100, 100, false, None), 0);
+        assert_eq!(missing_bytes(70, 100, false, None), 30);
+        let at = Instant::now();
+        let last = Some(Deletion { free: 70, at });
+        assert_eq!(missing_bytes(60, 100, false, last), 40);
+        assert_eq!(missing_bytes(70, 100, true, last), 0);
+        assert_eq!(missing_bytes(500, 100, true, last), 0);
+        tokio::time::sleep(RELEASE_TIME).await;
+        assert_eq!(missing_bytes(70, 100, false, last), 0);
+        assert_eq!(missing_bytes(70, 100, true, last), 30);
+        assert_eq!(missing_bytes(500, 100, true, last), 100);
+    }
+}

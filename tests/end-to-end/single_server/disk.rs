@@ -4,6 +4,7 @@
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -248,6 +249,48 @@ fn a_server_with_a_full_disk_stops_in_order_and_starts_again() {
     written.check(&mut client);
     // The disk goes first.
     node.kill();
+}
+
+#[test]
+#[ignore = "CI tier: needs root, to mount a tmpfs"]
+fn history_and_an_archive_on_the_data_disk_shrink_oldest_first_and_no_write_fails() {
+    for key in ["quorate.historyHours", "quorate.archiveDir"] {
+        let disk = SmallDisk::mount(48);
+        let (data, archive) = (disk.folder().join("data"), disk.folder().join("archive"));
+        fs::create_dir(&archive).unwrap();
+        let node = Node::new().with(SEGMENT.0, SEGMENT.1);
+        let node = node.with("quorate.snapshotLogBytes", "1000000");
+        let (mut node, source) = match key {
+            "quorate.historyHours" => (node.with(key, "24"), &data),
+            _ => {
+                let node = node.with("quorate.archiveIntervalMs", "100");
+                (node.with(key, archive.to_str().unwrap()), &archive)
+            }
+        };
+        node.set_data_dir(&data);
+        node.start();
+        let mut client = node.connect_for(60_000);
+        client.ask(&create("/x", b"", 0));
+        let write = |_| {
+            let reply = client.ask(&set_data("/x", &[7; 50_000], -1));
+            assert_eq!(reply.code(), 0, "{}", node.log());
+            reply.stat().unwrap().mzxid.0
+        };
+        // 75 MB, of which the last 10 must be left.
+        let zxids: Vec<i64> = (0..1_500).map(write).collect();
+        let export = |zxid: i64| {
+            let mut export = Command::new(node.command().get_program());
+            export.arg("export").arg(source);
+            export.args(["--format", "jsonl", "--before", &zxid.to_string()]);
+            export.output().unwrap().status.code()
+        };
+        until(|| match (export(zxids[0]), export(zxids[1_300])) {
+            (Some(6), Some(0)) => Ok(()),
+            codes => Err(format!("{key}: {codes:?}\n{}", node.log())),
+        });
+        assert_has(&node.word("peer"), "warning\t");
+        node.kill();
+    }
 }
 
 /// A zeroed segment is no room in reserve there, as every write takes new blocks.

@@ -1,5 +1,8 @@
 //! Every retained moment equals the state that the server had then, in its own files and in an archive.
 
+mod reading;
+mod space;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
