@@ -36,6 +36,31 @@ impl State {
         applied
     }
 
+    /// Returns the reply that applying a write would give now, if the write fails before it has passed a permission to
+    /// change the tree. `None` does not mean that it would succeed.
+    pub fn refusal(&self, command: &Command) -> Option<Result<Response<'static>, OpError>> {
+        let Action::Write {
+            session,
+            identities,
+            write,
+        } = &command.action
+        else {
+            return None;
+        };
+        if self.sessions.get(*session)?.connection() != command.origin.connection {
+            return None;
+        }
+        let author = Author {
+            zxid: self.last_zxid(),
+            time_ms: command.time_ms,
+            session: *session,
+            identities,
+            rules: command.rules,
+            decisions: &Decisions::default(),
+        };
+        self.tree.refusal(&author, write)
+    }
+
     fn run(&mut self, zxid: Zxid, command: Command) -> Applied {
         let Command {
             time_ms,

@@ -64,6 +64,18 @@ impl Step {
 }
 
 impl Store {
+    /// Checks that the import `id` is the one in progress.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::ImportReplaced`].
+    pub fn check_import(&self, id: u64) -> Result<(), Error> {
+        match self.settings.import == Some(id) {
+            true => Ok(()),
+            false => Err(Error::ImportReplaced),
+        }
+    }
+
     pub(super) fn import(
         &mut self,
         zxid: Zxid,

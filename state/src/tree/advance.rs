@@ -6,12 +6,28 @@ use quorate_protocol::{Perms, Stat};
 
 use super::edit::NewData;
 use super::journal::Undo;
-use super::{Author, DataTree};
+use super::{Author, DataTree, Found};
 use crate::advance::Numbers;
 use crate::applied::{Change, ChangeKind};
 use crate::error::OpError;
 
 impl DataTree {
+    /// The checks of an advance up to its permission.
+    pub(super) fn authorize_advance(
+        &self,
+        author: &Author<'_>,
+        path: &str,
+        data: &[u8],
+    ) -> Result<(Numbers, Found), OpError> {
+        let wanted = Numbers::parse(data).ok_or(OpError::BadArguments)?;
+        let found = self.find_valid(path)?;
+        let znode = self.nodes.znode(found.id);
+        match znode.czxid == author.zxid.0 || self.lets(author, &znode, Perms::ADMIN) {
+            true => Ok((wanted, found)),
+            false => Err(OpError::NoAuth),
+        }
+    }
+
     /// Needs the ADMIN permission, unless this command has created the znode. A higher version fires watches as a
     /// `setData` does, because caches hold the version.
     pub(super) fn advance(
@@ -21,12 +37,7 @@ impl DataTree {
         data: &[u8],
         changes: &mut Vec<Change>,
     ) -> Result<Stat, OpError> {
-        let wanted = Numbers::parse(data).ok_or(OpError::BadArguments)?;
-        let found = self.find_valid(path)?;
-        let znode = self.nodes.znode(found.id);
-        if znode.czxid != author.zxid.0 && !self.lets(author, &znode, Perms::ADMIN) {
-            return Err(OpError::NoAuth);
-        }
+        let (wanted, found) = self.authorize_advance(author, path, data)?;
         let stat = self.nodes.stat(found.id);
         if stat.ephemeral_owner != 0 || path.split('/').nth(1) == Some("zookeeper") {
             return Err(OpError::BadArguments);

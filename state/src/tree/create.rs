@@ -9,7 +9,7 @@ use quorate_protocol::{Acl, AclEntry, CreateMode, Perms, ZnodePath};
 use super::acl::{AclId, resolve};
 use super::nodes::NodeId;
 use super::znode::{Kind, Znode};
-use super::{Author, DataTree, parent_of};
+use super::{Author, DataTree, Found, parent_of};
 use crate::applied::{Change, ChangeKind};
 use crate::command::Rules;
 use crate::digest;
@@ -102,6 +102,25 @@ impl Plan {
 }
 
 impl DataTree {
+    /// The checks of a create up to its permission. Returns the resolved ACL and the parent.
+    pub(super) fn authorize_create(
+        &self,
+        author: &Author<'_>,
+        path: &str,
+        acl: &[AclEntry],
+    ) -> Result<(Option<Vec<Acl>>, Found, Znode<'_>), OpError> {
+        if !path.contains('/') || path.contains('\0') {
+            return Err(OpError::BadArguments);
+        }
+        let acl = resolve(acl, author.identities, author.rules)?;
+        let parent = self.find(parent_of(path)).ok_or(OpError::NoNode)?;
+        let znode = self.nodes.znode(parent.id);
+        match self.lets(author, &znode, Perms::CREATE) {
+            true => Ok((acl, parent, znode)),
+            false => Err(OpError::NoAuth),
+        }
+    }
+
     /// Creates a znode, and returns its path, which has the number if it is sequential.
     pub(crate) fn create(
         &mut self,
@@ -112,15 +131,7 @@ impl DataTree {
         acl: &[AclEntry],
         changes: &mut Vec<Change>,
     ) -> Result<(String, NodeId), OpError> {
-        if !path.contains('/') || path.contains('\0') {
-            return Err(OpError::BadArguments);
-        }
-        let acl = resolve(acl, author.identities, author.rules)?;
-        let parent = self.find(parent_of(&path)).ok_or(OpError::NoNode)?;
-        let parent_znode = self.nodes.znode(parent.id);
-        if !self.lets(author, &parent_znode, Perms::CREATE) {
-            return Err(OpError::NoAuth);
-        }
+        let (acl, parent, parent_znode) = self.authorize_create(author, &path, acl)?;
         if plan.is_sequential {
             self.append_number(parent.id, &mut path);
         }

@@ -7,7 +7,7 @@ use quorate_protocol::extension::{CheckStat, ExtendedWrite, Subtree};
 use quorate_protocol::request::{Check, Create};
 use quorate_protocol::{Perms, Response, Stat, ZnodePath};
 
-use super::{Author, DataTree, Plan, SYSTEM_PATHS, parent_of};
+use super::{Author, DataTree, Plan};
 use crate::applied::Change;
 use crate::error::OpError;
 
@@ -29,11 +29,7 @@ impl DataTree {
                 let path = self.create_if_missing(author, create, changes)?;
                 return Ok(Response::Path(Cow::Owned(path)));
             }
-            ExtendedWrite::CheckNotExists(check) => match self.check(author, &check) {
-                Ok(_) => return Err(OpError::NodeExists),
-                Err(OpError::NoNode | OpError::BadVersion { .. }) => {}
-                Err(error) => return Err(error),
-            },
+            ExtendedWrite::CheckNotExists(check) => self.check_absent(author, &check)?,
             ExtendedWrite::CheckStat(check) => self.check_stat(author, check)?,
             ExtendedWrite::RemoveRecursive(top) => self.delete_subtree(author, &top, changes)?,
             ExtendedWrite::TryRemove(it) => {
@@ -54,10 +50,7 @@ impl DataTree {
         create: Create,
         changes: &mut Vec<Change>,
     ) -> Result<String, OpError> {
-        let plan = Plan::of_create_in_multi(create.flags, author.rules)?;
-        if plan.is_sequential() {
-            return Err(OpError::BadArguments);
-        }
+        let plan = plan_if_missing(author, &create)?;
         let Create {
             path, data, acl, ..
         } = create;
@@ -67,7 +60,15 @@ impl DataTree {
         }
     }
 
-    fn check_stat(&self, author: &Author<'_>, check: CheckStat) -> Result<(), OpError> {
+    pub(super) fn check_absent(&self, author: &Author<'_>, check: &Check) -> Result<(), OpError> {
+        match self.check(author, check) {
+            Ok(_) => Err(OpError::NodeExists),
+            Err(OpError::NoNode | OpError::BadVersion { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) fn check_stat(&self, author: &Author<'_>, check: CheckStat) -> Result<(), OpError> {
         let CheckStat {
             path,
             version,
@@ -85,6 +86,19 @@ impl DataTree {
         }
     }
 
+    /// The checks of a recursive delete up to the permission of its top znode's parent, which need not exist.
+    pub(super) fn authorize_delete_subtree(
+        &self,
+        author: &Author<'_>,
+        top: &Subtree,
+    ) -> Result<(), OpError> {
+        ZnodePath::check(&top.path).map_err(|_| OpError::BadArguments)?;
+        match self.authorize_delete(author, &top.path) {
+            Err(OpError::NoNode) => Ok(()),
+            result => result,
+        }
+    }
+
     /// Children before their parents, by falling paths.
     fn delete_subtree(
         &mut self,
@@ -92,16 +106,8 @@ impl DataTree {
         top: &Subtree,
         changes: &mut Vec<Change>,
     ) -> Result<(), OpError> {
-        if ZnodePath::check(&top.path).is_err() || SYSTEM_PATHS.contains(&&*top.path) {
-            return Err(OpError::BadArguments);
-        }
-        let Some(parent) = self.find(parent_of(&top.path)) else {
-            return Ok(());
-        };
+        self.authorize_delete_subtree(author, top)?;
         let may_delete = |id| self.lets(author, &self.nodes.znode(id), Perms::DELETE);
-        if !may_delete(parent.id) {
-            return Err(OpError::NoAuth);
-        }
         let Some(found) = self.find(&top.path) else {
             return Ok(());
         };
@@ -128,6 +134,14 @@ impl DataTree {
             self.delete_found(path, found, author.zxid, changes);
         }
         Ok(())
+    }
+}
+
+pub(super) fn plan_if_missing(author: &Author<'_>, create: &Create) -> Result<Plan, OpError> {
+    let plan = Plan::of_create_in_multi(create.flags, author.rules)?;
+    match plan.is_sequential() {
+        true => Err(OpError::BadArguments),
+        false => Ok(plan),
     }
 }
 

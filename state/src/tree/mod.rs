@@ -25,6 +25,7 @@ mod multi;
 pub(crate) mod nodes;
 mod quota;
 pub(crate) mod rebuild;
+mod refusal;
 mod set_acl;
 mod set_data;
 pub(crate) mod sorted;
@@ -221,6 +222,21 @@ impl DataTree {
         skip_acl
             || znode.acl == AclId::OPEN
             || permits(self.nodes.acls.get(znode.acl), wanted, identities)
+    }
+
+    /// Finds the znode at `path`, if its ACL gives the author the permission `wanted`.
+    fn authorize(
+        &self,
+        author: &Author<'_>,
+        path: &str,
+        wanted: Perms,
+    ) -> Result<(Found, Znode<'_>), OpError> {
+        let found = self.find_valid(path)?;
+        let znode = self.nodes.znode(found.id);
+        match self.lets(author, &znode, wanted) {
+            true => Ok((found, znode)),
+            false => Err(OpError::NoAuth),
+        }
     }
 
     /// As [`Self::allows`], for the author of a write.

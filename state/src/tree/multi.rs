@@ -120,17 +120,13 @@ impl DataTree {
     }
 
     pub(super) fn check(&self, author: &Author<'_>, check: &Check) -> Result<Found, OpError> {
-        let found = self.find_valid(&check.path)?;
-        let znode = self.nodes.znode(found.id);
-        if !self.lets(author, &znode, Perms::READ) {
-            return Err(OpError::NoAuth);
-        }
+        let (found, znode) = self.authorize(author, &check.path, Perms::READ)?;
         check_version(check.version, znode.version).map(|()| found)
     }
 }
 
 /// As ZooKeeper reports it: no error for what came before, then the error, then "not attempted".
-fn failure(count: usize, failed: usize, error: OpError) -> Vec<MultiResult<'static>> {
+pub(super) fn failure(count: usize, failed: usize, error: OpError) -> Vec<MultiResult<'static>> {
     (0..count)
         .map(|i| {
             MultiResult::Error(match i.cmp(&failed) {

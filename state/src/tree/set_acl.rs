@@ -1,13 +1,27 @@
 //! setACL.
 
-use quorate_protocol::{AclEntry, Perms, Stat};
+use quorate_protocol::{Acl, AclEntry, Perms, Stat};
 
 use super::acl::{AclId, resolve};
 use super::edit::NewData;
-use super::{Author, DataTree, check_version, next_version};
+use super::znode::Znode;
+use super::{Author, DataTree, Found, check_version, next_version};
 use crate::error::OpError;
 
 impl DataTree {
+    /// The checks of a setACL up to its permission. Returns the resolved ACL and the znode.
+    pub(super) fn authorize_set_acl(
+        &self,
+        author: &Author<'_>,
+        path: &str,
+        acl: &[AclEntry],
+    ) -> Result<(Option<Vec<Acl>>, Found, Znode<'_>), OpError> {
+        quorate_protocol::ZnodePath::check(path).map_err(|_| OpError::BadArguments)?;
+        let acl = resolve(acl, author.identities, author.rules)?;
+        let (found, znode) = self.authorize(author, path, Perms::ADMIN)?;
+        Ok((acl, found, znode))
+    }
+
     /// Sets the ACL. Nothing but `aversion` moves, and no watch fires.
     pub(crate) fn set_acl(
         &mut self,
@@ -16,13 +30,7 @@ impl DataTree {
         acl: &[AclEntry],
         version: i32,
     ) -> Result<Stat, OpError> {
-        quorate_protocol::ZnodePath::check(path).map_err(|_| OpError::BadArguments)?;
-        let acl = resolve(acl, author.identities, author.rules)?;
-        let found = self.find_valid(path)?;
-        let znode = self.nodes.znode(found.id);
-        if !self.lets(author, &znode, Perms::ADMIN) {
-            return Err(OpError::NoAuth);
-        }
+        let (acl, found, znode) = self.authorize_set_acl(author, path, acl)?;
         check_version(version, znode.aversion)?;
 
         let acl = match acl {

@@ -22,16 +22,10 @@ impl DataTree {
         version: i32,
         changes: &mut Vec<Change>,
     ) -> Result<Stat, OpError> {
-        if let Some(target) = advance::target_of(path, version)
-            && advance::is_enabled(author.identities)
-        {
+        if let Some(target) = advanced_znode(author, path, version) {
             return self.advance(author, target, data.map_or(&[], |data| data), changes);
         }
-        let found = self.find_valid(path)?;
-        let znode = self.nodes.znode(found.id);
-        if !self.lets(author, &znode, Perms::WRITE) {
-            return Err(OpError::NoAuth);
-        }
+        let (found, znode) = self.authorize(author, path, Perms::WRITE)?;
         if path == CONFIG_PATH {
             return Err(OpError::BadArguments);
         }
@@ -69,6 +63,15 @@ impl DataTree {
     ) {
         self.rewrite(found, &NewData::Set(Some(data)), change);
     }
+}
+
+/// Returns the znode whose numbers this `setData` raises, if it is an advance.
+pub(super) fn advanced_znode<'a>(
+    author: &Author<'_>,
+    path: &'a str,
+    version: i32,
+) -> Option<&'a str> {
+    advance::target_of(path, version).filter(|_| advance::is_enabled(author.identities))
 }
 
 fn growth(from: usize, to: usize) -> i64 {
