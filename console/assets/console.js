@@ -76,7 +76,7 @@ document.addEventListener("toggle", async ({ target }) => {
   const list = document.createElement("div");
   try {
     const response = await fetch(target.dataset.children);
-    if (!response.ok) throw new Error(response.statusText);
+    if (!response.ok && response.status !== 403) throw new Error(response.statusText);
     list.innerHTML = await response.text();
   } catch {
     list.textContent = "This server is not responding: collapse and expand the znode to retry.";

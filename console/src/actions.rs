@@ -16,7 +16,7 @@ use quorate_server::locks::Contender;
 
 use crate::failure::{Failure, OrFail as _, Status};
 use crate::logins::Login;
-use crate::page::{self, Shown, below, count, foreign, link, lock_link, to_login, who};
+use crate::page::{self, Shown, below, count, foreign, link, lock_link, who};
 use crate::views::{locks, sessions, tree};
 use crate::visit::Visit;
 use crate::{data, login};
@@ -72,16 +72,17 @@ pub(crate) fn done(name: &str) -> Option<&'static str> {
         .map(|action| action.2)
 }
 
-pub(crate) async fn confirm(visit: Visit) -> Response {
-    form(&visit, None).await
+pub(crate) fn to_login(visit: &Visit) -> Response {
+    page::to_login("act", &SUBJECTS.map(|name| (name, visit.text(name))))
+}
+
+pub(crate) async fn confirm(visit: Visit, login: Login) -> Response {
+    form(&visit, &login, None).await
 }
 
 /// After a failure it has what was typed.
-async fn form(visit: &Visit, failure: Option<Failure>) -> Response {
+async fn form(visit: &Visit, login: &Login, failure: Option<Failure>) -> Response {
     let subjects = SUBJECTS.map(|name| (name, visit.text(name)));
-    let Some(login) = &visit.login else {
-        return to_login("act", &subjects);
-    };
     let Some((name, title, _)) = ACTIONS.iter().find(|action| action.0 == visit.text("do")) else {
         return page::failed(
             visit,
@@ -301,14 +302,11 @@ async fn fields(visit: &Visit, name: &str) -> Shown {
     })
 }
 
-pub(crate) async fn act(mut visit: Visit, request: Request) -> Response {
-    // Nobody else has the server read so much.
-    let Some(login) = visit.login.clone() else {
-        return form(&visit, None).await;
-    };
+pub(crate) async fn act(mut visit: Visit, login: Login, request: Request) -> Response {
     let Ok(sent) = Bytes::from_request(request, &()).await else {
         return form(
             &visit,
+            &login,
             Some(failure!(Usage: "The data is too large for this form: use the command line")),
         )
         .await;
@@ -330,7 +328,7 @@ pub(crate) async fn act(mut visit: Visit, request: Request) -> Response {
     }
     match run(&visit, &login, name).await {
         Ok(path) => Redirect::to(&back(&visit, name, &path, name)).into_response(),
-        Err(failure) => form(&visit, Some(failure)).await,
+        Err(failure) => form(&visit, &login, Some(failure)).await,
     }
 }
 

@@ -9,6 +9,7 @@ use futures_util::stream;
 use tokio::sync::mpsc;
 
 use crate::failure::{Failure, OrFail as _, Status};
+use crate::logins::Login;
 use crate::page;
 use crate::text::escaped;
 use crate::visit::Visit;
@@ -30,10 +31,11 @@ impl Write for Chunks {
     }
 }
 
-pub(crate) async fn download(visit: Visit) -> Response {
-    let Some(login) = &visit.login else {
-        return page::to_login("tree", &[("path", visit.text("path"))]);
-    };
+pub(crate) fn to_login(visit: &Visit) -> Response {
+    page::to_login("tree", &[("path", visit.text("path"))])
+}
+
+pub(crate) async fn download(visit: Visit, login: Login) -> Response {
     lines_of(&visit, &login.authorization)
         .await
         .unwrap_or_else(|failure| page::failed(&visit, "Export", &failure))

@@ -4,8 +4,8 @@
 //! at a pace that follows from what it costs. Views read the replica. Actions write through a session with the visitor's
 //! identities, as the command line would. All links are relative, so any prefix will do.
 //!
-//! Dependencies point one way: this file routes to `actions`, `export`, `login` and `views`, which use `page`, `visit` and
-//! `state`, in that order.
+//! Dependencies point one way: this file serves the tables in `routes`, which name `actions`, `export`, `login` and `views`.
+//! Those use `page`, `visit` and `state`, in that order.
 
 #[macro_use]
 mod failure;
@@ -18,6 +18,7 @@ mod login;
 mod logins;
 mod page;
 mod past;
+mod routes;
 mod state;
 pub mod text;
 mod views;
@@ -33,11 +34,10 @@ use axum::body::Body;
 use axum::extract::DefaultBodyLimit;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::get;
+use axum::routing::{get, on};
 use axum::{Router, middleware};
-use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream;
-use maud::{Markup, html};
+use maud::html;
 use parking_lot::Mutex;
 use quorate_server::admin::handle::AdminHandle;
 use quorate_server::config::Config;
@@ -47,17 +47,11 @@ pub use self::failure::{Failure, Status};
 pub use self::host::{Context, Glance, Host, Member};
 use self::logins::Logins;
 use self::page::Shown;
+use self::routes::{FILES, ROUTES, VIEWS, View};
 use self::state::Console;
 pub use self::views::changes::FILLER;
-use self::views::{
-    changes, charts, ensemble, keys, lock_history, locks, search, sessions, tree, usage,
-};
 use self::visit::Visit;
 
-/// Of a form: an import is the largest.
-const FORM_BYTES_MAX: usize = 16 << 20;
-/// Anybody may send that one.
-const LOGIN_BYTES_MAX: usize = 16 << 10;
 /// Pages that are kept up to date; further ones stand still, and say so.
 const STREAMS_MAX: usize = 32;
 /// Views that are made at a time; others wait.
@@ -70,59 +64,6 @@ const PAUSE_FACTOR: u32 = 150;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
-
-const FILES: [(&str, &str, &str); 3] = [
-    (
-        "console.css",
-        "text/css",
-        include_str!("../assets/console.css"),
-    ),
-    (
-        "console.js",
-        "text/javascript",
-        include_str!("../assets/console.js"),
-    ),
-    (
-        "icon.svg",
-        "image/svg+xml",
-        include_str!("../assets/icon.svg"),
-    ),
-];
-
-struct View {
-    /// Its place below `/console/`.
-    name: &'static str,
-    title: &'static str,
-    /// The entry of the menu that it belongs to.
-    section: &'static str,
-    /// What stands above it and is never replaced, as somebody may be typing there.
-    head: fn(&Visit) -> Markup,
-    body: fn(&Visit) -> BoxFuture<'_, Shown>,
-    is_live: bool,
-}
-
-macro_rules! views {
-    ($($name:literal, $title:literal, $section:literal, $head:path, $body:path, $is_live:literal;)*) => {
-        &[$(View { name: $name, title: $title, section: $section, head: $head, body: |visit| $body(visit).boxed(), is_live: $is_live }),*]
-    };
-}
-
-static VIEWS: &[View] = views! {
-    "", "Ensemble", "", page::no_head, ensemble::own, true;
-    "locks", "Locks", "locks", locks::head, locks::all, true;
-    "lock", "Lock", "locks", page::no_head, locks::one, true;
-    "lock-history", "Lock history", "locks", lock_history::head, lock_history::all, true;
-    "tree", "Tree", "tree", tree::head, tree::znode, true;
-    "search", "Search", "tree", search::head, search::found, false;
-    "keys", "Keys", "keys", keys::head, keys::all, true;
-    "key", "Key", "keys", page::no_head, keys::one, true;
-    "sessions", "Sessions", "sessions", page::no_head, sessions::all, true;
-    "session", "Session", "sessions", page::no_head, sessions::one, true;
-    "usage", "Usage", "usage", page::no_head, usage::all, true;
-    "live", "Live", "live", page::no_head, charts::all, true;
-    "changes", "Changes", "changes", changes::head, changes::last, true;
-    "ensembles", "Contexts", "ensembles", page::no_head, ensemble::of_contexts, true;
-};
 
 /// Returns the console's routes, for [`AdminPort::open_with`](quorate_server::admin::port::AdminPort::open_with).
 pub fn pages(handle: AdminHandle, config: &Config, host: impl Host) -> Router {
@@ -143,16 +84,16 @@ pub fn pages(handle: AdminHandle, config: &Config, host: impl Host) -> Router {
     let mut router = Router::new()
         .route("/", get(Redirect::to("console/")))
         .route("/console", get(Redirect::to("console/")))
-        .route(
-            "/console/login",
-            get(login::form)
-                .post(login::log_in)
-                .layer(DefaultBodyLimit::max(LOGIN_BYTES_MAX)),
-        )
-        .route("/console/act", get(actions::confirm).post(actions::act))
-        .route("/console/export", get(export::download))
-        .route("/console/outline", get(tree::outline))
         .route("/console/{unknown}", get(no_such_page));
+    for route in ROUTES {
+        let handler = on(route.method, move |visit, request| {
+            route.answer(visit, request)
+        });
+        router = router.route(
+            &format!("/console/{}", route.name),
+            handler.layer(DefaultBodyLimit::max(route.body_bytes_max)),
+        );
+    }
     for view in VIEWS {
         router = router.route(
             &format!("/console/{}", view.name),
@@ -165,9 +106,8 @@ pub fn pages(handle: AdminHandle, config: &Config, host: impl Host) -> Router {
             get(([(header::CONTENT_TYPE, kind)], text)),
         );
     }
-    let router = router.route_layer(middleware::map_response(guard));
     router
-        .route_layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
+        .route_layer(middleware::map_response(guard))
         .with_state(console)
 }
 
@@ -222,6 +162,9 @@ async fn show(view: &'static View, visit: Visit) -> Response {
 impl View {
     /// With the time that it has kept a thread busy.
     async fn make(&self, visit: &Visit) -> (Shown, Duration) {
+        if let Err(failure) = visit.check(self.needs) {
+            return (Err(failure), Duration::ZERO);
+        }
         let _turn = visit.console.views.acquire().await;
         let (mut making, mut busy) = (pin!((self.body)(visit)), Duration::ZERO);
         let shown = poll_fn(|context| {

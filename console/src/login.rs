@@ -1,6 +1,7 @@
 //! Logins: what the header `Authorization` would show is typed once, and kept here for a cookie.
 
 use axum::body::Bytes;
+use axum::extract::{FromRequest as _, Request};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
@@ -40,8 +41,11 @@ fn fields(visit: &Visit, refusal: Option<&str>) -> Markup {
     }
 }
 
-pub(crate) async fn log_in(mut visit: Visit, form: Bytes) -> Response {
-    visit.add_values(&form);
+pub(crate) async fn log_in(mut visit: Visit, request: Request) -> Response {
+    match Bytes::from_request(request, &()).await {
+        Ok(form) => visit.add_values(&form),
+        Err(rejection) => return rejection.into_response(),
+    }
     let (user, password) = (visit.text("user").trim(), visit.text("password"));
     let (user, authorization) = match user {
         // The file has an address before the key.

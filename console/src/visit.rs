@@ -12,6 +12,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use quorate_client::environment::{Connection, Connector, Pending};
 use quorate_client::{Client, Host, OnExpiry, SessionId};
 use quorate_protocol::{Id, Response, ZnodePath};
+use quorate_server::admin::access::may_read_keys;
 use quorate_server::admin::handle::AdminHandle;
 use quorate_server::admin::http::Peer;
 use quorate_server::locks::{ETCD_PREFIX, Tenure};
@@ -27,6 +28,16 @@ use crate::text::escaped;
 
 /// How long a view waits for its session.
 const PATIENCE: Duration = Duration::from_secs(3);
+
+/// What a page requires of a visitor, short of a login.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Needs {
+    Nothing,
+    /// See [`Visit::may_read`].
+    Reader,
+    /// See [`Visit::store`].
+    KeyReader,
+}
 
 pub(crate) struct Visit {
     pub(crate) console: Arc<Console>,
@@ -179,20 +190,47 @@ impl Visit {
     }
 
     /// Returns the key-value store if the visitor could read it at the etcd port, or has logged in and `by_login` is true.
-    /// With etcd authentication enabled, only the superuser's login counts.
-    pub(crate) fn readable_store<'a>(
+    fn readable_store<'a>(
         &self,
         server: &Services,
         state: &'a State,
         by_login: bool,
     ) -> Option<&'a Store> {
         let is_open = |store: &Store| !store.auth().is_enabled() && !server.config.etcd.tls;
-        let is_entitled = |store: &Store| {
-            !store.auth().is_enabled() || self.identities.iter().any(Id::is_superuser)
-        };
         state.kv().filter(|store| {
-            by_login && self.login.is_some() && is_entitled(store) || is_open(store)
+            by_login && self.login.is_some() && may_read_keys(&self.identities, store)
+                || is_open(store)
         })
+    }
+
+    /// Returns the key-value store if the visitor may read all of its values. Only after [`Self::may_read`].
+    pub(crate) fn store<'a>(
+        &self,
+        server: &Services,
+        state: &'a State,
+    ) -> Result<&'a Store, Failure> {
+        if state.kv().is_none() {
+            bail!(NotFound: "The etcd API is not enabled: set etcdPort");
+        }
+        // Reading all values past etcd's permissions is what the snapshot command does.
+        let store = self.readable_store(server, state, server.config.admin.snapshot_enabled);
+        store.ok_or_else(|| {
+            failure!(Denied: "The etcd API is protected: reading its keys requires admin.snapshot.enabled and a login, which \
+                must be the superuser's if etcd authentication is enabled")
+        })
+    }
+
+    pub(crate) fn check(&self, needs: Needs) -> Result<(), Failure> {
+        match needs {
+            Needs::Nothing => Ok(()),
+            Needs::Reader => self.may_read().map(drop),
+            Needs::KeyReader => {
+                let server = self.may_read()?;
+                server
+                    .replica
+                    .inspect(|state| self.store(&server, state).map(drop))
+            }
+        }
     }
 
     /// Returns true if the visitor may not read a znode, or a key whose name follows `etcd:`.

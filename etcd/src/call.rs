@@ -127,6 +127,7 @@ pub(crate) struct Method {
     pub(crate) path: &'static str,
     pub(crate) gateway: &'static [&'static str],
     pub(crate) login: Login,
+    pub(crate) rate: Rate,
     pub(crate) handler: Handler,
     /// Its place in [`METHODS`].
     pub(crate) index: usize,
@@ -136,15 +137,26 @@ pub(crate) struct Method {
 /// checked before a request of more than [`UNCHECKED_BYTES_MAX`] is read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Login {
-    /// Also for watches, where a refusal cancels one watch and not the stream.
+    /// These calls have small requests, so a large one needs a user too.
     None,
     User,
     Root,
 }
 
+/// How a call counts against the rate limits that operators set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rate {
+    /// Its handler has each read, write or new watch admitted.
+    PerOperation,
+    /// It counts as one read before its handler runs.
+    PerCall,
+    /// It is a probe, or lock holders depend on it.
+    Exempt,
+}
+
 /// The largest request that is read and replicated before its permission is checked. The store refuses it then, in the
 /// order of errors that etcd has, and the audit log records the refusal.
-const UNCHECKED_BYTES_MAX: usize = 4 << 10;
+pub(crate) const UNCHECKED_BYTES_MAX: usize = 4 << 10;
 
 type Unary = dyn Fn(Call, Bytes) -> BoxFuture<'static, Result<Outgoing, Status>> + Send + Sync;
 type Streaming = dyn Fn(Call, Messages, mpsc::Sender<Outgoing>) -> BoxFuture<'static, Result<(), Status>>
@@ -286,6 +298,11 @@ impl Method {
         let tally = CallTally::begin(&call, self);
         if call.needs_leader && call.leadership() == Leadership::Unknown {
             return tally.end(Err(errors::no_leader()));
+        }
+        if self.rate == Rate::PerCall
+            && let Err(status) = Box::pin(call.begin_read(None)).await
+        {
+            return tally.end(Err(status));
         }
         match &self.handler {
             Handler::Unary(answer) => {
@@ -504,8 +521,7 @@ impl Call {
 
     fn check_login(&self, store: &Store) -> Result<(), kv::Error> {
         match self.login {
-            Login::None => Ok(()),
-            Login::User => store.auth().check_user(&self.caller),
+            Login::None | Login::User => store.auth().check_user(&self.caller),
             Login::Root => store.auth().check_root(&self.caller),
         }
     }

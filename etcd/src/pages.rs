@@ -12,11 +12,30 @@ use tonic::body::Body;
 
 use crate::call::Api;
 use crate::gateway::{JSON, response};
+use crate::probes::Checks;
 use crate::{VERSION, probes};
 
 pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
 /// Probes do not wait for as long as a read may take.
 const READ_PATIENCE: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy)]
+pub(crate) enum Page {
+    Version,
+    Health,
+    Metrics,
+    /// Each of its checks has a path below it.
+    Probe(Checks),
+}
+
+/// The table of pages. None needs a login, or reads a request's body.
+pub(crate) const PAGES: [(&str, Page); 5] = [
+    ("/version", Page::Version),
+    ("/health", Page::Health),
+    ("/metrics", Page::Metrics),
+    ("/livez", Page::Probe(probes::LIVE)),
+    ("/readyz", Page::Probe(probes::READY)),
+];
 
 pub(crate) async fn answer(api: &Api, uri: &Uri) -> Response<Body> {
     let asks = |pair: &str| {
@@ -27,16 +46,22 @@ pub(crate) async fn answer(api: &Api, uri: &Uri) -> Response<Body> {
         None => StatusCode::OK,
         Some(_) => StatusCode::SERVICE_UNAVAILABLE,
     };
-    if let Some(response) = probes::answer(api, uri).await {
-        return response;
-    }
-    match uri.path() {
-        "/version" => {
+    let page = PAGES
+        .iter()
+        .find_map(|(path, page)| match uri.path().strip_prefix(path)? {
+            "" => Some((*page, None)),
+            rest => Some((*page, Some(rest.strip_prefix('/')?))),
+        });
+    match page {
+        Some((Page::Probe(checks), only)) => probes::answer(api, checks, only, uri)
+            .await
+            .unwrap_or_else(not_found),
+        Some((Page::Version, None)) => {
             let versions =
                 json!({ "etcdserver": VERSION, "etcdcluster": VERSION, "storage": VERSION });
             response(StatusCode::OK, JSON, versions.to_string())
         }
-        "/health" => {
+        Some((Page::Health, None)) => {
             let problem = problem(
                 &api.server,
                 !asks("serializable=true"),
@@ -47,7 +72,7 @@ pub(crate) async fn answer(api: &Api, uri: &Uri) -> Response<Body> {
             let health = json!({ "health": problem.is_none().to_string(), "reason": reason });
             response(status(&problem), JSON, health.to_string())
         }
-        "/metrics" => {
+        Some((Page::Metrics, None)) => {
             let (server, wanted) = (Arc::clone(&api.server), prometheus::Wanted::by(uri.query()));
             match api
                 .scans
@@ -58,12 +83,13 @@ pub(crate) async fn answer(api: &Api, uri: &Uri) -> Response<Body> {
                 Err(error) => response(StatusCode::INTERNAL_SERVER_ERROR, TEXT, error.to_string()),
             }
         }
-        _ => {
-            let text = "not found: this port serves the etcd v3 API (gRPC, and JSON under /v3/), /version, /health and \
-                 /metrics\n";
-            response(StatusCode::NOT_FOUND, TEXT, text)
-        }
+        _ => not_found(),
     }
+}
+
+fn not_found() -> Response<Body> {
+    let text = "not found: this port serves the etcd v3 API (gRPC, and JSON under /v3/), /version, /health and /metrics\n";
+    response(StatusCode::NOT_FOUND, TEXT, text)
 }
 
 /// Why this server is not healthy.

@@ -11,7 +11,7 @@ use crate::gateway::response;
 use crate::pages::{TEXT, problem};
 
 #[derive(Clone, Copy)]
-enum Check {
+pub(crate) enum Check {
     /// A restart would not help a server that is out of service, so responding at all is enough.
     Responds,
     SerializableRead,
@@ -19,8 +19,10 @@ enum Check {
     NonLearner,
 }
 
-const LIVE: &[(&str, Check)] = &[("serializable_read", Check::Responds)];
-const READY: &[(&str, Check)] = &[
+pub(crate) type Checks = &'static [(&'static str, Check)];
+
+pub(crate) const LIVE: Checks = &[("serializable_read", Check::Responds)];
+pub(crate) const READY: Checks = &[
     // A server whose state has diverged takes itself out of service, and then reads nothing.
     ("data_corruption", Check::SerializableRead),
     ("serializable_read", Check::SerializableRead),
@@ -44,17 +46,13 @@ impl Check {
     }
 }
 
-/// `None` unless the path is that of a probe.
-pub(crate) async fn answer(api: &Api, uri: &Uri) -> Option<Response<Body>> {
-    let path = uri.path().strip_prefix('/')?;
-    let (list, only) = path
-        .split_once('/')
-        .map_or((path, None), |(list, name)| (list, Some(name)));
-    let checks = match list {
-        "livez" => LIVE,
-        "readyz" => READY,
-        _ => return None,
-    };
+/// Runs all checks, or `only` one. `None` if there is no check of that name.
+pub(crate) async fn answer(
+    api: &Api,
+    checks: Checks,
+    only: Option<&str>,
+    uri: &Uri,
+) -> Option<Response<Body>> {
     if only.is_some_and(|only| checks.iter().all(|(name, _)| *name != only)) {
         return None;
     }

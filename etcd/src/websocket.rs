@@ -102,10 +102,10 @@ fn token_in_subprotocols(headers: &HeaderMap) -> Option<HeaderValue> {
 
 /// The requests of streams name keys and leases, but carry no values.
 fn message_bytes_max(call: &Call, method: &Method) -> usize {
-    match method.streams() {
+    call.authorized_bytes(match method.streams() {
         true => 16 << 10,
-        false => call.authorized_bytes(gateway::json_bytes_max(call)),
-    }
+        false => gateway::json_bytes_max(call),
+    })
 }
 
 impl Upgrade {

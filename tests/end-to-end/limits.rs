@@ -5,7 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use quorate_protocol::multi::MultiOp;
-use quorate_protocol::{ErrorCode, Request};
+use quorate_protocol::request::SetWatches;
+use quorate_protocol::{ErrorCode, Id, Request, Zxid};
 use quorate_tests::client::{
     Connection, EPHEMERAL, PERSISTENT, Reply, authenticate, create, delete, delete_record, exists,
     get_data, set_data, set_record,
@@ -13,7 +14,7 @@ use quorate_tests::client::{
 use quorate_tests::ensemble::Ensemble;
 use quorate_tests::etcd::{Gateway, base64, ensemble, number, revision, started};
 use quorate_tests::http;
-use quorate_tests::process::{Finished, run};
+use quorate_tests::process::{Finished, Process, run};
 use quorate_tests::server::quorate_binary;
 use quorate_tests::this_test::{assert_names, until};
 use serde_json::{Value, json};
@@ -460,4 +461,183 @@ fn limits_can_be_changed_when_clients_have_taken_all_connections_and_set_a_quota
     let _all = [(); 4].map(|()| connect(&ensemble, 1));
     let listed = limits(&ensemble, "set --path /b --requests 1");
     assert_eq!(listed.as_array().unwrap().len(), 2);
+}
+
+#[test]
+fn restored_watches_beyond_the_limit_end_the_connection_unless_the_session_may_hold_a_lock() {
+    let ensemble = servers(1, &[]);
+    limits(&ensemble, "set --user digest:ann --watches 3");
+    let restore = |paths: &[&str]| {
+        Request::SetWatches(SetWatches {
+            relative_zxid: Zxid::ZERO,
+            data: Vec::new(),
+            exist: paths.iter().map(|path| (*path).to_owned()).collect(),
+            child: Vec::new(),
+        })
+    };
+    let mut client = connect(&ensemble, 1);
+    let requests = [
+        authenticate("ann:a"),
+        restore(&["/a", "/b"]),
+        restore(&["/c", "/d"]),
+    ];
+    assert_eq!(codes(&mut client, &requests), [0, 0, OVER_QUOTA]);
+    assert!(client.read_to_close().unwrap().is_empty());
+    let requests = [authenticate("ann:a"), create("/lock", b"", EPHEMERAL)];
+    let mut holder = connect(&ensemble, 1);
+    assert_eq!(codes(&mut holder, &requests), [0, 0]);
+    assert_eq!(
+        codes(&mut holder, &[restore(&["/a", "/b", "/c", "/d"])]),
+        [0]
+    );
+}
+
+#[test]
+fn failed_writes_take_no_place_among_the_namespaces() {
+    let ensemble = servers(1, &[]);
+    let (mut client, gateway) = (connect(&ensemble, 1), Gateway::of(&ensemble, 1));
+    let writes = [
+        set_data("/failed", b"", -1),
+        create("/failed2/child", b"", PERSISTENT),
+        Request::Multi(vec![MultiOp::Delete(delete_record("/failed3", -1))]),
+        create("/created", b"", PERSISTENT),
+        set_data("/created", b"", -1),
+    ];
+    client.ask_all(&writes);
+    let without_lease = json!({ "key": base64("failed4/k"), "lease": 1 });
+    assert!(!gateway.call("kv/put", &without_lease)["code"].is_null());
+    gateway.put("put/k", "1");
+    for (namespace, writes) in [("created", 2), ("etcd:put", 1)] {
+        let name = format!("write_per_namespace_count{{key=\"{namespace}\"}}");
+        assert_eq!(metric(&ensemble, 1, &name), writes);
+    }
+    assert!(
+        !page(&ensemble, 1, "/metrics")
+            .lines()
+            .any(|line| line.contains("_per_namespace") && line.contains("failed"))
+    );
+}
+
+#[test]
+fn rates_apply_to_new_etcd_watches_and_to_queries_and_rejections_are_counted() {
+    let ensemble = servers(1, &[]);
+    let gateway = Gateway::of(&ensemble, 1);
+    let is_watched = |key| {
+        let request = json!({ "create_request": { "key": base64(key) } });
+        gateway.begin("watch", &request).unwrap().next()["canceled"] != true
+    };
+    limits(&ensemble, "set --prefix a --requests 0");
+    assert!(!is_watched("a") && is_watched("b"));
+    limits(&ensemble, &format!("set {LOOPBACK} --requests 0"));
+    let queries = [
+        "maintenance/status",
+        "maintenance/hashkv",
+        "cluster/member/list",
+        "auth/user/list",
+    ];
+    for call in queries {
+        assert_eq!(
+            gateway.call(call, &json!({}))["code"],
+            RESOURCE_EXHAUSTED,
+            "{call}"
+        );
+    }
+    gateway.until_healthy();
+    assert_eq!(
+        codes(&mut connect(&ensemble, 1), &[exists("/", false)]),
+        [THROTTLED]
+    );
+    assert_eq!(metric(&ensemble, 1, "throttled_ops"), 6);
+    assert_eq!(metric(&ensemble, 1, "request_throttle_wait_count"), 0);
+    limits(&ensemble, &format!("set {LOOPBACK} --requests 2"));
+    until(|| {
+        gateway.succeed("maintenance/status", &json!({}));
+        let has_waited = metric(&ensemble, 1, "request_throttle_wait_count") > 0;
+        has_waited.then_some(()).ok_or("no request was delayed")
+    });
+}
+
+#[test]
+fn even_the_superuser_cannot_store_invalid_limits() {
+    let digest = Id::digest(b"super:pw").id;
+    let ensemble = servers(1, &[("DigestAuthenticationProvider.superDigest", &digest)]);
+    let (mut superuser, invalid) = (connect(&ensemble, 1), ErrorCode::BadArguments.code());
+    let requests = [authenticate("super:pw"), create(LIMITS, b"{", PERSISTENT)];
+    assert_eq!(codes(&mut superuser, &requests), [0, invalid]);
+    limits(&ensemble, "set --path /a --requests 0");
+    let requests = [
+        set_data(LIMITS, b"{", -1),
+        Request::Multi(vec![MultiOp::SetData(set_record(LIMITS, b"[1]", -1))]),
+    ];
+    assert_eq!(codes(&mut superuser, &requests), [invalid; 2]);
+    assert_eq!(limits(&ensemble, "ls").as_array().unwrap().len(), 1);
+    assert_eq!(metric(&ensemble, 1, "quorate_limits_invalid"), 0);
+    assert_eq!(codes(&mut superuser, &[set_data(LIMITS, b"{}", -1)]), [0]);
+}
+
+#[test]
+fn the_server_table_of_top_includes_etcd_traffic() {
+    let ensemble = servers(1, &[("4lw.commands.whitelist", "*")]);
+    let gateway = Gateway::of(&ensemble, 1);
+    let _watches = [(); 20].map(|()| gateway.watch(&json!({ "key": base64("w") })));
+    until(|| {
+        let top = std::thread::scope(|scope| {
+            let top = scope.spawn(|| quorate(&ensemble, "top --once"));
+            while !top.is_finished() {
+                gateway.get("a");
+            }
+            top.join().unwrap()
+        });
+        let server = &serde_json::from_str::<Value>(&top.stdout).unwrap()["servers"][0];
+        let has_all = server["watches"] == 20
+            && server["connections"].as_u64() >= Some(20)
+            && server["requests_per_second"].as_f64() > Some(10.0);
+        has_all.then_some(()).ok_or(top.stdout)
+    });
+}
+
+#[test]
+fn limits_can_be_set_under_quorate_etcd_through_a_port_that_serves_only_the_local_key() {
+    let (directory, ip) = (
+        tempfile::tempdir().unwrap(),
+        quorate_ports::reserve_address(),
+    );
+    let (data, gateway) = (
+        directory.path().join("data"),
+        Gateway::at((ip, 2379).into()),
+    );
+    let mut command = Command::new(quorate_binary().unwrap());
+    command.args(["etcd", "--data-dir"]).arg(&data);
+    for (flag, port) in [
+        ("listen-client", 2379),
+        ("advertise-client", 2379),
+        ("listen-peer", 2380),
+        ("initial-advertise-peer", 2380),
+    ] {
+        command.arg(format!("--{flag}-urls=http://{ip}:{port}"));
+    }
+    let _server = Process::start("etcd", command, &directory.path().join("log")).unwrap();
+    gateway.until_healthy();
+    let mut command = Command::new(quorate_binary().unwrap());
+    command
+        .args(["limits", "set", "--prefix=a", "--requests=0", "--admin"])
+        .arg(&data);
+    let done = run(command, "", Duration::from_secs(60)).unwrap();
+    assert!(done.success, "{done:?}");
+    assert_eq!(
+        gateway.call("kv/put", &put("a", "1"))["code"],
+        RESOURCE_EXHAUSTED
+    );
+    let access = std::fs::read_to_string(data.join("admin-access")).unwrap();
+    let admin: SocketAddr = access.split(' ').next().unwrap().parse().unwrap();
+    assert!(admin.ip().is_loopback());
+    for path in ["/metrics", "/commands/usage", "/console/"] {
+        for head in ["", "Authorization: local wrong\r\n"] {
+            assert_eq!(
+                http::ask(admin, path, head, None).unwrap().status,
+                401,
+                "{path}"
+            );
+        }
+    }
 }

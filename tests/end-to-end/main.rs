@@ -6,10 +6,12 @@
 #![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
 
 mod ensemble;
+mod entry_points;
 mod etcd;
 mod examples;
 mod holders;
 mod limits;
+mod metrics;
 mod single_server;
 #[path = "../upgrade/mod.rs"]
 mod upgrade;

@@ -104,7 +104,6 @@ pub(crate) async fn own(visit: &Visit) -> Shown {
 }
 
 pub(crate) async fn of_contexts(visit: &Visit) -> Shown {
-    visit.may_read()?;
     let (path, contexts) = visit.console.host.contexts().await?;
     let cards: Vec<_> = contexts.into_iter().map(card).collect();
     Ok(html! {

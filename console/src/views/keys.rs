@@ -24,15 +24,7 @@ fn key_in(visit: &Visit, name: &str) -> Result<Vec<u8>, crate::failure::Failure>
 fn read(visit: &Visit, keys: &Keys, count: usize) -> Result<Vec<Pair>, crate::failure::Failure> {
     let server = visit.may_read()?;
     server.replica.inspect(|state| {
-        if state.kv().is_none() {
-            bail!(NotFound: "The etcd API is not enabled: set etcdPort");
-        }
-        // Reading all values past etcd's permissions is what the snapshot command does.
-        let store = visit.readable_store(&server, state, server.config.admin.snapshot_enabled);
-        let store = store.ok_or_else(|| {
-            failure!(Denied: "The etcd API is protected: reading its keys requires admin.snapshot.enabled and a login, which \
-                must be the superuser's if etcd authentication is enabled")
-        })?;
+        let store = visit.store(&server, state)?;
         Ok(store.pairs(keys).take(count).collect())
     })
 }

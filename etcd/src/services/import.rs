@@ -1,6 +1,6 @@
 //! The one call that etcd does not have: a step of `quorate import --from-etcd`.
 
-use quorate_state::kv::{Error, Import, Pair, Request, Step, Store};
+use quorate_state::kv::{Import, Pair, Request, Step};
 use tonic::Status;
 
 use crate::call::Call;
@@ -41,14 +41,9 @@ pub(super) async fn step(call: Call, request: ImportRequest) -> Result<Acknowled
                 .collect(),
         ),
     };
-    let is_importing = |store: &Store| {
-        store
-            .is_importing()
-            .then_some(())
-            .ok_or(Error::ImportReplaced)
-    };
     if !matches!(step, Step::Begin { .. }) {
-        call.check_large_write(is_importing).await?;
+        call.check_large_write(|store| store.check_import(request.id))
+            .await?;
     }
     call.acknowledge(Request::Import(Import {
         id: request.id,

@@ -1,4 +1,6 @@
-//! Every call that is answered, by its names in gRPC and at the gateway, with the login that it needs.
+//! The table of calls: their names in gRPC and at the gateway, the login that each needs, and how rate limits apply.
+//!
+//! `docs/reference/entry-points.md` has the same table, and an end-to-end test tries each of its rows.
 
 mod auth;
 mod election;
@@ -15,14 +17,15 @@ use std::sync::LazyLock;
 
 use tonic::Status;
 
-use crate::call::{Handler, Login, Method};
+use crate::call::{Handler, Login, Method, Rate};
 
 macro_rules! methods {
-    ($($service:literal { $($name:literal $($gateway:literal)* => $login:ident $kind:ident($answer:path),)* })*) => {
+    ($($service:literal { $($name:literal $($gateway:literal)* => $login:ident $rate:ident $kind:ident($answer:path),)* })*) => {
         [$($(Method {
             path: concat!("/", $service, "/", $name),
             gateway: &[$($gateway),*],
             login: Login::$login,
+            rate: Rate::$rate,
             handler: Handler::$kind($answer),
             index: 0,
         },)*)*].into_iter().enumerate().map(|(index, method)| Method { index, ..method }).collect()
@@ -33,75 +36,75 @@ macro_rules! methods {
 pub(crate) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
     methods! {
         "etcdserverpb.KV" {
-            "Range" "kv/range" => User query(kv::range),
-            "Txn" "kv/txn" => User unary(kv::txn),
-            "Put" "kv/put" => User unary(kv::put),
-            "DeleteRange" "kv/deleterange" => User unary(kv::delete_range),
-            "RangeStream" => User streaming(range_stream::range_stream),
-            "Compact" "kv/compaction" => Root unary(kv::compact),
+            "Range" "kv/range" => User PerOperation query(kv::range),
+            "Txn" "kv/txn" => User PerOperation unary(kv::txn),
+            "Put" "kv/put" => User PerOperation unary(kv::put),
+            "DeleteRange" "kv/deleterange" => User PerOperation unary(kv::delete_range),
+            "RangeStream" => User PerOperation streaming(range_stream::range_stream),
+            "Compact" "kv/compaction" => Root PerOperation unary(kv::compact),
         }
         "etcdserverpb.Watch" {
-            "Watch" "watch" => None streaming(watch::watch),
+            "Watch" "watch" => User PerOperation streaming(watch::watch),
         }
         "etcdserverpb.Lease" {
-            "LeaseGrant" "lease/grant" => User unary(lease::grant),
-            "LeaseRevoke" "lease/revoke" "kv/lease/revoke" => User unary(lease::revoke),
-            "LeaseKeepAlive" "lease/keepalive" => User streaming(lease::keep_alive),
-            "LeaseTimeToLive" "lease/timetolive" "kv/lease/timetolive" => User query(lease::time_to_live),
-            "LeaseLeases" "lease/leases" "kv/lease/leases" => User query(lease::leases),
+            "LeaseGrant" "lease/grant" => User PerOperation unary(lease::grant),
+            "LeaseRevoke" "lease/revoke" "kv/lease/revoke" => User PerOperation unary(lease::revoke),
+            "LeaseKeepAlive" "lease/keepalive" => User Exempt streaming(lease::keep_alive),
+            "LeaseTimeToLive" "lease/timetolive" "kv/lease/timetolive" => User PerOperation query(lease::time_to_live),
+            "LeaseLeases" "lease/leases" "kv/lease/leases" => User PerOperation query(lease::leases),
         }
         "v3lockpb.Lock" {
-            "Lock" "lock/lock" => User unary(election::lock),
-            "Unlock" "lock/unlock" => User unary(election::unlock),
+            "Lock" "lock/lock" => User PerOperation unary(election::lock),
+            "Unlock" "lock/unlock" => User PerOperation unary(election::unlock),
         }
         "v3electionpb.Election" {
-            "Campaign" "election/campaign" => User unary(election::campaign),
-            "Proclaim" "election/proclaim" => User unary(election::proclaim),
-            "Leader" "election/leader" => User query(election::leader),
-            "Observe" "election/observe" => User streaming(election::observe),
-            "Resign" "election/resign" => User unary(election::resign),
+            "Campaign" "election/campaign" => User PerOperation unary(election::campaign),
+            "Proclaim" "election/proclaim" => User PerOperation unary(election::proclaim),
+            "Leader" "election/leader" => User PerOperation query(election::leader),
+            "Observe" "election/observe" => User PerOperation streaming(election::observe),
+            "Resign" "election/resign" => User PerOperation unary(election::resign),
         }
         "etcdserverpb.Cluster" {
-            "MemberList" "cluster/member/list" => User unary(members::list),
-            "MemberAdd" "cluster/member/add" => Root unary(members::add),
-            "MemberRemove" "cluster/member/remove" => Root unary(members::remove),
-            "MemberUpdate" "cluster/member/update" => Root unary(members::update),
-            "MemberPromote" "cluster/member/promote" => Root unary(members::promote),
+            "MemberList" "cluster/member/list" => User PerCall unary(members::list),
+            "MemberAdd" "cluster/member/add" => Root PerCall unary(members::add),
+            "MemberRemove" "cluster/member/remove" => Root PerCall unary(members::remove),
+            "MemberUpdate" "cluster/member/update" => Root PerCall unary(members::update),
+            "MemberPromote" "cluster/member/promote" => Root PerCall unary(members::promote),
         }
         "etcdserverpb.Maintenance" {
-            "Status" "maintenance/status" => User unary(maintenance::status),
-            "Alarm" "maintenance/alarm" => User unary(maintenance::alarm),
-            "Defragment" "maintenance/defragment" => Root unary(maintenance::defragment),
-            "Snapshot" "maintenance/snapshot" => Root streaming(snapshot::snapshot),
-            "Hash" "maintenance/hash" => Root unary(maintenance::hash),
-            "HashKV" "maintenance/hashkv" => Root unary(maintenance::hash_kv),
-            "MoveLeader" "maintenance/transfer-leadership" => Root unary(maintenance::move_leader),
+            "Status" "maintenance/status" => User PerCall unary(maintenance::status),
+            "Alarm" "maintenance/alarm" => User PerCall unary(maintenance::alarm),
+            "Defragment" "maintenance/defragment" => Root PerCall unary(maintenance::defragment),
+            "Snapshot" "maintenance/snapshot" => Root PerCall streaming(snapshot::snapshot),
+            "Hash" "maintenance/hash" => Root PerCall unary(maintenance::hash),
+            "HashKV" "maintenance/hashkv" => Root PerCall unary(maintenance::hash_kv),
+            "MoveLeader" "maintenance/transfer-leadership" => Root PerCall unary(maintenance::move_leader),
         }
         "quorate.Import" {
-            "Step" => Root unary(import::step),
+            "Step" => Root PerOperation unary(import::step),
         }
         "grpc.health.v1.Health" {
-            "Check" => None unary(maintenance::check_health),
-            "Watch" => None streaming(maintenance::watch_health),
+            "Check" => None Exempt unary(maintenance::check_health),
+            "Watch" => None Exempt streaming(maintenance::watch_health),
         }
         "etcdserverpb.Auth" {
-            "Authenticate" "auth/authenticate" => None unary(auth::authenticate),
-            "AuthEnable" "auth/enable" => Root unary(auth::enable),
-            "AuthDisable" "auth/disable" => Root unary(auth::disable),
-            "AuthStatus" "auth/status" => None unary(auth::status),
-            "UserAdd" "auth/user/add" => Root unary(auth::add_user),
-            "UserGet" "auth/user/get" => User query(auth::get_user),
-            "UserList" "auth/user/list" => Root query(auth::list_users),
-            "UserDelete" "auth/user/delete" => Root unary(auth::delete_user),
-            "UserChangePassword" "auth/user/changepw" => Root unary(auth::change_password),
-            "UserGrantRole" "auth/user/grant" => Root unary(auth::grant_role),
-            "UserRevokeRole" "auth/user/revoke" => Root unary(auth::revoke_role),
-            "RoleAdd" "auth/role/add" => Root unary(auth::add_role),
-            "RoleGet" "auth/role/get" => User query(auth::get_role),
-            "RoleList" "auth/role/list" => Root query(auth::list_roles),
-            "RoleDelete" "auth/role/delete" => Root unary(auth::delete_role),
-            "RoleGrantPermission" "auth/role/grant" => Root unary(auth::grant_permission),
-            "RoleRevokePermission" "auth/role/revoke" => Root unary(auth::revoke_permission),
+            "Authenticate" "auth/authenticate" => None Exempt unary(auth::authenticate),
+            "AuthEnable" "auth/enable" => Root PerOperation unary(auth::enable),
+            "AuthDisable" "auth/disable" => Root PerOperation unary(auth::disable),
+            "AuthStatus" "auth/status" => None PerCall unary(auth::status),
+            "UserAdd" "auth/user/add" => Root PerOperation unary(auth::add_user),
+            "UserGet" "auth/user/get" => User PerCall query(auth::get_user),
+            "UserList" "auth/user/list" => Root PerCall query(auth::list_users),
+            "UserDelete" "auth/user/delete" => Root PerOperation unary(auth::delete_user),
+            "UserChangePassword" "auth/user/changepw" => Root PerOperation unary(auth::change_password),
+            "UserGrantRole" "auth/user/grant" => Root PerOperation unary(auth::grant_role),
+            "UserRevokeRole" "auth/user/revoke" => Root PerOperation unary(auth::revoke_role),
+            "RoleAdd" "auth/role/add" => Root PerOperation unary(auth::add_role),
+            "RoleGet" "auth/role/get" => User PerCall query(auth::get_role),
+            "RoleList" "auth/role/list" => Root PerCall query(auth::list_roles),
+            "RoleDelete" "auth/role/delete" => Root PerOperation unary(auth::delete_role),
+            "RoleGrantPermission" "auth/role/grant" => Root PerOperation unary(auth::grant_permission),
+            "RoleRevokePermission" "auth/role/revoke" => Root PerOperation unary(auth::revoke_permission),
         }
     }
 });
@@ -109,4 +112,48 @@ pub(crate) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
 /// The response to any other call.
 pub(crate) fn unimplemented(path: &str) -> Status {
     Status::unimplemented(format!("quorate: {path} is not implemented"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::call::UNCHECKED_BYTES_MAX;
+    use crate::pages::PAGES;
+
+    #[test]
+    fn the_manual_has_the_tables_of_calls_and_pages() {
+        let calls = METHODS.iter().map(|method| {
+            let json = match method.gateway {
+                [] => "None".to_owned(),
+                paths => format!("`{}`", paths.join("`, `")),
+            };
+            let needs = match method.login {
+                Login::None => "Nothing",
+                Login::User => "User",
+                Login::Root => "Root",
+            };
+            let rate = match method.rate {
+                Rate::PerOperation => "Each operation",
+                Rate::PerCall => "Each call",
+                Rate::Exempt => "Exempt",
+            };
+            format!(
+                "| `{}` | {json} | {needs} | {} KiB | {rate} |\n",
+                &method.path[1..],
+                UNCHECKED_BYTES_MAX >> 10
+            )
+        });
+        let pages = PAGES.map(|(path, _)| format!("| `{path}` | Nothing |\n"));
+        let page = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../docs/reference/entry-points.md"
+        );
+        let text = std::fs::read_to_string(page).unwrap();
+        for rows in [calls.collect(), pages.concat()] {
+            assert!(
+                text.contains(&format!("--- |\n{rows}\n")),
+                "{page} must have a table with these rows:\n{rows}"
+            );
+        }
+    }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_server::serving::kv_client::AdmittedWatch;
-use quorate_state::kv::{Access, Error, Keys, Store};
+use quorate_state::kv::{Access, Error, Keys, Op, Range, Store};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::Status;
 
@@ -142,6 +142,11 @@ impl Stream<'_> {
             false => request.key.clone(),
         };
         let keys = keys(key, request.range_end.clone());
+        let range = Op::Range(Range {
+            keys: keys.clone(),
+            ..Range::default()
+        });
+        let paced = self.call.admit_read(Some(&range)).await;
         let check = || {
             self.call
                 .look(|store| Ok(store.auth().check(&self.call.caller, &keys, Access::Read)))
@@ -152,7 +157,8 @@ impl Stream<'_> {
         }
         let permitted = check()?;
         let compacted = self.call.look(|store| Ok(store.compacted()))?;
-        let (id, revision) = match self.add(&request, &keys, permitted) {
+        let paced = paced.map_err(|status| status.message().to_owned());
+        let (id, revision) = match paced.and_then(|()| self.add(&request, &keys, permitted)) {
             Ok(added) => added,
             Err(cancel_reason) => {
                 let refusal = self.response(NO_WATCH, self.revision()?);

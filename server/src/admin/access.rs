@@ -13,6 +13,7 @@ use std::path::Path;
 
 use quorate_protocol::{Acl, Id, Perms};
 use quorate_state::State;
+use quorate_state::kv::Store;
 
 use crate::serving::services::Services;
 use crate::system::random::{Randomness, SystemRandomness};
@@ -75,6 +76,13 @@ impl LocalKey {
         fs::rename(&unfinished, &path)
     }
 
+    /// Returns true if this value of the header `Authorization` has the key.
+    pub(super) fn is_in(&self, header: &str) -> bool {
+        header
+            .split_once(' ')
+            .is_some_and(|(scheme, shown)| scheme == LOCAL_SCHEME && self.is(shown))
+    }
+
     fn is(&self, shown: &str) -> bool {
         is_same(self.0.as_bytes(), shown.as_bytes())
     }
@@ -101,6 +109,13 @@ pub fn is_same(known: &[u8], shown: &[u8]) -> bool {
     known.len() == shown.len() && differences == 0
 }
 
+/// Returns true if an administrator with these [identities](super::handle::AdminHandle::identities) may read etcd's data.
+///
+/// Any ZooKeeper client can add itself to an open ACL of `/`, so that ACL does not override etcd's authentication.
+pub fn may_read_keys(identities: &[Id], store: &Store) -> bool {
+    !store.auth().is_enabled() || identities.iter().any(Id::is_superuser)
+}
+
 /// Who has asked, and whether that may do everything here.
 pub(super) struct Verdict {
     /// Nobody, if nothing was proved, or if the key was shown.
@@ -111,16 +126,22 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
-    /// Returns true if an authorized request may also read the key-value store. Unless the root's ACL is closed, any
-    /// ZooKeeper client can add itself to it, so that ACL does not override etcd's authentication.
+    /// Returns true if the request is authorized, and may also read the key-value store.
     pub(super) fn may_read_keys(&self, server: &Services) -> bool {
-        let is_protected =
-            |state: &State| state.kv().is_some_and(|store| store.auth().is_enabled());
-        let has_local_key = self.identities.is_empty();
-        self.result.is_ok()
-            && (has_local_key
-                || self.identities.iter().any(Id::is_superuser)
-                || !server.replica.inspect(is_protected))
+        let may = |state: &State| {
+            state
+                .kv()
+                .is_none_or(|store| may_read_keys(&self.authority(), store))
+        };
+        self.result.is_ok() && server.replica.inspect(may)
+    }
+
+    /// The identities that an authorized request acts with. The local key is the superuser's.
+    pub(super) fn authority(&self) -> Vec<Id> {
+        match self.identities.is_empty() {
+            true => vec![Id::superuser()],
+            false => self.identities.clone(),
+        }
     }
 
     fn refused(refusal: Refusal) -> Self {

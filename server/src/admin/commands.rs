@@ -1,4 +1,4 @@
-//! The commands of the HTTP port: ZooKeeper's, and those for leadership and drain.
+//! The table of the admin port's commands, with the authority that each needs. `docs/reference/entry-points.md` has the same rows.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -22,6 +22,8 @@ pub(super) enum Access {
     /// Local clients, and authorized remote clients. The command resets statistics or names users, and changes no data.
     Nearby,
     Authorized,
+    /// Authorized clients that may also read etcd's data. The command returns or replaces both data sets.
+    AuthorizedForKeys,
 }
 
 /// What a command does.
@@ -76,6 +78,13 @@ const fn act(method: Method, names: &'static [&'static str], act: Act) -> Comman
     }
 }
 
+const fn on_all_data(method: Method, names: &'static [&'static str], does: Act) -> Command {
+    Command {
+        access: Access::AuthorizedForKeys,
+        ..act(method, names, does)
+    }
+}
+
 const fn open(names: &'static [&'static str], act: Act) -> Command {
     Command {
         names,
@@ -87,7 +96,7 @@ const fn open(names: &'static [&'static str], act: Act) -> Command {
 
 /// All of them, in the order in which they are listed.
 pub(super) static COMMANDS: &[Command] = &[
-    act(Method::Get, &["backup"], Act::Backup),
+    on_all_data(Method::Get, &["backup"], Act::Backup),
     look(&["configuration", "conf", "config"], answers::configuration),
     reset(&["connection_stat_reset", "crst"], reset_connections),
     look(&["connections", "cons"], answers::connections),
@@ -108,7 +117,7 @@ pub(super) static COMMANDS: &[Command] = &[
         answers::trace_mask(server.trace_mask.load(Relaxed))
     }),
     look(&["hash"], answers::digests),
-    act(Method::Get, &["history"], Act::History),
+    on_all_data(Method::Get, &["history"], Act::History),
     look(
         &["initial_configuration", "icfg"],
         answers::initial_configuration,
@@ -122,7 +131,7 @@ pub(super) static COMMANDS: &[Command] = &[
             answers::leader(server).ok_or_else(|| "server is not initialized".to_owned())
         }),
     ),
-    look(&["limits"], limits::list),
+    open(&["limits"], Act::Ask(limits::ask)),
     act(Method::Get, &["lock_history"], Act::LockHistory),
     act(Method::Get, &["locks"], Act::Locks),
     look(&["monitor", "mntr"], answers::monitor),
@@ -256,6 +265,20 @@ mod tests {
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), all);
+    }
+
+    #[test]
+    fn the_manual_has_the_table_of_commands() {
+        crate::admin::manual::assert_has_table(COMMANDS.iter().map(|command| {
+            let needs = match command.access {
+                Access::Anybody => "Nothing",
+                Access::Nearby => "Local client or administrator",
+                Access::Authorized => "Administrator",
+                Access::AuthorizedForKeys => "Administrator of both",
+            };
+            let method = format!("{:?}", command.method).to_uppercase();
+            format!("| `{}` | {method} | {needs} |", command.names.join("`, `"))
+        }));
     }
 
     #[test]

@@ -42,44 +42,52 @@ pub enum Word {
 }
 
 impl Word {
-    const ALL: [(Self, &'static str); 22] = [
-        (Self::Ruok, "ruok"),
-        (Self::Srvr, "srvr"),
-        (Self::Stat, "stat"),
-        (Self::Mntr, "mntr"),
-        (Self::Conf, "conf"),
-        (Self::Cons, "cons"),
-        (Self::Dump, "dump"),
-        (Self::Wchs, "wchs"),
-        (Self::Wchc, "wchc"),
-        (Self::Wchp, "wchp"),
-        (Self::Envi, "envi"),
-        (Self::Isro, "isro"),
-        (Self::Peer, "peer"),
-        (Self::Srst, "srst"),
-        (Self::Crst, "crst"),
-        (Self::Dirs, "dirs"),
-        (Self::Hash, "hash"),
-        (Self::Gtmk, "gtmk"),
-        (Self::Stmk, "stmk"),
-        (Self::Apiv, "apiv"),
-        (Self::Ftfl, "ftfl"),
-        (Self::Lgif, "lgif"),
+    /// The table of words, which `docs/reference/entry-points.md` repeats. A word without a row is not recognized.
+    const ALL: [(Self, &'static str, Needs); 22] = [
+        (Self::Ruok, "ruok", Needs::Whitelist),
+        (Self::Srvr, "srvr", Needs::Nothing),
+        (Self::Stat, "stat", Needs::Whitelist),
+        (Self::Mntr, "mntr", Needs::Whitelist),
+        (Self::Conf, "conf", Needs::Whitelist),
+        (Self::Cons, "cons", Needs::Whitelist),
+        (Self::Dump, "dump", Needs::Whitelist),
+        (Self::Wchs, "wchs", Needs::Whitelist),
+        (Self::Wchc, "wchc", Needs::Whitelist),
+        (Self::Wchp, "wchp", Needs::Whitelist),
+        (Self::Envi, "envi", Needs::Whitelist),
+        (Self::Isro, "isro", Needs::Nothing),
+        (Self::Peer, "peer", Needs::Nothing),
+        (Self::Srst, "srst", Needs::Whitelist),
+        (Self::Crst, "crst", Needs::Whitelist),
+        (Self::Dirs, "dirs", Needs::Whitelist),
+        (Self::Hash, "hash", Needs::Whitelist),
+        (Self::Gtmk, "gtmk", Needs::Whitelist),
+        (Self::Stmk, "stmk", Needs::Whitelist),
+        (Self::Apiv, "apiv", Needs::Whitelist),
+        (Self::Ftfl, "ftfl", Needs::Whitelist),
+        (Self::Lgif, "lgif", Needs::Whitelist),
     ];
 
     /// `None` for bytes that are no command, and so may be the length of a frame.
     pub fn parse(bytes: &[u8; 4]) -> Option<Self> {
         Self::ALL
             .into_iter()
-            .find_map(|(word, name)| (name.as_bytes() == bytes).then_some(word))
+            .find_map(|(word, name, _)| (name.as_bytes() == bytes).then_some(word))
     }
 
-    fn name(self) -> &'static str {
+    fn row(self) -> (&'static str, Needs) {
         Self::ALL
             .into_iter()
-            .find_map(|(word, name)| (word == self).then_some(name))
-            .unwrap_or_default()
+            .find_map(|(word, name, needs)| (word == self).then_some((name, needs)))
+            .unwrap_or(("", Needs::Whitelist))
     }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Needs {
+    Nothing,
+    /// `4lw.commands.whitelist` must name the word.
+    Whitelist,
 }
 
 /// ZooKeeper's, for a server that runs and serves nobody. Readiness probes wait for as long as this is
@@ -165,8 +173,8 @@ pub(crate) fn answer_early(
 /// What is said instead if `word` is not allowed. Three always are: `zkServer.sh status` asks `srvr`, clients that
 /// read without a majority look for a better server by `isro`, and `quorate health` has to know of all servers by `peer`.
 fn refusal(words: &FourLetterWords, word: Word) -> Option<String> {
-    let name = word.name();
-    let is_allowed = matches!(word, Word::Srvr | Word::Isro | Word::Peer) || words.allows(name);
+    let (name, needs) = word.row();
+    let is_allowed = needs == Needs::Nothing || words.allows(name);
     (!is_allowed).then(|| format!("{name} is not executed because it is not in the whitelist.\n"))
 }
 
@@ -203,15 +211,21 @@ mod tests {
 
     #[test]
     fn a_word_is_known_by_its_four_letters_and_in_no_other_case() {
-        for (word, name) in Word::ALL {
+        for (word, name, _) in Word::ALL {
             let bytes: [u8; 4] = name.as_bytes().try_into().expect("four letters");
             assert_eq!(Word::parse(&bytes), Some(word));
-            assert_eq!(word.name(), name);
+            assert_eq!(word.row().0, name);
             assert_eq!(
                 Word::parse(&bytes.map(|byte| byte.to_ascii_uppercase())),
                 None
             );
         }
+    }
+
+    #[test]
+    fn the_manual_has_the_table_of_words() {
+        let rows = Word::ALL.map(|(_, name, needs)| format!("| `{name}` | {needs:?} |"));
+        crate::admin::manual::assert_has_table(rows);
     }
 
     #[test]
@@ -226,8 +240,8 @@ mod tests {
         let words = Config::load(None, &[]).unwrap().0.four_letter_words;
         let answered = Word::ALL
             .into_iter()
-            .filter(|(word, _)| refusal(&words, *word).is_none());
-        let answered: Vec<&str> = answered.map(|(_, name)| name).collect();
+            .filter(|(word, ..)| refusal(&words, *word).is_none());
+        let answered: Vec<&str> = answered.map(|(_, name, _)| name).collect();
         assert_eq!(answered, ["srvr", "isro", "peer"]);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::http::{Request, header};
 use quorate_protocol::Id;
 
-use super::access::{Verdict, authorize};
+use super::access::authorize;
 use super::http::Peer;
 use super::port::Shared;
 use super::{commands, run};
@@ -51,11 +51,8 @@ impl AdminHandle {
     /// Who somebody is that was [admitted](Self::admit), as long as that still would be. The key is the superuser's.
     pub fn identities(&self, peer: &Peer, authorization: &str) -> Option<Vec<Id>> {
         let server = self.services().ok()?;
-        match authorize(&server, &self.0.key, peer.address, Some(authorization)) {
-            Verdict { result: Err(_), .. } => None,
-            Verdict { identities, .. } if identities.is_empty() => Some(vec![Id::superuser()]),
-            Verdict { identities, .. } => Some(identities),
-        }
+        let verdict = authorize(&server, &self.0.key, peer.address, Some(authorization));
+        verdict.result.is_ok().then(|| verdict.authority())
     }
 
     /// Runs a command as a request for `NAME?QUERY` does.

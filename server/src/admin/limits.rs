@@ -52,7 +52,14 @@ pub(super) enum ChangeError {
     Unknown(#[from] io::Error),
 }
 
-pub(super) fn list(server: &Services) -> Data {
+/// Lists the limits, or fails if the stored ones are not valid: servers may then enforce different limits, or none.
+pub(super) fn ask(server: &Services, _: &Query) -> Result<Data, String> {
+    let (stored, _) = server.stored_limits().unwrap_or_default();
+    Policy::decode(&stored).map_err(|error| ChangeError::Stored(error).to_string())?;
+    Ok(list(server))
+}
+
+fn list(server: &Services) -> Data {
     server.load_limits();
     let limits = &server.traffic().limits;
     let rules = limits.rules();

@@ -3,6 +3,8 @@
 pub mod four_letter;
 mod keeper;
 mod listings;
+#[cfg(test)]
+pub(crate) mod manual;
 pub mod metrics;
 mod monitor;
 mod peers;

@@ -7,7 +7,8 @@
 //!
 //! The last lines describe this server only. Each [condition](crate::serving::conditions) has a line with `condition`, its
 //! name and an explanation, and a line with `warning` has the same form. A server that does not enforce hard quotas adds
-//! `setting`, `enforceQuota` and `false`.
+//! `setting`, `enforceQuota` and `false`. A server with an etcd port adds `etcd`, the number of calls since startup, and its
+//! connections and watches.
 
 use std::fmt::Write as _;
 
@@ -35,6 +36,10 @@ pub(super) fn peer(server: &Services, states: Option<(u64, Vec<MemberState>)>) -
     }
     if !server.config.enforce_quota && !server.traffic().limits.enforces_quotas() {
         text.push_str("setting\tenforceQuota\tfalse\n");
+    }
+    if let Some(calls) = server.metrics.grpc.calls() {
+        let (connections, watches) = server.traffic().etcd_clients();
+        let _ = writeln!(text, "etcd\t{calls}\t{connections}\t{watches}");
     }
     text
 }

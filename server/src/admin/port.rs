@@ -15,7 +15,7 @@ use axum::extract::{Extension, Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{MethodRouter, get};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -68,6 +68,7 @@ pub(super) struct Shared {
     pub(super) history: Arc<tokio::sync::Mutex<()>>,
     pub(super) refusals: LogLimit,
     hosts: AllowedHosts,
+    is_key_only: bool,
     /// Held while a page of metrics is made: however many ask, one thread works for them.
     metrics: tokio::sync::Mutex<()>,
     phase: Mutex<Phase>,
@@ -103,6 +104,7 @@ impl AdminPort {
             history: Arc::default(),
             refusals: LogLimit::default(),
             hosts: AllowedHosts::new(full),
+            is_key_only: full.extra.admin_key_only,
             metrics: tokio::sync::Mutex::default(),
             phase: Mutex::new(Phase::Starting),
             address: Mutex::default(),
@@ -168,20 +170,33 @@ async fn serve(shared: Arc<Shared>, pages: Router, address: SocketAddr, stop: Ca
     }
     let idle = Duration::from_millis(shared.config.idle_timeout_ms.into());
     let check = middleware::from_fn_with_state(Arc::clone(&shared), check_host);
+    let key = middleware::from_fn_with_state(Arc::clone(&shared), check_key);
     http::serve(
         listener,
-        router(shared).merge(pages).layer(check),
+        router(shared).merge(pages).layer(check).layer(key),
         idle,
         stop,
     )
     .await;
 }
 
+/// With `quorate.adminKeyOnly=true`, rejects every request that lacks the local key.
+async fn check_key(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
+    let shown = request.headers().get(header::AUTHORIZATION);
+    let shown = shown.and_then(|value| value.to_str().ok());
+    if !shared.is_key_only || shown.is_some_and(|shown| shared.key.is_in(shown)) {
+        return next.run(request).await;
+    }
+    let text = "this port requires the key in the admin-access file: run quorate with --admin DATA_DIR on this machine, or set \
+                quorate.adminKeyOnly=false\n";
+    (StatusCode::UNAUTHORIZED, text).into_response()
+}
+
 /// Rejects a request under an unknown name. Probes and scrapes are exempt: they change nothing and name no paths.
 async fn check_host(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     let path = request.uri().path();
     let command = path.strip_prefix(shared.config.command_url.as_str());
-    let is_exempt = matches!(path, "/livez" | "/ready" | "/readyz" | "/metrics")
+    let is_exempt = PAGES.iter().any(|(page, _)| *page == path)
         || matches!(command, Some("/ruok" | "/monitor" | "/mntr"));
     if is_exempt || shared.hosts.allow(request.headers()) {
         return next.run(request).await;
@@ -218,14 +233,21 @@ fn bind(address: SocketAddr) -> io::Result<Listener> {
     }
 }
 
+type Page = fn() -> MethodRouter<Arc<Shared>>;
+
+/// The pages that need no authority, and are served under any host name. `docs/reference/entry-points.md` has the same rows.
+const PAGES: [(&str, Page); 4] = [
+    ("/livez", || get(livez)),
+    ("/metrics", || get(metrics)),
+    ("/ready", || get(ready)),
+    ("/readyz", || get(readyz)),
+];
+
 fn router(shared: Arc<Shared>) -> Router {
-    Router::new()
-        .route("/livez", get(livez))
-        .route("/metrics", get(metrics))
-        .route("/ready", get(ready))
-        .route("/readyz", get(readyz))
-        .fallback(other)
-        .with_state(shared)
+    let router = PAGES.iter().fold(Router::new(), |router, (path, page)| {
+        router.route(path, page())
+    });
+    router.fallback(other).with_state(shared)
 }
 
 impl Shared {

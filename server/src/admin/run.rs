@@ -137,7 +137,7 @@ pub(super) async fn run(
     request: &Parts,
 ) -> Outcome {
     let query = Query::new(request.uri.query());
-    if let Act::OfTheProcess(say) = command.act {
+    if let (Act::OfTheProcess(say), Access::Anybody) = (command.act, command.access) {
         return Outcome::Said(say());
     }
     let Ok(server) = shared.services() else {
@@ -147,7 +147,7 @@ pub(super) async fn run(
     let is_open = match command.access {
         Access::Anybody => true,
         Access::Nearby => is_nearby,
-        Access::Authorized => false,
+        Access::Authorized | Access::AuthorizedForKeys => false,
     };
     let (mut administrator, mut may_read_keys) = (String::new(), false);
     if !is_open {
@@ -155,9 +155,8 @@ pub(super) async fn run(
         let shown = shown.and_then(|value| str::from_utf8(value.as_bytes()).ok());
         let mut verdict = authorize(&server, &shared.key, peer.address, shown);
         may_read_keys = verdict.may_read_keys(&server);
-        let lacks_keys = matches!(command.act, Act::Backup | Act::History)
-            && verdict.result.is_ok()
-            && !may_read_keys;
+        let lacks_keys =
+            command.access == Access::AuthorizedForKeys && verdict.result.is_ok() && !may_read_keys;
         if lacks_keys {
             verdict.result = Err(Refusal::NotAuthorizedForKeys);
             verdict.is_guessable = false;
@@ -275,6 +274,7 @@ async fn take_snapshot(shared: &Arc<Shared>, server: &Arc<Services>, query: &Que
         return disabled("admin.snapshot.enabled=false");
     }
     let too_soon = || {
+        server.metrics.snapshots_rate_limited.fetch_add(1, Relaxed);
         let ms = shared.config.rate_limit_ms;
         let text = format!(
             "rate limited: admin.rateLimiterIntervalInMS allows one snapshot every {ms} ms"

@@ -7,6 +7,7 @@
 mod behind_warning;
 mod connection;
 pub mod dispatch;
+mod entry_points;
 pub mod greeting;
 pub mod listener;
 mod relocation;

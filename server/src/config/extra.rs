@@ -23,6 +23,8 @@ pub struct ExtraConfig {
     pub zookeeper_port_enabled: bool,
     /// `admin.allowedHosts`: further names for the `Host` header on the admin port, or `*`. Empty if it is not set.
     pub admin_allowed_hosts: Vec<String>,
+    /// `quorate.adminKeyOnly`: whether every request to the admin port needs the key in the `admin-access` file.
+    pub admin_key_only: bool,
     /// `quorate.historyHours`: how far back the snapshots and the log reach, at least.
     pub history: Duration,
     /// `quorate.backupHistory`: whether scheduled backups include the log.
@@ -48,6 +50,7 @@ impl ExtraConfig {
             bulk_writes_min: set.number("quorate.bulkWritesMin"),
             zookeeper_port_enabled: set.is(exposure::ZOOKEEPER_PORT_ENABLED),
             admin_allowed_hosts: allowed_hosts(set)?,
+            admin_key_only: set.is("quorate.adminKeyOnly"),
             history: hours("quorate.historyHours"),
             backup_history: set.is("quorate.backupHistory"),
             archive_dir: set.path("quorate.archiveDir"),

@@ -289,6 +289,9 @@ pub(super) const TABLES: &[&[Key]] = &[
             "Minimum milliseconds between two `snapshot` commands."),
         key("quorate.console", Switch, "true",
             "Serves the [web console](console.md) at `/console/`, unless `admin.commandURL` uses that path."),
+        key("quorate.adminKeyOnly", Switch, "false",
+            "Serves only requests that have the key in the `admin-access` file, as local `quorate` commands do. This also \
+             closes the probes, metrics and console on the admin port."),
         key("admin.forceHttps",
             Off("TLS on the admin port is", "remove the line, and leave admin.serverAddress on loopback"), "false",
             "`true` is rejected: the admin port does not support TLS."),

@@ -88,6 +88,7 @@ impl Disconnect {
         (Self::Malformed, "malformed"),
         (Self::BadFrame, "bad_frame"),
         (Self::AuthFailed, "auth_failed"),
+        (Self::OtherEnsemble, "other_ensemble"),
         (Self::SlowReader, "slow_reader"),
         (Self::SlowWriter, "slow_writer"),
         (Self::TooManyWatches, "too_many_watches"),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
@@ -29,6 +29,13 @@ pub struct GrpcMethod {
 }
 
 impl GrpcMetrics {
+    /// Returns the number of calls started, or `None` if this server does not serve the etcd API.
+    pub(crate) fn calls(&self) -> Option<u64> {
+        let methods = self.methods.lock();
+        let started = methods.values().map(|method| method.started.load(Relaxed));
+        started.reduce(u64::wrapping_add)
+    }
+
     /// Returns the counters of a method, and exports them from now on.
     pub fn method(&self, path: &'static str, is_unary: bool) -> Arc<GrpcMethod> {
         Arc::clone(self.methods.lock().entry((path, is_unary)).or_default())

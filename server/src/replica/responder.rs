@@ -50,6 +50,7 @@ impl Responder<'_> {
                 greet(inner, grant.as_ref(), read_only);
             }
             (Some(PendingReply::Write { xid, op, since_us }), Reply::Write(result)) => {
+                inner.count_applied(xid, has_succeeded(&result), now_us);
                 let bytes = reply_write(inner, xid, op, zxid, &result);
                 let latency_us = inner.count_answered(since_us, now_us);
                 inner.note_unsent_write(since_us);
@@ -300,6 +301,14 @@ impl Responder<'_> {
                 }
             },
         );
+    }
+}
+
+/// A multi that has failed has an error in place of each result.
+fn has_succeeded(result: &Result<Response<'_>, OpError>) -> bool {
+    match result {
+        Ok(Response::Multi(results)) => !matches!(results.first(), Some(MultiResult::Error(_))),
+        result => result.is_ok(),
     }
 }
 

@@ -175,14 +175,19 @@ impl Services {
     pub async fn catch_up_kv(&self) -> Result<(), KvError> {
         let caught_up = async {
             self.inspect_kv(|_| ())?;
-            self.until_it_serves().await;
-            let index = self.kv.read_indexes.next(|| self.read_index()).await;
-            self.replica.reach(index).await;
+            self.catch_up().await;
             Ok(())
         };
         timeout(PATIENCE, caught_up)
             .await
             .unwrap_or(Err(KvError::TimedOut))
+    }
+
+    /// Waits until this server has applied everything that was committed before the call, however long that takes.
+    pub(crate) async fn catch_up(&self) {
+        self.until_it_serves().await;
+        let index = self.kv.read_indexes.next(|| self.read_index()).await;
+        self.replica.reach(index).await;
     }
 
     /// Pauses after a failure, because the caller tries again.

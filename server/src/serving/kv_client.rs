@@ -175,20 +175,23 @@ impl KvClient {
         let (keys, bytes) = (keys_of(&request), request.bytes_put());
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         let account = self.client.account();
-        account.count_write(keys.first().copied(), bytes, self.now_us());
+        let uncounted = account.count_write(keys.first().copied(), bytes, self.now_us());
         // Keep-alives must be on time, however many a connection has.
         let is_queued = !matches!(request, Request::Renew { .. });
         let writer = is_queued.then_some((&self.client, keys.len()));
-        self.server
-            .write_kv_as(writer, waits, caller, request)
-            .await
+        let written = self.server.write_kv_as(writer, waits, caller, request);
+        let answer = written.await?;
+        if let Some(write) = uncounted {
+            account.count_applied(&write, self.now_us());
+        }
+        Ok(answer)
     }
 
     async fn pace(&self, caller: &Caller, demand: &Demand<'_>) -> Result<(), LimitExceeded> {
         let (identities, now_us) = (identities_of(caller), self.now_us());
         let delay_us = self.client.admit(&identities, demand, DELAY_MAX_US, now_us);
         if !matches!(delay_us, Ok(0)) {
-            self.client.account().count_limited(now_us);
+            self.client.count_limited(&delay_us, now_us);
             tokio::time::sleep(Duration::from_micros(delay_us?)).await;
         }
         Ok(())

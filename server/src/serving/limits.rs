@@ -8,7 +8,7 @@ use quorate_state::kv::{Caller, Done, Keys, Op, Range};
 use quorate_state::{Query, Reader};
 
 use super::services::Services;
-use crate::traffic::limits::{PATH, Policy, Rule};
+use crate::traffic::limits::{PATH, Rule};
 
 const POLL: Duration = Duration::from_millis(200);
 /// Keys that are counted under one lock.
@@ -42,23 +42,8 @@ impl Services {
         if std::mem::replace(&mut *loaded, zxid) == zxid {
             return;
         }
-        match Policy::decode(&self.stored_limits().unwrap_or_default().0) {
-            Ok(policy) => {
-                let ignored = self.traffic().limits.replace(&policy);
-                let (limits, enforce_quotas) = (policy.limits.len(), policy.enforce_quotas);
-                tracing::info!(limits, enforce_quotas, "loaded the limits");
-                if ignored > 0 {
-                    tracing::warn!(
-                        ignored,
-                        "some limits in {PATH} are not enforced here: they are invalid or need a later release"
-                    );
-                }
-            }
-            Err(error) => {
-                self.traffic().limits.replace(&Policy::default());
-                tracing::warn!(%error, "{PATH} is not valid, so no limits are enforced: delete it as the superuser");
-            }
-        }
+        let (data, _) = self.stored_limits().unwrap_or_default();
+        self.traffic().limits.load(&data);
     }
 
     /// Counts the keys or bytes under each limited prefix that is not up to date.

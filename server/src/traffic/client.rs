@@ -13,7 +13,7 @@ use super::Traffic;
 use super::fairness::{Load, Turn, Writer};
 use super::limits::{Demand, LimitExceeded, Resource, Rule, Scope, Who};
 use super::meter::{Access, Meter, Rates};
-use super::namespaces::{Namespace, Namespaces, Target};
+use super::namespaces::{Namespace, Namespaces, Target, UncountedWrite};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
@@ -93,17 +93,30 @@ impl Account {
         self.count(target, (Access::Read, bytes as u64), now_us);
     }
 
-    pub(crate) fn count_write(&self, target: Option<Target<'_>>, bytes: usize, now_us: u64) {
-        self.count(target, (Access::Write, bytes as u64), now_us);
+    /// Counts a write before it is proposed. Pass the result to [`Account::count_applied`] if the write succeeds.
+    pub(crate) fn count_write(
+        &self,
+        target: Option<Target<'_>>,
+        bytes: usize,
+        now_us: u64,
+    ) -> Option<UncountedWrite> {
+        self.count(target, (Access::Write, bytes as u64), now_us)
     }
 
-    fn count(&self, target: Option<Target<'_>>, request: (Access, u64), now_us: u64) {
+    pub(crate) fn count_applied(&self, write: &UncountedWrite, now_us: u64) {
+        self.namespaces.count_applied(write, now_us);
+    }
+
+    fn count(
+        &self,
+        target: Option<Target<'_>>,
+        request: (Access, u64),
+        now_us: u64,
+    ) -> Option<UncountedWrite> {
         let mut state = self.state.lock();
         state.meter.at(now_us).add_request(request.0, request.1);
-        if let Some(target) = target {
-            let last = &mut state.namespace;
-            self.namespaces.count(last, target, request, now_us);
-        }
+        self.namespaces
+            .count(&mut state.namespace, target?, request, now_us)
     }
 
     /// Counts a request that a hard limit has delayed or rejected.
@@ -229,6 +242,18 @@ impl Client {
         self.take_places(now_us)?;
         let limits = &self.traffic.limits;
         limits.pace(self.who(identities), demand, delay_max_us, now_us)
+    }
+
+    /// Counts a request that has been delayed or rejected with this result of [`Client::admit`].
+    pub(crate) fn count_limited(&self, admitted: &Result<u64, LimitExceeded>, now_us: u64) {
+        self.account.count_limited(now_us);
+        let limits = &self.traffic.limits;
+        let counter = match admitted {
+            Ok(_) => &limits.delayed,
+            Err(exceeded) if exceeded.is_rate() => &limits.throttled,
+            Err(_) => return,
+        };
+        counter.fetch_add(1, Relaxed);
     }
 
     pub(crate) fn has_watch_limit(&self, identities: &[Id]) -> bool {

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
 
@@ -83,6 +84,13 @@ impl Traffic {
             }
             accounts.closed.push_back(Arc::clone(account));
         }
+    }
+
+    /// Returns the number of open connections to the etcd port, and of their watches.
+    pub(crate) fn etcd_clients(&self) -> (u64, u64) {
+        let (connections, _) = self.sum(|it| (it.protocol == Protocol::Etcd).into());
+        let (watches, _) = self.sum(|it| it.etcd_watches.load(Relaxed));
+        (connections, watches)
     }
 
     /// Sums `amount` over the open connections. Also returns their number.

@@ -52,6 +52,24 @@ pub(crate) struct Totals {
     pub(crate) writes: Summary,
 }
 
+/// A write to a namespace that is not in the table.
+#[derive(Debug)]
+pub(crate) struct UncountedWrite {
+    namespace: String,
+    bytes: u64,
+}
+
+impl Namespace {
+    fn count(&self, access: Access, bytes: u64, now_us: u64) {
+        let mut counts = self.counts.lock();
+        counts.meter.at(now_us).add_request(access, bytes);
+        match access {
+            Access::Read => counts.totals.reads.record(bytes),
+            Access::Write => counts.totals.writes.record(bytes),
+        }
+    }
+}
+
 impl Target<'_> {
     /// Returns true for a path whose first component is `namespace`, without searching or validating the path.
     fn is_path_in(&self, namespace: &str) -> bool {
@@ -90,29 +108,45 @@ impl Target<'_> {
 
 impl Namespaces {
     /// Counts a request. `last` is the caller's cache: most connections stay in one namespace.
+    ///
+    /// A write is counted before its outcome is known, and one that fails must not take a place in the table. So a write to an
+    /// unknown namespace is returned instead, for [`Namespaces::count_applied`].
     pub(super) fn count(
         &self,
         last: &mut Option<Arc<Namespace>>,
         target: Target<'_>,
         (access, bytes): (Access, u64),
         now_us: u64,
-    ) {
+    ) -> Option<UncountedWrite> {
         let namespace = match last {
             Some(last) if target.is_path_in(&last.name) => last,
             last => {
-                let Some((mark, name)) = target.name() else {
-                    return;
-                };
-                last.take_if(|last| last.name.strip_prefix(mark) != Some(name));
-                last.get_or_insert_with(|| self.find(&[mark, name].concat(), now_us))
+                let (mark, name) = target.name()?;
+                match last {
+                    Some(last) if last.name.strip_prefix(mark) == Some(name) => last,
+                    last => {
+                        let name = [mark, name].concat();
+                        if matches!(access, Access::Write)
+                            && !self.0.lock().by_name.contains_key(&*name)
+                        {
+                            return Some(UncountedWrite {
+                                namespace: name,
+                                bytes,
+                            });
+                        }
+                        last.insert(self.find(&name, now_us))
+                    }
+                }
             }
         };
-        let mut counts = namespace.counts.lock();
-        counts.meter.at(now_us).add_request(access, bytes);
-        match access {
-            Access::Read => counts.totals.reads.record(bytes),
-            Access::Write => counts.totals.writes.record(bytes),
-        }
+        namespace.count(access, bytes, now_us);
+        None
+    }
+
+    /// Counts a write that has succeeded, and adds its namespace.
+    pub(super) fn count_applied(&self, write: &UncountedWrite, now_us: u64) {
+        self.find(&write.namespace, now_us)
+            .count(Access::Write, write.bytes, now_us);
     }
 
     fn find(&self, mut name: &str, now_us: u64) -> Arc<Namespace> {
@@ -203,7 +237,8 @@ mod tests {
     fn a_full_table_counts_new_namespaces_together_until_old_ones_are_idle() {
         let namespaces = Namespaces::default();
         let count = |path: &str, now_us| {
-            namespaces.count(&mut None, Target::Path(path), (Access::Write, 1), now_us);
+            let write = namespaces.count(&mut None, Target::Path(path), (Access::Write, 1), now_us);
+            namespaces.count_applied(&write.unwrap(), now_us);
         };
         for number in 0..NAMESPACES_MAX + 5 {
             count(&format!("/n{number}"), 0);

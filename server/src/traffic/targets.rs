@@ -33,6 +33,34 @@ pub(crate) fn paths_of_write(write: &Write) -> impl Iterator<Item = &str> {
     }))
 }
 
+/// Returns the path and the data of each operation that stores data.
+pub(crate) fn data_of_write(write: &Write) -> impl Iterator<Item = (&str, &[u8])> {
+    let own = match write {
+        Write::Create(it)
+        | Write::Create2(it)
+        | Write::CreateContainer(it)
+        | Write::Extended(ExtendedWrite::CreateIfNotExists(it)) => Some((&it.path, &it.data)),
+        Write::CreateTtl(it) => Some((&it.path, &it.data)),
+        Write::SetData(it) => Some((&it.path, &it.data)),
+        _ => None,
+    };
+    let ops = match write {
+        Write::Multi(ops) => &ops[..],
+        _ => &[],
+    };
+    let parts = ops.iter().filter_map(|op| match op {
+        MultiOp::Create(it)
+        | MultiOp::Create2(it)
+        | MultiOp::CreateContainer(it)
+        | MultiOp::Extended(ExtendedWrite::CreateIfNotExists(it)) => Some((&it.path, &it.data)),
+        MultiOp::CreateTtl(it) => Some((&it.path, &it.data)),
+        MultiOp::SetData(it) => Some((&it.path, &it.data)),
+        _ => None,
+    });
+    let all = own.into_iter().chain(parts);
+    all.map(|(path, data)| (path.as_str(), data.as_deref().unwrap_or_default()))
+}
+
 /// Returns the path of each operation.
 pub(crate) fn paths_of_query(query: &Query) -> impl Iterator<Item = &str> {
     let (own, ops): (Option<&str>, &[ReadOp]) = match query {

@@ -33,8 +33,9 @@ pub(crate) const PROGRAM: &str = "etcd";
     The same happens when the binary is called etcd, for example through a symbolic link.\n\n\
     A flag that has no effect is logged. An unknown flag, or one that Quorate cannot honour, is an error. --check only \
     validates the flags, so it can run while etcd does. --set KEY=VALUE \
-    sets any key of zoo.cfg, and can be repeated. The ZooKeeper port and the admin port are closed unless you set \
-    quorate.zookeeperPortEnabled=true or admin.enableServer=true.\n\n\
+    sets any key of zoo.cfg, and can be repeated. The ZooKeeper port is closed unless you set \
+    quorate.zookeeperPortEnabled=true. Unless you set admin.enableServer, the admin port serves only local commands, such as \
+    'quorate limits --admin DATA_DIR'.\n\n\
     The exit codes are those of 'quorate serve'.")]
 pub(crate) struct Etcd {
     /// etcd's flags

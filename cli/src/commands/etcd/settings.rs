@@ -12,9 +12,8 @@ use super::flags::Flags;
 use crate::Failure;
 
 /// How a member of etcd differs from a server of `quorate serve`.
-const DEFAULTS: [(&str, &str); 9] = [
+const DEFAULTS: [(&str, &str); 8] = [
     ("quorate.zookeeperPortEnabled", "false"),
-    ("admin.enableServer", "false"),
     ("standaloneEnabled", "false"),
     ("reconfigEnabled", "true"),
     ("etcd.reconfigEnabled", "true"),
@@ -23,6 +22,14 @@ const DEFAULTS: [(&str, &str); 9] = [
     // Clients of a server without a quorum move on after three seconds, as etcd's watches do.
     ("tickTime", "1000"),
     ("syncLimit", "3"),
+];
+
+/// Unless `--set` names `admin.enableServer`, the admin port serves only local commands such as `quorate limits`, which find it
+/// through the data directory. A fixed port could be in use, and etcd's operators do not expect an open one.
+const PRIVATE_ADMIN_PORT: [(&str, &str); 3] = [
+    ("admin.serverPort", "0"),
+    ("quorate.adminKeyOnly", "true"),
+    ("quorate.console", "false"),
 ];
 
 /// The range of `quorate.heartbeatMs`.
@@ -154,7 +161,12 @@ pub(super) fn translate(flags: &Flags) -> Result<Translation, Failure> {
         notes: Vec::new(),
         links: Vec::new(),
     };
-    for (key, value) in DEFAULTS {
+    let names_admin_port = flags
+        .settings
+        .iter()
+        .any(|it| it.contains("admin.enableServer="));
+    let admin_port = PRIVATE_ADMIN_PORT.into_iter().filter(|_| !names_admin_port);
+    for (key, value) in DEFAULTS.into_iter().chain(admin_port) {
         translation.set(key, value, "quorate etcd".to_owned());
     }
     translation.set("dataDir", data_dir, flags.source("data-dir"));

@@ -124,7 +124,7 @@ impl Look {
                 if !said.is_quorate() {
                     received = received.saturating_sub(looks * WORDS.len() as u64);
                 }
-                servers.insert(server.address.clone(), received);
+                servers.insert(server.address.clone(), received + said.etcd_traffic().calls);
             }
             let there = connections::connections(said.text("cons").unwrap_or_default());
             // The others have asked for words, as this command does.
@@ -184,8 +184,12 @@ impl Look {
                 requests_per_second: received.map(|(now, before)| per_second(*now, *before)),
                 latency_ms: said.and_then(|said| Some(said.latency_ms()?[1])),
                 outstanding: said.and_then(|said| said.number("Outstanding")),
-                connections: said.and_then(|said| said.number("Connections")),
-                watches: said.and_then(|said| said.figure("watch_count")),
+                connections: said.and_then(|said| {
+                    Some(said.number("Connections")? + said.etcd_traffic().connections)
+                }),
+                watches: said.and_then(|said| {
+                    Some(said.figure::<u64>("watch_count")? + said.etcd_traffic().watches)
+                }),
             });
         }
         let mut clients: BTreeMap<&str, ClientLine> = BTreeMap::new();

@@ -80,6 +80,14 @@ impl Condition {
     }
 }
 
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EtcdTraffic {
+    /// Since the server started.
+    pub(super) calls: u64,
+    pub(super) connections: u64,
+    pub(super) watches: u64,
+}
+
 /// What one server has said.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Said(pub(super) BTreeMap<&'static str, Answer>);
@@ -164,6 +172,19 @@ impl Said {
         let (seconds, reason) =
             lines.find_map(|line| line.strip_prefix("stuck\t")?.split_once('\t'))?;
         Some((seconds.parse().ok()?, reason.to_owned()))
+    }
+
+    /// The traffic of the etcd port, by `peer`. ZooKeeper, earlier releases and servers without that port report none.
+    pub(super) fn etcd_traffic(&self) -> EtcdTraffic {
+        let mut lines = self.text("peer").unwrap_or_default().lines();
+        let line = lines.find_map(|line| line.strip_prefix("etcd\t"));
+        let mut numbers = line.unwrap_or_default().split('\t');
+        let mut next = || numbers.next().and_then(|it| it.parse().ok()).unwrap_or(0);
+        EtcdTraffic {
+            calls: next(),
+            connections: next(),
+            watches: next(),
+        }
     }
 
     /// The conditions in the response to `peer`.

@@ -292,6 +292,11 @@ fn counters(server: &Services, sheet: &mut Sheet) {
             &metrics.snapshot_errors,
         ),
         (
+            "snapshot_rate_limited_count",
+            "Admin snapshot commands rejected by admin.rateLimiterIntervalInMS.",
+            &metrics.snapshots_rate_limited,
+        ),
+        (
             "looking_count",
             "Times that this server was without a leader.",
             &metrics.searches,
@@ -349,6 +354,11 @@ fn counters(server: &Services, sheet: &mut Sheet) {
         "unsuccessful_handshake",
         "Connections that did not use TLS where it is required, or whose TLS handshake failed.",
         Samples::Counter(metrics.connection_ends.of(Disconnect::NoTls)),
+    );
+    sheet.add(
+        "ensemble_auth_fail",
+        "Connections closed because the client named another ensemble.",
+        Samples::Counter(metrics.connection_ends.of(Disconnect::OtherEnsemble)),
     );
     let by_name = metrics.answers.operations();
     sheet.add(

@@ -13,11 +13,12 @@ use quorate_protocol::request::SetWatches2;
 use quorate_protocol::{
     ErrorCode, Id, OpCode, Request, RequestHeader, Response, SessionId, Xid, jute, request,
 };
-use quorate_state::{Action, Write};
+use quorate_state::{Action, OpError, Write};
 
 use super::gate;
 use crate::admin::four_letter::Word;
 use crate::clients::dispatch::{Route, route};
+use crate::clients::entry_points::{Needs, entry_point};
 use crate::clients::greeting::{self, Greeting, HANDSHAKE_BYTES_MAX};
 use crate::clients::settings::Settings;
 use crate::replica::budget::LONG_REQUEST_BYTES;
@@ -250,6 +251,9 @@ impl Core {
             Phase::Opening => Ok(None),
             Phase::Open(session) => {
                 while room.requests > 0 && room.bytes > 0 {
+                    if self.refuses_unread(input, now_us) {
+                        break;
+                    }
                     let frame = self.codec.next_frame(input);
                     let Some(frame) = frame.map_err(|_| Disconnect::BadFrame)? else {
                         break;
@@ -278,6 +282,34 @@ impl Core {
                 Ok(None)
             }
         }
+    }
+
+    /// Refuses a long request by its header if the client has yet to log in, and ends the connection.
+    fn refuses_unread(&mut self, input: &mut BytesMut, since_us: u64) -> bool {
+        if self.long_request(input).is_none()
+            || self.settings.authentication.lets_in(&self.identities)
+        {
+            return false;
+        }
+        let Ok(header) = jute::decode::<RequestHeader>(&input[LENGTH_BYTES..]) else {
+            return false;
+        };
+        self.refuse_without_login(Received {
+            xid: header.xid,
+            since_us,
+            bytes: 0,
+            is_short: false,
+        });
+        input.clear();
+        true
+    }
+
+    fn refuse_without_login(&mut self, received: Received) {
+        self.refuse_finally(
+            received,
+            ErrorCode::SessionClosedRequireSaslAuth,
+            Disconnect::NotAuthenticated,
+        );
     }
 
     fn greeting(&mut self, input: &mut BytesMut) -> Result<Option<Step>, Disconnect> {
@@ -319,15 +351,9 @@ impl Core {
             is_short,
         };
         let op = OpCode::from_code(header.op);
-        let authentication = &self.settings.authentication;
-        if !matches!(op, Some(OpCode::Auth | OpCode::Sasl))
-            && !authentication.lets_in(&self.identities)
-        {
-            self.refuse_finally(
-                received,
-                ErrorCode::SessionClosedRequireSaslAuth,
-                Disconnect::NotAuthenticated,
-            );
+        let needs_login = op.is_none_or(|op| entry_point(op).needs != Needs::Nothing);
+        if needs_login && !self.settings.authentication.lets_in(&self.identities) {
+            self.refuse_without_login(received);
             return Ok(None);
         }
         let Some(op) = op else {
@@ -409,6 +435,9 @@ impl Core {
             Route::Log(write) if gate::tampers_with_limits(&write, &self.identities) => {
                 self.refuse(received, op, ErrorCode::NoAuth);
             }
+            Route::Log(write) if gate::stores_invalid_limits(&write) => {
+                self.refuse(received, op, ErrorCode::BadArguments);
+            }
             Route::Log(mut write) => {
                 write.limit_deletes(self.settings.recursive_delete_max);
                 let action = Action::Write {
@@ -487,6 +516,31 @@ impl Core {
     /// Refuses a request, behind the answers to those before.
     pub(super) fn refuse(&mut self, received: Received, op: OpCode, error: ErrorCode) {
         self.answer(received, Some(op), LocalRequest::Refused(error));
+    }
+
+    /// Refuses a write with the reply that the log would have given.
+    pub(super) fn refuse_write(
+        &mut self,
+        received: Received,
+        op: OpCode,
+        reply: Result<Response<'static>, OpError>,
+    ) {
+        let request = reply.map_or_else(
+            |error| LocalRequest::Refused(error.code()),
+            LocalRequest::Known,
+        );
+        self.answer(received, Some(op), request);
+    }
+
+    /// Refuses a request that exceeds a limit. Clients ignore an error of `SetWatches`, and would wait for events that never
+    /// come, so that also ends the connection.
+    pub(super) fn refuse_by_limit(&mut self, routed: &Routed, error: ErrorCode) {
+        match routed.route {
+            Route::Local(LocalRequest::SetWatches(_)) => {
+                self.refuse_finally(routed.received, error, Disconnect::TooManyWatches);
+            }
+            _ => self.refuse(routed.received, routed.op, error),
+        }
     }
 
     fn reply(&self, received: Received, op: Option<OpCode>, request: LocalRequest) -> LocalReply {

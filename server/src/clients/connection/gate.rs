@@ -4,18 +4,20 @@
 //! To keep the session alive, a request may wait only until the connection's oldest unserved input is
 //! [`Gate::delay_max_us`] old. After that, requests beyond the rate are rejected until the backlog is gone.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
+use quorate_protocol::request::SetWatches2;
 use quorate_protocol::{ErrorCode, Id, SessionId};
 use quorate_state::{Query, WatcherType, Write};
 
 use crate::clients::dispatch::Route;
 use crate::replica::outbox::{LocalRequest, OpenSession};
 use crate::serving::services::Services;
-use crate::traffic::limits::{self, Demand};
+use crate::traffic::limits::{self, Demand, Policy};
 use crate::traffic::namespaces::Target;
 use crate::traffic::{Client, LimitExceeded, targets};
 
@@ -36,7 +38,7 @@ pub(super) struct Gate {
     pub(super) is_drained: bool,
 }
 
-/// Returns true if limits apply to a request. They never apply to what keeps or restores a session, or frees something.
+/// Returns true if limits apply to a request. They never apply to what keeps a session or frees something.
 pub(super) fn is_limited(route: &Route) -> bool {
     match route {
         Route::Log(_) | Route::Barrier(_) => true,
@@ -45,6 +47,7 @@ pub(super) fn is_limited(route: &Route) -> bool {
             LocalRequest::Read { .. }
                 | LocalRequest::AddWatch { .. }
                 | LocalRequest::CheckWatches { .. }
+                | LocalRequest::SetWatches(_)
         ),
         Route::CloseSession | Route::Touch(_) | Route::Auth(_) | Route::Sasl(_) | Route::WhoAmI => {
             false
@@ -59,10 +62,20 @@ pub(super) fn tampers_with_limits(write: &Write, identities: &[Id]) -> bool {
         && !identities.iter().any(Id::is_superuser)
 }
 
+/// Returns true if a write would store data that is not valid in the znode with the limits.
+pub(super) fn stores_invalid_limits(write: &Write) -> bool {
+    targets::data_of_write(write)
+        .any(|(path, data)| path == limits::PATH && Policy::decode(data).is_err())
+}
+
 pub(super) fn sets_watch(route: &Route) -> bool {
     matches!(
         route,
-        Route::Local(LocalRequest::Read { watch: true, .. } | LocalRequest::AddWatch { .. })
+        Route::Local(
+            LocalRequest::Read { watch: true, .. }
+                | LocalRequest::AddWatch { .. }
+                | LocalRequest::SetWatches(_)
+        )
     )
 }
 
@@ -119,6 +132,12 @@ impl Gate {
         (route, bytes): (&Route, usize),
         may_wait: bool,
     ) -> Result<Duration, ErrorCode> {
+        if let Route::Local(LocalRequest::SetWatches(request)) = route {
+            let admitted = self.admit_restored(server, session.id, identities, request);
+            return admitted
+                .map(|()| Duration::ZERO)
+                .map_err(|_| ErrorCode::QuotaExceeded);
+        }
         let (paths, now_us) = (paths_of(route), server.clock.monotonic_us());
         let adds_data = matches!(route, Route::Log(write) if !is_delete(write));
         let mut admitted = Ok(());
@@ -148,13 +167,48 @@ impl Gate {
         {
             return Ok(Duration::ZERO);
         }
-        self.client.account().count_limited(now_us);
+        self.client.count_limited(&delay_us, now_us);
         delay_us
             .map(Duration::from_micros)
             .map_err(|exceeded| match exceeded.is_rate() {
                 true => ErrorCode::ThrottledOp,
                 false => ErrorCode::QuotaExceeded,
             })
+    }
+
+    /// Checks the watches that a client restores after a reconnect. A session with ephemeral znodes may hold a lock, and always
+    /// gets them back.
+    fn admit_restored(
+        &self,
+        server: &Services,
+        session: SessionId,
+        identities: &[Id],
+        request: &SetWatches2,
+    ) -> Result<(), LimitExceeded> {
+        if !self.client.has_watch_limit(identities)
+            || server
+                .replica
+                .inspect(|it| it.ephemeral_count_of(session) > 0)
+        {
+            return Ok(());
+        }
+        let lists = [
+            &request.data,
+            &request.exist,
+            &request.child,
+            &request.persistent,
+            &request.persistent_recursive,
+        ];
+        let paths: BTreeSet<&String> = lists.into_iter().flatten().collect();
+        if paths.is_empty() {
+            return Ok(());
+        }
+        let now_us = server.clock.monotonic_us();
+        let admitted = server.replica.inspect_watches(|table| {
+            self.client
+                .admit_watches(paths.len() as u64, identities, table, now_us)
+        });
+        admitted.inspect_err(|_| self.client.account().count_limited(now_us))
     }
 
     fn delay_max_us(&self, session: OpenSession, now_us: u64) -> u64 {

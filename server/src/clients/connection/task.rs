@@ -6,6 +6,7 @@
 //! Whenever the connection has capacity for another request, the task takes it from the input buffer if it is there, and
 //! reads the socket only if it is not. So no request waits for more input, and the buffer holds at most two reads.
 
+mod large_writes;
 mod proposals;
 mod requests;
 
@@ -19,6 +20,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::large_writes::{LargeWrite, caught_up};
 use self::proposals::Held;
 use super::core::{Core, Routed, ends_between_requests};
 use super::gate::Gate;
@@ -66,6 +68,8 @@ pub(in crate::clients) struct Connection {
     gate: Gate,
     /// A request that waits for a rate limit, and until when.
     delayed: Option<(Instant, Box<Routed>)>,
+    /// A write that is checked before it is proposed.
+    large_write: Option<Box<LargeWrite>>,
     admission: Admission,
     /// When the command that opens or resumes the session was created, until it is applied.
     opening_since: Option<Instant>,
@@ -91,6 +95,7 @@ impl Connection {
         Self {
             gate: Gate::new(client),
             delayed: None,
+            large_write: None,
             core: Core::new(Arc::clone(&shared.settings), identities),
             patience: Patience::new(Instant::now(), shared.settings.handshake_timeout),
             shared,
@@ -127,7 +132,7 @@ impl Connection {
         self.reservation = Reservation::default();
         // Others would wait for it behind a client that is only to read on for a moment.
         self.admission = Admission::default();
-        self.held = None;
+        (self.held, self.large_write) = (None, None);
         if matches!(self.end, Some(End::AfterFlush(_) | End::AfterAnswers(_))) {
             linger(reader, writer).await;
         }
@@ -147,7 +152,7 @@ impl Connection {
         loop {
             if self.patience.is_draining() {
                 // Like the rest of the input, it gets no response, and the client retries elsewhere.
-                self.delayed = None;
+                (self.delayed, self.large_write) = (None, None);
                 self.answer_locally();
             } else if let Err(reason) = self.take_requests().await {
                 self.outbox.lock().end_with(End::AfterFlush(reason));
@@ -238,6 +243,7 @@ impl Connection {
                 },
                 () = self.admission.turn(), if self.admission.waits() => {}
                 () = wait_for_turn(&mut self.held), if waits_for_turn => {}
+                () = caught_up(&mut self.large_write), if self.large_write.is_some() => {}
                 () = sleep_until(due), if due.is_some() => {}
                 () = self.reservation.room(), if self.reservation.waits() => {}
                 () = &mut send_room, if was_put_back => {}
@@ -358,7 +364,7 @@ impl Connection {
     }
 
     fn holds_request(&self) -> bool {
-        self.held.is_some() || self.delayed.is_some()
+        self.held.is_some() || self.delayed.is_some() || self.large_write.is_some()
     }
 
     /// Whether there is room for what more requests would bring with them.

@@ -13,6 +13,7 @@
 mod pending;
 mod request;
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ use tokio::sync::Notify;
 use super::listing::Listing;
 use crate::replica::budget::SendBudget;
 use crate::traffic::Account;
-use crate::traffic::namespaces::Target;
+use crate::traffic::namespaces::{Target, UncountedWrite};
 
 pub use self::pending::{LocalReply, PendingReplies, PendingReply};
 pub use self::request::LocalRequest;
@@ -71,6 +72,8 @@ pub struct Inner {
     pub(super) has_asked_for_flags: Option<bool>,
     /// Where its reads are counted.
     pub(crate) account: Option<Arc<Account>>,
+    /// Those of the pending writes that count for their namespace only if they succeed.
+    pub(crate) uncounted_writes: VecDeque<(Xid, UncountedWrite)>,
     identities: Arc<[Id]>,
     session: Option<OpenSession>,
     /// The session is this server's own, for reading without a majority.
@@ -151,6 +154,7 @@ impl Outbox {
                 listing: None,
                 has_asked_for_flags: None,
                 account: None,
+                uncounted_writes: VecDeque::new(),
                 identities,
                 session: None,
                 is_read_only: false,
@@ -322,6 +326,18 @@ impl Inner {
             account.count_read(path.map(Target::Path), bytes, now_us);
         }
         bytes
+    }
+
+    /// Counts the write that has just been applied for its namespace, if that had to wait for its outcome.
+    pub(super) fn count_applied(&mut self, xid: Xid, has_succeeded: bool, now_us: u64) {
+        if let Some((_, write)) = self
+            .uncounted_writes
+            .pop_front_if(|(first, _)| *first == xid)
+            && has_succeeded
+            && let Some(account) = &self.account
+        {
+            account.count_applied(&write, now_us);
+        }
     }
 
     pub fn count_received(&mut self, op: Option<OpCode>, xid: Xid) {

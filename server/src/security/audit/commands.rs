@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::{MultiOp, MultiResult};
 use quorate_protocol::{Id, Response, SessionId, Zxid, request};
-use quorate_state::{Action, Applied, ChangeKind, Command, Reply, Write};
+use quorate_state::{Action, Applied, ChangeKind, Command, OpError, Reply, Write};
 
 use super::AuditLog;
 use super::record::{self, Outcome, Record};
@@ -130,14 +130,9 @@ impl Change {
     }
 }
 
-impl AuditLog {
-    /// What a command is about that this server, `server`, has proposed; `None` if it is none of this log's business.
-    pub(crate) fn draft(&self, server: u64, zxid: Zxid, command: &Command) -> Option<Draft> {
-        let is_ours = command.origin.connection.server == server;
-        if !self.is_on() || !is_ours || self.has_written(zxid, command.time_ms) {
-            return None;
-        }
-        let draft = |session: &SessionId, identities: Option<&Arc<[Id]>>, asked| Draft {
+impl Draft {
+    fn of(command: &Command) -> Option<Self> {
+        let draft = |session: &SessionId, identities: Option<&Arc<[Id]>>, asked| Self {
             time_ms: command.time_ms,
             session: *session,
             identities: identities.map_or_else(|| Arc::new([]) as Arc<[Id]>, Arc::clone),
@@ -155,14 +150,47 @@ impl AuditLog {
             _ => None,
         }
     }
+}
+
+impl AuditLog {
+    /// What a command is about that this server, `server`, has proposed; `None` if it is none of this log's business.
+    pub(crate) fn draft(&self, server: u64, zxid: Zxid, command: &Command) -> Option<Draft> {
+        let is_ours = command.origin.connection.server == server;
+        if !self.is_on() || !is_ours || self.has_written(zxid, command.time_ms) {
+            return None;
+        }
+        Draft::of(command)
+    }
+
+    /// Records a write that was refused without a log entry.
+    pub(crate) fn add_unreplicated(
+        &self,
+        command: &Command,
+        reply: &Result<Response<'static>, OpError>,
+    ) {
+        if self.is_on()
+            && let Some(draft) = Draft::of(command)
+        {
+            let applied = Applied {
+                reply: Reply::Write(reply.clone()),
+                changes: Vec::new(),
+                session: None,
+            };
+            self.add_outcome(draft, None, &applied);
+        }
+    }
 
     /// Records what has come of a command.
     pub(crate) fn add_applied(&self, draft: Draft, zxid: Zxid, applied: &Applied) {
+        self.add_outcome(draft, Some(zxid), applied);
+    }
+
+    fn add_outcome(&self, draft: Draft, zxid: Option<Zxid>, applied: &Applied) {
         let common = Record {
             time_ms: draft.time_ms,
             session: Some(draft.session),
             identities: draft.identities.to_vec(),
-            zxid: Some(zxid),
+            zxid,
             ..Record::default()
         };
         let result = match &applied.reply {

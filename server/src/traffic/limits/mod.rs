@@ -54,6 +54,12 @@ pub(crate) struct Limits {
     has_rules: AtomicBool,
     enforces_quotas: AtomicBool,
     pub(super) placing: Mutex<()>,
+    /// The stored limits cannot be decoded, so the rules are those from before.
+    is_stored_invalid: AtomicBool,
+    /// Requests that a rate limit has rejected.
+    pub(crate) throttled: AtomicU64,
+    /// Requests that have waited for a rate limit.
+    pub(crate) delayed: AtomicU64,
 }
 
 /// A limit, with its use on this server.
@@ -99,6 +105,33 @@ impl Limits {
 
     pub(crate) fn rules(&self) -> Arc<[Arc<Rule>]> {
         Arc::clone(&self.rules.read())
+    }
+
+    pub(crate) fn is_stored_invalid(&self) -> bool {
+        self.is_stored_invalid.load(Relaxed)
+    }
+
+    /// Puts the stored limits into force. If they are not valid, the previous ones stay in force.
+    pub(crate) fn load(&self, stored: &[u8]) {
+        let decoded = Policy::decode(stored);
+        self.is_stored_invalid.store(decoded.is_err(), Relaxed);
+        let policy = match decoded {
+            Ok(policy) => policy,
+            Err(error) => {
+                let limits = self.rules().len();
+                tracing::error!(%error, limits, "{PATH} is not valid, so the limits that were loaded before stay in force: correct or delete it as the superuser");
+                return;
+            }
+        };
+        let ignored = self.replace(&policy);
+        let (limits, enforce_quotas) = (policy.limits.len(), policy.enforce_quotas);
+        tracing::info!(limits, enforce_quotas, "loaded the limits");
+        if ignored > 0 {
+            tracing::warn!(
+                ignored,
+                "some limits in {PATH} are not enforced here: they are invalid or need a later release"
+            );
+        }
     }
 
     /// Puts a policy into force. Limits that have not changed keep their use. Returns how many entries were ignored.

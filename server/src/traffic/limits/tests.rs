@@ -210,3 +210,17 @@ fn only_a_bounded_number_of_releases_bypass_the_limits_each_second() {
     let admitted = [0, 1, 2, SECOND_US].map(|now_us| client.admit_release(2, now_us));
     assert_eq!(admitted, [true, true, false, true]);
 }
+
+#[test]
+fn invalid_stored_limits_leave_the_previous_ones_in_force_and_are_reported() {
+    let traffic = traffic(&[("path /a", Resource::Requests, false, 0)]);
+    let client = connect(&traffic, "10.0.0.1");
+    for (stored, is_invalid) in [(&b"{\"limits\": ["[..], true), (b"{}", false)] {
+        traffic.limits.load(stored);
+        assert_eq!(traffic.limits.is_stored_invalid(), is_invalid);
+        assert_eq!(
+            client.admit(&[], &demand(&["/a"], 0), 0, 0).is_err(),
+            is_invalid
+        );
+    }
+}

@@ -21,7 +21,8 @@ const FOLLOWING: &str = "Always 0: a returning server catches up through ordinar
 const WATCHES: &str = "Always 0: watches are removed when their connection closes.";
 const CACHE: &str = "Always 0: Quorate has no response cache.";
 const THROTTLE: &str = "Always 0: Quorate does not reject or defer requests in this way.";
-const TLS: &str = "Always 0: Quorate does not count connections in this category.";
+const UNCOUNTED: &str = "Always 0: Quorate does not count connections in this category.";
+const UNMEASURED: &str = "Always 0: Quorate does not measure this.";
 const ELSE: &str = "Always 0: this condition cannot occur in Quorate.";
 
 const ABSENT: &[(&str, Kind, &[&str])] = &[
@@ -124,23 +125,21 @@ const ABSENT: &[(&str, Kind, &[&str])] = &[
         Kind::Counter,
         &[
             "large_requests_rejected",
-            "request_throttle_wait_count",
             "restore_rate_limited_count",
-            "snapshot_rate_limited_count",
             "stale_replies",
             "stale_requests",
             "stale_requests_dropped",
-            "throttled_ops",
         ],
     ),
-    (THROTTLE, Kind::Times, &["request_throttle_queue_time_ms"]),
+    (THROTTLE, Kind::Numbers, &["netty_queued_buffer_capacity"]),
+    (UNMEASURED, Kind::Times, &["request_throttle_queue_time_ms"]),
     (
-        THROTTLE,
+        UNMEASURED,
         Kind::Numbers,
-        &["connection_token_deficit", "netty_queued_buffer_capacity"],
+        &["connection_token_deficit", "socket_closing_time"],
     ),
     (
-        TLS,
+        UNCOUNTED,
         Kind::Gauge,
         &[
             "non_mtls_local_conn_count",
@@ -149,28 +148,26 @@ const ABSENT: &[(&str, Kind, &[&str])] = &[
         ],
     ),
     (
-        TLS,
+        UNCOUNTED,
         Kind::Counter,
-        &["insecure_admin_count", "tls_handshake_exceeded"],
+        &[
+            "cnxn_closed_without_zk_server_running",
+            "ensemble_auth_skip",
+            "ensemble_auth_success",
+            "insecure_admin_count",
+            "tls_handshake_exceeded",
+        ],
     ),
     (
         ELSE,
         Kind::Counter,
         &[
-            "cnxn_closed_without_zk_server_running",
-            "ensemble_auth_fail",
-            "ensemble_auth_skip",
-            "ensemble_auth_success",
             "quit_leading_due_to_disloyal_voter",
             "restore_error_count",
             "unrecoverable_error_count",
         ],
     ),
-    (
-        ELSE,
-        Kind::Numbers,
-        &["restore_time", "socket_closing_time"],
-    ),
+    (ELSE, Kind::Numbers, &["restore_time"]),
 ];
 
 pub(super) fn add(sheet: &mut Sheet) {
@@ -184,31 +181,5 @@ pub(super) fn add(sheet: &mut Sheet) {
             };
             sheet.add(name, why, samples);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::ABSENT;
-
-    #[test]
-    fn the_documentation_has_the_same_list() {
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/monitoring/README.md");
-        let page = std::fs::read_to_string(page).unwrap();
-        let begin = page
-            .find("### Metrics that are always 0")
-            .expect("there is such a section");
-        let section = &page[begin + 1..];
-        let section = section.split("\n#").next().unwrap_or_default();
-        let mut listed: Vec<&str> = section.split('`').skip(1).step_by(2).collect();
-        listed.retain(|word| !word.starts_with("quorate_"));
-        listed.sort_unstable();
-        let mut names: Vec<&str> = ABSENT
-            .iter()
-            .flat_map(|(.., names)| *names)
-            .copied()
-            .collect();
-        names.sort_unstable();
-        assert_eq!(listed, names);
     }
 }

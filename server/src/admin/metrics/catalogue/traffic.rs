@@ -42,6 +42,21 @@ pub(super) fn add(server: &Services, sheet: &mut Sheet) {
         "Requests of this server's clients that were beyond a limit.",
         Samples::Counters(exceeded.collect()),
     );
+    sheet.counter(
+        "throttled_ops",
+        "Requests of both ports that a rate limit rejected.",
+        &traffic.limits.throttled,
+    );
+    sheet.counter(
+        "request_throttle_wait_count",
+        "Requests of both ports that waited for a rate limit.",
+        &traffic.limits.delayed,
+    );
+    sheet.gauge(
+        "quorate_limits_invalid",
+        "1 if /zookeeper/limits cannot be decoded, otherwise 0.",
+        u64::from(traffic.limits.is_stored_invalid()),
+    );
     let fairness = &traffic.fairness;
     sheet.counter(
         "quorate_bulk_writes_deferred_total",

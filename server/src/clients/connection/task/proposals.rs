@@ -1,8 +1,10 @@
 //! Proposes a connection's commands, each once it has its turn and room in the log's queue.
 
 use bytes::Bytes;
+use quorate_protocol::OpCode;
 use quorate_state::Action;
 
+use super::super::core::Received;
 use super::Connection;
 use crate::replica::outbox::{Disconnect, PendingReply};
 use crate::traffic::fairness::{Load, Turn};
@@ -23,6 +25,21 @@ pub(super) struct Held {
 }
 
 impl Connection {
+    pub(super) fn propose_write(
+        &mut self,
+        received: Received,
+        op: OpCode,
+        action: Action,
+        payload_bytes: usize,
+    ) -> Result<(), Disconnect> {
+        let Received { xid, since_us, .. } = received;
+        self.propose(
+            PendingReply::Write { xid, op, since_us },
+            action,
+            payload_bytes,
+        )
+    }
+
     /// Puts a command on its ordered way to the log. The reply is noted as pending first: it may come
     /// before this returns.
     pub(super) fn propose(
@@ -35,12 +52,13 @@ impl Connection {
         self.answer_locally();
         let sequence = self.sequence;
         let server = &self.shared.server;
-        let (mut operations, mut sets_limits) = (None, false);
+        let (mut operations, mut sets_limits, mut uncounted) = (None, false, None);
         if let (Action::Write { write, .. }, PendingReply::Write { since_us, .. }) =
             (&action, &pending)
         {
             let first = targets::paths_of_write(write).next().map(Target::Path);
-            self.gate
+            uncounted = self
+                .gate
                 .client
                 .account()
                 .count_write(first, payload_bytes, *since_us);
@@ -63,6 +81,9 @@ impl Connection {
             if let PendingReply::Write { xid, op, since_us } = &pending {
                 inner.count_received(Some(*op), *xid);
                 since = Some(*since_us);
+                inner
+                    .uncounted_writes
+                    .extend(uncounted.map(|it| (*xid, it)));
             }
             inner.pending.push(pending);
         }

@@ -15,6 +15,7 @@ use super::super::gate::{self};
 use super::super::handshake::{self, Opening};
 use super::{Connection, READS_OF_A_WRITER_MAX};
 use crate::admin::four_letter::{self, Word};
+use crate::clients::entry_points::entry_point;
 use crate::consensus::membership::change::Requester;
 use crate::consensus::membership::client_reconfig::PendingReconfig;
 use crate::consensus::membership::plan::ReconfigRequest;
@@ -54,10 +55,11 @@ impl Connection {
             self.core.on_open(session);
             self.patience.on_session();
         }
-        let result = match self.input.is_empty() && self.delayed.is_none() {
-            true => Ok(()),
-            false => self.take_steps().await,
-        };
+        let result =
+            match self.input.is_empty() && self.delayed.is_none() && self.large_write.is_none() {
+                true => Ok(()),
+                false => self.take_steps().await,
+            };
         // Also those that were parked before.
         self.answer_locally();
         result
@@ -68,8 +70,14 @@ impl Connection {
         let requests_max = room.requests;
         let result = loop {
             if self.held.is_some() || self.end.is_some() {
-                self.delayed = None;
+                (self.delayed, self.large_write) = (None, None);
                 break Ok(());
+            }
+            if let Some(write) = self.large_write.take() {
+                match self.check_large_write(write) {
+                    Ok(()) if self.large_write.is_none() => continue,
+                    result => break result,
+                }
             }
             let next = match self.delayed.take_if(|(due, _)| *due <= Instant::now()) {
                 Some((_, routed)) => self.dispatch(*routed),
@@ -108,12 +116,11 @@ impl Connection {
                     if self.shared.server.replica.extensions().has_advances() {
                         action.enable_advances();
                     }
-                    let pending = PendingReply::Write {
-                        xid: received.xid,
-                        op,
-                        since_us: received.since_us,
-                    };
-                    self.propose(pending, action, payload_bytes)
+                    if is_write && received.bytes > entry_point(op).replicated_bytes_max {
+                        self.hold_large_write(received, op, action);
+                        continue;
+                    }
+                    self.propose_write(received, op, action, payload_bytes)
                 }
                 Step::Confirm {
                     session,
@@ -199,7 +206,7 @@ impl Connection {
         match checked {
             Ok(Duration::ZERO) => return self.dispatch(*routed),
             Ok(delay) => self.delayed = Some((Instant::now() + delay, routed)),
-            Err(error) => self.core.refuse(routed.received, routed.op, error),
+            Err(error) => self.core.refuse_by_limit(&routed, error),
         }
         Ok(Next::Continue)
     }

@@ -1,0 +1,98 @@
+//! Keeps a large write that will be refused out of the log.
+//!
+//! This server's state may be stale, and the connection's earlier writes may create the znode or grant the permission. So a
+//! write that looks refused waits until those writes are applied, and until this server has applied everything that was
+//! committed when the write arrived. If it is still refused then, that reply is linearizable. Later requests wait behind it.
+//!
+//! Proposing is always safe, because the log decides again.
+
+use std::sync::Arc;
+
+use quorate_protocol::OpCode;
+use quorate_state::{Action, Command};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::super::core::Received;
+use super::Connection;
+use crate::replica::outbox::Disconnect;
+use crate::system::tasks;
+
+#[derive(Debug)]
+pub(super) struct LargeWrite {
+    received: Received,
+    op: OpCode,
+    command: Command,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Unchecked,
+    AwaitsEarlierWrites,
+    CatchingUp(AbortOnDropHandle<()>),
+    CaughtUp,
+}
+
+/// Ends when this server has caught up for the write, and never if the write is at another stage. Cancel safe.
+pub(super) async fn caught_up(write: &mut Option<Box<LargeWrite>>) {
+    if let Some(write) = write
+        && let Stage::CatchingUp(task) = &mut write.stage
+    {
+        write.stage = task
+            .await
+            .map_or(Stage::AwaitsEarlierWrites, |()| Stage::CaughtUp);
+        return;
+    }
+    std::future::pending::<()>().await;
+}
+
+impl Connection {
+    pub(super) fn hold_large_write(&mut self, received: Received, op: OpCode, action: Action) {
+        let consensus = &self.shared.server.consensus;
+        self.large_write = Some(Box::new(LargeWrite {
+            received,
+            op,
+            command: consensus.command(self.outbox.number(), self.sequence, action),
+            stage: Stage::Unchecked,
+        }));
+    }
+
+    /// Proposes the write, refuses it, or continues to hold it.
+    pub(super) fn check_large_write(
+        &mut self,
+        mut write: Box<LargeWrite>,
+    ) -> Result<(), Disconnect> {
+        let server = Arc::clone(&self.shared.server);
+        let must_wait = match write.stage {
+            Stage::Unchecked | Stage::CaughtUp => false,
+            Stage::AwaitsEarlierWrites => self.outbox.lock().pending.has_writes(),
+            Stage::CatchingUp(_) => true,
+        };
+        if must_wait {
+            self.large_write = Some(write);
+            return Ok(());
+        }
+        let (received, op) = (write.received, write.op);
+        let Some(reply) = server
+            .replica
+            .inspect(|state| state.refusal(&write.command))
+        else {
+            return self.propose_write(received, op, write.command.action, received.bytes);
+        };
+        write.stage = match write.stage {
+            Stage::CaughtUp => {
+                let account = self.gate.client.account();
+                account.count_write(None, received.bytes, server.clock.monotonic_us());
+                server.audit.add_unreplicated(&write.command, &reply);
+                self.core.refuse_write(received, op, reply);
+                return Ok(());
+            }
+            _ if self.outbox.lock().pending.has_writes() => Stage::AwaitsEarlierWrites,
+            _ => Stage::CatchingUp(AbortOnDropHandle::new(tasks::spawn(async move {
+                server.catch_up().await;
+            }))),
+        };
+        self.large_write = Some(write);
+        Ok(())
+    }
+}
