@@ -108,7 +108,7 @@ fn request(path: &str, unique: &str, url: &str) -> (Value, Vec<u8>) {
             [vec![1 << 3, 9], field(2, url)].concat(),
         ),
         (_, "MemberRemove" | "MemberPromote") => (json!({ "ID": 9 }), vec![1 << 3, 9]),
-        (_, "UserGet") => one("name", "user"),
+        (_, "UserAdd" | "UserGet") => one("name", "user"),
         (_, "RoleGet") => one("role", "user"),
         (_, "RoleGrantPermission") => {
             nested(2, "perm", (json!({ "key": base64("k") }), field(2, "k")))
