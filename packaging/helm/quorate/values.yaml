@@ -35,6 +35,19 @@ superDigest:
 # Additional environment variables for the servers, in the format of a container's `env` list.
 extraEnv: []
 
+# Additional volumes for the servers, such as a Secret with a keytab and a JAAS file, in the formats of a pod's
+# `volumes` and a container's `volumeMounts`.
+extraVolumes: []
+extraVolumeMounts: []
+
+# One entry for each pod, in the order of their ordinals. Pods beyond a list have no zone, or priority 1.
+placement:
+  # The zone that each pod runs in, such as [eu-west-1a, eu-west-1b, eu-west-1c]. `quorate health` then reports which
+  # zones may be lost. This does not schedule the pods: use topologySpreadConstraints.
+  zones: []
+  # From 0 to 100, such as [2, 1, 0]. Leadership moves to the healthy voter with the highest priority.
+  leaderPriorities: []
+
 persistence:
   # Without persistence, a replaced pod loses its data and resynchronises from its peers. If all pods lose their data,
   # they wait until you run `quorate bootstrap --container` in each.
@@ -92,6 +105,15 @@ resources:
     cpu: 250m
     # Each server keeps all data in memory, so raise this request as the data grows.
     memory: 512Mi
+
+# The memory limit while `resources` has the default memory request and no memory limit; empty for none. If you change
+# the request, set resources.limits.memory too: without a limit, a server sizes its buffers by the node's memory.
+defaultMemoryLimit: 2Gi
+
+rollout:
+  # Kubernetes restarts ready pods even while another is down, which can cost the quorum. With true, an upgrade in that
+  # state restarts no pod; run it again once all pods are ready. Helm needs permission to get pods.
+  holdWhileDegraded: true
 
 # Pod anti-affinity that keeps servers on separate nodes: preferred, required or none.
 antiAffinity: preferred

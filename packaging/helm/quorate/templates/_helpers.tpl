@@ -122,6 +122,12 @@ floats: toString would write 1000000 as 1e+06, and integers from 2^53 may alread
 {{- $_ := set $config "ssl.quorum.keyStore.location" "/tls/tls.crt" -}}
 {{- $_ := set $config "ssl.quorum.trustStore.location" "/tls/ca.crt" -}}
 {{- end -}}
+{{- with (.Values.placement).zones -}}
+{{- $_ := set $config "quorate.zone" (include "quorate.byServer" .) -}}
+{{- end -}}
+{{- with (.Values.placement).leaderPriorities -}}
+{{- $_ := set $config "quorate.leaderPriority" (include "quorate.byServer" .) -}}
+{{- end -}}
 {{- range $key, $value := .Values.config -}}
 {{- $_ := set $config $key (include "quorate.text" (list (printf "config.%s" $key) $value)) -}}
 {{- end -}}
@@ -130,6 +136,48 @@ floats: toString would write 1000000 as 1e+06, and integers from 2^53 may alread
 {{- $entries = append $entries (printf "%s=%s" $key $value) -}}
 {{- end -}}
 {{- join " " $entries -}}
+{{- end -}}
+
+{{/* A list with one value for each pod, as ID:VALUE,ID:VALUE. */}}
+{{- define "quorate.byServer" -}}
+{{- $entries := list -}}
+{{- range $ordinal, $value := . -}}
+{{- $entries = append $entries (printf "%d:%v" (add1 $ordinal) $value) -}}
+{{- end -}}
+{{- join "," $entries -}}
+{{- end -}}
+
+{{/*
+The voters' pods that make a rollout unsafe, or nothing. With podManagementPolicy Parallel, Kubernetes replaces pods from
+the highest ordinal down, and waits only for those that it has reached. So a pod that is not ready is a risk if a ready
+voter has a higher ordinal. `helm template` sees no pods.
+*/}}
+{{- define "quorate.rolloutBlockers" -}}
+{{- $name := include "quorate.fullname" . -}}
+{{- $down := list -}}
+{{- $blockers := list -}}
+{{- if and .Release.IsUpgrade (ne (toString (.Values.rollout).holdWhileDegraded) "false") -}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
+{{- $lines := ((lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-servers" $name)).data).lines | default "" -}}
+{{- range $ordinal := until (int ($running.spec).replicas) -}}
+{{- if not (regexMatch (printf "(?m)^server\\.%d=.*:observer" (add1 $ordinal)) $lines) -}}
+{{- $pod := printf "%s-%d" $name $ordinal -}}
+{{- $found := lookup "v1" "Pod" $.Release.Namespace $pod -}}
+{{- $isReady := false -}}
+{{- range ($found.status).conditions -}}
+{{- if and (eq .type "Ready") (eq .status "True") (not $found.metadata.deletionTimestamp) -}}
+{{- $isReady = true -}}
+{{- end -}}
+{{- end -}}
+{{- if $isReady -}}
+{{- $blockers = $down -}}
+{{- else -}}
+{{- $down = append $down $pod -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- join ", " $blockers -}}
 {{- end -}}
 
 {{- define "quorate.usesTls" -}}

@@ -9,7 +9,7 @@ spec:
   # No pod becomes ready until a quorum is running.
   podManagementPolicy: Parallel
   updateStrategy:
-    type: RollingUpdate
+    type: {{ if include "quorate.rolloutBlockers" . }}OnDelete{{ else }}RollingUpdate{{ end }}
   {{- if .Values.persistence.enabled }}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
@@ -108,7 +108,11 @@ spec:
               exec:
                 command: [quorate, drain, --force, /data]
           securityContext: {{- include "quorate.containerSecurity" . | nindent 12 }}
-          {{- with .Values.resources }}
+          {{- $resources := deepCopy (.Values.resources | default dict) }}
+          {{- if and .Values.defaultMemoryLimit (eq (toString ($resources.requests).memory) "512Mi") }}
+          {{- $resources = merge $resources (dict "limits" (dict "memory" .Values.defaultMemoryLimit)) }}
+          {{- end }}
+          {{- with $resources }}
           resources: {{- toYaml . | nindent 12 }}
           {{- end }}
           volumeMounts:
@@ -124,6 +128,9 @@ spec:
             - name: tls
               mountPath: /tls
               readOnly: true
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
       {{- if ne .Values.antiAffinity "none" }}
       affinity:
@@ -173,6 +180,9 @@ spec:
         {{- if not .Values.persistence.enabled }}
         - name: data
           emptyDir: {}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   {{- if .Values.persistence.enabled }}
   volumeClaimTemplates:
