@@ -26,6 +26,7 @@ pub(crate) async fn own(visit: &Visit) -> Shown {
         .max()
         .unwrap_or(0);
     let listed = server.consensus.members().listed();
+    let diagnosis = server.consensus.diagnosis();
     let is_drained = server.drain.is_draining();
     let ms = |us: Option<u64>| maybe(us.map(|us| format!("{:.1} ms", us as f64 / 1000.0)));
     let row = |(id, report): (&u64, &Option<ServerReport>)| {
@@ -33,21 +34,30 @@ pub(crate) async fn own(visit: &Visit) -> Shown {
             report.as_ref(),
             listed.iter().find(|member| member.server == *id),
         );
-        let may_lead = report.is_some_and(|it| it.role == "follower");
+        let health = diagnosis.members.get(id);
+        let (is_draining, is_impaired) =
+            health.map_or((false, false), |it| (it.is_draining, it.is_impaired));
+        let may_lead =
+            report.is_some_and(|it| it.role == "follower") && !is_draining && !is_impaired;
+        let round_trips = health.iter().flat_map(|it| &it.round_trips_us);
         [
             html! { b { (id.max(&1)) } @if *id == own { " (this server)" } },
             match report.map(|it| &*it.role) {
                 None => badge(false, "not responding"),
                 Some("candidate") => badge(false, "no leader"),
+                Some(role) if is_draining => badge(false, &format!("{role}, drained")),
+                Some(role) if is_impaired => badge(false, &format!("{role}, impaired")),
                 Some("leader") => html! { span.badge.first { "leader" } },
                 Some(role) => badge(true, role),
             },
             maybe(member.and_then(|it| it.address.as_ref())),
+            maybe(health.and_then(|it| it.zone.as_ref())),
             maybe(report.map(|it| it.term)),
             html! { span.path { (maybe(report.map(|it| format!("{:#x}", it.applied)))) } },
             maybe(report.map(|it| count(newest - it.applied))),
             ms(report.and_then(|it| it.write_us)),
             ms(report.and_then(|it| it.sync_us)),
+            html! { @for (peer, us) in round_trips { div { "to " (peer) ": " (ms(Some(*us))) } } },
             maybe(report.and_then(|it| it.disk_free).map(bytes)),
             maybe(report.map(|it| count(it.connections))),
             maybe(report.map(|it| &it.version)),
@@ -58,11 +68,13 @@ pub(crate) async fn own(visit: &Visit) -> Shown {
         "Server",
         "Role",
         "Address",
+        "Zone",
         "Epoch",
         "Applied",
         "Lag",
         "Write p99",
         "Sync p99",
+        "Round trips",
         "Disk free",
         "Clients",
         "Version",
@@ -95,6 +107,9 @@ pub(crate) async fn own(visit: &Visit) -> Shown {
         (table(headings, reports.iter().map(row), ""))
         p.none { "Lag is in log entries. Write and sync latencies cover the last few minutes. A server that runs an \
             earlier release appears as not responding." }
+        @for finding in &diagnosis.findings {
+            p { (badge(false, if finding.is_fault { "fault" } else { "slow" })) " " (finding.explanation) }
+        }
         p { @if is_drained {
             (badge(false, "this server is drained")) " " (action("undrain", "Undrain this server", &[]))
         } @else if server.is_ensemble() { (action("drain", "Drain this server", &[])) } }

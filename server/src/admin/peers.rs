@@ -5,6 +5,8 @@
 //! they are, so all servers say the same. The leader adds a line if a membership change is stuck: `stuck`, the seconds
 //! without progress, and the reason.
 //!
+//! The line `diagnosis` has this server's [`Diagnosis`](crate::consensus::vitals::Diagnosis) as JSON.
+//!
 //! The last lines describe this server only. Each [condition](crate::serving::conditions) has a line with `condition`, its
 //! name and an explanation, and a line with `warning` has the same form. A server that does not enforce hard quotas adds
 //! `setting`, `enforceQuota` and `false`. A server with an etcd port adds `etcd`, the number of calls since startup, and its
@@ -20,6 +22,9 @@ pub(super) fn peer(server: &Services, states: Option<(u64, Vec<MemberState>)>) -
     let mut text = format!("server_id\t{}\n", server.config.server_id);
     if let Some((leader, members)) = states {
         add_members(&mut text, server, leader, members);
+    }
+    if let Ok(diagnosis) = serde_json::to_string(&server.consensus.diagnosis()) {
+        let _ = writeln!(text, "diagnosis\t{diagnosis}");
     }
     for condition in server.conditions() {
         let _ = writeln!(text, "condition\t{}\t{condition}", condition.name());

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::error::{ConfigError, ConfigWarning};
 use super::kerberos::KerberosConfig;
+use super::placement::Placements;
 use super::settings::Settings;
 use super::{Config, EtcdOptions, Override, check, exposure, value};
 
@@ -37,6 +38,8 @@ pub struct ExtraConfig {
     pub archive_retention: Duration,
     /// The `etcd.*` settings that [`EtcdConfig`](super::EtcdConfig) has no field for.
     pub etcd: EtcdOptions,
+    /// `quorate.zone` and `quorate.leaderPriority`.
+    pub(crate) placements: Placements,
     /// Set by [`FullConfig::load`] if the JAAS file has a `Krb5LoginModule` for the server.
     pub(crate) kerberos: Option<KerberosConfig>,
 }
@@ -57,6 +60,7 @@ impl ExtraConfig {
             archive_interval: Duration::from_millis(set.number("quorate.archiveIntervalMs")),
             archive_retention: hours("quorate.archiveHours"),
             etcd: EtcdOptions::new(set)?,
+            placements: Placements::new(set),
             kerberos: None,
         })
     }

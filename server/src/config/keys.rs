@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 use super::error::Place;
 use super::kind::{BYTES_MAX, I32_MAX, I32_MIN, Kind, Kind::*, Value, idle};
 use super::properties::Entry;
-use super::{admin, authentication, etcd, monitoring, path, throttling, tls, value};
+use super::{admin, authentication, etcd, monitoring, path, placement, throttling, tls, value};
 
 /// A row of the manual.
 pub(super) struct Key {
@@ -352,6 +352,12 @@ pub(super) const TABLES: &[&[Key]] = &[
         key("quorate.heartbeatMs", Number(20, 200), "50",
             "Interval between leader heartbeats, from 20 to 200 ms. Use the same value on all servers. See \
              [leader election](concepts/ensembles.md#leader-election)."),
+        key("quorate.zone", Of(placement::check_zone), "",
+            "This server's failure domain, such as `eu-west-1a`, or a list by server ID, such as `1:east,2:west`. \
+             `quorate health` reports whether the ensemble [survives the loss](guides/regions.md#zones) of each zone."),
+        key("quorate.leaderPriority", Of(placement::check_leader_priority), "1",
+            "From 0 to 100, or a list by server ID, such as `1:2,3:0`. Leadership moves to the healthy voter with the \
+             [highest priority](guides/regions.md#leader-priority). A server with 0 leads only until it can hand over."),
         grant("reconfigEnabled", Switch, "false",
             "With `true`, clients change the membership with \
              [`reconfig`](guides/membership.md#dynamic-reconfiguration) instead of the `server.N` lines. Each \

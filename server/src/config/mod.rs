@@ -30,6 +30,7 @@ mod member;
 mod monitoring;
 mod my_id;
 mod path;
+pub(crate) mod placement;
 mod properties;
 mod secret;
 mod settings;

@@ -10,6 +10,7 @@ mod layers;
 mod manual;
 mod members;
 mod outcomes;
+mod placement;
 mod saved;
 mod tls;
 mod values;

@@ -50,6 +50,7 @@ pub(crate) mod timers;
 pub(crate) mod timings;
 pub(crate) mod translate;
 pub mod types;
+pub mod vitals;
 pub mod zxids;
 
 use std::fmt;

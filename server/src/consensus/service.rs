@@ -94,9 +94,12 @@ impl Service for Consensus {
 
     async fn answer_extra(
         &self,
-        _from: u64,
+        from: u64,
         request: ExtraRequest,
     ) -> Result<ExtraResponse, ServiceError> {
+        if request.name() == super::vitals::REQUEST {
+            return self.answer_vitals(from, &request);
+        }
         match self.extra.get() {
             Some(handler) => handler(request).await,
             None => Err(request.unknown()),
@@ -148,9 +151,16 @@ impl Service for Consensus {
     }
 
     async fn transfer(&self, transfer: Transfer) -> Result<Transferred, ServiceError> {
-        let request = translate::transfer_request(transfer);
-        let response = self.raft.handle_transfer_leader(request).await;
-        Ok(translate::transferred(&response.map_err(failed)?))
+        // The library waits three heartbeats for the leader's last entries, which is too short for a slow disk.
+        let deadline = Instant::now() + self.election_pause.election_time();
+        loop {
+            let request = translate::transfer_request(transfer);
+            let response = self.raft.handle_transfer_leader(request).await;
+            let response = translate::transferred(&response.map_err(failed)?);
+            if !matches!(response, Transferred::NotFlushed { .. }) || Instant::now() >= deadline {
+                return Ok(response);
+            }
+        }
     }
 
     async fn begin_snapshot(

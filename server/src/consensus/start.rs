@@ -37,6 +37,7 @@ use crate::cluster::founding::exchange::Exchange;
 use crate::cluster::record::MemberRecord;
 use crate::cluster::rollback::role_at_startup;
 use crate::cluster::rules::startup::Role;
+use crate::config::placement::Placement;
 use crate::metrics::Metrics;
 use crate::metrics::recent::Recent;
 use crate::peers::Peers;
@@ -64,6 +65,7 @@ pub struct Parts {
     pub(crate) lost_up_to: Option<u64>,
     pub(crate) member_record: Option<MemberRecord>,
     pub(crate) exchange: Arc<Exchange>,
+    pub(crate) placement: Placement,
     /// How this server is to start.
     pub plan: Plan,
     pub peers: Peers,
@@ -198,6 +200,7 @@ impl Consensus {
             tasks: tasks.clone(),
         });
         tasks.spawn(Arc::clone(&consensus).confirm_quorum());
+        tasks.spawn(Arc::clone(&consensus).exchange_vitals());
         tasks.spawn(Arc::clone(&consensus).explain(parts.is_given_back));
         Ok(Ok(consensus))
     }

@@ -300,6 +300,7 @@ impl Server {
             environment,
             config,
             MemoryBudget::of(config, &origin.extra),
+            origin.extra.placements.of(config.server_id),
             member_record.clone(),
         )
         .await;

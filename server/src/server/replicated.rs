@@ -11,6 +11,7 @@ use super::start_up::{Beginning, PeerSide, StartError};
 use crate::cluster::formation::Misfit;
 use crate::cluster::record::MemberRecord;
 use crate::config::Config;
+use crate::config::placement::Placement;
 use crate::consensus::compaction::CompactionRules;
 use crate::consensus::log_store::LogStore;
 use crate::consensus::membership::MemberRules;
@@ -45,6 +46,7 @@ impl Replicated {
         environment: &Environment,
         config: &Config,
         memory: MemoryBudget,
+        placement: Placement,
         member_record: Option<MemberRecord>,
     ) -> Result<Result<Self, Misfit>, StartError> {
         let Environment {
@@ -97,6 +99,7 @@ impl Replicated {
             is_joining,
             lost_up_to,
             exchange: Arc::clone(peer_side.exchange()),
+            placement,
             member_record,
             plan,
             peers: peer_side.peers.clone(),

@@ -187,6 +187,24 @@ async fn a_leader_that_is_cut_off_is_called_one_by_nobody_and_ends_no_session() 
     assert_eq!(services.sessions.expiring(&[session]), []);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_finds_a_broken_link_between_its_followers_until_it_heals() {
+    let links = Links::severable();
+    let (_folder, servers) = three_linked(&links).await;
+    let leads = leader(&servers).await;
+    let others: Vec<u64> = (1..=3).filter(|id| *id != leads as u64 + 1).collect();
+    let is_blamed = || {
+        let findings = servers[leads].consensus().diagnosis().findings;
+        findings
+            .iter()
+            .any(|it| it.is_fault && it.servers == others)
+    };
+    links.part(&others[..1], &others[1..]);
+    until("the link to be blamed", || is_blamed().then_some(())).await;
+    links.heal();
+    until("the finding to go", || (!is_blamed()).then_some(())).await;
+}
+
 /// The state of one server is changed behind the log's back: that one stops serving, nobody else.
 async fn one_differs(pick: impl Fn(usize) -> usize, many: bool) {
     let (_folder, servers) = three().await;
@@ -219,6 +237,11 @@ async fn one_differs(pick: impl Fn(usize) -> usize, many: bool) {
     })
     .await;
     assert_ne!(next, wrong);
+    until("the leader to know that it could not take over", || {
+        let members = servers[next].consensus().diagnosis().members;
+        members.get(&(wrong as u64 + 1))?.is_impaired.then_some(())
+    })
+    .await;
 
     let address = servers[wrong].client_address();
     let srvr = word(address, b"srvr").await;

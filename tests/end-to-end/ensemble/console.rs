@@ -60,6 +60,24 @@ impl Browser {
 }
 
 #[test]
+fn the_console_shows_zones_round_trips_and_the_drain_of_another_server() {
+    let Some(ensemble) = with_admin_ports(3) else {
+        return;
+    };
+    let mut ensemble = ensemble.with("quorate.zone", "2:far-west");
+    ensemble.start().unwrap();
+    let browser = Browser {
+        address: admin_address(&ensemble, 1),
+        head: String::new(),
+    };
+    browser.sees("", "far-west");
+    browser.sees("", "to 3: ");
+    assert!(!browser.get("").body.contains("drained"));
+    assert!(ensemble.quorate(2, "drain", &[]).unwrap().success);
+    browser.sees("", "follower, drained");
+}
+
+#[test]
 fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
     let Some(mut ensemble) = with_admin_ports(3) else {
         return;

@@ -21,6 +21,7 @@ pub(crate) mod members;
 pub(crate) mod operators;
 mod partitions;
 mod pauses;
+mod placement;
 mod quotas;
 mod read_only;
 mod rejoining;

@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_server::clock::{Clock as _, SystemClock};
+use quorate_server::consensus::vitals::{Culprit, Finding};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::digests;
 use super::status::{WORDS, leader_zxid};
 use super::survey::{Asker, Server, Survey, states_of, survey_within};
+use super::tolerance::{Voters, Zone};
 use super::words::{Said, State};
+use super::{digests, lag};
 use crate::online::verb::*;
 
 /// Deleted by the probe. There is none: ids of sessions are never used twice.
@@ -33,10 +35,13 @@ const DESCRIPTORS_SHARE_MAX: f64 = 0.9;
     exist). It finishes within --timeout. If the servers require credentials that --auth does not provide, only \
     opening a session is checked. An ensemble of one or two servers can be healthy even though it tolerates no \
     failure.\n\n\
+    A voter counts only if it could take over: not if it has diverged, lags, or has a stalled or full disk. Each \
+    finding names the disk, link or server at fault. If the servers have a quorate.zone, the check also reports \
+    whether the ensemble survives the loss of each zone.\n\n\
     Exit codes:\n  \
     0  healthy: reads and writes succeed, and the ensemble tolerates another failure\n  \
-    1  degraded: one more failure may lose the quorum, replicas differ, etcd clients are rejected, an archive \
-       has a gap, or --require-all is not met\n  \
+    1  degraded: one more failure may lose the quorum, a disk, link or server is faulty, etcd clients are \
+       rejected, an archive has a gap, or --require-all is not met\n  \
     8  unavailable: reads and writes fail")]
 pub(crate) struct Health {
     /// Require every member to be up and not drained, including observers
@@ -59,6 +64,9 @@ struct Verdict {
     problems: Vec<String>,
     /// What else should be looked at.
     notes: Vec<String>,
+    /// The disks, links and servers that the ensemble itself blames. Each is also among the problems or notes.
+    findings: Vec<Finding>,
+    zones: Vec<Zone>,
 }
 
 pub(crate) async fn run(cli: &Cli, given: &Health) -> Result<Exit, Failure> {
@@ -111,25 +119,12 @@ pub(crate) async fn run(cli: &Cli, given: &Health) -> Result<Exit, Failure> {
         probe(cli, &asker, &survey, deadline),
     );
     let behind = behind.unwrap_or_else(|_| unknown());
-    count(&survey, &behind, &mut health);
-    for (server, lag) in survey.servers.iter().zip(&behind) {
-        if let Some(lag) = lag {
-            let text = format!(
-                "{} is {lag} changes behind and is not catching up",
-                name(server)
-            );
-            health.problems.push(text);
-        }
-    }
-    let agree = agree.unwrap_or_default();
-    for (server, agree) in survey.servers.iter().zip(agree) {
-        if agree == Some(false) {
-            health.problems.push(format!(
-                "{} has different data from the majority: preserve its files and check its log",
-                name(server)
-            ));
-        }
-    }
+    let differing = survey.servers.iter().zip(agree.unwrap_or_default());
+    let differing = differing.filter(|(_, agree)| *agree == Some(false));
+    let differing: Vec<&Server> = differing.map(|(server, _)| server).collect();
+    count(&survey, &behind, &differing, &mut health);
+    report_findings(&survey, &differing, &mut health);
+    health.problems.extend(lag::problems(&survey, &behind));
     for server in &survey.servers {
         look_closer(server, &mut health);
     }
@@ -206,6 +201,13 @@ fn print(cli: &Cli, health: &Verdict) -> Result<(), Failure> {
             for text in texts {
                 say!(out: "{kind}: {}", escaped(text));
             }
+        }
+        for zone in &health.zones {
+            let outcome = match zone.loss_is_survivable {
+                true => "the ensemble survives its loss",
+                false => "its loss would cost the quorum",
+            };
+            say!(out: "zone: {} ({}): {outcome}", escaped(&zone.name), listed(&zone.voters));
         }
         Ok(())
     })
@@ -288,25 +290,28 @@ async fn behind(asker: &Asker, survey: &Survey) -> Vec<Option<i64>> {
 }
 
 /// Who votes, who of them is there, and how many may go.
-fn count(survey: &Survey, behind: &[Option<i64>], health: &mut Verdict) {
-    let unknown = match &*survey.states {
-        [] => count_answers(survey, behind, health),
-        states => {
-            // A leader takes a moment to miss a server that has just gone.
-            let is_gone =
-                |server: &Server| server.said.is_err() && survey.vouched(server).is_none();
-            let lost = survey.servers.iter().zip(behind);
-            let lost = lost.filter(|(server, behind)| behind.is_some() || is_gone(server));
-            let lost: BTreeSet<u64> = lost.filter_map(|(server, _)| server.id).collect();
-            let up = |state: &&State| state.votes() && !lost.contains(&state.id);
-            health.leader = survey.leader().map(|leader| leader.id);
-            health.voters = states.iter().filter(|state| !state.is_observer).count();
-            health.voters_up = states.iter().filter(up).count();
-            0
+fn count(survey: &Survey, behind: &[Option<i64>], differing: &[&Server], health: &mut Verdict) {
+    let (unknown, may_fail) = if survey.states.is_empty() {
+        let unknown = count_answers(survey, behind, differing, health);
+        (
+            unknown,
+            health.voters_up.saturating_sub(health.voters / 2 + 1),
+        )
+    } else {
+        let voters = voters(survey, behind, differing);
+        health.leader = survey.leader().map(|leader| leader.id);
+        (health.voters, health.voters_up) = (voters.count, voters.working.len());
+        health.zones = voters.zones();
+        let without_zone = voters.without_zone();
+        if !health.zones.is_empty() && !without_zone.is_empty() {
+            health.notes.push(format!(
+                "a voter without a quorate.zone counts as lost with every zone: {}",
+                listed(&without_zone)
+            ));
         }
+        (0, voters.may_fail())
     };
     let majority = health.voters / 2 + 1;
-    let may_fail = health.voters_up.saturating_sub(majority);
     if unknown > 0 && may_fail == 0 {
         health.problems.push(format!(
             "cannot tell whether {unknown} of the servers are up: list all servers in --server, or add mntr to \
@@ -315,7 +320,11 @@ fn count(survey: &Survey, behind: &[Option<i64>], health: &mut Verdict) {
         return;
     }
     health.may_fail = Some(may_fail);
-    if may_fail == 0 && health.voters > 2 {
+    if may_fail == 0 && health.voters_up > majority {
+        let text =
+            "one more failure may lose the quorum, because of broken links between the voters";
+        health.problems.push(text.to_owned());
+    } else if may_fail == 0 && health.voters > 2 {
         health.problems.push(format!(
             "one more failure may lose the quorum: of {} voting servers {} are up, and {majority} are required",
             health.voters, health.voters_up
@@ -323,12 +332,90 @@ fn count(survey: &Survey, behind: &[Option<i64>], health: &mut Verdict) {
     }
 }
 
-/// The same where no leader tells of all. Returns of how many servers nobody knows whether they are up.
-fn count_answers(survey: &Survey, behind: &[Option<i64>], health: &mut Verdict) -> usize {
+/// The voters that the leader lists, and which of them could take over.
+fn voters(survey: &Survey, behind: &[Option<i64>], differing: &[&Server]) -> Voters {
+    // A leader takes a moment to miss a server that has just gone, and also hears servers that serve no clients.
+    let is_out = |server: &Server| !serves(server) && survey.vouched(server).is_none();
+    let lost = survey.servers.iter().zip(behind);
+    let lost = lost.filter(|(server, behind)| behind.is_some() || is_out(server));
+    let lost = lost
+        .map(|(server, _)| server)
+        .chain(differing.iter().copied());
+    let lost: BTreeSet<u64> = lost.filter_map(|server| server.id).collect();
+    let mut voters = Voters::default();
+    for state in survey.states.iter().filter(|state| !state.is_observer) {
+        let member = survey.diagnosis.members.get(&state.id);
+        voters.count += 1;
+        if state.votes() && !lost.contains(&state.id) && !member.is_some_and(|it| it.is_impaired) {
+            voters.working.insert(state.id);
+        }
+        if let Some(member) = member {
+            voters
+                .zones
+                .extend(member.zone.clone().map(|zone| (state.id, zone)));
+            let broken = member.broken_links.iter().map(|peer| (state.id, *peer));
+            voters.broken_links.extend(broken);
+        }
+    }
+    voters
+}
+
+/// Reports the ensemble's own findings, and what only this check can see.
+fn report_findings(survey: &Survey, differing: &[&Server], health: &mut Verdict) {
+    health.findings.clone_from(&survey.diagnosis.findings);
+    for finding in &health.findings {
+        match finding.is_fault {
+            true => health.problems.push(finding.explanation.clone()),
+            false => health.notes.push(finding.explanation.clone()),
+        }
+    }
+    let is_blamed = |server: &Server, culprit| {
+        let mut faults = health
+            .findings
+            .iter()
+            .filter(|it| it.is_fault && it.culprit == culprit);
+        faults.any(|it| server.id.is_some_and(|id| it.servers.contains(&id)))
+    };
+    for server in differing
+        .iter()
+        .filter(|it| !is_blamed(it, Culprit::Server))
+    {
+        health.problems.push(format!(
+            "{} has different data from the majority: preserve its files and check its log",
+            name(server)
+        ));
+    }
+    let silent = survey.states.iter().filter(|state| state.how == "silent");
+    let silent: BTreeSet<u64> = silent.map(|state| state.id).collect();
+    for server in survey.servers.iter().filter(|server| serves(server)) {
+        if server.id.is_some_and(|id| silent.contains(&id)) {
+            health.notes.push(format!(
+                "{} responds to clients but not to the leader: check the link between them",
+                name(server)
+            ));
+        }
+    }
+}
+
+/// `server 1` or `servers 1, 2`.
+fn listed(ids: &[u64]) -> String {
+    let plural = if ids.len() == 1 { "" } else { "s" };
+    let ids: Vec<String> = ids.iter().map(u64::to_string).collect();
+    format!("server{plural} {}", ids.join(", "))
+}
+
+/// Counts the voters if no leader lists them. Returns the number of servers whose state is unknown.
+fn count_answers(
+    survey: &Survey,
+    behind: &[Option<i64>],
+    differing: &[&Server],
+    health: &mut Verdict,
+) -> usize {
     let answers = survey.servers.iter().zip(behind);
     let votes = |server: &Server| {
         let role = server.said.as_ref().ok().and_then(|said| said.role());
         matches!(role, Some("leader" | "follower" | "standalone"))
+            && !differing.iter().any(|it| it.address == server.address)
     };
     let up = answers
         .filter(|(server, behind)| votes(server) && behind.is_none())

@@ -1,6 +1,10 @@
 //! `quorate status`
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use super::digests;
+use super::health::round_ms;
 use super::survey::{Asker, Server, Survey, survey};
 use super::words::Said;
 use crate::commands::lines::Hex;
@@ -21,6 +25,9 @@ pub(super) const WORDS: &[&str] = &["srvr", "conf", "hash", "mntr"];
     CONNS    client connections\n  \
     LATENCY  mean request latency since the server started\n  \
     DATA     whether the replicas' digests agree; requires hash\n  \
+    ZONE     the server's quorate.zone\n  \
+    SYNC     how long its recent log syncs took\n  \
+    RTT      its round trip to each voter, by server ID\n  \
     NOTE     why a server is not responding, is not serving, or rejects some clients\n\n\
     Enable mntr and hash in 4lw.commands.whitelist. ZooKeeper records a digest only every 128 changes.\n\n\
     Exit codes:\n  \
@@ -48,6 +55,11 @@ struct Line {
     note: Option<String>,
     /// `draining`, `etcd-import`, `etcd-nospace`; the note explains them.
     conditions: Vec<String>,
+    zone: Option<String>,
+    leader_priority: Option<u8>,
+    sync_ms: Option<f64>,
+    /// By the ID of each voter that responds to this server.
+    round_trips_ms: BTreeMap<u64, f64>,
 }
 
 columns!(Line: |it|
@@ -60,7 +72,15 @@ columns!(Line: |it|
         (Some(version), Some(commit)) => format!("{version} ({commit})"),
         (version, _) => cell(version),
     },
+    "ZONE" => cell(&it.zone), "SYNC" => cell(&it.sync_ms.map(|ms| format!("{ms:.1} ms"))),
+    "RTT" => cell(&round_trips(&it.round_trips_ms)),
     "NOTE" => it.note.as_deref().unwrap_or_default());
+
+/// `2:0.3 3:71.0 ms`.
+fn round_trips(by_server: &BTreeMap<u64, f64>) -> Option<String> {
+    let each = by_server.iter().map(|(id, ms)| format!("{id}:{ms:.1} "));
+    (!by_server.is_empty()).then(|| each.collect::<String>() + "ms")
+}
 
 pub(crate) async fn run(cli: &Cli) -> Result<Exit, Failure> {
     let survey = survey(cli, WORDS).await?;
@@ -119,6 +139,7 @@ fn line(survey: &Survey, server: &Server, leader: Option<i64>, data_agree: Optio
         data_agree,
         ..Line::default()
     };
+    add_vitals(&mut line, survey, server);
     match &server.said {
         Ok(said) => fill(&mut line, said, leader),
         Err(why) => {
@@ -134,6 +155,25 @@ fn line(survey: &Survey, server: &Server, leader: Option<i64>, data_agree: Optio
         }
     }
     line
+}
+
+/// Prefers a server's own figures, which are known even if it is partitioned from the leader.
+fn add_vitals(line: &mut Line, survey: &Survey, server: &Server) {
+    let own = server
+        .said
+        .as_ref()
+        .ok()
+        .and_then(|said| said.diagnosis()?.members.remove(&said.server_id()?));
+    let reported = || survey.diagnosis.members.get(&server.id?).cloned();
+    let Some(member) = own.or_else(reported) else {
+        return;
+    };
+    let ms = |us| round_ms(Duration::from_micros(us));
+    line.zone = member.zone;
+    line.leader_priority = Some(member.leader_priority);
+    line.sync_ms = member.sync_us.map(ms);
+    let round_trips = member.round_trips_us.into_iter();
+    line.round_trips_ms = round_trips.map(|(id, us)| (id, ms(us))).collect();
 }
 
 fn fill(line: &mut Line, said: &Said, leader: Option<i64>) {

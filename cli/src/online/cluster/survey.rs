@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_client::{ConnectString, DialError, FourLetterWords, Host};
+use quorate_server::consensus::vitals::Diagnosis;
 use tokio::net::lookup_host;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -55,6 +56,8 @@ pub(super) struct Survey {
     pub(super) states: Vec<State>,
     /// For how many seconds a membership change has made no progress, and why, if the leader reports one.
     pub(super) stuck_change: Option<(u64, String)>,
+    /// Empty if no server has one.
+    pub(super) diagnosis: Diagnosis,
 }
 
 impl Survey {
@@ -297,11 +300,25 @@ pub(super) async fn survey_within(
     add_unasked(&mut servers, &members, asker.with_tls);
     servers.sort_by_key(|server| server.id.unwrap_or(u64::MAX));
     Ok(Survey {
+        diagnosis: best_diagnosis(&servers),
         servers,
         members,
         states,
         stuck_change: peers.iter().flatten().find_map(Said::stuck_change),
     })
+}
+
+/// The leader's diagnosis, or else the one with the most reports.
+fn best_diagnosis(servers: &[Server]) -> Diagnosis {
+    let all = servers.iter().filter_map(|server| {
+        let said = server.said.as_ref().ok()?;
+        Some((said.role() == Some("leader"), said.diagnosis()?))
+    });
+    let best = all.max_by_key(|(leads, diagnosis)| {
+        let members = diagnosis.members.values();
+        (*leads, members.filter(|it| it.sync_us.is_some()).count())
+    });
+    best.map(|(_, diagnosis)| diagnosis).unwrap_or_default()
 }
 
 /// How the members are, by whoever can tell.

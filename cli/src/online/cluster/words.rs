@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
+use quorate_server::consensus::vitals::Diagnosis;
+
 /// An answer, if it is one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
@@ -185,6 +187,12 @@ impl Said {
             connections: next(),
             watches: next(),
         }
+    }
+
+    /// The diagnosis in the response to `peer`. Earlier releases have none.
+    pub(super) fn diagnosis(&self) -> Option<Diagnosis> {
+        let mut lines = self.text("peer")?.lines();
+        serde_json::from_str(lines.find_map(|line| line.strip_prefix("diagnosis\t"))?).ok()
     }
 
     /// The conditions in the response to `peer`.

@@ -142,6 +142,8 @@ dynamicConfigFile=/nowhere => Unreadable { path: "/nowhere"
 initLimit=11 => init_limit_ticks: 11
 syncLimit=6 => sync_limit_ticks: 6
 quorate.heartbeatMs=70 => heartbeat_ms: 70
+quorate.zone=east => zones: Own("east")
+quorate.leaderPriority=7 => leader_priorities: Own(7)
 reconfigEnabled=true => reconfig_enabled: true
 readonlymode.enabled=true => read_only_mode_enabled: true
 standaloneEnabled=false => standalone_enabled: false

@@ -25,6 +25,7 @@ use super::log_store::to_entry_id;
 use super::quorum_contact::QuorumContact;
 use super::raft::{Raft, View};
 use super::types::LogId;
+use super::vitals::Board;
 use super::zxids::Zxids;
 use super::{Parts, applier, formation};
 use crate::cluster::Cluster;
@@ -65,7 +66,8 @@ pub struct Members {
     pub(super) peers: Peers,
     pub(super) replica: Arc<Replica>,
     pub(super) zxids: Arc<Zxids>,
-    log: Arc<Log>,
+    pub(super) log: Arc<Log>,
+    pub(super) vitals: Board,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) metrics: Arc<Metrics>,
     transferring: tokio::sync::Mutex<()>,
@@ -102,6 +104,7 @@ impl Members {
             replica: Arc::clone(&parts.replica),
             zxids: Arc::clone(&applied.zxids),
             log: Arc::clone(parts.log.log()),
+            vitals: Board::new(parts.placement.clone()),
             clock: Arc::clone(&parts.clock),
             metrics: Arc::clone(&parts.metrics),
             transferring: tokio::sync::Mutex::new(()),
@@ -114,6 +117,7 @@ impl Members {
         members.set_joining(matches!(parts.plan, formation::Plan::Join { .. }));
         tasks.spawn(Arc::clone(&members).maintain());
         tasks.spawn(Arc::clone(&members).note_leaders());
+        tasks.spawn(Arc::clone(&members).prefer_leaders());
         tasks.spawn(Arc::clone(&members).compare_clocks());
         tasks.spawn(Arc::clone(&members).compare_digests());
         members

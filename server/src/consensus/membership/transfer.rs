@@ -112,14 +112,14 @@ impl Members {
         !tried.is_empty()
     }
 
-    /// The untried voter with the longest log, of those that answer.
+    /// The untried voter with the highest priority and then the longest log, of those that answer.
     fn successor(&self, tried: &BTreeSet<u64>) -> Option<u64> {
         let (now, logs) = (self.raft.view(), self.raft.logs());
-        let voters = now.members().voter_ids();
+        let (voters, rank) = (now.members().voter_ids(), self.successor_ranks());
         voters
             .filter(|id| *id != self.server && !tried.contains(id))
             .filter(|id| self.hears(*id, &now) && logs.caught_up(*id))
-            .max_by_key(|id| logs.matched(*id))
+            .max_by_key(|id| (rank(*id), logs.matched(*id)))
     }
 
     /// The best successor that is neither drained nor out of disk space, because such a server would pass leadership

@@ -22,6 +22,7 @@ pub(super) fn add(server: &Services, sheet: &mut Sheet) {
     clients(server, sheet);
     certificates(server, sheet);
     clocks(server, sheet);
+    round_trips(server, sheet);
     locks(server, sheet);
     if server.config.monitoring.export_process {
         of_the_process(server, sheet);
@@ -141,6 +142,22 @@ fn clients(server: &Services, sheet: &mut Sheet) {
             free,
         );
     }
+}
+
+fn round_trips(server: &Services, sheet: &mut Sheet) {
+    let round_trips = server.consensus.round_trips_us();
+    if round_trips.is_empty() {
+        return;
+    }
+    let round_trips = round_trips.into_iter().map(|(id, us)| {
+        let seconds = Number::Real(as_f64(us) / 1e6);
+        (labels("server", &id.to_string()), seconds)
+    });
+    sheet.add(
+        "quorate_peer_round_trip_seconds",
+        "Recent round-trip time from this server to each voter that responds.",
+        Samples::Gauges(round_trips.collect()),
+    );
 }
 
 /// Only a leader compares them.

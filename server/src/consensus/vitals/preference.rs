@@ -1,0 +1,154 @@
+//! Decides when a leader transfers leadership to a voter with a higher priority.
+//!
+//! Leadership moves only upwards, so equal priorities never cause a transfer and transfers cannot form a cycle. A voter
+//! has to stay fit for a while first, and for longer each time that it fails to take or keep leadership.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Reports;
+use super::diagnosis::is_much_slower;
+use crate::config::placement::DEFAULT_LEADER_PRIORITY;
+
+/// The priority of a server that leads only until it can hand over.
+const TIE_BREAKER: u8 = 0;
+/// How long a voter has to be fit. Each setback after the first doubles it, up to the maximum.
+const PROBATION: Duration = Duration::from_secs(3);
+const PROBATION_MAX: Duration = Duration::from_secs(300);
+/// Leading for this long clears a server's setbacks. Losing leadership sooner is one.
+const STABLE_TENURE: Duration = Duration::from_secs(60);
+/// Setbacks are also cleared after this time without another.
+const SETBACK_LIFETIME: Duration = Duration::from_secs(900);
+/// A voter that is further behind would delay writes during the transfer.
+const BEHIND_MAX_MS: u64 = 1_000;
+
+impl Reports {
+    /// Returns true if `server` would lead as well as this server, judging by the reports.
+    pub(super) fn is_fit_to_lead(&self, server: u64) -> bool {
+        let link = self.link(self.own, server);
+        if !link.is_some_and(|it| it.round_trip_us.is_some() && it.loses_entries_ms == 0) {
+            return false;
+        }
+        let (Some(vitals), Some(own)) = (self.vitals.get(&server), self.vitals.get(&self.own))
+        else {
+            // It responds without a report, so it runs an earlier release.
+            return true;
+        };
+        let reaches = |from, to| from == to || self.round_trip_us(from, to).is_some();
+        let mut reached = self
+            .other_voters(server)
+            .filter(|peer| reaches(self.own, *peer));
+        !vitals.is_impaired()
+            && !vitals.is_draining
+            && !vitals.abstains
+            && vitals.behind_ms < BEHIND_MAX_MS
+            && !is_much_slower(vitals.disk_us(), own.sync_us)
+            && !self.has_degraded_links(server)
+            && reached.all(|peer| reaches(server, peer))
+    }
+
+    /// Ranks the successors of a leader that has to leave. A high priority counts only while its server is fit.
+    pub(super) fn successor_rank(&self, server: u64) -> u8 {
+        match self.is_fit_to_lead(server) {
+            true => self.leader_priority(server),
+            false => self.leader_priority(server).min(DEFAULT_LEADER_PRIORITY),
+        }
+    }
+}
+
+/// One server's memory of its peers. Followers keep it too, so that it survives a change of leader.
+#[derive(Debug, Default)]
+pub(super) struct Preference {
+    /// The last known leader, and since when it has led.
+    leader: Option<(u64, Instant)>,
+    previous_leader: Option<u64>,
+    /// The target of a transfer whose outcome is not known yet.
+    target: Option<u64>,
+    fit_since: BTreeMap<u64, Instant>,
+    /// The number of setbacks, and the time of the last one.
+    setbacks: BTreeMap<u64, (u32, Instant)>,
+}
+
+impl Preference {
+    /// Returns the voter to transfer leadership to now, if any. `replicating` are the voters that respond to this
+    /// leader's heartbeats and have its log. The caller finishes the transfer before it calls again.
+    pub(super) fn decide(
+        &mut self,
+        reports: &Reports,
+        replicating: &BTreeSet<u64>,
+        now: Instant,
+    ) -> Option<u64> {
+        self.observe_leader(reports, now);
+        let own_priority = reports.leader_priority(reports.own);
+        let is_candidate = |server: &u64| {
+            reports.leader == Some(reports.own)
+                && reports.leader_priority(*server) > own_priority
+                && replicating.contains(server)
+                && reports.is_fit_to_lead(*server)
+        };
+        let candidates = reports.other_voters(reports.own).filter(is_candidate);
+        let since = |server| (server, *self.fit_since.get(&server).unwrap_or(&now));
+        self.fit_since = candidates.map(since).collect();
+        let is_ready = |(server, since): &(&u64, &Instant)| {
+            now.saturating_duration_since(**since) >= self.probation(**server, own_priority)
+        };
+        let ready = self.fit_since.iter().filter(is_ready);
+        let best = ready.map(|(server, _)| *server).max_by_key(|server| {
+            let distance = reports.quorum_round_trip_us(*server).unwrap_or(u64::MAX);
+            (
+                reports.leader_priority(*server),
+                std::cmp::Reverse(distance),
+            )
+        })?;
+        self.fit_since.remove(&best);
+        self.target = Some(best);
+        self.target
+    }
+
+    fn probation(&self, server: u64, own_priority: u8) -> Duration {
+        let setbacks = self.setbacks.get(&server).map_or(0, |(count, _)| *count);
+        // The previous leader left for a reason that its last report may not show yet.
+        if own_priority == TIE_BREAKER && setbacks == 0 && self.previous_leader != Some(server) {
+            return Duration::ZERO;
+        }
+        let factor = 2_u32.saturating_pow(setbacks.saturating_sub(1));
+        PROBATION.saturating_mul(factor).min(PROBATION_MAX)
+    }
+
+    fn observe_leader(&mut self, reports: &Reports, now: Instant) {
+        let age = |since: Instant| now.saturating_duration_since(since);
+        self.setbacks.retain(|server, (_, at)| {
+            reports.voters.contains(server) && age(*at) < SETBACK_LIFETIME
+        });
+        let Some(leader) = reports.leader else {
+            return;
+        };
+        if let Some(missed) = self.target.take().filter(|target| *target != leader) {
+            self.add_setback(missed, now);
+        }
+        match self.leader {
+            Some((last, since)) if last == leader => {
+                if age(since) >= STABLE_TENURE {
+                    self.setbacks.remove(&leader);
+                }
+            }
+            last => {
+                if let Some((last, since)) = last
+                    && age(since) < STABLE_TENURE
+                    && reports.leader_priority(last) > reports.leader_priority(leader)
+                {
+                    self.add_setback(last, now);
+                }
+                self.previous_leader = last.map(|(last, _)| last);
+                self.leader = Some((leader, now));
+            }
+        }
+    }
+
+    fn add_setback(&mut self, server: u64, now: Instant) {
+        let count = self.setbacks.get(&server).map_or(0, |(count, _)| *count);
+        self.setbacks.insert(server, (count.saturating_add(1), now));
+    }
+}
