@@ -7,6 +7,7 @@
 
 mod auth;
 mod bolt;
+mod census;
 mod database;
 mod error;
 mod member;
@@ -18,6 +19,7 @@ mod snapshot;
 mod tests;
 mod wal;
 
+pub use self::census::Census;
 pub use self::error::Error;
 pub use self::member::{StoppedMember, find_wal_dir, is_data_dir};
 pub use self::membership::Member;

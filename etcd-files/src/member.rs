@@ -16,7 +16,11 @@ const DATABASE: &str = "db";
 
 /// Returns true if `dir` is the `--data-dir` of an etcd member.
 pub fn is_data_dir(dir: &Path) -> bool {
-    dir.join(SNAP_DIR).join(DATABASE).exists()
+    database_path(dir).exists()
+}
+
+pub(crate) fn database_path(data_dir: &Path) -> PathBuf {
+    data_dir.join(SNAP_DIR).join(DATABASE)
 }
 
 /// The directory of a member's WAL: `log_dir` if it has WAL files, because etcd ran with `--wal-dir`, or else the default.

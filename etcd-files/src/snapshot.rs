@@ -1,5 +1,7 @@
 //! The files of `etcdctl snapshot save`: a database, followed by its SHA-256.
 
+mod records;
+
 use std::fmt;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read};
@@ -7,17 +9,17 @@ use std::path::Path;
 
 use prost::Message;
 use quorate_state::State;
-use quorate_state::kv::{Access, Auth, Pair, View};
+use quorate_state::kv::{Access, Auth, View};
 use sha2::{Digest, Sha256};
 
+use self::records::{Records, revision_key};
 use crate::Error;
-use crate::bolt::{self, Record, Writer};
+use crate::bolt::{self, Writer};
 use crate::database::{
     ALARMS, AUTH, AUTH_ENABLED, AUTH_REVISION, CLUSTER, Database, FINISHED_COMPACTION, KEYS,
-    LEASES, MEMBERS, META, REMOVED_MEMBERS, ROLES, Revision, SCHEDULED_COMPACTION, USERS,
-    open_locked,
+    LEASES, MEMBERS, META, REMOVED_MEMBERS, ROLES, SCHEDULED_COMPACTION, USERS, open_locked,
 };
-use crate::proto::{Alarm, KeyValue, Lease, Permission, Role, User, UserOptions};
+use crate::proto::{Alarm, Permission, Role, User, UserOptions};
 
 const HASH_BYTES: u64 = 32;
 /// A database is a multiple of this, so the length of a file shows whether it has a hash.
@@ -63,9 +65,10 @@ fn has_valid_hash(file: &File, bytes: u64) -> io::Result<bool> {
 
 /// A key-value store as a snapshot file that etcd 3.4 to 3.7 can restore. [Read](Read) it to get the file.
 ///
-/// It shares the keys and values with the store, and adds about 120 bytes of memory per version.
+/// It shares the keys and values with the store, and adds 4 bytes of memory per version and about 2% of the file's size.
+/// Versions that the store frees meanwhile stay in memory until it is dropped.
 pub struct Snapshot {
-    writer: Writer<Stored>,
+    writer: Writer<Records>,
     /// Taken when the database has ended.
     hasher: Option<Sha256>,
     buffer: Vec<u8>,
@@ -73,18 +76,9 @@ pub struct Snapshot {
     consumed: usize,
 }
 
-enum Stored {
-    /// With its place in its revision.
-    Version(Pair, i64),
-    Encoded(Vec<u8>, Vec<u8>),
-}
-
 impl Snapshot {
     /// Lays out the file. This visits and sorts all versions, but reads no values.
-    #[expect(
-        clippy::needless_pass_by_value,
-        reason = "the view is released here, so that later writes need not copy its pages"
-    )]
+    #[expect(clippy::needless_pass_by_value, reason = "a released signature")]
     pub fn new(view: View) -> Self {
         let auth = view.auth();
         let no_space = Alarm {
@@ -96,25 +90,27 @@ impl Snapshot {
             (AUTH_ENABLED.into(), vec![auth.is_enabled().into()]),
             (AUTH_REVISION.into(), auth.revision().to_be_bytes().into()),
         ];
-        let leases = view.leases().iter().map(|(&id, lease)| {
-            let ttl_s = lease.ttl_s;
-            (id.to_be_bytes().into(), Lease { id, ttl_s }.encode_to_vec())
-        });
         let compaction = [FINISHED_COMPACTION, SCHEDULED_COMPACTION]
             .map(|name| (name.into(), revision_key(view.compacted())));
         let compaction = compaction.into_iter().filter(|_| view.compacted() > 0);
         // A restore sets the members and the consistent index. Without a storage version, every etcd accepts the file.
         let writer = Writer::new(vec![
-            (ALARMS, sorted(alarm)),
-            (AUTH, sorted(status)),
-            (ROLES, sorted(auth.roles().map(|name| role(auth, name)))),
-            (USERS, sorted(auth.users().map(|name| user(auth, name)))),
-            (CLUSTER, Vec::new()),
-            (KEYS, history(&view)),
-            (LEASES, sorted(leases)),
-            (MEMBERS, Vec::new()),
-            (REMOVED_MEMBERS, Vec::new()),
-            (META, sorted(compaction)),
+            (ALARMS, Records::sorted(alarm)),
+            (AUTH, Records::sorted(status)),
+            (
+                ROLES,
+                Records::sorted(auth.roles().map(|name| role(auth, name))),
+            ),
+            (
+                USERS,
+                Records::sorted(auth.users().map(|name| user(auth, name))),
+            ),
+            (CLUSTER, Records::sorted([])),
+            (KEYS, Records::versions(&view)),
+            (LEASES, Records::leases(&view)),
+            (MEMBERS, Records::sorted([])),
+            (REMOVED_MEMBERS, Records::sorted([])),
+            (META, Records::sorted(compaction)),
         ]);
         Self {
             writer,
@@ -166,88 +162,6 @@ impl fmt::Debug for Snapshot {
             .field("database_bytes", &self.database_bytes())
             .finish_non_exhaustive()
     }
-}
-
-impl Record for Stored {
-    fn key(&self) -> Vec<u8> {
-        match self {
-            Self::Version(pair, sub) => Revision {
-                main: pair.mod_revision,
-                sub: *sub,
-                is_deletion: pair.version == 0,
-            }
-            .encode(),
-            Self::Encoded(key, _) => key.clone(),
-        }
-    }
-
-    fn value_bytes(&self) -> usize {
-        match self {
-            Self::Version(pair, _) => key_value(pair).encoded_len(),
-            Self::Encoded(_, value) => value.len(),
-        }
-    }
-
-    fn write_value(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Version(pair, _) => key_value(pair).encode(out).expect("a vector can grow"),
-            Self::Encoded(_, value) => out.extend(value),
-        }
-    }
-}
-
-fn key_value(pair: &Pair) -> KeyValue {
-    KeyValue {
-        key: pair.key.clone(),
-        create_revision: pair.create_revision,
-        mod_revision: if pair.version > 0 {
-            pair.mod_revision
-        } else {
-            0
-        },
-        version: pair.version,
-        value: pair.value.clone(),
-        lease: pair.lease,
-    }
-}
-
-fn revision_key(main: i64) -> Vec<u8> {
-    let revision = Revision {
-        main,
-        ..Revision::default()
-    };
-    revision.encode()
-}
-
-fn sorted(records: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Vec<Stored> {
-    let mut records = Vec::from_iter(records);
-    records.sort_unstable();
-    let encoded = |(key, value)| Stored::Encoded(key, value);
-    records.into_iter().map(encoded).collect()
-}
-
-/// etcd takes its revision from the last record or the compaction. An import can have skipped revisions, so the last one of
-/// each such gap gets an empty record, which no client can see.
-fn history(view: &View) -> Vec<Stored> {
-    let versions = view.versions();
-    let mut records = Vec::with_capacity(versions.len());
-    let mark = |revision, last: i64| {
-        let is_skipped = revision > last.max(view.compacted()).max(1);
-        is_skipped.then(|| Stored::Encoded(revision_key(revision), Vec::new()))
-    };
-    let (mut last, mut sub) = (0, 0);
-    for pair in versions {
-        records.extend(mark(pair.mod_revision - 1, last));
-        sub = if pair.mod_revision == last {
-            sub + 1
-        } else {
-            0
-        };
-        last = pair.mod_revision;
-        records.push(Stored::Version(pair, sub));
-    }
-    records.extend(mark(view.revision(), last));
-    records
 }
 
 fn user(auth: &Auth, name: &str) -> (Vec<u8>, Vec<u8>) {

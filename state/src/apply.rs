@@ -61,6 +61,19 @@ impl State {
         self.tree.refusal(&author, write)
     }
 
+    /// Like [`State::apply`], for a command whose reply no client waits for. The reply omits the keys that ranges and deletes
+    /// would return, so it needs no memory for them. The state changes in the same way.
+    pub fn apply_unawaited(&mut self, zxid: Zxid, command: Command) -> Applied {
+        match command.action {
+            Action::Kv(command) => {
+                let outcome = kv::apply_with(&mut self.kv, zxid, *command, kv::Pairs::Omitted);
+                self.advance(zxid, &[]);
+                told(Reply::Kv(outcome))
+            }
+            _ => self.apply(zxid, command),
+        }
+    }
+
     fn run(&mut self, zxid: Zxid, command: Command) -> Applied {
         let Command {
             time_ms,

@@ -14,6 +14,8 @@ const PAGE: usize = 127;
 #[derive(Clone, Debug)]
 pub(crate) struct Pages<T> {
     pages: Vec<Arc<[T; PAGE]>>,
+    /// Shared by all pages that [`Pages::take`] has emptied.
+    vacant: Option<Arc<[T; PAGE]>>,
 }
 
 /// Which indexes of a [`Pages`] are in use. A view needs none of this.
@@ -26,7 +28,10 @@ pub(crate) struct Indexes {
 
 impl<T: Clone + Default> Pages<T> {
     pub(crate) fn new() -> Self {
-        Self { pages: Vec::new() }
+        Self {
+            pages: Vec::new(),
+            vacant: None,
+        }
     }
 
     /// The value at `index`, which must have been set once.
@@ -56,6 +61,18 @@ impl<T: Clone + Default> Pages<T> {
     }
 }
 
+impl<T: Clone> Pages<Option<T>> {
+    /// Removes a value. The last one of a page releases the page's memory.
+    pub(crate) fn take(&mut self, index: u32) -> Option<T> {
+        let value = self.get_mut(index).take();
+        let page = &mut self.pages[split(index).0];
+        if page.iter().rev().all(Option::is_none) {
+            *page = Arc::clone(self.vacant.get_or_insert_with(|| Arc::clone(page)));
+        }
+        value
+    }
+}
+
 impl Indexes {
     pub(crate) fn take(&mut self) -> u32 {
         self.free.pop().unwrap_or_else(|| {
@@ -68,6 +85,10 @@ impl Indexes {
     /// Above all that were ever taken.
     pub(crate) fn end(&self) -> u32 {
         self.end
+    }
+
+    pub(crate) fn in_use(&self) -> u64 {
+        u64::from(self.end) - self.free.len() as u64
     }
 
     pub(crate) fn give_back(&mut self, index: u32) {

@@ -6,7 +6,7 @@ mod read;
 mod write;
 
 pub(crate) use self::read::{Reader, has_magic};
-pub(crate) use self::write::{Record, Writer};
+pub(crate) use self::write::{Bucket, Writer};
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;

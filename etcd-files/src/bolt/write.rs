@@ -1,6 +1,7 @@
 //! Writes a bbolt file from front to back.
 //!
-//! All pages are laid out first, from the sizes of the records. The values are then encoded one page at a time.
+//! All pages are laid out first, from the sizes of the records, which takes about 60 bytes per page. The records are then
+//! encoded one page at a time.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -16,54 +17,60 @@ const PAGE_BYTES: usize = 4096;
 /// It follows the two meta pages, and is empty.
 const FREELIST_ID: u64 = 2;
 
-/// A key and a value that is encoded on demand.
-pub(crate) trait Record {
-    fn key(&self) -> Vec<u8>;
-    fn value_bytes(&self) -> usize;
-    fn write_value(&self, out: &mut Vec<u8>);
+/// The records of a bucket by index, encoded on demand. The keys are sorted and distinct.
+pub(crate) trait Bucket {
+    fn count(&self) -> usize;
+    fn key(&self, index: usize) -> Vec<u8>;
+    fn value_bytes(&self, index: usize) -> usize;
+    fn write_value(&self, index: usize, out: &mut Vec<u8>);
 }
 
-impl Record for (Vec<u8>, Vec<u8>) {
-    fn key(&self) -> Vec<u8> {
-        self.0.clone()
+impl Bucket for Vec<(Vec<u8>, Vec<u8>)> {
+    fn count(&self) -> usize {
+        self.len()
     }
 
-    fn value_bytes(&self) -> usize {
-        self.1.len()
+    fn key(&self, index: usize) -> Vec<u8> {
+        self[index].0.clone()
     }
 
-    fn write_value(&self, out: &mut Vec<u8>) {
-        out.extend(&self.1);
+    fn value_bytes(&self, index: usize) -> usize {
+        self[index].1.len()
+    }
+
+    fn write_value(&self, index: usize, out: &mut Vec<u8>) {
+        out.extend(&self[index].1);
     }
 }
 
 /// Yields the pages of a file.
-pub(crate) struct Writer<R> {
-    records: Vec<R>,
+pub(crate) struct Writer<B> {
+    buckets: Vec<B>,
     /// Those that are not written yet.
     nodes: VecDeque<(u64, Node)>,
     pages: u64,
 }
 
-/// The first key below a page, and the page's ID.
-type Child = (Vec<u8>, u64);
+/// The index of the first record below a page, and the page's ID.
+type Child = (usize, u64);
 
+/// Leaves and branches begin with the index of their bucket.
 enum Node {
     Meta {
         root: u64,
     },
     Freelist,
-    Leaf(Range<usize>),
-    Branch(Vec<Child>),
+    Leaf(usize, Range<usize>),
+    Branch(usize, Box<[Child]>),
     /// The names and root pages of the buckets.
     Root(Vec<(Vec<u8>, Vec<u8>)>),
 }
 
-impl<R: Record> Writer<R> {
-    /// The names are sorted and fit into one page. The keys of each bucket are sorted and distinct.
-    pub(crate) fn new(buckets: Vec<(&str, Vec<R>)>) -> Self {
+impl<B: Bucket> Writer<B> {
+    /// The names are sorted and fit into one page.
+    pub(crate) fn new(buckets: Vec<(&str, B)>) -> Self {
         let mut writer = Self {
-            records: Vec::new(),
+            buckets: Vec::new(),
             nodes: VecDeque::from([(FREELIST_ID, Node::Freelist)]),
             pages: FREELIST_ID + 1,
         };
@@ -95,8 +102,8 @@ impl<R: Record> Writer<R> {
         let (kind, count) = match &node {
             Node::Meta { .. } => (META_PAGE, 0),
             Node::Freelist => (FREELIST_PAGE, 0),
-            Node::Leaf(range) => (LEAF_PAGE, range.len()),
-            Node::Branch(children) => (BRANCH_PAGE, children.len()),
+            Node::Leaf(_, range) => (LEAF_PAGE, range.len()),
+            Node::Branch(_, children) => (BRANCH_PAGE, children.len()),
             Node::Root(buckets) => (LEAF_PAGE, buckets.len()),
         };
         out.put_u64_le(id);
@@ -116,9 +123,9 @@ impl<R: Record> Writer<R> {
                 out.put_u64_le(checksum(&out[HEADER_BYTES..]));
             }
             Node::Freelist => {}
-            Node::Leaf(range) => write_leaf(&self.records[range], 0, out),
-            Node::Branch(children) => write_branch(&children, out),
-            Node::Root(buckets) => write_leaf(&buckets, BUCKET_ELEMENT, out),
+            Node::Leaf(bucket, range) => write_leaf(&self.buckets[bucket], range, 0, out),
+            Node::Branch(bucket, children) => write_branch(&self.buckets[bucket], &children, out),
+            Node::Root(buckets) => write_leaf(&buckets, 0..buckets.len(), BUCKET_ELEMENT, out),
         }
         assert!(out.len() <= span * PAGE_BYTES, "a page exceeds its layout");
         out.resize(span * PAGE_BYTES, 0);
@@ -133,72 +140,72 @@ impl<R: Record> Writer<R> {
     }
 
     /// Returns the ID of its root.
-    fn add_tree(&mut self, records: Vec<R>) -> u64 {
-        let first = self.records.len();
-        let sizes = records.iter().map(|it| it.key().len() + it.value_bytes());
+    fn add_tree(&mut self, records: B) -> u64 {
+        let bucket = self.buckets.len();
+        let size = |index| records.key(index).len() + records.value_bytes(index);
         let mut level: Vec<Child> = Vec::new();
-        for (range, span) in pack(sizes) {
-            let key = records.get(range.start).map(R::key).unwrap_or_default();
-            let leaf = Node::Leaf(first + range.start..first + range.end);
-            level.push((key, self.add(leaf, span)));
-        }
-        self.records.extend(records);
+        pack((0..records.count()).map(size), |range, span| {
+            level.push((range.start, self.add(Node::Leaf(bucket, range), span)));
+        });
         while level.len() > 1 {
-            let pages = pack(level.iter().map(|(key, _)| key.len())).into_iter();
-            let parents = pages.map(|(range, span)| {
-                let key = level[range.start].0.clone();
-                (key, self.add(Node::Branch(level[range].to_vec()), span))
+            let sizes = level.iter().map(|(first, _)| records.key(*first).len());
+            let mut parents = Vec::new();
+            pack(sizes, |range, span| {
+                let children = &level[range];
+                let id = self.add(Node::Branch(bucket, children.into()), span);
+                parents.push((children[0].0, id));
             });
-            level = parents.collect();
+            level = parents;
         }
+        self.buckets.push(records);
         level[0].1
     }
 }
 
-/// Divides elements among at least one page, and returns the elements and the span of each. If there are several pages, each
-/// has at least two elements, which bbolt asserts of a branch when it rebalances.
-fn pack(sizes: impl ExactSizeIterator<Item = usize>) -> Vec<(Range<usize>, usize)> {
-    let (count, mut pages) = (sizes.len(), Vec::new());
+/// Divides elements among at least one page, and passes the elements and the span of each to `page`. If there are several
+/// pages, each has at least two elements, which bbolt asserts of a branch when it rebalances.
+fn pack(sizes: impl ExactSizeIterator<Item = usize>, mut page: impl FnMut(Range<usize>, usize)) {
+    let count = sizes.len();
     let (mut start, mut used) = (0, HEADER_BYTES);
     for (index, size) in sizes.enumerate() {
         let fits = used + ELEMENT_BYTES + size <= used.next_multiple_of(PAGE_BYTES);
         if !fits && index - start >= 2 && count - index >= 2 {
-            pages.push((start..index, used.div_ceil(PAGE_BYTES)));
+            page(start..index, used.div_ceil(PAGE_BYTES));
             (start, used) = (index, HEADER_BYTES);
         }
         used += ELEMENT_BYTES + size;
     }
-    pages.push((start..count, used.div_ceil(PAGE_BYTES)));
-    pages
+    page(start..count, used.div_ceil(PAGE_BYTES));
 }
 
-fn write_leaf(records: &[impl Record], flags: u32, out: &mut Vec<u8>) {
+fn write_leaf(records: &impl Bucket, range: Range<usize>, flags: u32, out: &mut Vec<u8>) {
     // From an element to its key.
-    let mut distance = records.len() * ELEMENT_BYTES;
-    for record in records {
-        let (key_bytes, value_bytes) = (record.key().len(), record.value_bytes());
+    let mut distance = range.len() * ELEMENT_BYTES;
+    for index in range.clone() {
+        let (key_bytes, value_bytes) = (records.key(index).len(), records.value_bytes(index));
         out.put_u32_le(flags);
         for field in [distance, key_bytes, value_bytes] {
             out.put_u32_le(narrow(field));
         }
         distance = distance + key_bytes + value_bytes - ELEMENT_BYTES;
     }
-    for record in records {
-        out.extend(record.key());
-        record.write_value(out);
+    for index in range {
+        out.extend(records.key(index));
+        records.write_value(index, out);
     }
 }
 
-fn write_branch(children: &[Child], out: &mut Vec<u8>) {
+fn write_branch(records: &impl Bucket, children: &[Child], out: &mut Vec<u8>) {
     let mut distance = children.len() * ELEMENT_BYTES;
-    for (key, id) in children {
+    for (first, id) in children {
+        let key = records.key(*first);
         out.put_u32_le(narrow(distance));
         out.put_u32_le(narrow(key.len()));
         out.put_u64_le(*id);
         distance = distance + key.len() - ELEMENT_BYTES;
     }
-    for (key, _) in children {
-        out.extend(key);
+    for (first, _) in children {
+        out.extend(records.key(*first));
     }
 }
 

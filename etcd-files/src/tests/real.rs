@@ -252,3 +252,28 @@ fn a_key_whose_lease_is_missing_is_kept() {
     assert!(store(&state).keys_of(5).eq(["a"]));
     assert!(store(&state).leases()[&5].ttl_s > 1_000_000_000);
 }
+
+#[test]
+fn a_census_counts_a_database_that_etcd_has_locked() {
+    for version in VERSIONS {
+        let sample = sample(version);
+        let state = load(sample.path()).unwrap();
+        let db = sample.path().join(DB);
+        fs::write(&db, export(&state)).unwrap();
+        let lock = File::open(&db).unwrap();
+        lock.lock().unwrap();
+        let (census, versions) = (crate::Census::take(sample.path()).unwrap(), history(&state));
+        let bytes = versions.iter().map(|it| it.key.len() + it.value.len());
+        assert_eq!(census.versions, versions.len() as u64);
+        assert_eq!(census.data_bytes, bytes.sum::<usize>() as u64);
+        assert_eq!(census.leases, store(&state).leases().len() as u64);
+        fs::write(&db, b"not a database").unwrap();
+        assert!(crate::Census::take(sample.path()).is_err());
+    }
+}
+
+#[test]
+fn a_snapshot_can_be_shared_between_threads_and_across_a_panic() {
+    fn assert_traits<T: Send + Sync + std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    assert_traits::<Snapshot>();
+}

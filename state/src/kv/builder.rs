@@ -9,7 +9,7 @@ use std::sync::Arc;
 use quorate_protocol::Zxid;
 
 use super::{
-    Access, Auth, Caller, Command, Done, Error, Keys, Pair, REVISION_MAX, Request, Secret,
+    Access, Auth, Caller, Command, Done, Error, Keys, Pair, Pairs, REVISION_MAX, Request, Secret,
     Settings, Store, TTL_MAX, TTL_MIN, TXN_OPS_LIMIT,
 };
 use crate::State;
@@ -152,14 +152,14 @@ impl Builder {
         if let Request::Op(op) = &request
             && op.validate_with(TXN_OPS_LIMIT) == Err(Error::DuplicateKey)
         {
-            return self.store.write(op);
+            return self.store.write(op, Pairs::Listed);
         }
         let command = Command {
             caller: Caller::Server,
             quota_bytes: u64::MAX,
             request,
         };
-        self.store.apply(Zxid::ZERO, command)
+        self.store.apply(Zxid::ZERO, command, Pairs::Listed)
     }
 
     /// Returns the state. If a key refers to a lease that was never added, the key is kept, as in etcd: its lease is created

@@ -7,12 +7,14 @@
 mod answer;
 mod auth;
 mod builder;
+mod history;
 mod import;
 mod keys;
 mod notes;
 pub(crate) mod partial;
 mod reading;
 mod request;
+mod sizes;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -30,6 +32,7 @@ use serde::{Deserialize, Serialize};
 pub use self::answer::{Answer, Done, Error, Found, Pair};
 pub use self::auth::{Access, Auth, AuthChange, Caller, Permission, ROOT, Secret};
 pub use self::builder::{BuildError, Builder};
+pub use self::history::{History, VersionRef};
 pub use self::import::{Import, Step};
 pub use self::keys::Keys;
 pub use self::notes::Note;
@@ -39,6 +42,7 @@ pub use self::request::{
     Target, Txn,
 };
 pub use self::snapshot::View;
+pub(crate) use self::txn::Pairs;
 pub use self::versions::Event;
 use self::versions::Versions;
 use crate::digest::{self, Fact, Fingerprint};
@@ -60,6 +64,8 @@ pub struct Store {
     leases: BTreeMap<i64, Lease>,
     /// Of each lease that has any.
     lease_keys: BTreeMap<i64, BTreeSet<Bytes>>,
+    /// The sum of [`sizes::leased_bytes`] over those keys.
+    leased_bytes: u64,
     /// The sum of the leases' hashes.
     leases_digest: u64,
     settings: Arc<Settings>,
@@ -96,6 +102,15 @@ pub(crate) fn apply(
     zxid: Zxid,
     command: Command,
 ) -> Result<Answer, Error> {
+    apply_with(store, zxid, command, Pairs::Listed)
+}
+
+pub(crate) fn apply_with(
+    store: &mut Option<Box<Store>>,
+    zxid: Zxid,
+    command: Command,
+    pairs: Pairs,
+) -> Result<Answer, Error> {
     if let (None, Request::Open { secret }) = (&store, &command.request) {
         *store = Some(Box::new(Store::new(Settings {
             secret: secret.clone(),
@@ -107,7 +122,7 @@ pub(crate) fn apply(
     }
     let store = store.as_mut().ok_or(Error::NotOpen)?;
     let is_of_client = command.caller != Caller::Server;
-    let done = store.apply(zxid, command)?;
+    let done = store.apply(zxid, command, pairs)?;
     if is_of_client {
         store.written_at = zxid;
     }
@@ -120,6 +135,7 @@ impl Store {
             versions: Versions::new(),
             leases: BTreeMap::new(),
             lease_keys: BTreeMap::new(),
+            leased_bytes: 0,
             leases_digest: 0,
             settings_digest: settings.fingerprint(),
             settings: Arc::new(settings),
@@ -280,7 +296,7 @@ impl Store {
     pub(crate) fn flaw(&self) -> Option<String> {
         let mut stored = Vec::new();
         let written = self.view().write(&mut stored);
-        let sums = |store: &Self| (store.digest(), store.bytes(), store.key_count());
+        let sums = |store: &Self| (store.digest(), store.footprint(), store.key_count());
         match written.and_then(|()| Self::load(&mut rmp_serde::Deserializer::new(&stored[..]))) {
             Err(error) => Some(error.to_string()),
             Ok(anew) if sums(&anew) != sums(self) => {
@@ -298,7 +314,7 @@ impl Store {
         Answer { revision, done }
     }
 
-    fn apply(&mut self, zxid: Zxid, command: Command) -> Result<Done, Error> {
+    fn apply(&mut self, zxid: Zxid, command: Command, pairs: Pairs) -> Result<Done, Error> {
         let Command {
             caller,
             quota_bytes,
@@ -325,7 +341,7 @@ impl Store {
             Request::Op(op) => {
                 self.check(&caller, &op)?;
                 self.check_room(op.bytes_put(), quota_bytes)?;
-                return self.write(&op);
+                return self.write(&op, pairs);
             }
             Request::Grant { id, ttl_s } => {
                 self.auth().rights_of(&caller)?;
@@ -411,6 +427,7 @@ impl Store {
         self.set_lease(id, None).ok_or(Error::LeaseNotFound)?;
         let revision = self.revision() + 1;
         for key in self.lease_keys.remove(&id).unwrap_or_default() {
+            self.leased_bytes -= sizes::leased_bytes(&key);
             self.versions.delete(&key, revision);
         }
         Ok(Done::Revoked { id })
@@ -439,14 +456,18 @@ impl Store {
             return;
         }
         if let Some(keys) = self.lease_keys.get_mut(&from) {
-            keys.remove(key);
+            if keys.remove(key) {
+                self.leased_bytes -= sizes::leased_bytes(key);
+            }
             if keys.is_empty() {
                 self.lease_keys.remove(&from);
             }
         }
         if to != 0 {
             let keys = self.lease_keys.entry(to).or_default();
-            keys.insert(Bytes::copy_from_slice(key));
+            if keys.insert(Bytes::copy_from_slice(key)) {
+                self.leased_bytes += sizes::leased_bytes(key);
+            }
         }
     }
 }

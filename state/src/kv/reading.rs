@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 
+use super::versions::TOMBSTONE_BYTES;
 use super::{Answer, Caller, Error, Keys, Op, Range, Sort, SortBy, Store};
 
 /// Counting this many keys in the index takes about as long as looking up one version.
@@ -26,6 +27,10 @@ pub struct Cost {
     pub bytes: usize,
     /// Whether it sorts by value, where one comparison may take much longer than a step.
     pub sorts_values: bool,
+    /// The memory of the tombstones that its deletes leave until the next compaction.
+    pub tombstone_bytes: u64,
+    /// The size of the values that its puts copy from the current versions of their keys.
+    pub copied_bytes: u64,
 }
 
 /// The keys of a store at one moment, readable without the store. Later writes and compactions do not affect it.
@@ -153,12 +158,26 @@ impl Estimate<'_> {
                 if put.wants_previous {
                     self.add_pairs(&Keys::one(put.key.clone()), self.store.revision(), 1);
                 }
+                let kept = put
+                    .value
+                    .is_none()
+                    .then(|| self.store.versions.get(&put.key));
+                self.cost.copied_bytes += kept.flatten().map_or(0, |it| it.value().len() as u64);
                 self.add_steps(1)
             }
             // Only the first delete of a key looks up its version.
             Op::Delete(delete) => {
                 let span = self.span(&delete.keys);
                 self.add_steps(span.div_ceil(KEYS_PER_STEP))?;
+                let keys = match span {
+                    0 | 1 => span,
+                    _ => self
+                        .store
+                        .versions
+                        .count_at(&delete.keys, self.store.revision()),
+                };
+                let bytes = self.cost.tombstone_bytes + keys as u64 * TOMBSTONE_BYTES;
+                self.cost.tombstone_bytes = bytes.min(self.store.key_count() * TOMBSTONE_BYTES);
                 if delete.wants_previous {
                     self.add_pairs(&delete.keys, self.store.revision(), span);
                 }

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quorate_protocol::Zxid;
 use rmp_serde::decode::ReadReader;
 use serde::{Deserialize, Serialize};
 
 use super::partial::Prefix;
 use super::versions::{Counters, Version};
-use super::{Auth, Error, Keys, Lease, Pair, Settings, Store};
+use super::{Auth, Error, History, Keys, Lease, Pair, Settings, Store, sizes};
 use crate::pages::Pages;
 use crate::partial::Allowance;
 use crate::snapshot::SnapshotError;
@@ -90,13 +91,15 @@ impl Store {
         let leased = all
             .map(|version| version())
             .filter(|version| version.lease != 0);
-        for pair in leased.map(Version::pair).collect::<Vec<_>>() {
-            if !store.leases.contains_key(&pair.lease) {
+        for version in leased {
+            if !store.leases.contains_key(&version.lease) {
                 return Err(SnapshotError::Contradiction(
                     "a key refers to a lease that does not exist",
                 ));
             }
-            store.move_key(&pair.key, 0, pair.lease);
+            let keys = store.lease_keys.entry(version.lease).or_default();
+            keys.insert(Bytes::copy_from_slice(version.key()));
+            store.leased_bytes += sizes::leased_bytes(version.key());
         }
         Ok(store)
     }
@@ -132,22 +135,21 @@ impl View {
     ///
     /// The result does not depend on how far the store has swept. Keys and values share their memory with the store.
     pub fn versions(&self) -> impl ExactSizeIterator<Item = Pair> {
-        let compacted = self.compacted();
-        let all = self.slots.iter().flatten();
-        let old = all.filter(|version| version.mod_revision <= compacted);
-        let replaced: BTreeSet<u32> = old.filter_map(|version| version.previous).collect();
-        let reachable = self.slots.iter().zip(0..).filter_map(|(version, slot)| {
-            version.as_ref().filter(|version| {
-                version.mod_revision >= compacted || version.is_live() && !replaced.contains(&slot)
-            })
-        });
-        let mut versions: Vec<&Version> = reachable.collect();
-        versions.sort_unstable_by_key(|version| (version.mod_revision, version.position));
-        versions.into_iter().map(Version::pair)
+        let history = self.history();
+        (0..history.len()).map(move |index| {
+            let version = history.version(index);
+            version.expect("the index is below the length").pair()
+        })
+    }
+
+    /// Returns the same versions as [`View::versions`], for random access. This visits and sorts them.
+    pub fn history(&self) -> History {
+        History::new(&self.slots, self.compacted())
     }
 
     pub(crate) fn write(&self, out: &mut impl Write) -> Result<(), SnapshotError> {
-        let mut versions: Vec<&Version> = self.slots.iter().flatten().collect();
+        let mut versions = Vec::with_capacity(self.slots.iter().flatten().count());
+        versions.extend(self.slots.iter().flatten());
         versions.sort_unstable_by_key(|version| (version.mod_revision, version.position));
         rmp_serde::encode::write(out, &(&self.header, versions.len() as u64))?;
         for version in versions {

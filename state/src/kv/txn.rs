@@ -20,6 +20,13 @@ const DELETE_BATCH_KEYS: usize = 256;
 /// A batch also ends once its keys have this size.
 const DELETE_BATCH_BYTES: usize = 64 << 10;
 
+/// Whether the answer to a write has the keys that its ranges find and its deletes remove.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pairs {
+    Listed,
+    Omitted,
+}
+
 /// An operation with its comparisons made.
 enum Chosen<'a> {
     Range(&'a Range),
@@ -81,10 +88,10 @@ impl Store {
         Ok(self.run_reads(&chosen))
     }
 
-    pub(super) fn write(&mut self, op: &Op) -> Result<Done, Error> {
+    pub(super) fn write(&mut self, op: &Op, pairs: Pairs) -> Result<Done, Error> {
         let chosen = self.choose(op)?;
         self.check_answer(op, &chosen)?;
-        Ok(self.run(&chosen, self.revision() + 1))
+        Ok(self.run(&chosen, self.revision() + 1, pairs))
     }
 
     fn check_answer(&self, op: &Op, chosen: &Chosen<'_>) -> Result<(), Error> {
@@ -181,14 +188,15 @@ impl Store {
         }
     }
 
-    fn run(&mut self, chosen: &Chosen<'_>, revision: i64) -> Done {
+    fn run(&mut self, chosen: &Chosen<'_>, revision: i64, pairs: Pairs) -> Done {
         match chosen {
+            Chosen::Range(_) if pairs == Pairs::Omitted => Done::Range(Found::default()),
             Chosen::Range(_) => self.run_reads(chosen),
             Chosen::Put(put) => self.put(put, revision),
-            Chosen::Delete(delete) => self.delete(delete, revision),
+            Chosen::Delete(delete) => self.delete(delete, revision, pairs),
             Chosen::Txn(succeeded, ops) => {
                 let answer = |op| -> Answer {
-                    let done = self.run(op, revision);
+                    let done = self.run(op, revision, pairs);
                     self.answer(done)
                 };
                 Done::Txn {
@@ -216,9 +224,8 @@ impl Store {
         Done::Put { previous }
     }
 
-    fn delete(&mut self, delete: &Delete, revision: i64) -> Done {
-        let wanted = delete
-            .wants_previous
+    fn delete(&mut self, delete: &Delete, revision: i64, pairs: Pairs) -> Done {
+        let wanted = (delete.wants_previous && pairs == Pairs::Listed)
             .then(|| self.versions.at(&delete.keys, revision));
         let previous = wanted.into_iter().flatten().map(|version| version().pair());
         let previous: Vec<Pair> = previous.collect();

@@ -20,6 +20,11 @@ use crate::runs::{Place, Runs};
 /// About what a version takes in memory beside key and value.
 pub(super) const VERSION_BYTES: u64 = 128;
 
+/// What a deletion takes in memory: a slot, an event, and a short key or the reference count of a shared one.
+pub(super) const TOMBSTONE_BYTES: u64 = 120;
+/// A deletion shares a longer key with the version that it ends.
+const COPIED_KEY_BYTES_MAX: usize = 32;
+
 /// So many versions are looked at in one sweep: a millisecond or two. All replicas have to agree on it.
 const SWEPT_AT_ONCE: usize = 4_096;
 
@@ -109,12 +114,16 @@ impl Version {
     }
 
     /// The order of the history.
-    fn place(&self) -> (i64, u32) {
+    pub(super) fn place(&self) -> (i64, u32) {
         (self.mod_revision, self.position)
     }
 
     pub(super) fn is_live(&self) -> bool {
         self.version > 0
+    }
+
+    fn may_share_key(&self) -> bool {
+        !self.is_live() && self.value().is_empty() && self.data.len() > COPIED_KEY_BYTES_MAX
     }
 
     pub(super) fn pair(&self) -> Pair {
@@ -256,6 +265,10 @@ impl Versions {
 
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.indexes.in_use()
     }
 
     pub(super) fn event_count(&self) -> usize {
@@ -495,6 +508,9 @@ impl Versions {
             None => self.index.insert(place, newest),
         }
         version.previous = before.map(|before| before.slot);
+        if let Some(before) = before.filter(|_| version.may_share_key()) {
+            version.data = self.slot(before.slot).data.slice(..version.data.len());
+        }
         self.live += u64::from(newest.is_live);
         self.live -= u64::from(before.is_some_and(|before| before.is_live));
         self.bytes += version.bytes();
@@ -560,6 +576,10 @@ impl Versions {
                 && let Some(version) = self.slots.get_mut(slot)
                 && let Some(previous) = version.previous.take()
             {
+                // Otherwise the key would keep the old value in memory.
+                if version.may_share_key() {
+                    version.data = Bytes::copy_from_slice(&version.data);
+                }
                 self.free(previous);
             }
             let version = self.slot(slot);
@@ -590,7 +610,7 @@ impl Versions {
     }
 
     fn free(&mut self, slot: u32) {
-        let version = self.slots.get_mut(slot).take();
+        let version = self.slots.take(slot);
         let version = version.expect("a version is freed once");
         self.indexes.give_back(slot);
         self.bytes -= version.bytes();

@@ -58,6 +58,8 @@ pub(crate) struct AclUses {
     /// How many records name the ACL.
     counts: Vec<u32>,
     numbers: HashTable<AclId>,
+    /// The sum of [`bytes_of`] all lists.
+    bytes: usize,
 }
 
 impl Acls {
@@ -91,11 +93,17 @@ impl AclUses {
             indexes: Indexes::default(),
             counts: Vec::new(),
             numbers: HashTable::new(),
+            bytes: 0,
         };
         let open = uses.number(&mut acls, vec![Acl::world(Perms::ALL)]);
         let read_only = uses.number(&mut acls, vec![Acl::world(Perms::READ)]);
         debug_assert_eq!((open, read_only), (AclId::OPEN, AclId::READ_ONLY));
         (acls, uses)
+    }
+
+    /// An estimate of the memory of all lists.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes as u64
     }
 
     /// The number of a list, a new one if need be. It lasts as long as a record uses it.
@@ -109,6 +117,7 @@ impl AclUses {
         }
         let id = AclId(self.indexes.take());
         let has_inherited = entries.iter().any(Acl::is_inherited);
+        self.bytes += bytes_of(&entries);
         let entries = entries.into();
         acls.0.set(
             id.0,
@@ -153,9 +162,19 @@ impl AclUses {
         if let Ok(entry) = self.numbers.find_entry(fingerprint, |other| *other == id) {
             entry.remove();
         }
+        self.bytes -= bytes_of(acls.get(id));
         acls.0.set(id.0, KnownAcl::default());
         self.indexes.give_back(id.0);
     }
+}
+
+fn bytes_of(entries: &[Acl]) -> usize {
+    /// Its slot, reference counts and entry in the table.
+    const LIST_BYTES: usize = 64;
+    let allocated = |text: &str| text.len().next_multiple_of(16);
+    let texts = entries.iter().map(Acl::id);
+    let texts = texts.map(|id| allocated(&id.scheme) + allocated(&id.id));
+    LIST_BYTES + size_of_val(entries) + texts.sum::<usize>()
 }
 
 /// The ACL that a client asked for, as the znode will have it; `None` is the open ACL, without a

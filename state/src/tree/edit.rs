@@ -57,7 +57,10 @@ impl DataTree {
             .wrapping_sub(fact)
             .wrapping_sub(child_list.unwrap_or(0));
         self.totals.znodes -= 1;
-        self.totals.ephemerals -= u64::from(is_ephemeral);
+        if is_ephemeral {
+            self.totals.ephemerals -= 1;
+            self.totals.ephemeral_path_bytes -= path.len() as u64;
+        }
         self.totals.bytes -= bytes as u64;
 
         let before = self.nodes.child_list(slot.parent).copied();
@@ -224,6 +227,7 @@ impl DataTree {
         self.totals.bytes += (path_len + znode.data_len()) as u64;
         if matches!(znode.kind, Kind::Ephemeral(_)) {
             self.totals.ephemerals += 1;
+            self.totals.ephemeral_path_bytes += path_len as u64;
         }
     }
 

@@ -55,6 +55,8 @@ pub(crate) struct Heap {
     /// Chunks without bytes.
     vacant: Vec<u32>,
     large: Indexes,
+    /// The size of the slots that are taken, and of the large records.
+    bytes: usize,
 }
 
 /// The use of one chunk.
@@ -111,18 +113,25 @@ impl Heap {
             roomy: vec![Vec::new(); SIZES.len()],
             vacant: Vec::new(),
             large: Indexes::default(),
+            bytes: 0,
         }
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes as u64
     }
 
     /// Stores `head` and `data`, one behind the other.
     pub(crate) fn store(&mut self, chunks: &mut Chunks, head: &[u8], data: &[u8]) -> RecordId {
         let len = head.len() + data.len();
         if len > SMALL_MAX {
+            self.bytes += len;
             let index = self.large.take();
             chunks.large.set(index, Some(large_record(head, data)));
             return RecordId::large(index);
         }
         let size = size_for(len);
+        self.bytes += SIZES[size];
         let chunk = match self.roomy[size].last() {
             Some(chunk) => *chunk as usize,
             None => self.new_chunk(chunks, size),
@@ -149,6 +158,7 @@ impl Heap {
                 id
             }
             Place::Large(index) if len > SMALL_MAX => {
+                self.bytes = self.bytes + len - chunks.get(id).len();
                 chunks.large.set(index, Some(large_record(head, data)));
                 id
             }
@@ -163,6 +173,7 @@ impl Heap {
         match id.place() {
             Place::Small { chunk, offset } => self.free_slot(chunks, chunk, offset),
             Place::Large(index) => {
+                self.bytes -= chunks.get(id).len();
                 chunks.large.set(index, None);
                 self.large.give_back(index);
             }
@@ -203,6 +214,7 @@ impl Heap {
     fn free_slot(&mut self, chunks: &mut Chunks, chunk: usize, offset: usize) {
         let used = &mut self.uses[chunk];
         let slot = offset / SIZES[used.size];
+        self.bytes -= SIZES[used.size];
         used.taken -= 1;
         used.free
             .push(u16::try_from(slot).expect("a chunk has fewer than 65536 slots"));

@@ -18,6 +18,7 @@ mod delete;
 mod due;
 mod edit;
 mod extension;
+mod footprint;
 mod heap;
 mod index;
 mod journal;
@@ -102,6 +103,7 @@ pub(crate) struct DataTree {
 pub(crate) struct Totals {
     pub(crate) znodes: u64,
     pub(crate) ephemerals: u64,
+    pub(crate) ephemeral_path_bytes: u64,
     /// Paths and data.
     pub(crate) bytes: u64,
     /// The sum of all facts' hashes, quotas included.

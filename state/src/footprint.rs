@@ -1,0 +1,45 @@
+//! Estimates the memory of a state, and the memory that deleting its data would take.
+//!
+//! No command depends on an estimate, so replicas need not agree on them. `tests/end-to-end/memory/charges.rs` compares them
+//! with measurements.
+
+use std::ops::Add;
+
+use crate::state::State;
+
+/// A session's slot and its entry in the index.
+const SESSION_BYTES: u64 = 80;
+
+/// An estimate of memory, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Footprint {
+    /// What the znodes, sessions, keys and leases take now.
+    pub stored_bytes: u64,
+    /// What it takes in addition to delete every key and to end every session. A deleted key leaves a tombstone until it is
+    /// compacted, and the end of a session lists the paths of its ephemeral znodes.
+    pub deletion_bytes: u64,
+}
+
+impl Add for Footprint {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            stored_bytes: self.stored_bytes + other.stored_bytes,
+            deletion_bytes: self.deletion_bytes + other.deletion_bytes,
+        }
+    }
+}
+
+impl State {
+    /// Estimates the memory of this state in constant time, without the change history.
+    pub fn footprint(&self) -> Footprint {
+        let sessions = Footprint {
+            stored_bytes: self.session_count() * SESSION_BYTES,
+            deletion_bytes: 0,
+        };
+        let keys = self.kv().map(crate::kv::Store::footprint);
+        self.tree.footprint() + sessions + keys.unwrap_or_default()
+    }
+}
