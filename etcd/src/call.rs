@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use http::HeaderMap;
+use quorate_server::MemoryClaim;
 use quorate_server::config::EtcdOptions;
 use quorate_server::consensus::leadership::Leadership;
 use quorate_server::metrics::GrpcMethod;
@@ -46,8 +47,8 @@ const DECODED_BYTES_MAX: usize = 16 << 20;
 const DECODED_BYTES_PER_OP: usize = 2 << 10;
 /// What a call holds apart from its messages.
 const CALL_BYTES: usize = 2 << 10;
-/// A stream also holds its handler's state, a channel and HTTP/2's buffers. An idle watch stream measures 11 KiB.
-const STREAM_BYTES: usize = 11 << 10;
+/// A stream also holds its handler's state, a channel and HTTP/2's buffers. Idle streams measure 9 to 11 KiB.
+const STREAM_BYTES: usize = 10 << 10;
 /// Large reads that run concurrently, each on its own thread. With two, one long read does not delay all others.
 const LARGE_READS_MAX: usize = 2;
 /// The keep-alive calls of one connection that the budget never refuses. A client normally has one for all its leases. The
@@ -55,6 +56,11 @@ const LARGE_READS_MAX: usize = 2;
 pub(crate) const KEEP_ALIVE_CALLS_MAX: usize = 8;
 const SNAPSHOTS_MAX: usize = 2;
 const KEEP_ALIVE_PATH: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+/// The streams that only read and then end, which low memory does not refuse.
+const READ_STREAM_PATHS: [&str; 2] = [
+    "/etcdserverpb.KV/RangeStream",
+    "/etcdserverpb.Maintenance/Snapshot",
+];
 
 /// How often it is looked whether there is a leader, and how many looks without one end streams that ask for one:
 /// about three election timeouts.
@@ -448,6 +454,10 @@ impl Call {
         let keep_alive = (method.path == KEEP_ALIVE_PATH)
             .then(|| Arc::clone(&peer.keep_alives).try_acquire_owned().ok())
             .flatten();
+        if method.streams() && keep_alive.is_none() && !READ_STREAM_PATHS.contains(&method.path) {
+            let claimed = peer.client.claim_memory(MemoryClaim::Client);
+            claimed.map_err(|it| errors::low_memory(it, true))?;
+        }
         let bytes = if method.streams() {
             STREAM_BYTES
         } else {
@@ -575,9 +585,17 @@ impl Call {
         if self.keep_alive.is_some() && bytes <= SMALL_BYTES {
             charge.force(bytes);
         }
+        let more = bytes.saturating_sub(charge.bytes());
+        self.claim_memory(MemoryClaim::Operation(more as u64))?;
         charge
             .resize(bytes)
             .map_err(|_| self.peer.over_budget(self.streams))
+    }
+
+    /// Checks that the server is far enough from its memory limit.
+    pub(crate) fn claim_memory(&self, claim: MemoryClaim) -> Result<(), Status> {
+        let claimed = self.peer.client.claim_memory(claim);
+        claimed.map_err(|it| errors::low_memory(it, self.streams))
     }
 
     /// Decodes a request, if the result is within the limit and the budget.
@@ -673,6 +691,8 @@ impl Call {
             };
             self.check_large_write(is_permitted).await?;
         }
+        let claimed = self.peer.client.claim_growth(&request);
+        claimed.map_err(|it| errors::low_memory(it, self.streams))?;
         let admitted = self.peer.client.admit_write(self.caller.clone(), request);
         admitted.await.map_err(|exceeded| limited(&exceeded))
     }

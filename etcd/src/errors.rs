@@ -1,7 +1,7 @@
 //! Refusals as etcd's clients know them: they compare the code and the text.
 
-use quorate_server::LimitExceeded;
 use quorate_server::serving::kv::KvError;
+use quorate_server::{LimitExceeded, LowMemory};
 use quorate_state::kv::Error;
 use tonic::{Code, Status};
 
@@ -22,14 +22,20 @@ pub(crate) fn too_large() -> Status {
 }
 
 /// A stream ends with `Unavailable`, the code after which etcd's clients resume their watches and keep-alives.
+fn exhausted(is_stream: bool) -> Code {
+    match is_stream {
+        true => Code::Unavailable,
+        false => Code::ResourceExhausted,
+    }
+}
+
+pub(crate) fn low_memory(shortage: LowMemory, is_stream: bool) -> Status {
+    Status::new(exhausted(is_stream), format!("quorate: {shortage}"))
+}
+
 pub(crate) fn over_budget(is_stream: bool) -> Status {
-    let code = if is_stream {
-        Code::Unavailable
-    } else {
-        Code::ResourceExhausted
-    };
     Status::new(
-        code,
+        exhausted(is_stream),
         "quorate: this connection has used its share of the server's memory budget (quorate.memoryBudgetBytes): read pending \
          responses, reduce concurrency or request fewer keys, and retry",
     )

@@ -3,6 +3,7 @@
 //! A small read runs under the read lock. A large one takes the lock only to freeze the keys, and reads that revision on a
 //! thread of its own, while writes and compactions continue.
 
+use quorate_server::MemoryClaim;
 use quorate_state::kv::{Answer, Cost, Op, Request};
 use tonic::Status;
 
@@ -57,6 +58,8 @@ impl Call {
             op => self.look(|store| store.cost(&self.caller, op))?,
         };
         let charge = self.reserve(cost.pairs, cost.bytes)?;
+        self.claim_memory(MemoryClaim::Data(cost.copied_bytes))?;
+        self.claim_memory(MemoryClaim::Operation(cost.tombstone_bytes))?;
         Ok((self.write(Request::Op(op)).await?, charge))
     }
 

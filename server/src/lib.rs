@@ -37,6 +37,7 @@ pub use self::cluster::discovery::discover_members;
 pub use self::repair::takeover::TakeoverError;
 pub use self::server::Server;
 pub use self::server::start_up::StartError;
+pub use self::serving::memory::{LowMemory, MemoryClaim};
 pub use self::traffic::{ClientUsage, LimitExceeded, NamespaceUsage, Rates, Usage};
 
 // The names that version 0.1.0 had.

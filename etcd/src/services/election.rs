@@ -23,6 +23,8 @@ use crate::wire::{
 
 /// Of the lease for a caller who brings none. Nobody keeps it alive.
 const TTL_S: i64 = 60;
+/// What a call that waits in line holds beyond an ordinary call: its state, two watches and HTTP/2's buffers.
+const WAITER_BYTES: usize = 10 << 10;
 
 pub(super) async fn lock(call: Call, request: LockRequest) -> Result<LockResponse, Status> {
     let (revision, own) = win(&call, &request.name, request.lease, Bytes::new())
@@ -155,6 +157,7 @@ async fn win(
     mut lease: i64,
     value: Bytes,
 ) -> Result<(i64, Pair), Status> {
+    let _charge = call.charge(WAITER_BYTES)?;
     if lease == 0
         && let Done::Renewed { id, .. } = call
             .write(Request::Grant {

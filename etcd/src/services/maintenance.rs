@@ -29,7 +29,7 @@ pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse, Statu
         store.auth().check_user(&call.caller)?;
         Ok((
             store.revision(),
-            store.bytes().cast_signed(),
+            server.kv_quota_used_bytes(store).cast_signed(),
             store.is_full(),
         ))
     })?;

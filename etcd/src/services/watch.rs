@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_server::MemoryClaim;
 use quorate_server::serving::kv_client::AdmittedWatch;
 use quorate_state::kv::{Access, Error, Keys, Op, Range, Store};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
@@ -218,6 +219,8 @@ impl Stream<'_> {
             }
             id => id,
         };
+        let claimed = self.call.claim_memory(MemoryClaim::Client);
+        claimed.map_err(|it| it.message().to_owned())?;
         let mut charge = self.call.peer.watch_account.force(0);
         charge
             .resize(WATCH_BYTES + keys.key.len() + keys.end.len())

@@ -92,6 +92,8 @@ pub struct EtcdOptions {
     pub request_bytes_max: usize,
     /// `etcd.tokenTtlMs`.
     pub token_ttl: Duration,
+    /// `etcd.quotaLikeEtcd`.
+    pub quota_like_etcd: bool,
 }
 
 /// An address that the etcd API listens on.
@@ -120,6 +122,7 @@ impl EtcdOptions {
             txn_ops_max: set.number("etcd.txnOpsMax"),
             request_bytes_max: set.number("etcd.requestBytesMax"),
             token_ttl: Duration::from_millis(set.number("etcd.tokenTtlMs")),
+            quota_like_etcd: set.is("etcd.quotaLikeEtcd"),
         })
     }
 }

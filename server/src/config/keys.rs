@@ -249,6 +249,9 @@ pub(super) const TABLES: &[&[Key]] = &[
             "With `true`, the etcd port accepts only TLS, configured by the `ssl.*` keys."),
         key("etcd.quotaBytes", Number(1, BYTES_MAX), "2147483648",
             "Limit on the total size of all versions of all keys. Exceeding it raises the NOSPACE alarm."),
+        key("etcd.quotaLikeEtcd", Switch, "false",
+            "With `true`, the [quota](etcd.md#compaction-and-the-space-quota) counts a version as no more than it takes in etcd's \
+             database, rather than in memory. `quorate etcd` sets it."),
         key("etcd.revisionsKept", Number(0, BYTES_MAX), "0",
             "Automatic compaction: the leader keeps this many recent revisions. 0 leaves compaction to clients."),
         key("etcd.progressIntervalMs", Number(100, I32_MAX), "600000",

@@ -18,6 +18,8 @@ use super::query::{Readers, readers_of};
 pub(super) const PATH_BYTES_MAX: usize = 1 << 10;
 /// The limit for identities and reasons.
 const TEXT_CHARS_MAX: usize = 200;
+/// A command with more facts than this for each contender that the index may hold drops the index.
+const FACTS_PER_CONTENDER_MAX: usize = 2;
 const RECORD_BYTES_MAX: usize = 64 << 10;
 
 /// Who issued a command.
@@ -168,6 +170,9 @@ impl Step {
         let is_transaction =
             matches!(actor, Actor::Client { is_transaction, .. } if is_transaction);
         for Change { kind, path, .. } in changes {
+            if facts.len() > capacity.saturating_mul(FACTS_PER_CONTENDER_MAX) {
+                break;
+            }
             let name = names::classify(path, |other| state.stat(other).is_some());
             match (kind, name) {
                 (ChangeKind::Deleted, Some(_)) => facts.push(Fact::Gone(Arc::clone(path))),
@@ -204,7 +209,10 @@ impl Step {
             if was_importing {
                 return Some(Self::of_state(state, capacity));
             }
-            add_events(store, before, time_ms, &mut facts);
+            add_events(store, before, time_ms, capacity, &mut facts);
+        }
+        if facts.len() > capacity.saturating_mul(FACTS_PER_CONTENDER_MAX) {
+            return Some(Self::too_large());
         }
         (!facts.is_empty()).then_some(Self {
             time_ms,
@@ -241,18 +249,30 @@ impl Step {
                 facts.extend(found.take(capacity.saturating_add(1) - facts.len()));
             }
         }
-        let is_too_large = facts.len() > capacity;
-        match is_too_large {
-            true => facts = Vec::new(),
-            false => facts.extend(records.iter().filter_map(|lock| record_at(lock, state))),
+        if facts.len() > capacity {
+            return Self::too_large();
         }
+        facts.extend(records.iter().filter_map(|lock| record_at(lock, state)));
+        Self {
+            facts,
+            is_too_large: false,
+            ..Self::too_large()
+        }
+    }
+
+    /// The step that drops the index.
+    pub(super) fn too_large() -> Self {
         Self {
             time_ms: 0,
             actor: Actor::Server,
-            facts,
+            facts: Vec::new(),
             is_complete: true,
-            is_too_large,
+            is_too_large: true,
         }
+    }
+
+    pub(crate) fn fact_count(&self) -> usize {
+        self.facts.len()
     }
 }
 
@@ -297,12 +317,16 @@ fn add_znode(path: &str, name: names::Name<'_>, state: &State, facts: &mut Vec<F
     true
 }
 
-fn add_events(store: &Store, before: i64, time_ms: i64, facts: &mut Vec<Fact>) {
+fn add_events(store: &Store, before: i64, time_ms: i64, capacity: usize, facts: &mut Vec<Fact>) {
     if before >= store.revision() {
         return;
     }
     let events = store.events_from(before + 1).into_iter().flatten();
+    let events = events.filter(|event| event.key().len() <= PATH_BYTES_MAX);
     for event in events.filter(|event| keys::may_contend(event.key())) {
+        if facts.len() > capacity.saturating_mul(FACTS_PER_CONTENDER_MAX) {
+            return;
+        }
         let present = event.is_put().then(|| present_key(&event.pair(), time_ms));
         let gone = || {
             let (_, contender) = keys::contender_of(&event.previous()?, 0)?;

@@ -100,12 +100,22 @@ impl Locks {
         self.apply(self.tracker(), [Step::of_state(state, self.capacity)]);
     }
 
-    /// Rebuilds a dropped index if the contenders fill at most half of its capacity. `state` must not change meanwhile.
-    pub(crate) fn resume(&self, state: &State) {
-        let step = Step::of_state(state, self.capacity / 2);
+    /// Rebuilds a dropped index if the contenders fill at most half of its capacity and of `fitting`. `state` must not change
+    /// meanwhile.
+    pub(crate) fn resume(&self, state: &State, fitting: usize) {
+        let step = Step::of_state(state, self.capacity.min(fitting) / 2);
         if !step.is_too_large {
             self.apply(self.tracker(), [step]);
         }
+    }
+
+    /// Drops the index to release its memory.
+    pub(crate) fn suspend(&self) {
+        self.apply(self.tracker(), [Step::too_large()]);
+    }
+
+    pub(crate) fn contender_count(&self) -> usize {
+        self.tracker().by_path.len()
     }
 
     pub(crate) fn apply(
@@ -129,8 +139,8 @@ impl Locks {
                 tracker.conflicts.clear();
                 tracing::warn!(
                     contenders_max = self.capacity,
-                    "too many lock contenders to index: locks keep working, but this server does not list them or record \
-                     their history until half are gone; add memory to raise the limit"
+                    "too many lock contenders to index in the available memory: locks keep working, but this server does \
+                     not list them or record their history until they fit again; add memory"
                 );
             } else if was_suspended && !is_suspended {
                 tracing::info!("locks are indexed again");

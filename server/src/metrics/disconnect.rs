@@ -64,7 +64,9 @@ pub enum Disconnect {
     OutcomeUnknown,
     #[error(transparent)]
     OutOfService(OutOfService),
-    #[error("the connection rate exceeds connection_throttle_tokens")]
+    #[error(
+        "new sessions are limited: by connection_throttle_tokens, a session limit or low memory"
+    )]
     Throttled,
     #[error("this server is draining: clients must use other servers")]
     Draining,

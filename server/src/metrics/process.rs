@@ -74,15 +74,17 @@ pub(crate) fn memory_limit_bytes() -> Option<u64> {
 fn limit_files(groups: &str) -> impl Iterator<Item = PathBuf> {
     let groups = groups.lines().filter_map(|line| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        let (root, file) = match controllers {
-            "" => ("/sys/fs/cgroup", "memory.max"),
+        let (root, files): (_, &[&str]) = match controllers {
+            // Above `memory.high`, the kernel stalls a process that has nothing to reclaim.
+            "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"]),
             _ if controllers.split(',').any(|it| it == "memory") => {
-                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+                ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
             }
             _ => return None,
         };
         let ancestors = Path::new(group.trim_start_matches('/')).ancestors();
-        Some(ancestors.map(move |group| Path::new(root).join(group).join(file)))
+        let directories = ancestors.map(move |group| Path::new(root).join(group));
+        Some(directories.flat_map(move |dir| files.iter().map(move |file| dir.join(file))))
     });
     groups.flatten()
 }
@@ -91,6 +93,23 @@ fn limit_files(groups: &str) -> impl Iterator<Item = PathBuf> {
 pub(crate) fn heap_limit_bytes() -> Option<u64> {
     let limits = [memory_limit_bytes(), getrlimit(Resource::Data).current];
     limits.into_iter().flatten().min()
+}
+
+/// How far the anonymous resident memory can grow.
+pub(crate) fn resident_limit_bytes() -> Option<u64> {
+    let by_rlimit = getrlimit(Resource::Data).current.map(resident_within);
+    memory_limit_bytes().into_iter().chain(by_rlimit).min()
+}
+
+/// `ulimit -d` limits address space, which includes stacks and what the allocator has handed out but nothing has touched:
+/// about 60 MiB, and up to a fifth of each large allocation.
+fn resident_within(data_limit_bytes: u64) -> u64 {
+    const UNTOUCHED_BYTES: u64 = 64 << 20;
+    let less_untouched = data_limit_bytes.saturating_sub(UNTOUCHED_BYTES);
+    less_untouched.clamp(
+        data_limit_bytes / 2,
+        data_limit_bytes / 4 * 3 + UNTOUCHED_BYTES,
+    )
 }
 
 /// [`heap_limit_bytes`], or 4 GiB where that is unknown and in a simulation.
@@ -109,8 +128,11 @@ mod tests {
             "/sys/fs/cgroup/memory/a/memory.limit_in_bytes",
             "/sys/fs/cgroup/memory/memory.limit_in_bytes",
             "/sys/fs/cgroup/b.slice/c/memory.max",
+            "/sys/fs/cgroup/b.slice/c/memory.high",
             "/sys/fs/cgroup/b.slice/memory.max",
+            "/sys/fs/cgroup/b.slice/memory.high",
             "/sys/fs/cgroup/memory.max",
+            "/sys/fs/cgroup/memory.high",
         ];
         let files: Vec<_> = limit_files("5:cpu:/x\n4:memory:/a\n0::/b.slice/c\n").collect();
         assert_eq!(files, expected.map(Path::new));

@@ -24,6 +24,8 @@ pub(super) const EVENTS_AT_ONCE: usize = if cfg!(debug_assertions) { 2 } else { 
 /// So many events may wait to be given out, at eight bytes each. Beyond that whoever applies an entry
 /// gives them out before it goes on.
 const PENDING_EVENTS_MAX: usize = 4_000_000;
+/// The limit for their encoded size, with the same effect.
+const PENDING_BYTES_MAX: usize = 16 << 20;
 
 /// What this server's clients wait for, and what has come of it.
 #[derive(Debug)]
@@ -90,7 +92,7 @@ impl Replica {
                 told.record(&event);
                 pending.add(zxid, &event);
             });
-            if pending.count() > PENDING_EVENTS_MAX {
+            if pending.count() > PENDING_EVENTS_MAX || pending.bytes() > PENDING_BYTES_MAX {
                 self.deliver(watches, usize::MAX);
             }
         }

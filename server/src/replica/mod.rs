@@ -61,9 +61,14 @@ const FORGOTTEN_AT_ONCE: usize = 2_000;
 /// parked, and follows when others have had their turn. Most batches take a tenth of it.
 const TURN_MAX_US: u64 = 1_000;
 
+/// What a contender takes in the lock index.
+pub(crate) const CONTENDER_BYTES: u64 = 1 << 10;
+
+/// After a command with more changes of locks, the index is updated immediately, so that a batch does not accumulate them.
+const DEFERRED_LOCK_FACTS_MAX: usize = 64;
+
 /// The contenders that fit a tenth of the memory limit.
 fn lock_index_capacity() -> usize {
-    const CONTENDER_BYTES: u64 = 1 << 10;
     usize::try_from(process::usable_memory_bytes() / 10 / CONTENDER_BYTES).unwrap_or(usize::MAX)
 }
 
@@ -543,7 +548,12 @@ impl Replica {
                 let silent_ms = self.sessions.silent_ms(*session, now_us / 1000);
                 *last_heard_ms = silent_ms.map(|ms| now_ms.saturating_sub_unsigned(ms));
             }
-            let applied = state.apply(zxid, command);
+            let Connection { server, number } = origin.connection;
+            let is_awaited = server == self.server && number == self.kv_connection;
+            let applied = match is_awaited {
+                true => state.apply(zxid, command),
+                false => state.apply_unawaited(zxid, command),
+            };
             if !self.locks.is_suspended() {
                 lock_steps.extend(Step::of_command(
                     (actor, now.time_ms),
@@ -552,6 +562,12 @@ impl Replica {
                     &state,
                     self.locks.capacity(),
                 ));
+                if lock_steps
+                    .last()
+                    .is_some_and(|step| step.fact_count() > DEFERRED_LOCK_FACTS_MAX)
+                {
+                    self.locks.apply(self.locks.tracker(), lock_steps.drain(..));
+                }
             }
             if let Some(draft) = draft {
                 self.audit.add_applied(draft, zxid, &applied);
@@ -577,8 +593,6 @@ impl Replica {
                 outcome.applied.push(origin);
             }
             if let Reply::Kv(answer) = applied.reply {
-                let Connection { server, number } = origin.connection;
-                let is_awaited = server == self.server && number == self.kv_connection;
                 self.kv.on_applied(
                     &state,
                     is_awaited.then_some(origin.sequence),

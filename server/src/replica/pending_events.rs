@@ -22,6 +22,8 @@ pub(super) struct PendingEvents {
     /// The order in which connections get theirs. Some may have got them already, ahead of a reply.
     line: VecDeque<u64>,
     count: usize,
+    /// The memory of the events that were added since none was pending.
+    bytes_added: usize,
     /// How many bytes of events have gone to outboxes.
     bytes_given: u64,
 }
@@ -41,6 +43,11 @@ impl PendingEvents {
         self.count
     }
 
+    /// An upper bound of their memory, apart from the eight bytes for each connection.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes_added
+    }
+
     pub(super) fn bytes_given(&self) -> u64 {
         self.bytes_given
     }
@@ -52,6 +59,10 @@ impl PendingEvents {
             // No path is 2 GiB long.
             return;
         }
+        if self.count == 0 {
+            self.bytes_added = 0;
+        }
+        self.bytes_added += encoded.capacity() + size_of::<PendingEvent>();
         let pending = Arc::new(PendingEvent {
             encoded,
             acl: Arc::clone(event.acl),

@@ -22,6 +22,11 @@ pub(crate) enum Condition {
          `etcdctl alarm disarm`"
     )]
     EtcdNoSpace,
+    #[error(
+        "writes that add data are rejected because the server is close to its memory limit: delete data, compact \
+         etcd's history, close clients, or add memory"
+    )]
+    LowMemory,
 }
 
 impl Condition {
@@ -31,6 +36,7 @@ impl Condition {
             Self::Draining => "draining",
             Self::EtcdImport => "etcd-import",
             Self::EtcdNoSpace => "etcd-nospace",
+            Self::LowMemory => "low-memory",
         }
     }
 }
@@ -48,6 +54,9 @@ impl Services {
             is_draining.then_some(Condition::Draining),
             is_importing.then_some(Condition::EtcdImport),
             is_full.then_some(Condition::EtcdNoSpace),
+            self.backstop()
+                .rejects_growth()
+                .then_some(Condition::LowMemory),
         ];
         all.into_iter().flatten().collect()
     }

@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 use quorate_protocol::{Id, Zxid};
 use tokio::sync::{Mutex, mpsc};
 
-use super::memory::MemoryBudget;
+use super::memory::{Backstop, MemoryBudget};
 use crate::config::ExtraConfig;
 use crate::system::network::Stream;
 use crate::traffic::Traffic;
@@ -36,6 +36,7 @@ pub struct Inside {
     /// The last change of the limits that are in force.
     pub(super) limits_zxid: parking_lot::Mutex<Option<Zxid>>,
     pub(super) memory_budget: OnceLock<MemoryBudget>,
+    pub(super) backstop: Backstop,
 }
 
 impl Default for Inside {
@@ -54,6 +55,7 @@ impl Inside {
             traffic: Traffic::new(extra_config.bulk_writes_min),
             limits_zxid: parking_lot::Mutex::default(),
             memory_budget: OnceLock::new(),
+            backstop: Backstop::default(),
             extra_config,
         }
     }

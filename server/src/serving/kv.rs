@@ -85,6 +85,14 @@ impl Services {
         in_memory(self.memory_budget().etcd)
     }
 
+    /// How much of `etcd.quotaBytes` the store uses.
+    pub fn kv_quota_used_bytes(&self, store: &Store) -> u64 {
+        match self.extra_config().etcd.quota_like_etcd {
+            true => store.bytes_in_etcd(),
+            false => store.bytes(),
+        }
+    }
+
     /// Looks at this server's store, which stands still for as long.
     ///
     /// # Errors
@@ -220,7 +228,13 @@ impl Services {
             return Err(KvError::DiskFull);
         }
         let payload_bytes = request.bytes_put();
-        let quota_bytes = self.config.etcd.quota_bytes;
+        // Replicas of every release compare `Store::bytes` with the command's quota, so that includes what is not counted.
+        let uncounted = self.inspect_kv(|store| store.bytes() - self.kv_quota_used_bytes(store));
+        let quota_bytes = self
+            .config
+            .etcd
+            .quota_bytes
+            .saturating_add(uncounted.unwrap_or(0));
         // `quorate undo` shows it.
         let sender = writer.map(|(client, _)| client.address_and_number());
         let action = Action::Kv(Box::new(kv::Command {

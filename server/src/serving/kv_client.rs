@@ -9,6 +9,7 @@ use quorate_protocol::Id;
 use quorate_state::kv::{Answer, Caller, Op, Request};
 
 use super::kv::KvError;
+use super::memory::{LowMemory, MemoryClaim, growth};
 use super::services::Services;
 use crate::traffic::limits::{Demand, Reservation};
 use crate::traffic::namespaces::Target;
@@ -96,6 +97,24 @@ impl KvClient {
         }
         let account = self.client.account();
         account.count_read(keys.first().copied(), bytes, self.now_us());
+    }
+
+    /// Checks that the server is far enough from its memory limit.
+    ///
+    /// # Errors
+    ///
+    /// [`LowMemory`].
+    pub fn claim_memory(&self, claim: MemoryClaim) -> Result<(), LowMemory> {
+        self.server.backstop().claim(claim)
+    }
+
+    /// Like [`KvClient::claim_memory`], for what a write adds to the store. Deletes and keep-alives always pass.
+    ///
+    /// # Errors
+    ///
+    /// [`LowMemory`].
+    pub fn claim_growth(&self, request: &Request) -> Result<(), LowMemory> {
+        self.claim_memory(MemoryClaim::Data(growth::of_kv_request(request)))
     }
 
     /// Admits one more watch.

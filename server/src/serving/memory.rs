@@ -1,28 +1,30 @@
 //! The memory budget: how much a server holds for its clients, and what that leaves for the stored data.
 //!
-//! The budget is divided into fixed pools, so that no kind of load and neither port can starve another.
+//! The budget is divided into fixed pools, so that no kind of load and neither port can starve another. The pools count
+//! estimates; the [`backstop`] goes by the memory that the process really uses.
+
+mod backstop;
+pub(crate) mod growth;
+mod pressure;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_state::State;
 
+pub(crate) use self::backstop::Backstop;
+pub use self::backstop::{LowMemory, MemoryClaim};
 use super::services::Services;
 use crate::config::{Config, ExtraConfig};
 use crate::metrics::process;
+use crate::replica::CONTENDER_BYTES;
 use crate::system::log_limit::LogLimit;
-use crate::system::tasks;
 
 /// The pool for responses to ZooKeeper clients needs no more than this, or than twice one connection's limit.
 const RESPONSES_BYTES: u64 = 32 << 20;
-/// What a znode takes beside its path and data.
-const ZNODE_BYTES: u64 = 100;
 /// The share of the memory for data, in percent, beyond which the server warns.
 const WARNING_PERCENT: u64 = 80;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// How often a dropped lock index is tried again. An attempt holds the state's read lock while it visits ephemeral
-/// znodes and leased keys, until it has found too many contenders.
-const LOCK_INDEX_INTERVAL: Duration = Duration::from_secs(30);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// All sizes are in bytes.
@@ -101,12 +103,6 @@ pub(crate) fn in_memory(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// An estimate of the memory that znodes, keys and their history take.
-pub(crate) fn stored_bytes(state: &State) -> u64 {
-    let keys = state.kv().map_or(0, |store| store.bytes());
-    state.approximate_data_size() + state.node_count() * ZNODE_BYTES + keys
-}
-
 impl Services {
     pub(crate) fn memory_budget(&self) -> MemoryBudget {
         let of = || MemoryBudget::of(&self.config, self.extra_config());
@@ -114,12 +110,17 @@ impl Services {
     }
 
     pub(crate) fn memory_shortage(&self) -> Option<MemoryShortage> {
-        let stored = self.replica.inspect(stored_bytes);
-        self.memory_budget().shortage(stored)
+        self.memory_budget().shortage(self.stored_bytes())
+    }
+
+    /// An estimate of the memory of the state and the lock index.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        let index = self.locks().contender_count() as u64 * CONTENDER_BYTES;
+        self.replica.inspect(State::footprint).stored_bytes + index
     }
 }
 
-/// Logs the budget, warns while the stored data is close to the limit, and resumes the lock index. Runs until it is dropped.
+/// Logs the budget, warns while the stored data is close to the limit, and runs the backstop. Runs until it is dropped.
 pub(crate) async fn watch(server: Arc<Services>) {
     let budget = server.memory_budget();
     let data_mib = budget.data_capacity() >> 20;
@@ -135,16 +136,13 @@ pub(crate) async fn watch(server: Arc<Services>) {
              or add memory"
         );
     }
+    tokio::join!(backstop::measure(&server), warn_of_shortage(&server));
+}
+
+async fn warn_of_shortage(server: &Services) {
     let warnings = LogLimit::new(1, WARNING_INTERVAL);
-    let index_attempts = LogLimit::new(1, LOCK_INDEX_INTERVAL);
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        if server.locks().is_suspended() && index_attempts.next().is_some() {
-            let replica = Arc::clone(&server.replica);
-            let resumed =
-                tasks::blocking(move || replica.inspect(|state| replica.locks().resume(state)));
-            resumed.await.ok();
-        }
         if let Some(shortage) = server.memory_shortage()
             && warnings.next().is_some()
         {

@@ -111,7 +111,11 @@ fn a_running_or_restarted_etcd_in_the_directory_stops_the_start() {
     let (mut a, flags) = one(Etcd);
     put(&a, "key");
     assert_eq!(a.refusal(Quorate, &flags).code, Some(3));
-    assert!(a.refusal(Quorate, &format!("{flags} --check")).success);
+    let checked = a.refusal(Quorate, &format!("{flags} --check"));
+    assert!(
+        checked.success && checked.stdout.contains(" MiB"),
+        "{checked:?}"
+    );
     assert_eq!(a.refusal(Quorate, "--check --auto-tls").code, Some(2));
     let data = a.path("data");
     let check = || {

@@ -6,6 +6,7 @@
 mod flags;
 mod force;
 mod members;
+mod memory;
 mod renumber;
 mod settings;
 
@@ -32,7 +33,7 @@ pub(crate) const PROGRAM: &str = "etcd";
     The server takes etcd's place: if the data directory has the data of a stopped etcd member, the first start migrates it. \
     The same happens when the binary is called etcd, for example through a symbolic link.\n\n\
     A flag that has no effect is logged. An unknown flag, or one that Quorate cannot honour, is an error. --check only \
-    validates the flags, so it can run while etcd does. --set KEY=VALUE \
+    validates the flags and estimates the memory for etcd's data, so it can run while etcd does. --set KEY=VALUE \
     sets any key of zoo.cfg, and can be repeated. The ZooKeeper port is closed unless you set \
     quorate.zookeeperPortEnabled=true. Unless you set admin.enableServer, the admin port serves only local commands, such as \
     'quorate limits --admin DATA_DIR'.\n\n\
@@ -64,6 +65,7 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<Exit, Failure> {
         for note in flags.notes.iter().chain(&translated.notes) {
             say!(std: "WARNING: {note}");
         }
+        say!(std: "{}", memory::describe(&translated.data_dir));
         say!(std: "the flags are valid");
         return Ok(Exit::Graceful);
     }

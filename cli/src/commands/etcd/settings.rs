@@ -12,12 +12,13 @@ use super::flags::Flags;
 use crate::Failure;
 
 /// How a member of etcd differs from a server of `quorate serve`.
-const DEFAULTS: [(&str, &str); 8] = [
+const DEFAULTS: [(&str, &str); 9] = [
     ("quorate.zookeeperPortEnabled", "false"),
     ("standaloneEnabled", "false"),
     ("reconfigEnabled", "true"),
     ("etcd.reconfigEnabled", "true"),
     ("etcd.corsOrigins", "*"),
+    ("etcd.quotaLikeEtcd", "true"),
     ("maxClientCnxns", "0"),
     // Clients of a server without a quorum move on after three seconds, as etcd's watches do.
     ("tickTime", "1000"),

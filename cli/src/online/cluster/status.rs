@@ -53,7 +53,7 @@ struct Line {
     version: Option<String>,
     commit: Option<String>,
     note: Option<String>,
-    /// `draining`, `etcd-import`, `etcd-nospace`; the note explains them.
+    /// `draining`, `etcd-import`, `etcd-nospace`, `low-memory`; the note explains them.
     conditions: Vec<String>,
     zone: Option<String>,
     leader_priority: Option<u8>,

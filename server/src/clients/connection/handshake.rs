@@ -11,12 +11,15 @@ use tokio::time::{sleep, timeout};
 use crate::clients::shared::Shared;
 use crate::replica::outbox::{Disconnect, OpenSession};
 use crate::serving::admission::Service;
+use crate::serving::memory::MemoryClaim;
 use crate::serving::room::Writes;
 
 /// The shortest time that a handshake waits for this replica to catch up with the leader, however short a tick is.
 const CATCH_UP_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// The pause before a failed read index is requested again.
 const CATCH_UP_RETRY: Duration = Duration::from_millis(20);
+/// With no more connections than this, low memory refuses no session: an operator needs one to delete data.
+const CONNECTIONS_ALWAYS_ADMITTED: usize = 64;
 
 /// How a client gets a session.
 pub(super) enum Opening {
@@ -44,6 +47,12 @@ pub(super) async fn open(
     if !is_own && !server.session_throttle.admits(is_new, now_ms, chance) {
         server.metrics.connections_rejected.fetch_add(1, Relaxed);
         return Err(Disconnect::Throttled);
+    }
+    if is_new && !is_own && server.replica.connection_count() > CONNECTIONS_ALWAYS_ADMITTED {
+        server.backstop().claim(MemoryClaim::Client).map_err(|_| {
+            server.metrics.connections_rejected.fetch_add(1, Relaxed);
+            Disconnect::Throttled
+        })?;
     }
     let patience = shared.settings.behind_patience;
     let replica = &server.replica;

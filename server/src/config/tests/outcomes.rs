@@ -53,6 +53,7 @@ etcdPortAddress=127.0.0.2 => address: Some(127.0.0.2:2379)
 etcd.url=https://zk1:2379/ => url: Some("https://zk1:2379")
 etcd.tls=true => tls: true
 etcd.quotaBytes=77 => quota_bytes: 77
+etcd.quotaLikeEtcd=true => quota_like_etcd: true
 quorate.memoryBudgetBytes=77 => memory_budget_bytes: Some(77)
 quorate.backupHistory=true => backup_history: true
 quorate.historyHours=2 => history: 7200s

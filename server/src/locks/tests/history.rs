@@ -219,11 +219,11 @@ fn an_index_beyond_its_capacity_is_dropped_whole_and_rebuilt_when_half_fits() {
     scene.join("e");
     assert!(Locks::of(&scene.state, 4).is_suspended());
     for (session, _) in [a, b, c] {
-        scene.locks.resume(&scene.state);
+        scene.locks.resume(&scene.state, usize::MAX);
         assert!(scene.locks.is_suspended() && scene.locks.paths().is_empty());
         scene.expire(session, 0);
     }
-    scene.locks.resume(&scene.state);
+    scene.locks.resume(&scene.state, usize::MAX);
     assert!(!scene.locks.is_suspended());
     assert_eq!(scene.locks.get(&lock).unwrap().holders[0].identity, "d");
 }

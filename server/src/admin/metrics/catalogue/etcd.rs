@@ -24,7 +24,7 @@ pub(super) fn add(server: &Services, sheet: &mut Sheet) {
         let store = state.kv()?;
         let [revision, compacted] = [store.revision(), store.compacted()].map(i64::unsigned_abs);
         Some([
-            store.bytes(),
+            server.kv_quota_used_bytes(store),
             store.key_count(),
             revision,
             compacted,

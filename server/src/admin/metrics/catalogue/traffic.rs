@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::super::family::{LIMIT_EXCEEDED, Labels};
 use super::{Number, Samples, Sheet, Summary};
-use crate::serving::memory::stored_bytes;
 use crate::serving::services::Services;
 use crate::traffic::namespaces::Totals;
 
@@ -83,12 +82,25 @@ fn memory(server: &Services, sheet: &mut Sheet) {
     );
     sheet.gauge(
         "quorate_stored_bytes",
-        "Estimated memory of all znodes and keys.",
-        server.replica.inspect(stored_bytes),
+        "Estimated memory of all znodes, sessions, keys and leases, and of the index of locks.",
+        server.stored_bytes(),
     );
     sheet.gauge(
         "quorate_stored_capacity_bytes",
         "The memory limit minus the memory budget.",
         budget.data_capacity(),
+    );
+    let backstop = server.backstop();
+    if let Some(bytes) = backstop.data_headroom() {
+        sheet.gauge(
+            "quorate_memory_headroom_bytes",
+            "Measured memory by which the data may still grow. At 0, writes that add data are rejected.",
+            bytes.max(0).unsigned_abs(),
+        );
+    }
+    sheet.counter(
+        "quorate_memory_rejected_total",
+        "Requests and sessions that were rejected because the server was close to its memory limit.",
+        &backstop.rejected,
     );
 }

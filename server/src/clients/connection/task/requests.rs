@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_protocol::handshake::{ConnectRequest, ConnectResponse};
 use quorate_protocol::{ErrorCode, Password, SessionId, request};
-use quorate_state::Action;
+use quorate_state::{Action, State};
 use tokio::time::Instant;
 
 use super::super::attempts;
@@ -23,6 +23,7 @@ use crate::consensus::read_index::ReadIndexWaiter;
 use crate::replica::budget::LONG_REQUEST_BYTES;
 use crate::replica::outbox::{Disconnect, LocalReply, PendingReply, ReplyHandle};
 use crate::serving::inside::OWN_ADDRESS;
+use crate::serving::memory::{MemoryClaim, growth};
 use crate::serving::room::Writes;
 use crate::system::threads;
 
@@ -113,6 +114,10 @@ impl Connection {
                         self.core.refuse(received, op, ErrorCode::Unimplemented);
                         continue;
                     }
+                    if !self.has_memory_for(&action, payload_bytes) {
+                        self.core.refuse(received, op, ErrorCode::QuotaExceeded);
+                        continue;
+                    }
                     if self.shared.server.replica.extensions().has_advances() {
                         action.enable_advances();
                     }
@@ -173,7 +178,8 @@ impl Connection {
     fn next_step(&mut self, room: &mut Room) -> Result<Next, Disconnect> {
         room.is_short = self.shared.send_budget.is_short();
         let server = &self.shared.server;
-        self.core.has_limits = server.traffic().limits.has_rules();
+        self.core.has_limits =
+            server.traffic().limits.has_rules() || server.backstop().rejects_clients();
         match self
             .core
             .next(&mut self.input, room, server.clock.monotonic_us())?
@@ -183,9 +189,36 @@ impl Connection {
         }
     }
 
+    fn has_memory_for(&self, action: &Action, request_bytes: usize) -> bool {
+        let Action::Write {
+            session,
+            identities,
+            write,
+        } = action
+        else {
+            return true;
+        };
+        let server = &self.shared.server;
+        let bytes = growth::of_write(write, request_bytes, identities);
+        let is_exempt = |state: &State| growth::is_exempt(write, request_bytes, *session, state);
+        !server.backstop().has_room_for(bytes) && server.replica.inspect(is_exempt)
+            || server.backstop().claim(MemoryClaim::Data(bytes)).is_ok()
+    }
+
     /// Dispatches, delays or rejects a request, as the limits require.
     fn check(&mut self, routed: Box<Routed>) -> Result<Next, Disconnect> {
         if gate::sets_watch(&routed.route) {
+            if self
+                .shared
+                .server
+                .backstop()
+                .claim(MemoryClaim::Client)
+                .is_err()
+            {
+                self.core
+                    .refuse(routed.received, routed.op, ErrorCode::QuotaExceeded);
+                return Ok(Next::Continue);
+            }
             // So that the watches of the requests before it are counted.
             self.answer_locally();
         }

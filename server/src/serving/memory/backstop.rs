@@ -1,0 +1,220 @@
+//! The backstop behind all estimates: measures the process's memory, and refuses requests near its limit.
+//!
+//! [`Pressure`] sets the thresholds. Between two measurements, each admitted request is subtracted from the headroom, so a
+//! burst cannot outrun them. Requests are refused only before they are proposed, so applying an entry never depends on this.
+//! In a simulation, and where the system reports no figures, nothing is refused.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU64};
+use std::time::Duration;
+
+use quorate_state::State;
+use tokio::time::{Instant, sleep};
+
+use super::pressure::{Headroom, Pressure, Reading};
+use crate::metrics::process;
+use crate::replica::CONTENDER_BYTES;
+use crate::serving::services::Services;
+use crate::system::log_limit::LogLimit;
+use crate::system::tasks;
+
+/// The pause between measurements is the time in which this rate would use up the headroom.
+const GROWTH_BYTES_PER_MS: i64 = 1 << 20;
+const PAUSE_MS_MIN: i64 = 20;
+const PAUSE_MS_MAX: i64 = 1_000;
+/// How often the limit is read again. An operator can change it while the server runs.
+const LIMIT_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a dropped lock index is tried again. An attempt holds the state's read lock while it visits ephemeral
+/// znodes and leased keys, until it has found too many contenders.
+const LOCK_INDEX_INTERVAL: Duration = Duration::from_secs(30);
+/// Dropping a smaller index would gain too little.
+const CONTENDERS_KEPT: usize = 1_000;
+/// Smaller operations are never refused.
+const SMALL_OPERATION_BYTES: u64 = 256 << 10;
+
+/// What a request needs memory for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MemoryClaim {
+    /// Adding this many bytes to the stored data.
+    Data(u64),
+    /// A new session, stream or watch.
+    Client,
+    /// Holding this many bytes for a response or a delete.
+    Operation(u64),
+}
+
+/// The server is too close to its memory limit for a request. The request had no effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this server is close to its memory limit, and rejects {}", match .0 {
+    MemoryClaim::Data(_) => "writes that add data: delete data, compact etcd's history, or add memory",
+    MemoryClaim::Client => "new sessions, streams and watches: use another server, close clients, or add memory",
+    MemoryClaim::Operation(_) => "large responses and deletes: use smaller ranges, compact etcd's history, or add memory",
+})]
+pub struct LowMemory(MemoryClaim);
+
+/// The [`Headroom`] of the last measurement, less what was admitted since.
+#[derive(Debug)]
+pub(crate) struct Backstop {
+    data: AtomicI64,
+    clients: AtomicI64,
+    operations: AtomicI64,
+    pub(crate) rejected: AtomicU64,
+}
+
+impl Default for Backstop {
+    fn default() -> Self {
+        Self {
+            data: i64::MAX.into(),
+            clients: i64::MAX.into(),
+            operations: i64::MAX.into(),
+            rejected: 0.into(),
+        }
+    }
+}
+
+impl Backstop {
+    pub(crate) fn claim(&self, claim: MemoryClaim) -> Result<(), LowMemory> {
+        let take = |room: &AtomicI64, bytes: u64| {
+            let less = |room: i64| room.checked_sub_unsigned(bytes).filter(|left| *left >= 0);
+            room.fetch_update(Relaxed, Relaxed, less).is_ok()
+        };
+        let fits = match claim {
+            MemoryClaim::Data(bytes) => bytes == 0 || take(&self.data, bytes),
+            MemoryClaim::Client => !self.rejects_clients(),
+            MemoryClaim::Operation(bytes) => {
+                bytes <= SMALL_OPERATION_BYTES || take(&self.operations, bytes)
+            }
+        };
+        if !fits {
+            self.rejected.fetch_add(1, Relaxed);
+        }
+        fits.then_some(()).ok_or(LowMemory(claim))
+    }
+
+    pub(crate) fn rejects_clients(&self) -> bool {
+        self.clients.load(Relaxed) < 0
+    }
+
+    /// The bytes by which the data may still grow, negative while growth is refused. `None` if memory is not measured.
+    pub(crate) fn data_headroom(&self) -> Option<i64> {
+        Some(self.data.load(Relaxed)).filter(|bytes| *bytes < 1 << 62)
+    }
+
+    /// Returns true if even the smallest write that adds data is refused.
+    pub(crate) fn rejects_growth(&self) -> bool {
+        !self.has_room_for(super::growth::OPERATION_BYTES)
+    }
+
+    /// Returns true if the data may grow by this much. It claims nothing.
+    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
+        u64::try_from(self.data.load(Relaxed)).unwrap_or(0) >= bytes
+    }
+
+    fn set(&self, headroom: Headroom) {
+        self.data.store(headroom.data, Relaxed);
+        self.clients.store(headroom.clients, Relaxed);
+        self.operations.store(headroom.operations, Relaxed);
+    }
+}
+
+impl Services {
+    pub(crate) fn backstop(&self) -> &Backstop {
+        &self.inside.backstop
+    }
+}
+
+fn read(server: &Services, limit: Option<u64>) -> Option<Reading> {
+    Some(Reading {
+        limit: limit?,
+        // Before the process is measured, because this may wait for a long entry.
+        footprint: server.replica.inspect(State::footprint),
+        used: process::status()?.anonymous_bytes,
+    })
+}
+
+/// Keeps the backstop up to date, and drops and resumes the lock index. Runs until it is dropped.
+pub(super) async fn measure(server: &Arc<Services>) {
+    let read_limit = || (!tasks::is_simulated()).then(process::resident_limit_bytes);
+    let (mut limit, mut limit_read) = (read_limit().flatten(), Instant::now());
+    let (mut pressure, mut was_short) = (Pressure::default(), (false, false));
+    let index_attempts = LogLimit::new(1, LOCK_INDEX_INTERVAL);
+    loop {
+        if limit_read.elapsed() >= LIMIT_INTERVAL {
+            (limit, limit_read) = (read_limit().flatten().or(limit), Instant::now());
+        }
+        let (mut pause, mut index_room) = (LIMIT_INTERVAL, i64::MAX);
+        if let Some(reading) = read(server, limit) {
+            let headroom = pressure.judge(reading);
+            server.backstop().set(headroom);
+            let is_short = (headroom.data < 0, headroom.clients < 0);
+            if std::mem::replace(&mut was_short, is_short) != is_short {
+                report(reading, is_short);
+            }
+            let pause_ms = (headroom.data / GROWTH_BYTES_PER_MS).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX);
+            pause = Duration::from_millis(pause_ms.unsigned_abs());
+            index_room = headroom.lock_index;
+        } else if limit.is_some() {
+            // For example, no file descriptor was free.
+            pause = Duration::from_millis(PAUSE_MS_MIN.unsigned_abs());
+        }
+        adjust_lock_index(server, index_room, &index_attempts).await;
+        sleep(pause).await;
+    }
+}
+
+async fn adjust_lock_index(server: &Services, room_bytes: i64, attempts: &LogLimit) {
+    let (locks, replica) = (server.locks(), Arc::clone(&server.replica));
+    if room_bytes < 0 && locks.contender_count() > CONTENDERS_KEPT {
+        tasks::blocking(move || replica.locks().suspend())
+            .await
+            .ok();
+    } else if room_bytes >= 0 && locks.is_suspended() && attempts.next().is_some() {
+        let fitting = super::in_memory(room_bytes.unsigned_abs() / CONTENDER_BYTES);
+        let resume = move || replica.inspect(|state| replica.locks().resume(state, fitting));
+        tasks::blocking(resume).await.ok();
+    }
+}
+
+fn report(reading: Reading, (rejects_growth, rejects_clients): (bool, bool)) {
+    let (used_mib, limit_mib) = (reading.used >> 20, reading.limit >> 20);
+    let kept_for_deletes_mib = reading.footprint.deletion_bytes >> 20;
+    let refused = match (rejects_growth, rejects_clients) {
+        (_, true) => MemoryClaim::Client,
+        (true, false) => MemoryClaim::Data(0),
+        (false, false) => {
+            return tracing::info!(used_mib, limit_mib, "memory is available again");
+        }
+    };
+    tracing::error!(
+        used_mib,
+        kept_for_deletes_mib,
+        limit_mib,
+        "{}",
+        LowMemory(refused)
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_between_two_measurements_gets_no_more_than_the_headroom() {
+        let backstop = Backstop::default();
+        assert_eq!(backstop.claim(MemoryClaim::Data(1 << 40)), Ok(()));
+        assert_eq!(backstop.data_headroom(), None);
+        backstop.set(Headroom {
+            data: 1_000,
+            clients: 0,
+            operations: -1,
+            lock_index: 0,
+        });
+        let fits = |claim| backstop.claim(claim).is_ok();
+        let writes = [600, 600, 400, 1, 0].map(|bytes| fits(MemoryClaim::Data(bytes)));
+        assert_eq!(writes, [true, false, true, false, true]);
+        assert!(fits(MemoryClaim::Operation(SMALL_OPERATION_BYTES)));
+        assert!(!fits(MemoryClaim::Operation(SMALL_OPERATION_BYTES + 1)));
+    }
+}

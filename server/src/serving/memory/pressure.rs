@@ -1,0 +1,132 @@
+//! Decides from the process's real memory what a server can still afford. Synchronous, without I/O or clocks.
+//!
+//! The top of the memory limit is a *reserve* for what cannot be refused: entries that are already proposed, snapshots and
+//! small requests. As free memory shrinks, the server gives things up in this order:
+//!
+//! | Free memory | Effect |
+//! | --- | --- |
+//! | 5/4 of the reserve, plus what deleting the data would take | A large lock index is dropped. |
+//! | The reserve, plus what deleting the data would take | Growth of the data is refused. |
+//! | Half of the reserve | New sessions, streams and watches are refused. |
+//! | A quarter of the reserve | Large responses are refused. |
+//!
+//! Sessions outlast growth, because an operator needs one to delete data.
+
+use quorate_state::Footprint;
+
+const RESERVE_BYTES_MAX: u64 = 256 << 20;
+
+/// All sizes are in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reading {
+    pub(super) limit: u64,
+    /// The anonymous resident memory. The page cache is not part of it, because the kernel can reclaim that.
+    pub(super) used: u64,
+    pub(super) footprint: Footprint,
+}
+
+/// What is left for each use, in bytes. It is negative beyond the threshold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Headroom {
+    pub(super) data: i64,
+    pub(super) clients: i64,
+    pub(super) operations: i64,
+    pub(super) lock_index: i64,
+}
+
+/// The memory of earlier readings.
+#[derive(Debug, Default)]
+pub(super) struct Pressure {
+    /// The most that was stored while memory was short. `None` once it is plentiful again.
+    stored_at_shortage: Option<i64>,
+    last: Option<Headroom>,
+}
+
+fn signed(bytes: u64) -> i64 {
+    // Small enough for sums.
+    bytes.min(1 << 60).cast_signed()
+}
+
+impl Pressure {
+    pub(super) fn judge(&mut self, reading: Reading) -> Headroom {
+        let reserve = signed((reading.limit / 5).min(RESERVE_BYTES_MAX));
+        let free = signed(reading.limit) - signed(reading.used);
+        let stored = signed(reading.footprint.stored_bytes);
+        let data = free - signed(reading.footprint.deletion_bytes) - reserve;
+        if data < reserve / 8 {
+            self.stored_at_shortage = self.stored_at_shortage.max(Some(stored));
+        } else if data > reserve / 2 {
+            self.stored_at_shortage = None;
+        }
+        // Scattered deletes return no pages to the kernel, but new data can reuse their memory. If it cannot, the process
+        // grows by at most this credit.
+        let deleted = self.stored_at_shortage.map_or(0, |most| most - stored);
+        let reusable = deleted.clamp(0, reserve * 3 / 8);
+        // A refusal ends only with a margin, so that it does not flap.
+        let steady = |room: i64, last: fn(Headroom) -> i64| {
+            let was_short = self.last.is_some_and(|it| last(it) < 0);
+            room - if was_short { reserve / 16 } else { 0 }
+        };
+        let headroom = Headroom {
+            data: steady(data + reusable, |it| it.data),
+            clients: steady(free - reserve / 2, |it| it.clients),
+            operations: free - reserve / 4,
+            lock_index: data - reserve / 4,
+        };
+        *self.last.insert(headroom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// With a limit of 1,000, which makes a reserve of 200.
+    fn judge(pressure: &mut Pressure, used: u64, stored: u64, deletion: u64) -> Headroom {
+        let mut footprint = Footprint::default();
+        (footprint.stored_bytes, footprint.deletion_bytes) = (stored, deletion);
+        pressure.judge(Reading {
+            limit: 1_000,
+            used,
+            footprint,
+        })
+    }
+
+    #[test]
+    fn the_lock_index_goes_first_then_growth_then_new_clients_then_large_responses() {
+        let mut pressure = Pressure::default();
+        for (used, lost) in [(700, 0), (760, 1), (810, 2), (910, 3), (960, 4), (5_000, 4)] {
+            let it = judge(&mut pressure, used, 100, 0);
+            let is_short = [it.lock_index, it.data, it.clients, it.operations].map(|it| it < 0);
+            assert_eq!(is_short, [0, 1, 2, 3].map(|rank| rank < lost), "{used}");
+        }
+    }
+
+    #[test]
+    fn growth_stops_while_all_data_can_still_be_deleted() {
+        let headroom = judge(&mut Pressure::default(), 500, 400, 350);
+        assert!(headroom.data < 0 && headroom.clients > 0);
+        assert!(headroom.operations > 350);
+    }
+
+    #[test]
+    fn growth_resumes_only_clearly_below_the_threshold() {
+        let mut pressure = Pressure::default();
+        let grows =
+            [795, 801, 795, 780, 795].map(|used| judge(&mut pressure, used, 9, 0).data >= 0);
+        assert_eq!(grows, [true, false, false, true, true]);
+    }
+
+    #[test]
+    fn deleted_data_may_be_replaced_although_the_allocator_keeps_its_memory() {
+        let mut pressure = Pressure::default();
+        assert!(judge(&mut pressure, 805, 700, 0).data < 0);
+        assert!(judge(&mut pressure, 805, 400, 0).data > 0);
+        assert!(judge(&mut pressure, 805, 650, 0).data > 0);
+        assert!(judge(&mut pressure, 805, 700, 0).data < 0);
+        // The new data does not fit into the gaps.
+        assert!(judge(&mut pressure, 805, 400, 0).data > 0);
+        let headroom = judge(&mut pressure, 880, 475, 0);
+        assert!(headroom.data < 0 && headroom.clients > 0);
+    }
+}
