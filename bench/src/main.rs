@@ -18,6 +18,7 @@ mod kubernetes;
 mod load;
 mod lock;
 mod machine;
+mod memory;
 mod paging;
 mod probe;
 mod run;
@@ -91,6 +92,8 @@ enum Command {
     Isolation(isolation::IsolationArgs),
     /// Find the largest Kubernetes cluster whose load Quorate and etcd sustain
     Kubernetes(kubernetes::KubernetesArgs),
+    /// Run the largest commands on servers with a memory limit and a full store, and exit with code 1 unless they survive
+    Memory(memory::MemoryArgs),
     /// Time a paged list of N and of 10 N keys, on Quorate and etcd
     Paging(paging::PagingArgs),
     /// Break down read and write latency by stage, on one server and on three
@@ -157,6 +160,7 @@ async fn obey(command: Command) -> Result<()> {
         Command::Gigabytes(args) => gigabytes::gigabytes(&args).await,
         Command::Guard(args) => guard::guard(&args).await,
         Command::Kubernetes(args) => print(&kubernetes::kubernetes(&args).await?),
+        Command::Memory(args) => print(&memory::memory(&args).await?),
         Command::Paging(args) => print(&paging::paging(&args).await?),
         Command::Stages(args) => print(&stages::stages(&args).await?),
         Command::Failover(args) => print(&failover::failover(&args).await?),

@@ -11,6 +11,7 @@ mod etcd;
 mod examples;
 mod holders;
 mod limits;
+mod memory;
 mod metrics;
 mod single_server;
 #[path = "../upgrade/mod.rs"]

@@ -113,6 +113,22 @@ messages! {
         header: Option<Header> = [message, optional, tag = "1"],
         succeeded: bool = [bool, tag = "2"],
     }
+    /// Answered once the memory is freed.
+    PhysicalCompact {
+        revision: i64 = [int64, tag = "1"],
+        physical: bool = [bool, tag = "2"],
+    }
+    /// With `previous`, the reply has the deleted keys.
+    ListingDelete {
+        key: Bytes = [bytes = "bytes", tag = "1"],
+        end: Bytes = [bytes = "bytes", tag = "2"],
+        previous: bool = [bool, tag = "3"],
+    }
+    /// The action 2 disarms an alarm, and the alarm 1 is NOSPACE.
+    Alarm {
+        action: i32 = [int32, tag = "1"],
+        alarm: i32 = [int32, tag = "3"],
+    }
     Compact { revision: i64 = [int64, tag = "1"], }
     HistoryWatch { create: Option<HistoryWatchCreate> = [message, optional, tag = "1"], }
     /// A watch of a range from `revision` on, with the previous version in each event if `previous` is set.

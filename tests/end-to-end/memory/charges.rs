@@ -1,0 +1,307 @@
+//! Compares what a server counts for each kind of object with the resident memory that many of them take.
+
+use quorate_protocol::{AclEntry, Perms};
+use quorate_tests::client::{EPHEMERAL, PERSISTENT, create, create_record, exists};
+use quorate_tests::this_test::{say, until};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use super::*;
+
+/// What one connection's streams, or its watches, are charged when the next one is refused.
+const SHARE_BYTES: usize = 12 * MIB;
+const CONTAINER: i32 = 4;
+/// Not charged to any budget: these are the figures of `docs/guides/sizing.md`.
+const ZOOKEEPER_WATCH_BYTES: usize = 200;
+const CONNECTION_BYTES: usize = 4_000;
+
+fn scene() -> Scene {
+    let budget = (4 * SHARE_BYTES).to_string();
+    let ensemble = servers(1).with("quorate.memoryBudgetBytes", &budget);
+    Scene::new(without_retention(
+        ensemble.with("quorate.historyBytes", "0"),
+    ))
+}
+
+/// `make` returns the bytes that are charged for its objects, apart from `quorate_stored_bytes`.
+fn assert_charged(scene: &Scene, make: impl FnOnce() -> usize) {
+    let (stored, used) = (
+        scene.metric("quorate_stored_bytes"),
+        scene.memory("RssAnon"),
+    );
+    let charged = make() + scene.metric("quorate_stored_bytes") - stored;
+    // Buffers are released a moment after their last use.
+    let measured = until(|| match scene.memory("RssAnon").saturating_sub(used) {
+        measured if measured <= charged * 5 / 4 => Ok(measured),
+        measured => Err(format!(
+            "{measured} bytes are used, but only {charged} are charged"
+        )),
+    });
+    say(&format!(
+        "{measured} bytes are used, and {charged} are charged"
+    ));
+    assert!(
+        measured >= charged * 3 / 4,
+        "{charged} bytes are charged, but only {measured} are used"
+    );
+}
+
+/// The first objects fill the server's caches and buffers, and are not measured.
+fn assert_stored(scene: &Scene, count: usize, mut make: impl FnMut(Range<usize>)) {
+    make(0..count / 4);
+    assert_charged(scene, || {
+        make(count / 4..count / 4 + count);
+        0
+    });
+}
+
+fn assert_znodes(count: usize, znode: impl Fn(usize) -> Create) {
+    let scene = scene();
+    let mut session = scene.session();
+    session.ask(&create("/services", b"", PERSISTENT));
+    assert_stored(&scene, count, |numbers| {
+        create_all(&mut session, numbers, &znode);
+    });
+}
+
+fn znode(number: usize, data_bytes: usize, flags: i32) -> Create {
+    create_record(
+        &format!("/services/node-{number}"),
+        &vec![1; data_bytes],
+        flags,
+    )
+}
+
+/// Opens streams on one connection until the budget refuses one.
+fn assert_streams<A: Message>(scene: &Scene, path: &'static str, request: &impl Message) {
+    let mut streams = Vec::new();
+    assert_charged(scene, || {
+        streams.extend(std::iter::from_fn(|| scene.stream::<A>(path, request).ok()));
+        SHARE_BYTES
+    });
+}
+
+#[test]
+fn small_znodes() {
+    assert_znodes(60_000, |n| znode(n, 10, PERSISTENT));
+}
+
+#[test]
+fn large_znodes() {
+    assert_znodes(5_000, |n| znode(n, 4_200 + n % 4_000, PERSISTENT));
+}
+
+#[test]
+fn ephemeral_znodes() {
+    assert_znodes(60_000, |n| znode(n, 10, EPHEMERAL));
+}
+
+#[test]
+fn containers() {
+    assert_znodes(40_000, |n| znode(n, 0, CONTAINER));
+}
+
+#[test]
+fn znodes_with_acls_of_their_own() {
+    assert_znodes(20_000, |n| Create {
+        acl: vec![
+            AclEntry::open(),
+            AclEntry::new(Perms::READ, "digest", &format!("user{n}:{n:028}")),
+        ],
+        ..znode(n, 10, PERSISTENT)
+    });
+}
+
+#[test]
+fn lock_contenders() {
+    let path = |n| format!("/services/_c_{n:036}-lock-{n:010}");
+    assert_znodes(8_000, |n| create_record(&path(n), b"10.0.0.1", EPHEMERAL));
+}
+
+#[test]
+fn zookeeper_watches() {
+    const COUNT: usize = 50_000;
+    let scene = scene();
+    let mut session = scene.session();
+    let watches: Vec<Request> = (0..COUNT)
+        .map(|n| exists(&format!("/services/node-{n}"), true))
+        .collect();
+    assert_charged(&scene, || {
+        for batch in watches.chunks(100) {
+            session.ask_all(batch);
+        }
+        COUNT * ZOOKEEPER_WATCH_BYTES
+    });
+}
+
+#[test]
+fn sessions() {
+    const COUNT: usize = 2_000;
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let current = Some(maximum.map_or(8_192, |most| most.min(1 << 20)));
+    setrlimit(Resource::Nofile, Rlimit { current, maximum }).unwrap();
+    let scene = scene();
+    let mut sessions: Vec<Connection> = (0..COUNT / 2).map(|_| scene.session()).collect();
+    assert_charged(&scene, || {
+        sessions.extend((0..COUNT).map(|_| scene.session()));
+        COUNT * CONNECTION_BYTES
+    });
+}
+
+#[test]
+fn small_keys() {
+    let scene = scene();
+    assert_stored(&scene, 50_000, |numbers| {
+        scene.put_all(numbers, |n| put(n, 24, 13));
+    });
+}
+
+#[test]
+fn large_keys() {
+    let scene = scene();
+    assert_stored(&scene, 8_000, |numbers| {
+        scene.put_all(numbers, |n| put(n, 24, 1_000 + n % 3_000));
+    });
+}
+
+#[test]
+fn keys_of_one_lease() {
+    let scene = scene();
+    scene.grant(7).unwrap();
+    let leased = |n| PutRequest {
+        lease: 7,
+        ..put(n, 24, 13)
+    };
+    assert_stored(&scene, 30_000, |numbers| scene.put_all(numbers, leased));
+}
+
+fn grant_all(scene: &Scene, numbers: Range<usize>) {
+    scene.runtime.block_on(async {
+        for first in numbers.clone().step_by(100) {
+            let mut calls = tokio::task::JoinSet::new();
+            for number in first..numbers.end.min(first + 100) {
+                let (client, id) = (scene.client.clone(), lease_of(number));
+                let request = LeaseGrantRequest {
+                    ttl: LEASE_SECONDS,
+                    id,
+                };
+                calls.spawn(
+                    async move { client.call::<LeaseResponse>(GRANT, &request).await.unwrap() },
+                );
+            }
+            calls.join_all().await;
+        }
+    });
+}
+
+/// Scattered, as the IDs that a server picks.
+fn lease_of(number: usize) -> i64 {
+    ((number as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 1).cast_signed()
+}
+
+#[test]
+fn leases() {
+    let scene = scene();
+    assert_stored(&scene, 40_000, |numbers| grant_all(&scene, numbers));
+}
+
+#[test]
+fn keys_with_leases_of_their_own() {
+    let scene = scene();
+    assert_stored(&scene, 12_000, |numbers| {
+        grant_all(&scene, numbers.clone());
+        scene.put_all(numbers, |n| PutRequest {
+            lease: lease_of(n),
+            ..put(n, 24, 13)
+        });
+    });
+}
+
+#[test]
+fn etcd_watches() {
+    let scene = scene();
+    let mut streams = Vec::new();
+    assert_charged(&scene, || {
+        scene.runtime.block_on(async {
+            loop {
+                let numbers = streams.len() * 2_000..(streams.len() + 1) * 2_000;
+                let watches: Vec<WatchRequest> =
+                    numbers.map(|n| watch(put(n, 24, 0).key)).collect();
+                let mut stream = scene
+                    .client
+                    .converse::<WatchResponse>(WATCH, &watches)
+                    .await
+                    .unwrap();
+                let mut is_refused = false;
+                for _ in &watches {
+                    is_refused |= stream.next().await.unwrap().canceled;
+                }
+                streams.push(stream);
+                if is_refused {
+                    return SHARE_BYTES;
+                }
+            }
+        })
+    });
+}
+
+#[test]
+fn watch_streams() {
+    assert_streams::<WatchResponse>(&scene(), WATCH, &watch("a"));
+}
+
+#[test]
+fn keep_alive_streams() {
+    assert_streams::<LeaseResponse>(&scene(), KEEP_ALIVE, &LeaseId { id: 7 });
+}
+
+#[test]
+fn observe_streams() {
+    let scene = scene();
+    scene.gateway.put("election/1", "leader");
+    let request = LeaderRequest {
+        name: "election".into(),
+    };
+    assert_streams::<LeaderResponse>(&scene, "/v3electionpb.Election/Observe", &request);
+}
+
+#[test]
+fn calls_that_wait_for_a_lock() {
+    const BATCH: usize = 50;
+    let scene = scene();
+    let (holder, waiter) = (7, 8);
+    for lease in [holder, waiter] {
+        scene.grant(lease).unwrap();
+    }
+    let mut calls = Vec::new();
+    assert_charged(&scene, || {
+        while !calls.iter().any(tokio::task::JoinHandle::is_finished) {
+            let numbers = calls.len()..calls.len() + BATCH;
+            scene.put_all(numbers.clone(), |n| PutRequest {
+                key: format!("lock{n}/{holder}").into(),
+                lease: holder,
+                ..PutRequest::default()
+            });
+            for n in numbers {
+                let request = LockRequest {
+                    name: format!("lock{n}").into(),
+                    lease: waiter,
+                };
+                let client = scene.client.clone();
+                let lock = async move {
+                    client
+                        .call::<LockResponse>("/v3lockpb.Lock/Lock", &request)
+                        .await
+                };
+                calls.push(scene.runtime.spawn(lock));
+            }
+            until(|| {
+                let keys = scene.metric("etcd_debugging_mvcc_keys_total");
+                let is_refused = calls.iter().any(tokio::task::JoinHandle::is_finished);
+                (keys == 2 * calls.len() || is_refused)
+                    .then_some(())
+                    .ok_or(keys)
+            });
+        }
+        SHARE_BYTES
+    });
+}
