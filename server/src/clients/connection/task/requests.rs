@@ -15,13 +15,14 @@ use super::super::gate::{self};
 use super::super::handshake::{self, Opening};
 use super::{Connection, READS_OF_A_WRITER_MAX};
 use crate::admin::four_letter::{self, Word};
+use crate::clients::dispatch::Route;
 use crate::clients::entry_points::entry_point;
 use crate::consensus::membership::change::Requester;
 use crate::consensus::membership::client_reconfig::PendingReconfig;
 use crate::consensus::membership::plan::ReconfigRequest;
 use crate::consensus::read_index::ReadIndexWaiter;
 use crate::replica::budget::LONG_REQUEST_BYTES;
-use crate::replica::outbox::{Disconnect, LocalReply, PendingReply, ReplyHandle};
+use crate::replica::outbox::{Disconnect, LocalReply, LocalRequest, PendingReply, ReplyHandle};
 use crate::serving::inside::OWN_ADDRESS;
 use crate::serving::memory::{MemoryClaim, growth};
 use crate::serving::room::Writes;
@@ -208,13 +209,9 @@ impl Connection {
     /// Dispatches, delays or rejects a request, as the limits require.
     fn check(&mut self, routed: Box<Routed>) -> Result<Next, Disconnect> {
         if gate::sets_watch(&routed.route) {
-            if self
-                .shared
-                .server
-                .backstop()
-                .claim(MemoryClaim::Client)
-                .is_err()
-            {
+            let is_resumed = matches!(routed.route, Route::Local(LocalRequest::SetWatches(_)));
+            let backstop = self.shared.server.backstop();
+            if !is_resumed && backstop.claim(MemoryClaim::Client).is_err() {
                 self.core
                     .refuse(routed.received, routed.op, ErrorCode::QuotaExceeded);
                 return Ok(Next::Continue);
