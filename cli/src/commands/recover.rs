@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use clap::value_parser;
 use quorate_protocol::Zxid;
 use quorate_server::clock::SystemClock;
-use quorate_server::founding::{Holdings, Legacy, RenewError, Renewed};
+use quorate_server::founding::{Holdings, LeftOut, Legacy, OnUndecodable, RenewError, Renewed};
 use quorate_server::random::SystemRandomness;
 use quorate_server::storage::DataDir;
 use serde::Serialize;
@@ -50,14 +50,32 @@ pub(crate) struct Recover {
     /// Recover even though ZooKeeper has newer data, which is then left out
     #[arg(long)]
     ignore_zookeeper_data: bool,
+    /// Recover even though the log has entries that cannot be decoded
+    #[arg(long, value_name = "ACTION")]
+    undecodable: Option<Undecodable>,
     #[command(flatten)]
     form: Form,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Undecodable {
+    /// Leave out the first such entry and everything after it
+    Stop,
+    /// Leave out only those entries
+    Skip,
+}
+
+/// The contents of the files.
+struct Found {
+    holdings: Holdings,
+    left_out: LeftOut,
 }
 
 /// What is printed as JSON.
 #[derive(Serialize)]
 struct Outcome<'a> {
     found: &'a Holdings,
+    left_out: &'a LeftOut,
     /// `None` if nothing was changed.
     renewed: Option<Summary<'a>>,
 }
@@ -75,11 +93,15 @@ pub(crate) fn run(given: &Recover) -> Result<(), Failure> {
     let places = given.place.find()?;
     let is_json = given.form.is_json();
     let is_sure = given.yes;
+    let policy = given.undecodable.map(|action| match action {
+        Undecodable::Stop => OnUndecodable::Stop,
+        Undecodable::Skip => OnUndecodable::Skip,
+    });
     let may_ask = !is_json && io::stdin().is_terminal();
     if given.dry_run || !(is_sure || may_ask) {
-        let legacy = Legacy::read(&places.lock()?).map_err(refuse)?;
-        show(legacy.holdings(), is_json)?;
-        refuse_old(given, &places, legacy.holdings())?;
+        let (_, found) = summarize(Legacy::read_with(&places.lock()?, policy))?;
+        show(&found, is_json)?;
+        refuse_old(given, &places, &found.holdings)?;
         if given.dry_run {
             return Ok(());
         }
@@ -89,13 +111,12 @@ pub(crate) fn run(given: &Recover) -> Result<(), Failure> {
     // Whoever has only looked until now must find folders, not make them.
     drop(places.lock()?);
     let mut data_dir = DataDir::open(&places.data, &places.log).map_err(files::unusable)?;
-    let legacy = Legacy::of(&data_dir).map_err(refuse)?;
-    let holdings = legacy.holdings().clone();
-    let server = server(given, &places, &holdings)?;
+    let (legacy, found) = summarize(Legacy::of_with(&data_dir, policy))?;
+    let server = server(given, &places, &found.holdings)?;
     if !is_json {
-        show(&holdings, false)?;
+        show(&found, false)?;
     }
-    refuse_old(given, &places, &holdings)?;
+    refuse_old(given, &places, &found.holdings)?;
     if !is_sure && !ask()? {
         bail!(Other: "nothing was changed");
     }
@@ -105,9 +126,21 @@ pub(crate) fn run(given: &Recover) -> Result<(), Failure> {
     files::ignore_zookeeper(&places)?;
     let renewed = legacy.renew(&mut data_dir, &terms).map_err(refuse)?;
     print::out(|out| match is_json {
-        true => print_json(&holdings, Some(&renewed), out),
+        true => print_json(&found, Some(&renewed), out),
         false => print_renewed(&renewed, &places, out),
     })
+}
+
+fn summarize(read: Result<(Legacy, LeftOut), RenewError>) -> Result<(Legacy, Found), Failure> {
+    let (legacy, left_out) = read.map_err(|error| match error {
+        RenewError::Unreadable(_) => {
+            failure!(DataDirectory: "{error}: use that release if there is one; otherwise pass \
+            --undecodable stop or --undecodable skip, first with --dry-run to see what that loses")
+        }
+        _ => refuse(error),
+    })?;
+    let holdings = legacy.holdings().clone();
+    Ok((legacy, Found { holdings, left_out }))
 }
 
 /// Whose the files are to be: whose they were, unless that is said. What the next start would refuse is
@@ -157,14 +190,28 @@ fn ask() -> Result<bool, Failure> {
         .any(|yes| answer.eq_ignore_ascii_case(yes)))
 }
 
-fn show(holdings: &Holdings, is_json: bool) -> Result<(), Failure> {
+fn show(found: &Found, is_json: bool) -> Result<(), Failure> {
     print::out(|out| match is_json {
-        true => print_json(holdings, None, out),
-        false => holdings::print(holdings, out),
+        true => print_json(found, None, out),
+        false => holdings::print(&found.holdings, out)
+            .and_then(|()| print_left_out(&found.left_out, out)),
     })
 }
 
-fn print_json(found: &Holdings, renewed: Option<&Renewed>, out: &mut dyn Write) -> io::Result<()> {
+fn print_left_out(left_out: &LeftOut, out: &mut dyn Write) -> io::Result<()> {
+    for zxid in &left_out.undecodable {
+        say!(out: "LEFT OUT: the entry at zxid {zxid:#x} cannot be decoded; the request in it is lost");
+    }
+    if left_out.later_entries > 0 {
+        say!(out: "LEFT OUT: {} later entries, of which {} are writes of clients", left_out.later_entries,
+            left_out.later_writes);
+    } else if !left_out.undecodable.is_empty() {
+        say!(out: "later requests from the same ZooKeeper connection have no effect either; all others are applied");
+    }
+    Ok(())
+}
+
+fn print_json(found: &Found, renewed: Option<&Renewed>, out: &mut dyn Write) -> io::Result<()> {
     let renewed = renewed.map(|renewed| Summary {
         cluster: renewed.identity.cluster,
         server: renewed.identity.server,
@@ -172,7 +219,15 @@ fn print_json(found: &Holdings, renewed: Option<&Renewed>, out: &mut dyn Write) 
         old_data_dir: &renewed.aside.data,
         old_log_dir: &renewed.aside.log,
     });
-    files::print_json(out, &Outcome { found, renewed })
+    let (found, left_out) = (&found.holdings, &found.left_out);
+    files::print_json(
+        out,
+        &Outcome {
+            found,
+            left_out,
+            renewed,
+        },
+    )
 }
 
 fn print_renewed(renewed: &Renewed, places: &Places, out: &mut dyn Write) -> io::Result<()> {

@@ -153,7 +153,11 @@ impl Decoded {
                 let command = decoder.decode(&proposal.0).map_err(|error| {
                     io::Error::new(
                         io::ErrorKind::InvalidData,
-                        format!("log entry {}: {error}", log_id.index),
+                        format!(
+                            "log entry {}: {error}; if a later release wrote it, upgrade this server; if all servers stop \
+                             at this entry, see `quorate recover --undecodable`",
+                            log_id.index
+                        ),
                     )
                 })?;
                 Payload::Command(command)

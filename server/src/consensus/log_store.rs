@@ -30,7 +30,7 @@ const REPLICATION_BYTES_MAX: usize = 1 << 20;
 const STREAM_BYTES_MAX: usize = 256 << 10;
 
 /// Payload kinds. They are stored, so numbers must not change.
-const KIND_BLANK: u8 = 0;
+pub(crate) const KIND_BLANK: u8 = 0;
 const KIND_NORMAL: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
 

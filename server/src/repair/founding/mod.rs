@@ -13,6 +13,7 @@ mod renewal;
 mod revisions;
 #[cfg(test)]
 mod tests;
+mod undecodable;
 
 use quorate_protocol::Zxid;
 
@@ -24,6 +25,7 @@ pub(crate) use self::renewal::begin_with;
 pub use self::renewal::{
     End, Holdings, Legacy, MemberSummary, RenewError, Renewed, StoreSummary, Terms, renew,
 };
+pub use self::undecodable::{LeftOut, OnUndecodable};
 
 /// 2025-01-01T00:00:00Z, in milliseconds since 1970.
 const EPOCH_MS: i64 = 1_735_689_600_000;

@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use super::readable_log::read_log;
 use super::revisions::first_revision;
+use super::undecodable::{LeftOut, OnUndecodable, leave_out};
 use super::{begin, continue_state, first_zxid};
 use crate::cluster::formation::draw_incarnation;
 use crate::cluster::founding::ledger::LedgerDir;
@@ -232,10 +233,34 @@ impl Legacy {
     ///
     /// [`RenewError`]: it belongs to no server, or not even its beginning can be read.
     pub fn read(folders: &Folders) -> Result<Self, RenewError> {
+        Ok(Self::read_with(folders, None)?.0)
+    }
+
+    /// Like [`Legacy::of`], with a policy for log entries that cannot be decoded.
+    ///
+    /// # Errors
+    ///
+    /// As [`Legacy::read`].
+    pub fn of_with(
+        data_dir: &DataDir,
+        policy: Option<OnUndecodable>,
+    ) -> Result<(Self, LeftOut), RenewError> {
+        Self::read_with(&Folders::of(data_dir)?, policy)
+    }
+
+    /// Like [`Legacy::read`], with a policy for log entries that cannot be decoded. Without one, such an entry is an error.
+    ///
+    /// # Errors
+    ///
+    /// As [`Legacy::read`].
+    pub fn read_with(
+        folders: &Folders,
+        policy: Option<OnUndecodable>,
+    ) -> Result<(Self, LeftOut), RenewError> {
         let Some(identity) = folders.identity() else {
             // A backup may consist of only a snapshot.
             return match folders.presumed()? {
-                Some(presumed) => Self::read(&presumed),
+                Some(presumed) => Self::read_with(&presumed, policy),
                 None => Err(RenewError::Nobodys {
                     data_dir: folders.data().to_owned(),
                 }),
@@ -259,6 +284,7 @@ impl Legacy {
             }
         }
         let zxids = ZxidBase::after(&state, applied.map_or(0, |applied| applied.index));
+        let undecodable = policy.map(|policy| leave_out(&mut taken, zxids, policy));
         replay::apply_range(&mut state, zxids, &taken, None, u64::MAX)?;
 
         let mut members = loaded.membership.membership().clone();
@@ -314,7 +340,7 @@ impl Legacy {
             },
             ..Holdings::of(folders.data(), identity, &members, &state)
         };
-        Ok(Self {
+        let legacy = Self {
             identity,
             holdings,
             state,
@@ -330,7 +356,8 @@ impl Legacy {
             log_from: zxids.zxid(known_from.saturating_sub(1)),
             is_log_complete: known_from <= 1 && damage.is_none(),
             damage,
-        })
+        };
+        Ok((legacy, undecodable.unwrap_or_default()))
     }
 
     /// A past state.

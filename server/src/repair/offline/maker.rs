@@ -84,6 +84,21 @@ impl Maker {
             let set_by = LogId { leader_id, index };
             self.membership = StoredMembership::new(Some(set_by), membership);
         }
+        self.append(entry);
+    }
+
+    /// Adds a command that cannot be decoded.
+    pub(crate) fn add_undecodable(&mut self, term: u64) {
+        let (index, payload) = (self.next, Bytes::from_static(b"not a command"));
+        self.next += 1;
+        self.append(LogEntry {
+            id: EntryId { term, index },
+            kind: NORMAL,
+            payload,
+        });
+    }
+
+    fn append(&self, entry: LogEntry) {
         let (done, durable) = mpsc::channel();
         let tell = move |outcome| done.send(outcome).unwrap_or_default();
         self.log.append([entry], Box::new(tell)).unwrap();

@@ -263,6 +263,34 @@ fn what_follows_damage_is_left_out_only_if_that_is_wanted() {
 }
 
 #[test]
+fn recovery_stops_before_an_undecodable_entry_or_skips_it_only_on_request() {
+    for (policy, later) in [(OnUndecodable::Stop, 1), (OnUndecodable::Skip, 0)] {
+        let mut maker = sound();
+        let session = maker.state.sessions().next().unwrap().0;
+        let zxid = maker.state.last_zxid().0 + 1;
+        maker.add_undecodable(1);
+        maker.create(1, session, "/later", 0);
+        maker.commit(maker.next - 1);
+        let disk = maker.close();
+        let refused = renew_on(&disk, &past_damage()).unwrap_err();
+        assert!(matches!(refused, RenewError::Unreadable(_)), "{refused}");
+
+        let mut data_dir = open(&disk);
+        let (legacy, left_out) = Legacy::of_with(&data_dir, Some(policy)).unwrap();
+        assert_eq!(left_out.undecodable, [zxid]);
+        assert_eq!(
+            (left_out.later_entries, left_out.later_writes),
+            (later, later)
+        );
+        legacy.renew(&mut data_dir, &terms()).unwrap();
+        drop(data_dir);
+        let (state, _) = start(&disk);
+        has_all(&state, 20);
+        assert_eq!(state.stat("/later").is_some(), later == 0);
+    }
+}
+
+#[test]
 fn a_write_that_never_finished_is_told_and_left_out() {
     let disk = sound().crash();
     let mut image = disk.image();
