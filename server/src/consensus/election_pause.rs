@@ -3,7 +3,7 @@
 //! The Raft library starts a new election after a fixed timeout. If syncs or round trips are slower than that, every
 //! election interrupts the one before it. So a server that has voted, for itself or for a peer, neither requests nor grants
 //! pre-votes until the election can have finished, by the delays that it has measured. Elections that fail anyway lengthen
-//! the pause. On a fast disk and network it is shorter than the library's timeout, and has no effect.
+//! the pause. Until then, on a fast disk and network, it is shorter than the library's timeout, and has no effect.
 //!
 //! Withholding a pre-vote is always safe.
 

@@ -17,6 +17,7 @@ use super::Author;
 use super::election_pause::ElectionPause;
 use super::leader_gone::LostLeader;
 use super::leadership::Leadership;
+use super::progress::Progress;
 use super::proposals::{Next, Proposals};
 use super::raft::Raft;
 use super::timings::{FORWARD_PAUSE_MAX, FORWARD_PAUSE_MIN, RESPONSE_TIMEOUT, STALL};
@@ -130,6 +131,7 @@ pub(super) struct Forwarder {
     pub(super) proposals: Arc<Proposals>,
     pub(super) peers: Peers,
     pub(super) election_pause: Arc<ElectionPause>,
+    pub(super) progress: Arc<Progress>,
     /// Is told when the stream to the leader ends, and when there is another.
     pub(super) lost: watch::Sender<LostLeader>,
 }
@@ -205,7 +207,14 @@ impl Forwarder {
                 let period = (STALL + self.election_pause.election_time()) * (1 << stalls.1.min(4));
                 stalls = match self.send_epoch(now, route, period).await {
                     SendEnd::Stopping => return,
-                    SendEnd::RouteEnded => (None, 0),
+                    SendEnd::RouteEnded => {
+                        if let (Leadership::Other { .. }, Some(write)) =
+                            (now, self.proposals.front())
+                        {
+                            self.progress.on_stream_broken(now, write);
+                        }
+                        (None, 0)
+                    }
                     SendEnd::Stalled => match self.proposals.front() {
                         front if front == stalls.0 => (front, stalls.1 + 1),
                         front => (front, 0),

@@ -5,14 +5,17 @@
 //! response that has arrived within one interval, which may be that to an earlier heartbeat. It uses this only to decide
 //! whether to accept writes and refuse votes. Reads and sessions rely on [`QuorumContact`], which counts each response for
 //! its own heartbeat.
+//!
+//! While it waits for a response, the leader repeats the heartbeat for each read that needs a [confirmation](super::confirmations).
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::confirmations::{OVERLAPPING_MAX, overlap_interval};
 use super::quorum_contact::QuorumContact;
 use super::timings::{LEASE_HEARTBEATS, RESPONSE_TIMEOUT, SLOW_SYNC};
 use super::translate;
@@ -28,6 +31,7 @@ struct Sent {
     call: u64,
     at: Instant,
     term: u64,
+    round: u64,
     previous: Option<LogId>,
 }
 
@@ -76,30 +80,34 @@ impl Heartbeats {
         interval: Duration,
     ) -> Result<Appended, PeerError> {
         let (server, lease) = (lane.server(), interval * LEASE_HEARTBEATS);
-        let (term, previous) = (request.vote.leader_id.term, request.prev_log_id);
+        let previous = request.prev_log_id;
         let since = *self.unanswered_since.get_or_insert_with(Instant::now);
+        let mut rounds = contact.confirmations.rounds();
         if self.in_flight.len() < IN_FLIGHT_MAX {
-            let append = translate::append(request).map_err(|error| PeerError::Failed {
-                server,
-                reason: error.to_string(),
-            })?;
-            // This only queues it, so it is not sent before `at`.
-            let call = lane.send(Kind::Append, &append).await?;
-            let at = Instant::now();
-            self.in_flight.push_back(Sent {
-                call,
-                at,
-                term,
-                previous,
-            });
+            let round = *rounds.borrow();
+            self.send(lane, request.clone(), round).await?;
         }
         // A follower with a slow disk takes `SLOW_SYNC` for each heartbeat.
         let timeout = interval.max(2 * SLOW_SYNC);
         let deadline = Instant::now() + timeout;
         let mut newest = None;
-        while let Some(oldest) = self.in_flight.front() {
+        while let (Some(oldest), Some(last)) = (self.in_flight.front(), self.in_flight.back()) {
+            let repeat_at = last.at + overlap_interval(lane.traffic().round_trip());
+            let next_round = async {
+                rounds.wait_for(|round| *round > last.round).await.ok();
+                sleep_until(repeat_at).await;
+                *rounds.borrow()
+            };
             let response = lane.response(Kind::Appended, RESPONSE_TIMEOUT.max(lease));
-            let Ok(response) = timeout_at(deadline, response).await else {
+            let response = tokio::select! {
+                biased;
+                response = timeout_at(deadline, response) => response,
+                round = next_round, if self.in_flight.len() < OVERLAPPING_MAX => {
+                    self.send(lane, request.clone(), round).await?;
+                    continue;
+                }
+            };
+            let Ok(response) = response else {
                 if self.unanswered_since.is_some()
                     && lane.close_if_silent(since.max(oldest.at), lease)
                 {
@@ -125,6 +133,9 @@ impl Heartbeats {
                 return Ok(appended);
             }
             contact.on_answer(server, sent.term, sent.at);
+            contact
+                .confirmations
+                .on_response(server, sent.term, sent.round);
             // The library takes a conflict for one with the entry that this heartbeat names.
             if appended == Appended::All || sent.previous == previous {
                 newest = Some(appended);
@@ -134,5 +145,28 @@ impl Heartbeats {
             server,
             patience: timeout,
         })
+    }
+
+    async fn send(
+        &mut self,
+        lane: &mut RpcLane,
+        request: AppendEntriesRequest<TypeConfig>,
+        round: u64,
+    ) -> Result<(), PeerError> {
+        let (term, previous) = (request.vote.leader_id.term, request.prev_log_id);
+        let append = translate::append(request).map_err(|error| PeerError::Failed {
+            server: lane.server(),
+            reason: error.to_string(),
+        })?;
+        // This only queues it, so it is not sent before `at`.
+        let call = lane.send(Kind::Append, &append).await?;
+        self.in_flight.push_back(Sent {
+            call,
+            at: Instant::now(),
+            term,
+            round,
+            previous,
+        });
+        Ok(())
     }
 }

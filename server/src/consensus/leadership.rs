@@ -75,7 +75,7 @@ impl Members {
                 known = now;
                 self.count_election(now, is_alone, &mut leaderless_since_ms);
             }
-            let confirmed = self.contact.answer();
+            let confirmed = self.contact.confirmations.response();
             tokio::select! {
                 goes_on = changes.next() => if !goes_on {
                     return;

@@ -11,6 +11,7 @@ mod clock_check;
 pub(crate) mod cold_start;
 pub mod compaction;
 mod compat;
+pub(crate) mod confirmations;
 pub(crate) mod copies;
 pub mod digest_check;
 mod disk_pressure;
@@ -31,6 +32,7 @@ pub mod log_store;
 mod member_states;
 pub mod membership;
 pub mod network;
+pub(crate) mod progress;
 pub mod proposals;
 pub(crate) mod quorum_contact;
 mod quorum_loss;
@@ -207,6 +209,7 @@ pub struct Consensus {
     backstop: Backstop,
     election_pause: Arc<election_pause::ElectionPause>,
     silence: Silence,
+    progress: Arc<progress::Progress>,
     /// Everything that was committed before the start has been applied.
     settled: watch::Sender<bool>,
     tasks: Tasks,
@@ -295,6 +298,11 @@ impl Consensus {
     pub(crate) async fn read_index(&self) -> Option<Zxid> {
         let ReadIndex { index, .. } = self.reads.request(Vec::new()).await?;
         Some(self.reads.leader.zxids.zxid(index))
+    }
+
+    /// Returns how long after one request for a read index the next may begin, if the first is still in flight.
+    pub(crate) fn read_overlap_interval(&self) -> std::time::Duration {
+        self.reads.overlap_interval()
     }
 
     /// The same on all its servers.

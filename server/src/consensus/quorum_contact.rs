@@ -15,10 +15,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
-use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 
+use super::confirmations::Confirmations;
 use super::leadership::Leadership;
 use super::raft::View;
 use super::timings::confirmed_within;
@@ -35,7 +34,7 @@ pub(crate) struct QuorumContact {
     confirmed_within: Duration,
     /// Each server's newest answer to a heartbeat.
     answered: Mutex<BTreeMap<u64, Answer>>,
-    new_answer: Notify,
+    pub(super) confirmations: Confirmations,
     /// What another leader has sent last. Each batch of entries notes it, so without a lock.
     leader: Latest,
     /// The last moment at which a majority followed some leader. It survives a change of role.
@@ -60,7 +59,7 @@ impl QuorumContact {
             isolation_limit,
             confirmed_within: confirmed_within(heartbeat),
             answered: Mutex::default(),
-            new_answer: Notify::new(),
+            confirmations: Confirmations::default(),
             leader: Latest::since(now),
             majority: Latest::since(now),
             unapplied: Mutex::default(),
@@ -76,7 +75,6 @@ impl QuorumContact {
             is_open: true,
         };
         self.answered.lock().insert(server, answer);
-        self.new_answer.notify_waiters();
     }
 
     /// The connection for heartbeats to a follower has ended.
@@ -120,11 +118,6 @@ impl QuorumContact {
     /// This server has applied everything that a majority had committed at `asked_at`.
     pub(crate) fn on_read_index(&self, asked_at: Instant) {
         self.majority.note(asked_at);
-    }
-
-    /// Resolves at the next answer to a heartbeat. Cancel safe.
-    pub(crate) fn answer(&self) -> Notified<'_> {
-        self.new_answer.notified()
     }
 
     /// The newest moment since which a majority is certain to have followed this server as the leader. `None` if it does

@@ -8,8 +8,8 @@
 //!   `leader`);
 //! - a sync or a linearizable read may be answered as soon as this server has applied the index.
 //!
-//! One request is under way at a time, and all who arrive meanwhile share the next one, so
-//! thousands of clients cost no more than one. Without waiting clients there are only the few
+//! Clients that arrive while a request is in flight share the next one, so thousands of clients cost no more than one.
+//! Where the leader is distant, that request begins before the previous one ends. Without waiting clients there are only the few
 //! requests by which a follower checks that its leader still has a majority. Without a majority
 //! nobody is answered: clients wait until their own timeouts, and then go to another server.
 //!
@@ -17,18 +17,22 @@
 
 mod leader;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::raft::ReadPolicy;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesOrdered;
+use openraft::raft::linearizable_read::LinearizerOption;
 use parking_lot::Mutex;
 use quorate_protocol::SessionId;
 use tokio::sync::{Notify, mpsc};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, MissedTickBehavior, sleep_until};
 
 pub(super) use self::leader::{ReadIndex, ReadIndexLeader};
 
 use super::background::Tasks;
+use super::confirmations::{OVERLAPPING_MAX, overlap_interval};
 use super::leadership::Leadership;
 use super::membership::Members;
 use super::quorum_contact::QuorumContact;
@@ -79,6 +83,16 @@ pub(super) struct ReadIndexes {
     peers: Peers,
     /// How often to report active sessions to the leader when no client waits.
     flush: Duration,
+    /// How long the last successful request took.
+    request_time: Arc<Mutex<Duration>>,
+}
+
+/// The clients whose read index is being requested.
+struct Round {
+    waiters: Vec<ReadIndexWaiter>,
+    begun_ms: u64,
+    /// Whether the request reports all sessions that were active since the last such request.
+    flushes: bool,
 }
 
 impl ReadIndexes {
@@ -101,6 +115,7 @@ impl ReadIndexes {
             queue: Arc::default(),
             peers: members.peers.clone(),
             flush,
+            request_time: Arc::default(),
         };
         tasks.spawn(reads.clone().run());
         reads
@@ -125,50 +140,87 @@ impl ReadIndexes {
         let mut flush = tokio::time::interval(self.flush);
         // After a slow request one flush makes up for those that were missed.
         flush.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // Both are in the order in which the requests began.
+        let (mut rounds, mut requests) = (VecDeque::<Round>::new(), FuturesOrdered::new());
+        let mut overlap_at = Instant::now();
         loop {
-            tokio::select! {
-                biased;
-                () = self.queue.asked.notified() => {}
-                _ = flush.tick() => {}
-            }
-            let mut waiters = std::mem::take(&mut *self.queue.waiting.lock());
-            let now_ms = clock.monotonic_ms();
-            let mut touched: Vec<SessionId> = waiters.iter().map(|w| w.session).collect();
-            let flushes = now_ms.saturating_sub(flushed_ms) >= millis(self.flush);
-            if flushes {
-                touched.extend(sessions.touched_since(flushed_ms));
-            }
-            let leads = self.leader.raft.leads();
-            if waiters.is_empty() && (leads || touched.is_empty()) {
-                continue;
-            }
-            match self.request(touched).await {
-                Some(ReadIndex { index, expiring }) => {
-                    // Only now: if the request failed, the next one carries these touches.
-                    if flushes {
-                        flushed_ms = now_ms;
-                    }
-                    let reported = waiters.iter().map(|waiter| waiter.session);
-                    sessions.on_reported(reported.filter(|it| !expiring.contains(it)), now_ms);
-                    let came_late =
-                        |waiter: &mut ReadIndexWaiter| expiring.contains(&waiter.session);
-                    let late: Vec<ReadIndexWaiter> = waiters.extract_if(.., came_late).collect();
-                    if confirmed.send((index, waiters)).await.is_err() {
-                        return;
-                    }
-                    if !late.is_empty() {
-                        self.requeue(late).await;
-                    }
+            let next_round = async {
+                if !rounds.is_empty() {
+                    sleep_until(overlap_at).await;
                 }
-                None => self.requeue(waiters).await,
+                tokio::select! {
+                    biased;
+                    () = self.queue.asked.notified() => {}
+                    _ = flush.tick(), if rounds.is_empty() => {}
+                }
+            };
+            let response: Option<Option<ReadIndex>> = tokio::select! {
+                biased;
+                response = requests.next(), if !rounds.is_empty() => response,
+                () = next_round, if rounds.len() < OVERLAPPING_MAX => None,
+            };
+            let Some((response, round)) = response.and_then(|it| Some((it, rounds.pop_front()?)))
+            else {
+                let waiters = std::mem::take(&mut *self.queue.waiting.lock());
+                let begun_ms = clock.monotonic_ms();
+                let mut touched: Vec<SessionId> = waiters.iter().map(|w| w.session).collect();
+                let flushes = begun_ms.saturating_sub(flushed_ms) >= millis(self.flush)
+                    && !rounds.iter().any(|round| round.flushes);
+                if flushes {
+                    touched.extend(sessions.touched_since(flushed_ms));
+                }
+                if !waiters.is_empty() || !touched.is_empty() && !self.leader.raft.leads() {
+                    rounds.push_back(Round {
+                        waiters,
+                        begun_ms,
+                        flushes,
+                    });
+                    requests.push_back(self.request(touched));
+                    overlap_at = Instant::now() + self.overlap_interval();
+                }
+                continue;
+            };
+            let Some(ReadIndex { index, expiring }) = response else {
+                // The later requests went to the same leader.
+                requests = FuturesOrdered::new();
+                rounds.push_front(round);
+                let waiters = rounds.drain(..).flat_map(|round| round.waiters).collect();
+                self.requeue(waiters).await;
+                continue;
+            };
+            // Only now: if the request failed, the next one carries these touches.
+            if round.flushes {
+                flushed_ms = round.begun_ms;
+            }
+            let mut waiters = round.waiters;
+            let reported = waiters.iter().map(|waiter| waiter.session);
+            sessions.on_reported(reported.filter(|it| !expiring.contains(it)), round.begun_ms);
+            let came_late = |waiter: &mut ReadIndexWaiter| expiring.contains(&waiter.session);
+            let late: Vec<ReadIndexWaiter> = waiters.extract_if(.., came_late).collect();
+            if confirmed.send((index, waiters)).await.is_err() {
+                return;
+            }
+            if !late.is_empty() {
+                self.requeue(late).await;
             }
         }
+    }
+
+    pub(super) fn overlap_interval(&self) -> Duration {
+        overlap_interval(*self.request_time.lock())
     }
 
     /// Gets one read index, from whoever leads. `touched` are sessions that were active here.
     ///
     /// Every read index counts as quorum contact, whoever requests it. A leader's own counts through its heartbeats.
     pub(super) async fn request(&self, touched: Vec<SessionId>) -> Option<ReadIndex> {
+        let begun = Instant::now();
+        let index = self.request_from_leader(touched).await?;
+        *self.request_time.lock() = begun.elapsed();
+        Some(index)
+    }
+
+    async fn request_from_leader(&self, touched: Vec<SessionId>) -> Option<ReadIndex> {
         let raft = &self.leader.raft;
         match raft.leadership() {
             Leadership::Mine { .. } => self.leader.confirm(&touched).await,
@@ -276,33 +328,26 @@ pub(super) async fn is_applied(
 /// Has a majority confirm that this server leads. Returns its commit index, or that of its first entry: see
 /// [`is_applied`].
 pub(crate) async fn confirm_leadership(raft: &Raft, contact: &QuorumContact) -> Option<u64> {
-    let begun = Instant::now();
+    let view = raft.view();
+    let Leadership::Mine { term } = view.leadership else {
+        return None;
+    };
+    let round = contact.confirmations.begin();
     let confirmed = async {
-        let linearizer = raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
-        let is_led = is_followed_since(raft, contact, begun).await;
-        is_led.then(|| linearizer.read_log_id().index())
+        if view.members().voter_ids().any(|id| id != view.server) {
+            raft.trigger().heartbeat().await.ok()?;
+        }
+        // This only fetches the index. The library may rely on its lease for that, because the round is the proof.
+        let within_lease = LinearizerOption::new(None, true);
+        let linearizer = raft.get_read_linearizer(within_lease).await.ok()?;
+        let read_at = *linearizer.read_log_id();
+        let is_led = read_at.committed_leader_id().term == term
+            && contact.confirmations.confirmed(raft, term, round).await;
+        is_led.then(|| read_at.index())
     };
     tokio::time::timeout(READ_INDEX_PATIENCE, confirmed)
         .await
         .ok()?
-}
-
-/// Waits until a majority has answered heartbeats that were sent at `since` or later. `false` if this server does not
-/// lead. Cancel safe.
-async fn is_followed_since(raft: &Raft, contact: &QuorumContact, since: Instant) -> bool {
-    loop {
-        let answer = contact.answer();
-        tokio::pin!(answer);
-        answer.as_mut().enable();
-        let now = raft.view();
-        if !now.leads() {
-            return false;
-        }
-        if contact.followed_since(&now, Instant::now()) >= Some(since) {
-            return true;
-        }
-        answer.await;
-    }
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
@@ -33,6 +34,11 @@ const AT_ONCE: usize = 2;
 const REQUESTS_MAX: usize = 64;
 /// Bytes of entries under way at any time, but for the last request.
 const BYTES_MAX: usize = 16 << 20;
+/// After an outage, requests in flight are sent again on a new connection only if they are this small. Larger ones may be
+/// what delayed the heartbeats, and the kernel ends a connection that has stopped delivering.
+const RESEND_BYTES_MAX: usize = 64 << 10;
+/// The slowest link on which a request arrives before its timeout.
+const BYTES_PER_SECOND_MIN: usize = 32 << 10;
 /// Entries are expected once they have followed so many commits in a row. So fewer than one commit in a hundred
 /// waits in vain, whatever clients do.
 const STREAK: u32 = 128;
@@ -211,9 +217,10 @@ where
                 && self.unanswered.len() < REQUESTS_MAX
                 && self.unanswered_bytes < BYTES_MAX;
             let is_early = self.unanswered.len() >= AT_ONCE && Instant::now() < self.next_at;
+            let transfer = Duration::from_secs((oldest.bytes / BYTES_PER_SECOND_MIN) as u64);
             tokio::select! {
                 biased;
-                answered = self.lane.response(Kind::Appended, APPEND_PATIENCE) => {
+                answered = self.lane.response(Kind::Appended, APPEND_PATIENCE + transfer) => {
                     if matches!(answered, Err(PeerError::Lost { .. })) && self.unanswered_bytes > 0 {
                         self.lane.traffic().loses_entries.store(true, Relaxed);
                     }
@@ -230,7 +237,7 @@ where
                     }
                 }
                 Ok(()) = self.outages.changed() => {
-                    if oldest.at.elapsed() >= OUTAGE {
+                    if oldest.at.elapsed() >= OUTAGE && self.unanswered_bytes <= RESEND_BYTES_MAX {
                         self.lane.close();
                         return Err(PeerError::Lost {
                             server: self.lane.server(),

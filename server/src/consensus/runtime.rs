@@ -13,6 +13,7 @@ pub use super::compat::EngineRuntime;
 use super::timings::LEASE_HEARTBEATS;
 use crate::system::tasks;
 
+/// Longer than any timeout in `network`.
 const TIMEOUT_EXTENSION: Duration = Duration::from_secs(30);
 
 /// The runtime that the library is built with.

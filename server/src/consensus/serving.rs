@@ -11,11 +11,12 @@ use super::timings::{READ_INDEXES_PER_LIMIT, RETRY};
 
 impl Consensus {
     /// Whether this server may serve clients: it has caught up with what it served before its
-    /// start, it has contact to a majority, and its configuration names no second ensemble that
+    /// start, it has contact to a majority, it is not stalled, and its configuration names no second ensemble that
     /// could exist.
     pub fn may_serve(&self) -> bool {
         self.is_settled()
             && self.has_quorum()
+            && !self.is_stalled()
             && !self.members.others_could_be_an_ensemble()
             && !self.cluster.rollback.is_detected()
     }
@@ -78,23 +79,30 @@ impl Consensus {
     /// Later ones keep what is served no older than the limit. The leader's heartbeats are not
     /// enough: a leader that has lost its majority goes on sending them.
     pub(super) async fn confirm_quorum(self: Arc<Self>) {
-        let interval = self.contact.isolation_limit / READ_INDEXES_PER_LIMIT;
+        let interval = self.progress.interval;
         loop {
             let begun = Instant::now();
             // A leader has contact to its followers anyway.
             let leads = self.is_settled() && self.raft.leads();
             let confirmed = match leads {
                 true => None,
-                false => self.reads.request(Vec::new()).await,
+                false => {
+                    self.progress.on_request();
+                    self.reads.request(Vec::new()).await
+                }
             };
             let is_heard = match confirmed {
                 Some(ReadIndex { index, .. }) => {
+                    self.progress.on_confirmed();
                     let wait = self.raft.wait(None);
                     let applied = wait.applied_index_at_least(Some(index), "hear");
                     applied.await.is_ok()
                 }
                 None => false,
             };
+            if is_heard || leads {
+                self.progress.on_finished();
+            }
             if is_heard {
                 self.reads.count_applied();
                 self.settled

@@ -24,12 +24,15 @@ use super::leader_gone::LeaderGone;
 use super::log_store::LogStore;
 use super::membership::{MemberRules, Members};
 use super::network::Network;
+use super::progress::Progress;
 use super::quorum_contact::QuorumContact;
 use super::quorum_loss::{QuorumLoss, Silenced};
 use super::raft::Raft;
 use super::read_index::ReadIndexes;
 use super::replay;
-use super::timings::{LEASE_HEARTBEATS, START_REPORT};
+use super::timings::{
+    LEASE_HEARTBEATS, PROBE_HEARTBEATS, PROBES_PER_LIMIT_MAX, READ_INDEXES_PER_LIMIT, START_REPORT,
+};
 use super::types::{LogId, PeerNode, StoredMembership};
 use super::{Author, Consensus, ConsensusError, ServerRun};
 use crate::cluster::Cluster;
@@ -150,7 +153,12 @@ impl Consensus {
             &tasks,
         );
         let members = Members::start(&raft, &contact, &cluster, &shared, &parts, &tasks);
+        let probe_interval = (heartbeat * PROBE_HEARTBEATS)
+            .max(parts.isolation_limit / PROBES_PER_LIMIT_MAX)
+            .min(parts.isolation_limit / READ_INDEXES_PER_LIMIT);
+        let probes = Arc::new(Progress::new(probe_interval));
         let forwarder = Forwarder {
+            progress: Arc::clone(&probes),
             raft: raft.clone(),
             author: author.clone(),
             proposals: Arc::clone(&shared.proposals),
@@ -196,6 +204,7 @@ impl Consensus {
             ensemble_id: parts.cluster,
             cluster,
             silence: Silence::default(),
+            progress: probes,
             settled,
             tasks: tasks.clone(),
         });

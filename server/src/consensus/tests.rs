@@ -663,15 +663,14 @@ async fn a_read_index_that_is_never_applied_is_given_up_with_the_leadership() {
 /// late.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_finds_another_leader_hears_of_a_majority_at_once() {
-    const INTERVAL: Duration = Duration::from_secs(60);
     let mut ensemble = Ensemble::of_three();
-    // Four read indexes in 240 s: none happens by itself during the test.
+    // The periodic read index is not due during the test.
     ensemble.more.push(("tickTime", "2000".to_owned()));
-    ensemble.more.push(("syncLimit", "120".to_owned()));
+    ensemble.more.push(("syncLimit", "960".to_owned()));
     let servers = ensemble.start_all().await;
     let old = leader_of(&servers);
     let leader = servers[old].consensus();
-    assert_eq!(leader.contact.isolation_limit, INTERVAL * 4);
+    assert_eq!(leader.probe_interval(), Duration::from_secs(60));
     let heard = |one: &Consensus| one.contact.majority_at();
     let all = || servers.iter().map(Server::consensus);
     let before: Vec<_> = all().map(|one| heard(one)).collect();
@@ -714,6 +713,33 @@ async fn any_read_index_or_session_handshake_renews_the_quorum_contact_of_a_foll
     (connect[3], connect[31]) = (44, 16);
     client.write_all(&connect).await.unwrap();
     renewed(Some(asked_at)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_does_not_append_a_forwarded_command_that_it_cannot_decode() {
+    use crate::peers::{Forwarded as _, Service as _};
+
+    let ensemble = Ensemble::of_three();
+    let servers = ensemble.start_all().await;
+    let (run, epoch) = (u32::MAX, u64::MAX);
+    let marker = quorate_state::Action::Marker { run, epoch };
+    // An election may come between finding the leader and forwarding to it.
+    loop {
+        let leader = servers
+            .iter()
+            .map(Server::consensus)
+            .find(|one| one.raft.leads());
+        if let Some(leader) = leader {
+            let intact = leader.author.own_command(marker.clone()).unwrap();
+            let mut stream = leader.open_forwarded(2, leader.term());
+            let truncated = &intact[..intact.len() - 1];
+            assert!(stream.take(vec![truncated.into()]).await.is_err());
+            if stream.take(vec![intact[..].into()]).await.is_ok() {
+                return;
+            }
+        }
+        tokio::task::yield_now().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -104,6 +104,10 @@ pub(crate) const READ_INDEX_PATIENCE: Duration = heartbeats(20);
 pub(crate) const READ_INDEX_PAUSE: Duration = ms(20);
 /// Read indexes that a follower requests within the time for which it serves without a majority. One or two may fail.
 pub(crate) const READ_INDEXES_PER_LIMIT: u32 = 4;
+/// It requests them as often as every N heartbeats, to notice soon that it makes no progress.
+pub(crate) const PROBE_HEARTBEATS: u32 = 10;
+/// An operator who tolerates a long time without a quorum gets fewer probes.
+pub(crate) const PROBES_PER_LIMIT_MAX: u32 = 32;
 
 const _: () = assert!(
     exceeds(READ_INDEX_PATIENCE, heartbeats(LEASE_HEARTBEATS)),

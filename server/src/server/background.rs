@@ -13,7 +13,7 @@ use crate::locks::HistoryFile;
 use crate::repair::backup::schedule::Schedule;
 use crate::repair::history::archiving;
 use crate::serving::services::Services;
-use crate::serving::{drain, limits, memory, peer_traffic, room};
+use crate::serving::{drain, limits, memory, peer_traffic, room, stalls};
 use crate::storage::{DataDir, Joining};
 use crate::system::tasks::{self, on_this_host};
 
@@ -140,6 +140,7 @@ pub(super) fn spawn(
         tokio::join!(
             limits::follow(Arc::clone(&server)),
             memory::watch(Arc::clone(&server)),
+            stalls::watch(Arc::clone(&server)),
             peer_traffic::run(server),
         );
     })));

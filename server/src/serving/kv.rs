@@ -194,7 +194,12 @@ impl Services {
     /// Waits until this server has applied everything that was committed before the call, however long that takes.
     pub(crate) async fn catch_up(&self) {
         self.until_it_serves().await;
-        let index = self.kv.read_indexes.next(|| self.read_index()).await;
+        let interval = || self.consensus.read_overlap_interval();
+        let index = self
+            .kv
+            .read_indexes
+            .next(|| self.read_index(), interval)
+            .await;
         self.replica.reach(index).await;
     }
 

@@ -18,3 +18,4 @@ pub mod room;
 pub mod services;
 pub mod session_throttle;
 pub mod slots;
+pub(crate) mod stalls;

@@ -6,9 +6,10 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use serde::{Deserialize, Serialize};
 
-use super::locks;
 use super::services::Services;
+use super::{locks, stalls};
 use crate::consensus::extended_writes::ADVANCES;
+use crate::consensus::progress::CAN_SERVE;
 use crate::peers::{ExtraRequest, ExtraResponse, ServiceError};
 use crate::system::tasks;
 use crate::traffic::Usage;
@@ -88,6 +89,7 @@ async fn answer(
             let has_interactive = server.traffic().fairness.has_interactive(now_us);
             ExtraResponse::new(&Writers { has_interactive })
         }
+        CAN_SERVE => ExtraResponse::new(&stalls::can_serve(&server).await),
         USAGE => ExtraResponse::new(&server.own_usage().await),
         EXTENDED_REQUESTS | ADVANCES => ExtraResponse::new(&true),
         locks::LOCK_HISTORY => locks::answer(&server, &request).await,

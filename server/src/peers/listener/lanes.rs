@@ -66,8 +66,7 @@ pub(super) async fn serve<S: Service>(
 ) -> Result<(), Ended> {
     let from = hello.from.server;
     match hello.lane {
-        Lane::Replication => serve_appends(service, from, APPENDS_MAX, reader, writer).await,
-        Lane::Heartbeat => serve_appends(service, from, 1, reader, writer).await,
+        Lane::Replication | Lane::Heartbeat => serve_appends(service, from, reader, writer).await,
         Lane::Snapshot => serve_snapshots(service, reader, writer).await,
         Lane::Control => serve_control(service, hello.from, reader, writer).await,
         Lane::Forward => serve_forwards(service, forwards, hello, reader, writer).await,
@@ -131,19 +130,18 @@ fn reply<T: Serialize>(
     }
 }
 
-/// Serves entries and heartbeats, up to `together` at once: more entries are taken while the disk
+/// Serves entries and heartbeats, up to `APPENDS_MAX` at once: more entries are taken while the disk
 /// syncs those before them. All are answered in order.
 async fn serve_appends<S: Service>(
     service: &Arc<S>,
     from: u64,
-    together: usize,
     mut reader: Reader,
     mut writer: Writer,
 ) -> Result<(), Ended> {
     let mut answers = FuturesOrdered::new();
     let mut unanswered_bytes = 0;
     loop {
-        let has_room = answers.len() < together && unanswered_bytes < APPENDS_BYTES_MAX;
+        let has_room = answers.len() < APPENDS_MAX && unanswered_bytes < APPENDS_BYTES_MAX;
         tokio::select! {
             // Answers first: so each request is begun before the next one is read, and the service
             // meets them in order.
