@@ -58,6 +58,21 @@ pub enum Canary {
     ConflictNotTruncated,
     /// A server that has lost its disk counts as before it has caught up.
     EmptyDiskVotes,
+    // Gray failures. All were so in a release.
+    /// A new election interrupts one that is still in progress.
+    NoElectionPause,
+    /// The Raft library's fixed timeouts apply to votes and heartbeats.
+    LateVotesIgnored,
+    /// A leader with a slow disk gives way although its peers are no faster.
+    ResignsOnAnySlowDisk,
+    /// A leader whose entries reach no majority keeps leading.
+    LostEntriesIgnored,
+    /// Damage in a message between servers is not detected.
+    PeerChecksumIgnored,
+    /// A follower that makes no progress keeps its clients.
+    StallIgnored,
+    /// Entries in flight are sent again whenever they have delayed a heartbeat.
+    ResendsAfterLateHeartbeat,
     // Sessions.
     /// Reads that a follower answers are no sign of life.
     FollowerReadsDoNotTouch,

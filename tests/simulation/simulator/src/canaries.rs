@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use quorate_canaries::{Canary, HAS_SITES, plant};
 use quorate_checker::{Figure, Promise};
+use quorate_sim::gray;
 use quorate_sim::operators::Beginning::{One, Three, ThreeAlone};
 use quorate_sim::operators::{self, Act, Beginning};
 use quorate_sim::plan::{FaultClass, Plan, SERVICES};
@@ -81,6 +82,8 @@ enum Weather {
     ServicesAndPartitions,
     /// There are clients of etcd's API, and servers lag.
     Etcd,
+    /// The runs of `quorate-sim gray`, as drawn.
+    Gray,
     /// Operators do these things, to an ensemble that has begun like this.
     Operators(Beginning, &'static [Act]),
 }
@@ -89,6 +92,7 @@ enum Weather {
 #[derive(Clone)]
 enum Run {
     Faults(Plan),
+    Gray(gray::Plan),
     Operators(operators::Plan),
 }
 
@@ -100,6 +104,9 @@ impl Run {
             plan.kinds = acts.to_vec();
             return Self::Operators(plan);
         }
+        if let Weather::Gray = weather {
+            return Self::Gray(gray::Plan::draw(seed));
+        }
         let mut plan = Plan::draw(seed);
         weather.roughen(&mut plan);
         Self::Faults(plan)
@@ -108,6 +115,7 @@ impl Run {
     fn violations(self) -> Vec<String> {
         match self {
             Self::Faults(plan) => run_plan(plan, false).violations,
+            Self::Gray(plan) => gray::run_plan(plan).violations,
             Self::Operators(plan) => operators::run_plan(plan).violations,
         }
     }
@@ -119,9 +127,12 @@ impl Weather {
         // Faults, each with the mean time between two, and after how many entries a snapshot is taken.
         let (often, never, drawn) = (20, 1_000_000, plan.settings.snapshot_entries);
         let (faults, snapshot_entries): (&[(F, u64)], u64) = match self {
-            Self::Drawn | Self::Far | Self::Services | Self::Calm | Self::Operators(..) => {
-                (&[], drawn)
-            }
+            Self::Drawn
+            | Self::Far
+            | Self::Services
+            | Self::Calm
+            | Self::Gray
+            | Self::Operators(..) => (&[], drawn),
             Self::Partitions | Self::ServicesAndPartitions => {
                 (&[(F::Partition, 8_000), (F::Kill, 20_000)], drawn)
             }
@@ -214,6 +225,13 @@ const PLANTED: &[(Canary, Weather)] = {
         (C::OldRevisionInHeader, W::Etcd),
         (C::RangeWithoutReadIndex, W::Etcd),
         (C::LeaseEndsEarly, W::Etcd),
+        (C::NoElectionPause, W::Gray),
+        (C::LateVotesIgnored, W::Gray),
+        (C::ResignsOnAnySlowDisk, W::Gray),
+        (C::LostEntriesIgnored, W::Gray),
+        (C::PeerChecksumIgnored, W::Gray),
+        (C::StallIgnored, W::Gray),
+        (C::ResendsAfterLateHeartbeat, W::Gray),
         (C::EmptyDiskVotes, life(Three, &[Act::WipeWhileBehind])),
         (C::AddressesOfTheLog, life(Three, &[Act::TestCopy])),
         (C::AloneWhateverTheLines, life(One, &[Act::GrowWhileDown])),

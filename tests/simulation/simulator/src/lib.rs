@@ -9,6 +9,8 @@ pub mod disk;
 pub mod distance;
 pub mod ensemble;
 pub mod etcd;
+pub mod gray;
+pub mod link;
 pub mod nemesis;
 pub mod network;
 pub mod operators;

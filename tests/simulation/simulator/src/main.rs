@@ -2,6 +2,7 @@
 
 mod canaries;
 mod distances;
+mod gray_runs;
 mod lives;
 mod replay;
 mod seeds;
@@ -32,6 +33,8 @@ enum Command {
     Run(sweep::Sweep),
     /// Lives whole lives of ensembles with operators among the faults; one of them to read with `--seed`.
     Operators(lives::Arguments),
+    /// Runs many seeds with slow disks and slow or faulty links; fails if an ensemble recovers too slowly.
+    Gray(sweep::Sweep),
     /// Plants one mistake after the other; fails if one of them goes unnoticed.
     Canaries(canaries::Arguments),
     /// Says how long writes wait where servers are far from each other.
@@ -50,6 +53,7 @@ fn main() -> ExitCode {
     match (line.command, line.replay) {
         (Some(Command::Run(arguments)), _) => seeds::run(&arguments),
         (Some(Command::Operators(arguments)), _) => lives::run(&arguments),
+        (Some(Command::Gray(arguments)), _) => gray_runs::run(&arguments),
         (Some(Command::Canaries(arguments)), _) => canaries::run(&arguments),
         (Some(Command::Distance), _) => distances::run(),
         (None, Some(arguments)) => replay::run(&arguments),

@@ -28,6 +28,7 @@ use tokio::io::ReadBuf;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use crate::link::{Link, LinkFaults};
 use crate::trace::Trace;
 
 /// Who is on the network: servers by their ids, clients from [`FIRST_CLIENT`] on.
@@ -90,6 +91,7 @@ struct Wires {
     refused: BTreeSet<Way>,
     /// Ways that are slow, with what that adds.
     slow: BTreeMap<Way, Duration>,
+    links: BTreeMap<Way, Link>,
     listeners: BTreeMap<SocketAddr, Listening>,
     /// The name service: what each name has meant, the last of them now.
     names: BTreeMap<String, Vec<Node>>,
@@ -189,6 +191,7 @@ impl SimNetwork {
             blocked: BTreeSet::new(),
             refused: BTreeSet::new(),
             slow: BTreeMap::new(),
+            links: BTreeMap::new(),
             listeners: BTreeMap::new(),
             names: BTreeMap::new(),
             dialled: BTreeSet::new(),
@@ -248,6 +251,24 @@ impl SimNetwork {
             by.into_iter()
                 .flat_map(|by| ways.iter().map(move |way| (*way, by))),
         );
+    }
+
+    /// Replaces the faults of these ways, and resets their byte counts.
+    pub fn set_faults(&self, ways: &[Way], faults: LinkFaults) {
+        for way in ways {
+            let mut wires = self.0.lock();
+            let link = wires.links.entry(*way).or_default();
+            (link.faults, link.sent_bytes) = (faults, 0);
+        }
+        // Segments that were dropped may be delivered now.
+        self.unblock(|_| false);
+    }
+
+    /// Returns the bytes sent on these ways since [`SimNetwork::set_faults`].
+    pub fn sent_bytes(&self, ways: &[Way]) -> usize {
+        let wires = self.0.lock();
+        let links = ways.iter().filter_map(|way| wires.links.get(way));
+        links.map(|link| link.sent_bytes).sum()
     }
 
     /// Changes how often segments are lost.
@@ -337,7 +358,7 @@ impl Wires {
     }
 
     /// Sends a segment to `side` of a connection.
-    fn send(&mut self, id: u64, side: usize, segment: Segment) {
+    fn send(&mut self, id: u64, side: usize, mut segment: Segment) {
         let Some(connection) = self.connections.get(&id) else {
             return;
         };
@@ -351,7 +372,11 @@ impl Wires {
         }
         let now = Instant::now();
         let mut at = now + self.travel_time(way);
-        let is_blocked = self.blocked.contains(&way);
+        let mut is_blocked = self.blocked.contains(&way);
+        if let (Some(link), Segment::Bytes(bytes)) = (self.links.get_mut(&way), &mut segment) {
+            at += link.transmit(bytes, &mut self.random);
+            is_blocked |= link.drops(bytes);
+        }
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
         };
@@ -389,7 +414,20 @@ impl Wires {
         };
         let (receiver, sender) = connection.facing(side);
         let (from, to) = (sender.node, receiver.node);
-        if self.blocked.contains(&(from, to)) {
+        let (is_blocked, link) = (
+            self.blocked.contains(&(from, to)),
+            self.links.get(&(from, to)),
+        );
+        let is_dropped = |segment: &Segment| match segment {
+            Segment::Bytes(bytes) => is_blocked || link.is_some_and(|link| link.drops(bytes)),
+            _ => is_blocked,
+        };
+        if is_blocked
+            || receiver
+                .flying
+                .front()
+                .is_some_and(|(_, it)| is_dropped(it))
+        {
             let oldest = receiver.flying.front().map(|(at, _)| *at);
             let limit = oldest
                 .zip(sender.patience)
@@ -400,7 +438,10 @@ impl Wires {
             return;
         }
         let mut is_unwanted = false;
-        while let Some((_, segment)) = receiver.flying.pop_front_if(|(at, _)| *at <= now) {
+        while let Some((_, segment)) = receiver
+            .flying
+            .pop_front_if(|(at, it)| *at <= now && !is_dropped(it))
+        {
             match segment {
                 Segment::Bytes(bytes) => {
                     self.trace.note_delivery(from, to, &bytes);

@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn every_line_of_the_failed_seeds_is_run_by_a_command() {
         let lines = FAILED_SEEDS.lines().filter(|line| !line.starts_with('#'));
-        let seeds = [failed_seeds("run"), failed_seeds("operators")].concat();
+        let seeds = ["run", "operators", "gray"].map(failed_seeds).concat();
         assert_eq!(seeds.len(), lines.count());
     }
 }

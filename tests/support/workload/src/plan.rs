@@ -204,6 +204,7 @@ fn manners(dice: &mut Dice) -> Manners {
         _ => Vec::new(),
     };
     Manners {
+        handshake_max: Manners::default().handshake_max,
         session_timeout: dice.millis(2_000, 10_000),
         credentials: credentials.into_iter().map(str::to_owned).collect(),
         always_pings: dice.permille(500),

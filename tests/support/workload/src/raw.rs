@@ -41,6 +41,8 @@ pub type Servers = Arc<[(u64, SocketAddr)]>;
 pub struct Manners {
     /// Asked for; the server has the last word.
     pub session_timeout: Duration,
+    /// The longest wait for the response to a handshake.
+    pub handshake_max: Duration,
     /// `user:password`, proved on every connection.
     pub credentials: Vec<String>,
     /// Pings also while other requests go out, not only when it has nothing else to say.
@@ -58,6 +60,7 @@ impl Default for Manners {
     fn default() -> Self {
         Self {
             session_timeout: Duration::from_secs(5),
+            handshake_max: HANDSHAKE_MAX,
             credentials: Vec::new(),
             always_pings: true,
             watches_at_once: 64,
@@ -232,8 +235,8 @@ impl Raw {
         };
         let hello = self.hello();
         let patience = match &self.manners.disturbed {
-            Some(disturbed) => disturbed.handshake(server, HANDSHAKE_MAX),
-            None => (self.session_timeout() * 2 / 3).min(HANDSHAKE_MAX),
+            Some(disturbed) => disturbed.handshake(server, self.manners.handshake_max),
+            None => (self.session_timeout() * 2 / 3).min(self.manners.handshake_max),
         };
         let opening = Link::open(&*self.network, place, &hello, patience, &self.recorder).await;
         let is_resuming = self.session.is_some();

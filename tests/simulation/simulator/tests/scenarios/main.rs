@@ -3,6 +3,7 @@
 mod books;
 mod distance;
 mod founding;
+mod gray;
 mod leader_gone;
 mod operators;
 mod short;

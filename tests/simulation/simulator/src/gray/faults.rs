@@ -1,0 +1,199 @@
+//! The faults of a run with gray failures, and what each demands of the ensemble.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Run, session_at};
+use crate::calm::next_leader;
+use crate::ensemble::node;
+use crate::link::LinkFaults;
+use crate::network::ways_between;
+
+/// Larger than any packet.
+const LARGE: usize = 10_000;
+/// The time in which a connection that drops its packets is found broken, and then a second one.
+const TWO_BROKEN_CONNECTIONS: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fault {
+    /// Nothing fails, so the leader stays unless it is the only slow server.
+    None,
+    LeaderKilled,
+    LeaderLosesPower,
+    /// All links of the leader drop large packets.
+    LeaderDropsLargePackets,
+    /// The link from one follower to the leader drops large packets.
+    FollowerDropsLargePackets,
+    /// The link between the leader and one follower is cut.
+    LinkCut,
+    FollowerDiskHangs,
+    /// A follower catches up over a link with little bandwidth.
+    ThinLink,
+    /// All links damage some of their packets.
+    Damage,
+}
+
+impl Fault {
+    pub const ALL: [Self; 9] = [
+        Self::None,
+        Self::LeaderKilled,
+        Self::LeaderLosesPower,
+        Self::LeaderDropsLargePackets,
+        Self::FollowerDropsLargePackets,
+        Self::LinkCut,
+        Self::FollowerDiskHangs,
+        Self::ThinLink,
+        Self::Damage,
+    ];
+}
+
+async fn within<T>(
+    limit: Duration,
+    what: &str,
+    work: impl Future<Output = T>,
+) -> Result<T, String> {
+    let done = timeout(limit, work).await;
+    done.map_err(|_| format!("{what} takes more than {limit:?}"))
+}
+
+impl Run {
+    /// Injects a fault, checks the outcome and removes the fault.
+    pub(super) async fn inject(&mut self, fault: Fault, leader: u64) -> Result<(), String> {
+        let follower = leader % self.plan.servers + 1;
+        let (network, limit) = (self.ensemble.network.clone(), self.plan.recovery_limit());
+        let link = ways_between(node(leader), [node(follower)]);
+        let small_packets = LinkFaults {
+            segment_bytes_max: Some(1_500),
+            ..LinkFaults::default()
+        };
+        match fault {
+            Fault::None => {
+                let may_give_way = self.plan.sync.server == Some(leader);
+                let writing = async {
+                    for _ in 0..3 {
+                        within(limit, "a write", self.writes.write_at(follower, 100)).await?;
+                    }
+                    Ok::<(), String>(())
+                };
+                tokio::select! {
+                    biased;
+                    written = writing => written?,
+                    next = next_leader(&self.ensemble, Some(leader), Duration::MAX), if !may_give_way => {
+                        return Err(format!("server {next:?} has replaced the leader"));
+                    }
+                }
+            }
+            Fault::LeaderKilled | Fault::LeaderLosesPower => {
+                match fault {
+                    Fault::LeaderKilled => self.ensemble.kill(leader),
+                    _ => self.ensemble.cut_power(leader),
+                }
+                within(limit, "a write", self.writes.write_at(follower, 100)).await?;
+                self.ensemble.start(leader);
+            }
+            Fault::LeaderDropsLargePackets => {
+                let mut raw = within(limit, "a session", session_at(&network, leader)).await?;
+                network.set_faults(&self.ways_of(leader), small_packets);
+                let writing = async {
+                    next_leader(&self.ensemble, Some(leader), Duration::MAX).await;
+                    self.writes.write_at(follower, LARGE).await;
+                };
+                let blocked = async {
+                    self.writes.burst(&mut raw, 1, LARGE).await;
+                    std::future::pending().await
+                };
+                tokio::select! {
+                    biased;
+                    written = within(TWO_BROKEN_CONNECTIONS + limit, "a large write", writing) => written?,
+                    () = blocked => {}
+                }
+                network.set_faults(&self.ways_of(leader), LinkFaults::default());
+            }
+            Fault::FollowerDropsLargePackets => {
+                let mut raw = within(limit, "a session", session_at(&network, follower)).await?;
+                network.set_faults(&link[1..], small_packets);
+                let limit = TWO_BROKEN_CONNECTIONS + 2 * self.plan.stall_limit();
+                within(
+                    limit,
+                    "moving a client",
+                    self.writes.burst(&mut raw, 1, LARGE),
+                )
+                .await?;
+                network.set_faults(&link, LinkFaults::default());
+            }
+            Fault::LinkCut => {
+                let mut raw = within(limit, "a session", session_at(&network, follower)).await?;
+                network.block(&link);
+                let moved = self.writes.burst(&mut raw, 1, 100);
+                within(self.plan.stall_limit(), "moving a client", moved).await?;
+                network.unblock(|_| true);
+            }
+            Fault::FollowerDiskHangs => {
+                let mut raw = within(limit, "a session", session_at(&network, follower)).await?;
+                self.ensemble
+                    .disk(follower)
+                    .hang_until(Instant::now() + 100 * limit);
+                // More requests than a leader sends without a response. Sending them takes half a second.
+                let moved = self.writes.burst(&mut raw, 100, 100);
+                let limit = Duration::from_millis(500) + self.plan.stall_limit();
+                within(limit, "serving or moving a client", moved).await?;
+                self.ensemble.disk(follower).hang_until(Instant::now());
+            }
+            Fault::ThinLink => self.catch_up_on_a_thin_link(leader, follower).await?,
+            Fault::Damage => {
+                let ids = self.ensemble.ids();
+                let sessions = join_all(ids.iter().map(|id| session_at(&network, *id)));
+                let mut sessions = within(limit, "a session", sessions).await?;
+                let ways: Vec<_> = ids.iter().flat_map(|id| self.ways_of(*id)).collect();
+                let damage = LinkFaults {
+                    damage: 0.05,
+                    ..LinkFaults::default()
+                };
+                network.set_faults(&ways, damage);
+                let bursts = sessions
+                    .iter_mut()
+                    .map(|raw| self.writes.burst(raw, 40, 1_000));
+                let repair = async {
+                    sleep(Duration::from_secs(3)).await;
+                    network.set_faults(&ways, LinkFaults::default());
+                };
+                let both = async { tokio::join!(join_all(bursts), repair) };
+                within(3 * limit, "serving or moving the clients", both).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn catch_up_on_a_thin_link(&mut self, leader: u64, follower: u64) -> Result<(), String> {
+        const COUNT: usize = 50;
+        const BYTES: usize = 50_000;
+        const BYTES_PER_SECOND: u32 = 400_000;
+        /// Heartbeats and the like.
+        const OVERHEAD_PER_SECOND: u64 = 4_000;
+        let (network, limit) = (self.ensemble.network.clone(), self.plan.recovery_limit());
+        self.ensemble.kill(follower);
+        let mut raw = within(limit, "a session", session_at(&network, leader)).await?;
+        let written = self.writes.burst(&mut raw, COUNT, BYTES);
+        // The simulated window of a connection holds a tenth of them.
+        within(2 * limit, "a burst of writes", written).await?;
+        let mut ways = self.ways_of(follower);
+        ways.retain(|(_, to)| *to == node(follower));
+        let thin = LinkFaults {
+            bytes_per_second: Some(BYTES_PER_SECOND),
+            ..LinkFaults::default()
+        };
+        network.set_faults(&ways, thin);
+        self.ensemble.start(follower);
+        let (begun, data) = (Instant::now(), (COUNT * BYTES) as u64);
+        let limit = 2 * Duration::from_secs(data) / BYTES_PER_SECOND + 3 * limit;
+        within(limit, "catching up", self.writes.write_at(follower, 100)).await?;
+        let sent = network.sent_bytes(&ways) as u64;
+        network.set_faults(&ways, LinkFaults::default());
+        match sent <= data * 6 / 5 + begun.elapsed().as_secs() * OVERHEAD_PER_SECOND {
+            true => Ok(()),
+            false => Err(format!("{sent} bytes were sent for {data} bytes of data")),
+        }
+    }
+}

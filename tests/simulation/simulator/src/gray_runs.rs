@@ -1,0 +1,26 @@
+//! `quorate-sim gray`: many runs with gray failures.
+
+use std::process::ExitCode;
+
+use quorate_sim::gray::{self, Plan};
+
+use crate::sweep::Sweep;
+
+#[expect(clippy::print_stdout, reason = "the command's result")]
+pub(crate) fn run(arguments: &Sweep) -> ExitCode {
+    let play = |seed| gray::run_plan(Plan::draw(seed));
+    let swept = arguments.sweep("gray", play, |writes: &mut usize, verdict| {
+        *writes += verdict.seen
+    });
+    println!(
+        "gray: {} seeds ({}), {:.1} hours, {} writes acknowledged; {} seeds with {} violations; {:.0} s",
+        swept.seeds,
+        swept.range,
+        swept.simulated.as_secs_f64() / 3600.0,
+        swept.sum,
+        swept.failed,
+        swept.violations,
+        swept.seconds,
+    );
+    arguments.finish(&swept, "gray", &[], swept.sum > 0)
+}

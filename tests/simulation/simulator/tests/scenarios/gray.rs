@@ -1,0 +1,63 @@
+//! Each gray failure once on a fast and once on a slow ensemble, and the cost of concurrent reads.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_checker::history::Request;
+use quorate_sim::calm;
+use quorate_sim::gray::{Delay, Fault, Plan, run_plan, session_at};
+use tokio::time::{Instant, sleep};
+
+fn survives_all_faults(sync_ms: u32, round_trip_ms: u32) {
+    let everywhere = |ms| Delay { ms, server: None };
+    let verdict = run_plan(Plan {
+        seed: 1,
+        servers: 3,
+        sync: everywhere(sync_ms),
+        round_trip: everywhere(round_trip_ms),
+        faults: Fault::ALL.to_vec(),
+    });
+    assert_eq!(verdict.violations, Vec::<String>::new());
+}
+
+#[test]
+fn a_fast_ensemble_recovers_from_each_gray_failure_in_time() {
+    survives_all_faults(1, 0);
+}
+
+#[test]
+fn a_slow_ensemble_recovers_from_each_gray_failure_in_time() {
+    survives_all_faults(200, 150);
+}
+
+#[test]
+fn concurrent_syncs_wait_for_one_round_trip_to_each_server_on_their_path() {
+    for round_trip_ms in [20, 200] {
+        let latency_ms = (round_trip_ms / 2, round_trip_ms / 2);
+        calm::with_ensemble(
+            1,
+            latency_ms,
+            calm::settings(3),
+            async |ensemble, leader| {
+                for (server, round_trips) in [(leader, 1), (leader % 3 + 1, 2)] {
+                    let sessions =
+                        join_all((0..20).map(|_| session_at(&ensemble.network, server))).await;
+                    let syncs = (0..).zip(sessions).map(async |(number, mut raw)| {
+                        sleep(Duration::from_millis(number * round_trip_ms / 7)).await;
+                        let begun = Instant::now();
+                        let sync =
+                            raw.call(Request::Sync { path: "/".into() }, Duration::from_secs(10));
+                        assert!(sync.await.is_some_and(|outcome| outcome.is_done()));
+                        begun.elapsed()
+                    });
+                    let slowest = join_all(syncs).await.into_iter().max().unwrap();
+                    let bound = Duration::from_millis(round_trips * round_trip_ms);
+                    assert!(
+                        (bound..=bound * 5 / 4).contains(&slowest),
+                        "{slowest:?} for {bound:?}"
+                    );
+                }
+            },
+        );
+    }
+}
