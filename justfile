@@ -106,6 +106,11 @@ bench *arguments:
     cargo build --profile dist -p quorate-cli -p quorate-bench
     target/dist/quorate-bench {{arguments}}
 
+# Measure Quorate, etcd and ZooKeeper with slow disks and faulty links; needs root: `just gray-failures region --rounds 5`
+gray-failures *arguments:
+    cargo build --profile dist -p quorate-cli
+    bench/gray/run.py --etcd-tools "$(tests/compatibility/etcd/install-etcd)" {{arguments}}
+
 # Test the client crate against ZooKeeper and Quorate: one server, three servers, and three with kills
 client: binary
     cargo test --workspace --test compatibility -- client::
