@@ -717,12 +717,12 @@ async fn any_read_index_or_session_handshake_renews_the_quorum_contact_of_a_foll
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_does_not_append_a_forwarded_command_that_it_cannot_decode() {
-    use crate::peers::{Forwarded as _, Service as _};
+    use crate::peers::Forwarded as _;
 
     let ensemble = Ensemble::of_three();
     let servers = ensemble.start_all().await;
     let (run, epoch) = (u32::MAX, u64::MAX);
-    let marker = quorate_state::Action::Marker { run, epoch };
+    let marker = Action::Marker { run, epoch };
     // An election may come between finding the leader and forwarding to it.
     loop {
         let leader = servers
