@@ -25,7 +25,6 @@ use crate::locks::ETCD_PREFIX;
 use crate::repair::history::remote::send_head;
 use crate::repair::history::{HistoryError, Moment, Timeline};
 use crate::repair::offline::Folders;
-use crate::serving::memory::stored_bytes;
 use crate::serving::services::Services;
 
 /// How long a request waits for the previous one to end.
@@ -111,7 +110,7 @@ impl Accepted {
             Some((root, own)) if self.reads_archive => Timeline::of_own_archive(root, own)?,
             _ => Timeline::of_server_up_to(&folders, server.consensus.applied_index())?,
         };
-        let stored = server.replica.inspect(stored_bytes);
+        let stored = server.stored_bytes();
         let free = server
             .memory_budget()
             .data_capacity()
