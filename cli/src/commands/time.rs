@@ -65,9 +65,22 @@ static PATTERNS: LazyLock<[Regex; 4]> = LazyLock::new(|| {
     .map(|pattern| Regex::new(&format!(r"(?i)(?:^|[^0-9A-Z]){pattern}")).expect("a valid pattern"))
 });
 
+/// Text after a zone that changes the meaning of the time, as in `UTC + 1`, `UTC (+1)` or `GMT+5.30`.
+static QUALIFIER: LazyLock<Regex> = LazyLock::new(|| {
+    let pattern =
+        r"(?i)^(?:[.,][0-9]| ?[(\[]? ?(?:UTC|GMT)? ?[+±-] ?[0-9]| (?:[AP]M|Daylight|Summer)\b)";
+    Regex::new(pattern).expect("a valid pattern")
+});
+
 /// Returns milliseconds since 1970.
 pub(crate) fn parse_time(text: &str, now: SystemTime) -> Result<i64, String> {
-    let text = text.replace(['\u{2212}', '\u{2013}'], "-");
+    let is_dash = |it: char| {
+        matches!(
+            it,
+            '\u{2010}'..='\u{2015}' | '\u{2212}' | '\u{fe63}' | '\u{ff0d}'
+        )
+    };
+    let text = text.replace(is_dash, "-").replace('\u{ff0b}', "+");
     let text = Vec::from_iter(text.split_whitespace()).join(" ");
     let text = text.trim_matches(['"', '\'', '\u{feff}']);
     if let Some(age) = text.strip_suffix("ago") {
@@ -120,8 +133,27 @@ fn instant_ms(text: &str, found: &Captures<'_>) -> Result<i64, String> {
     let ((zone, "") | ("", zone)) = (part("inner"), part("zone")) else {
         return Err(EXPECTED.to_owned());
     };
-    let local_ms = date.and_time(clock).and_utc().timestamp_millis();
-    Ok(local_ms - offset_minutes(zone, !rest.is_empty())? * 60_000)
+    let offset = offset_minutes(zone, !rest.is_empty())?;
+    if is_zone_unclear(part("clock"), (zone.trim(), offset), rest) {
+        return Err(
+            "the text after the time makes its zone unclear: pass one time, and end it with Z or an offset such as +01:00".to_owned(),
+        );
+    }
+    Ok(date.and_time(clock).and_utc().timestamp_millis() - offset * 60_000)
+}
+
+/// Returns true if `rest` continues or contradicts the zone, or if the offset may be the end of a range of times.
+fn is_zone_unclear(clock: &str, (zone, offset): (&str, i64), rest: &str) -> bool {
+    let mut words = rest
+        .trim_start_matches([' ', '('])
+        .split(|it: char| !it.is_alphabetic());
+    let word = words.next().unwrap_or_default();
+    let is_contradicted = ZONES
+        .iter()
+        .any(|(name, hours)| *name == word && hours * 60 != offset);
+    let has_seconds = clock.matches(':').count() != 1;
+    let is_range = !has_seconds && zone.starts_with('-') && zone.contains(':') && !word.is_empty();
+    is_contradicted || is_range || zone != "Z" && QUALIFIER.is_match(rest)
 }
 
 /// If more text follows, `zone` may be the first word or number of a log message, and must be unmistakable.
@@ -183,6 +215,7 @@ mod tests {
             "2026-12-20 15:03 +1:00",
             "2026-12-20 15:03 +1",
             "2026-12-20 15:03 UTC +1",
+            "2026-12-20 09:03 UTC\u{2011}5",
             "2026-12-20 15:03 cet",
             "2026-12-20T19:33:00 +0530",
             "2026-12-20T09:03-05",
@@ -231,6 +264,15 @@ mod tests {
             "2026-12-20 14:03 CET+1",
             "2026-12-20 14:03 +100",
             "2026-12-20 14:03-14:10",
+            "2026-12-20 09:00-10:00 UTC",
+            "2026-12-20 09:00-10:00 PST",
+            "2026-12-20 15:03 +0100 UTC",
+            "2026-12-20 15:03 UTC + 1",
+            "2026-12-20 15:03 UTC (+1)",
+            "2026-12-20 09:03 GMT - 5",
+            "2026-12-20 19:33 GMT+5.30",
+            "2026-12-20 02:03 UTC PM",
+            "20 Dec 2026 14:03 GMT Daylight Time",
             "2026-12-20 14:03:007Z",
             "2026-12-20 14:03 PM UTC",
             "2026-12-20 14:03:00,412 [myid:1] - INFO",

@@ -430,13 +430,61 @@ fn numbers_come_back_without_steps_and_above_all_that_were_handed_out_after_the_
         let (data, stat) = client.get("/app/config").await.unwrap();
         assert_eq!(
             (&data[..], stat.version, stat.aversion),
-            (&b"1199"[..], 1_201, 1)
+            (&b"1199"[..], 1_202, 1)
         );
         assert_eq!(
             client.get("/app/old").await.unwrap().1.version,
             2_000_000_000
         );
     });
+}
+
+#[test]
+fn a_version_that_stood_for_other_data_is_not_used_again_and_a_second_run_writes_nothing() {
+    let scene = Scene::start("");
+    scene.with_client(async |client| {
+        client.create("/app", b"old").await.unwrap();
+        let seen = client.set("/app", b"new").await.unwrap();
+        client.delete("/app").await.unwrap();
+        let undo = format!("undo /app --from $/zoo.cfg --before {} -y", seen.mzxid.0);
+        for _ in 0..2 {
+            scene.out(&undo, 0);
+            let (_, stat) = client.get("/app").await.unwrap();
+            assert_eq!((stat.version, stat.aversion), (seen.version + 1, 0));
+        }
+    });
+}
+
+#[test]
+fn an_item_that_returns_to_a_recreated_queue_does_not_block_it() {
+    let scene = Scene::start("");
+    scene.with_client(fill);
+    scene.out("rm -r -y /app/q", 0);
+    scene.out("create /app/q other", 0);
+    let moment = scene.deleted_at("/app/q/job-0000000003", "$/zoo.cfg");
+    scene.out(
+        &format!("undo /app/q/job-0000000003 --from $/zoo.cfg --before {moment} -y"),
+        0,
+    );
+    assert_eq!(scene.out("get /app/q", 0).trim(), "other");
+    scene.with_client(async |client| {
+        let item = client.create("/app/q/job-", b"").sequential();
+        assert_eq!(item.await.unwrap().path, "/app/q/job-0000000005");
+    });
+}
+
+#[test]
+fn a_masked_digest_does_not_equal_a_literal_one() {
+    let scene = Scene::start("");
+    scene.with_client(async |client| {
+        let masked = vec![
+            AclEntry::new(Perms::READ, "world", "anyone"),
+            AclEntry::new(Perms::ALL, "digest", "app:x"),
+        ];
+        client.create("/app", b"").acl(masked).await.unwrap();
+    });
+    let outcome = scene.json("undo /app --from $/zoo.cfg --latest -y", 7);
+    assert_eq!(differences(&outcome), ["/app"]);
 }
 
 #[test]

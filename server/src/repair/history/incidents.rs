@@ -42,6 +42,9 @@ pub struct Incident {
     pub client: String,
     /// The zxid at which the connection's run of such writes began. A recursive delete can take several requests.
     pub run: i64,
+    /// Its position among all rows, listed or not, from 1. The newest row is always listed.
+    #[serde(default)]
+    pub number: u64,
 }
 
 pub(super) struct Client {
@@ -62,7 +65,7 @@ pub(super) fn client_of(stored: &[u8], command: &Command) -> Option<Client> {
             let client = describe_client(identities);
             (format!("{client} (session {session})"), true)
         }
-        Action::Kv(kv) if matches!(kv.request, Request::Op(_)) => {
+        Action::Kv(kv) if matches!(kv.request, Request::Op(_) | Request::Revoke { .. }) => {
             let user = kv.caller.user().unwrap_or("anonymous");
             match Command::sender_of(stored) {
                 Some((address, number)) => (
@@ -124,6 +127,8 @@ pub(crate) struct Incidents {
     /// Their deletion cannot be undone, and locks delete many.
     ephemerals: HashSet<Arc<str>>,
     revision: i64,
+    /// How many rows there have been.
+    rows: u64,
 }
 
 impl Incidents {
@@ -225,6 +230,7 @@ impl Incidents {
             }
             run = row.run;
         }
+        self.rows += 1;
         let row = Incident {
             first: at,
             last_ms: at.time_ms,
@@ -233,6 +239,7 @@ impl Incidents {
             path,
             client: client.name.clone(),
             run,
+            number: self.rows,
         };
         let previous = self.open.insert(client.name, (row, is_mergeable));
         self.ended.extend(previous.map(|(row, _)| row));

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
-use quorate_protocol::Zxid;
 use quorate_protocol::extension::ExtendedWrite;
+use quorate_protocol::{Acl, Response, SessionId, Zxid};
 use quorate_state::{
-    Action, Applied, ChangeKind, Command, Numbers, State, StoredZnode, Write, ZnodeKind,
+    Action, Applied, ChangeKind, Command, Numbers, Query, Reader, State, StoredZnode, Write,
+    ZnodeKind,
 };
 use serde::{Deserialize, Serialize};
 
@@ -73,7 +75,8 @@ pub struct Sequel {
     pub last_kept: Option<Record>,
     /// `None` at the end of the history.
     pub first_undone: Option<Record>,
-    /// By absolute path, the highest numbers that a znode of the moment has had since, if it was written since.
+    /// By absolute path, the highest numbers that a znode of the moment has had since, if it was written since. A version
+    /// that it had with other data, or another ACL, counts as one higher: a restore must not use that version again.
     pub highest: BTreeMap<String, Numbers>,
     /// By absolute path, the `czxid` of each znode that was created again as another type. Clients cannot read the type.
     pub retyped: BTreeMap<String, i64>,
@@ -87,7 +90,28 @@ pub(crate) struct Follower {
     top: String,
     /// The type of each znode at the moment, and its current numbers.
     znodes: HashMap<String, (ZnodeKind, Numbers)>,
+    /// What each znode held at the moment.
+    contents: HashMap<String, Content>,
     sequel: Sequel,
+}
+
+/// Hashes of a znode's data and ACL.
+#[derive(Clone, Copy, Debug)]
+struct Content {
+    data: u64,
+    acl: u64,
+}
+
+impl Content {
+    fn of(data: Option<&[u8]>, acl: &[Acl]) -> Self {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        // The order of the entries means nothing.
+        let entries = acl.iter().map(|it| hasher.hash_one(it));
+        Self {
+            data: hasher.hash_one(data.unwrap_or_default()),
+            acl: entries.fold(0, u64::wrapping_add),
+        }
+    }
 }
 
 /// Visits the subtree at `top` and its ancestors. A key prefix has none.
@@ -115,13 +139,19 @@ fn numbers_of(znode: &StoredZnode<'_>) -> Numbers {
 impl Follower {
     /// `state` is that of the moment.
     pub(crate) fn new(top: &str, state: &State, last_kept: Option<Record>) -> Self {
-        let mut znodes = HashMap::new();
+        let (mut znodes, mut contents) = (HashMap::new(), HashMap::new());
+        let view = state.view();
         for_each(state, top, |path, znode| {
             znodes.insert(path.to_owned(), (znode.kind, numbers_of(znode)));
+            contents.insert(
+                path.to_owned(),
+                Content::of(znode.data, view.acl(znode.acl)),
+            );
         });
         Self {
             top: top.to_owned(),
             znodes,
+            contents,
             sequel: Sequel {
                 last_kept,
                 ..Sequel::default()
@@ -154,6 +184,14 @@ impl Follower {
                 ChangeKind::Deleted => {}
             }
         }
+        let changes = applied.changes.iter();
+        let written = changes.filter(|it| !matches!(it.kind, ChangeKind::Deleted));
+        let mut written: Vec<&str> = written.map(|it| &*it.path).collect();
+        written.sort_unstable();
+        written.dedup();
+        for path in written {
+            self.retire_versions(path, state);
+        }
         let Action::Write { write, .. } = &command.action else {
             return;
         };
@@ -162,6 +200,7 @@ impl Follower {
         {
             let acl_version = stat.aversion.cast_unsigned();
             self.update(&set.path, |numbers| numbers.acl_version = acl_version);
+            self.retire_versions(&set.path, state);
         }
         let mut view = None;
         for path in write.advanced_paths() {
@@ -169,8 +208,43 @@ impl Follower {
             let found = view.for_each_znode_below(path, |_, znode, _| Err(numbers_of(znode)));
             if let Err(now) = found {
                 self.update(path, |numbers| *numbers = now);
+                self.retire_versions(path, state);
             }
         }
+    }
+
+    /// Rules out the current versions of a znode if they stand for other content than that of the moment. Otherwise a
+    /// conditional write that is based on that content would succeed after a restore.
+    fn retire_versions(&mut self, path: &str, state: &State) {
+        let (Some(then), Some((_, numbers))) = (self.contents.get(path), self.znodes.get(path))
+        else {
+            return;
+        };
+        let Some(session) = SessionId::new(-1) else {
+            return;
+        };
+        // Not through a view, whose cost grows with the state.
+        let reader = Reader {
+            identities: &[],
+            session,
+            skip_acl: true,
+        };
+        let query = Query::GetData {
+            path: path.to_owned(),
+        };
+        let (other_data, other_acl) = match (state.read(&query, &reader), state.node_acl(path)) {
+            (Ok(Response::Data { data, .. }), Some(acl)) => {
+                let now = Content::of(data.as_deref(), &acl);
+                (now.data != then.data, now.acl != then.acl)
+            }
+            // The same command has written and deleted it.
+            _ => (true, false),
+        };
+        let mut next = *numbers;
+        next.version = next.version.saturating_add(other_data.into());
+        next.acl_version = next.acl_version.saturating_add(other_acl.into());
+        let highest = self.sequel.highest.entry(path.to_owned()).or_default();
+        *highest = highest.max(next);
     }
 
     fn update(&mut self, path: &str, change: impl FnOnce(&mut Numbers)) {
@@ -196,6 +270,7 @@ impl Follower {
             }
             if numbers != numbers_of(znode) {
                 self.update(path, |numbers| *numbers = numbers_of(znode));
+                self.retire_versions(path, state);
             }
         });
         self.sequel.complete_to = state.last_zxid().0;

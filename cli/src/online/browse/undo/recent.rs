@@ -60,8 +60,15 @@ pub(super) fn list(
         past::time_text(newest.time_ms)
     ));
     chain.problems.iter().for_each(|problem| say(problem));
+    let rows = incidents.iter().map(|it| it.number).max().unwrap_or(0);
+    let omitted = rows.saturating_sub(incidents.len() as u64);
     let events: Vec<Event> = incidents.into_iter().map(Event::from).collect();
     cli.output.rows(&events)?;
+    if omitted > 0 {
+        say(&format!(
+            "rows omitted: {omitted}. Only the newest and the largest are listed: name a narrower path, or use 'quorate log dump'"
+        ));
+    }
     match events.is_empty() {
         true => say(&format!(
             "it has no deletes or changes at or below {}",

@@ -4,6 +4,7 @@ use quorate_client::{AclEntry, Perms};
 use quorate_protocol::{Acl, Id};
 use quorate_state::permits;
 
+use super::super::cp::is_masked;
 use crate::online::throttle::unthrottled;
 use crate::online::verb::*;
 
@@ -22,6 +23,16 @@ impl Rights {
         let digests = cli.options.auth.iter().filter(|it| it.0 == "digest");
         let digests = digests.map(|(_, proof)| Id::digest(proof.as_bytes()));
         Ok(Self(Some(known.chain(digests).collect())))
+    }
+
+    /// Returns true if the servers may have masked the digests in `acl`. A stored digest can be a literal `user:x` too.
+    pub(super) fn may_be_masked(&self, acl: &[AclEntry]) -> bool {
+        let is_admin = |identities: &Vec<Id>| {
+            let is_proven = |it: &&Id| it.scheme != "digest" || !it.id.ends_with(":x");
+            let proven: Vec<Id> = identities.iter().filter(is_proven).cloned().collect();
+            Acl::resolve(acl, &proven).is_ok_and(|acl| permits(&acl, Perms::ADMIN, &proven))
+        };
+        is_masked(acl) && !self.0.as_ref().is_some_and(is_admin)
     }
 
     pub(super) fn allow(&self, acl: &[AclEntry], wanted: Perms) -> bool {

@@ -16,7 +16,7 @@ use super::report::{Progress, Step};
 use super::rights::Rights;
 use super::tree_plan::{Live, Old, Plan, Terms, compare};
 use super::tree_writes;
-use crate::online::counters::parent_of;
+use crate::online::counters::{is_numbered, parent_of};
 use crate::online::ensemble::{Ensemble, read_virtual};
 use crate::online::throttle::unthrottled;
 use crate::online::verb::*;
@@ -24,7 +24,7 @@ use crate::online::verb::*;
 pub(super) struct Tree {
     client: Client,
     top: String,
-    /// Parents first: the ancestors that were missing, and then the subtree.
+    /// Parents first: the parent of a sequential znode, the ancestors that were missing, and then the subtree.
     olds: Vec<Old>,
     /// How many of `olds` are ancestors.
     ancestors: usize,
@@ -71,11 +71,18 @@ impl Tree {
                 _ => break,
             }
         }
+        let highest = missing.first().copied().unwrap_or(top);
+        let queue = parent_of(highest).filter(|_| is_numbered(highest));
+        let ancestors: Vec<&str> = queue.into_iter().chain(missing).collect();
+        let mut olds = olds(client, (state, sequel), &ancestors, top);
+        if let Some(first) = olds.first_mut() {
+            first.is_outer = queue == Some(&*first.path);
+        }
         Ok(Self {
             client: client.clone(),
             top: top.to_owned(),
-            olds: olds(client, (state, sequel), &missing, top),
-            ancestors: missing.len(),
+            olds,
+            ancestors: ancestors.len(),
             terms: Terms {
                 overwrite: given.overwrite,
                 delete: given.delete,
@@ -131,7 +138,8 @@ impl Tree {
             }
         }
         let mut outer_acl = None;
-        if let Some(parent) = self.olds.first().and_then(|old| parent_of(&old.path)) {
+        let first = self.olds.iter().find(|old| !old.is_outer);
+        if let Some(parent) = first.and_then(|old| parent_of(&old.path)) {
             match unthrottled(|| client.acl(parent)).await {
                 Err(error) if error.reason().is_none() => return Err(error),
                 found => outer_acl = found.ok().map(|(acl, _)| acl),
@@ -144,7 +152,7 @@ impl Tree {
 fn olds(
     client: &Client,
     (state, sequel): (&State, &Sequel),
-    missing: &[&str],
+    ancestors: &[&str],
     top: &str,
 ) -> Vec<Old> {
     let view = state.view();
@@ -166,10 +174,11 @@ fn olds(
             numbers: Numbers::new(znode.version, znode.aversion, znode.children_created)
                 .max(highest),
             retyped: sequel.retyped.get(absolute).copied(),
+            is_outer: false,
         }
     };
     let mut olds = Vec::new();
-    for ancestor in missing {
+    for ancestor in ancestors {
         let absolute = client.chroot().absolute(ancestor);
         let found = view.for_each_znode_below(&absolute, |absolute, znode, _| {
             Err(Box::new(old_of((*ancestor).to_owned(), absolute, znode)))

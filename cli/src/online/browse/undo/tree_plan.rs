@@ -10,7 +10,6 @@ use quorate_client::{AclEntry, Bytes, Perms, Stat, Zxid};
 use quorate_state::{Numbers, ZnodeKind};
 
 use super::super::contents::Content;
-use super::super::cp::is_masked;
 use super::report::{ADDED, Action, CHANGED, Progress, Step};
 use super::rights::Rights;
 use crate::online::counters::{
@@ -35,10 +34,12 @@ pub(super) struct Old {
     pub(super) data: Bytes,
     pub(super) acl: Arc<[AclEntry]>,
     pub(super) kind: ZnodeKind,
-    /// The highest that it had then or since.
+    /// The highest that it had then or since, and above the versions that it had with other content.
     pub(super) numbers: Numbers,
     /// The `czxid` of a znode of another type that has taken its place.
     pub(super) retyped: Option<i64>,
+    /// True for the existing parent of a restored sequential znode. Only its counter is restored.
+    pub(super) is_outer: bool,
 }
 
 impl Old {
@@ -52,7 +53,7 @@ impl Old {
 
 pub(super) struct Live {
     pub(super) znodes: BTreeMap<String, Content>,
-    /// The ACL of the first old znode's parent, if it could be read.
+    /// The ACL of the parent of the first znode to restore, if it could be read.
     pub(super) outer_acl: Option<Vec<AclEntry>>,
 }
 
@@ -179,6 +180,10 @@ impl<'a> Comparison<'a> {
         let mut drafts = Vec::new();
         for old in olds {
             let now = live.znodes.get(&*old.path);
+            if old.is_outer {
+                drafts.extend(now.and_then(|now| self.outer(old, now)));
+                continue;
+            }
             let parent = parent_of(&old.path).and_then(|parent| parents.get(parent).copied());
             let parent = parent.or(live.outer_acl.as_deref().map(Ok));
             let draft = match (now, parent) {
@@ -215,14 +220,36 @@ impl<'a> Comparison<'a> {
         drafts
     }
 
+    /// A parent that was created again would hand out the name of its restored child, and fail there for good.
+    fn outer(&mut self, old: &Old, now: &'a Content) -> Option<Draft<'a>> {
+        if now.znode.denied {
+            self.conflict(&old.path, HIDDEN);
+            return None;
+        }
+        Some(Draft {
+            restore: Restore {
+                old: old.clone(),
+                live: Some(now.znode.stat),
+                carry: Carry::InTransaction,
+                raise: None,
+                sets: 0,
+                acl_sets: 0,
+                counter_steps: 0,
+                checks_acl: false,
+            },
+            acl: &now.acl,
+            is_restored: false,
+        })
+    }
+
     /// An ephemeral znode that its client has created again is equal, although it has another owner.
     fn ephemeral(&mut self, old: &Old, now: Option<&Content>) {
         let detail = match now {
             None => "ephemeral, and missing: only its client can create it again",
             Some(now) if !now.znode.is_ephemeral() => "it was ephemeral, and is persistent now",
             Some(now) if now.data != old.data => "ephemeral, and changed: it belongs to its client",
+            Some(now) if self.terms.rights.may_be_masked(&now.acl) => MASKED,
             Some(now) if is_same_acl(&old.acl, &now.acl) => return,
-            Some(now) if is_masked(&now.acl) => MASKED,
             Some(_) => "ephemeral, with another ACL: it belongs to its client",
         };
         self.steps.push(Step::new(Action::Skip, &old.path, detail));
@@ -294,8 +321,8 @@ impl<'a> Comparison<'a> {
             Ok(_) => needs(Perms::WRITE, "write permission"),
         };
         let acl_conflict = match new_acl {
+            _ if terms.rights.may_be_masked(&now.acl) => Some(MASKED.to_owned()),
             false => None,
-            true if is_masked(&now.acl) => Some(MASKED.to_owned()),
             true if !terms.overwrite => Some(format!("its ACL has {CHANGED}")),
             true => needs(Perms::ADMIN, "admin permission"),
         };
