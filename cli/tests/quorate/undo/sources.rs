@@ -161,6 +161,25 @@ fn a_torn_archive_still_shows_and_restores_what_precedes_the_damage() {
 }
 
 #[test]
+fn a_queue_that_was_deleted_after_the_end_of_the_history_is_a_difference() {
+    let scene = Scene::start("");
+    for path in ["/app", "/app/config"] {
+        scene.out(&format!("create {path} x"), 0);
+    }
+    scene.flood("/app/q", 1);
+    scene.out("snapshot save $/zoo.cfg $/backup.tar", 0);
+    scene.flood("/app/q", 2);
+    let undo = |top: &str| format!("undo {top} --from $/backup.tar --latest --delete -y");
+    // The queue still has its own counter.
+    scene.out(&undo("/app"), 0);
+    scene.out("rm -r -y /app", 0);
+    for _ in 0..2 {
+        assert_eq!(differences(&scene.json(&undo("/app"), 7)), ["/app/q"]);
+    }
+    scene.out(&undo("/app/config"), 0);
+}
+
+#[test]
 fn check_warns_of_an_archive_on_the_data_disk_and_health_fails_while_it_has_a_gap() {
     let scene = Scene::start(&format!("{ARCHIVE}snapCount=10\n"));
     let verdict = scene.out("check $/zoo.cfg", 0);

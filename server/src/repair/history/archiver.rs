@@ -15,6 +15,7 @@ use super::archive::{self, Listing};
 use super::archive_space::Sizes;
 use super::chunk::{self, Chunk};
 use super::timeline::time_of;
+use crate::repair::offline::Folders;
 use crate::storage::file::sync_name;
 use crate::storage::log::Log;
 use crate::storage::retention::Remainder;
@@ -48,8 +49,10 @@ pub(super) struct Archiver {
     /// As of the last round that could read the directory.
     listing: Listing,
     sizes: Sizes,
-    /// The newest chunk that is known to be complete.
-    checked: Option<Chunk>,
+    /// The newest chunk that was found complete, and its length then.
+    checked_chunk: Option<(Chunk, u64)>,
+    /// The same for the newest snapshot.
+    checked_snapshot: Option<(u64, u64)>,
     /// What was left when the archive last shrank for lack of space.
     pub(super) shortened: Option<Remainder>,
 }
@@ -63,7 +66,8 @@ impl Archiver {
             retention,
             listing: Listing::default(),
             sizes: Sizes::default(),
-            checked: None,
+            checked_chunk: None,
+            checked_snapshot: None,
             shortened: None,
         }
     }
@@ -94,7 +98,8 @@ impl Archiver {
                 .map_err(StorageError::during("create a directory in", &self.root))?,
         }
         self.listing = Listing::read(&self.folder)?;
-        self.set_aside_torn_end()?;
+        self.set_aside_torn_chunks()?;
+        self.set_aside_torn_snapshots()?;
         // First, because it may free the space that the rest needs.
         self.prune()?;
         self.yield_space(space)?;
@@ -134,7 +139,7 @@ impl Archiver {
             self.write(&chunk.path(&self.folder), |file| file.write_all(&bytes))?;
             let at = self.listing.chunks.partition_point(|it| *it < chunk);
             self.listing.chunks.insert(at, chunk);
-            self.checked = Some(chunk);
+            self.checked_chunk = Some((chunk, bytes.len() as u64));
             reach = self.listing.reach(chunk.last);
             if let Some((index, file)) = own.iter().find(|(index, _)| *index <= reach)
                 && self.measure().is_snapshot_due(*index, file.length())
@@ -160,7 +165,7 @@ impl Archiver {
     ) -> Result<(), StorageError> {
         store.verify(snapshot)?;
         self.make_room(snapshot.length(), true, space)?;
-        self.write(&self.folder.join(snapshots::name_upto(index)), |file| {
+        self.write(&self.snapshot_path(index), |file| {
             let (mut piece, mut offset) = (vec![0; 1 << 20], 0);
             loop {
                 let read = snapshot.read_at(&mut piece, offset)?;
@@ -178,35 +183,69 @@ impl Archiver {
 
     /// Renames the newest chunks while they are torn, so that they are archived again or count as a gap. Some network file
     /// systems, and copies of an archive, leave such a file.
-    fn set_aside_torn_end(&mut self) -> Result<(), StorageError> {
-        while let Some(last) = self.listing.chunks.last().copied()
-            && self.checked != Some(last)
-            && last.is_torn(&self.folder)
-        {
+    fn set_aside_torn_chunks(&mut self) -> Result<(), StorageError> {
+        while let Some(last) = self.listing.chunks.last().copied() {
             let path = last.path(&self.folder);
-            fs::rename(&path, path.with_extension("damaged"))
-                .map_err(StorageError::during("rename", &path))?;
-            tracing::warn!(file = %path.display(), "renamed a damaged file of the archive to *.damaged");
+            let found = Some((last, length_of(&path)));
+            if self.checked_chunk == found || !last.is_torn(&self.folder) {
+                self.checked_chunk = found;
+                break;
+            }
+            set_aside(&path)?;
             self.listing.chunks.pop();
             self.sizes.chunks.remove(&last);
         }
-        self.checked = self.listing.chunks.last().copied();
+        Ok(())
+    }
+
+    /// Does the same for the newest snapshots. If any snapshot connects to the server's log, the newest one does.
+    fn set_aside_torn_snapshots(&mut self) -> Result<(), StorageError> {
+        while let Some(last) = self.listing.snapshots.last().copied() {
+            let found = Some((last, length_of(&self.snapshot_path(last))));
+            if self.checked_snapshot == found {
+                break;
+            }
+            match self.verify_snapshot(last) {
+                Ok(()) => self.checked_snapshot = found,
+                Err(StorageError::Damaged { .. }) => self.set_aside_snapshot(last)?,
+                // This says nothing about its contents, so the next round tries again.
+                Err(error) => {
+                    tracing::warn!(%error, "cannot verify the newest snapshot of the archive");
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn snapshot_path(&self, index: u64) -> PathBuf {
+        self.folder.join(snapshots::name_upto(index))
+    }
+
+    fn verify_snapshot(&self, index: u64) -> Result<(), StorageError> {
+        let store = Folders::snapshots_in(&self.folder, self.identity.cluster)?;
+        store.verify(&store.open_file(self.snapshot_path(index))?)
+    }
+
+    fn set_aside_snapshot(&mut self, index: u64) -> Result<(), StorageError> {
+        set_aside(&self.snapshot_path(index))?;
+        self.listing.snapshots.retain(|it| *it != index);
+        self.sizes.snapshots.remove(&index);
         Ok(())
     }
 
     /// Returns the lengths of the listed files. Files never change, so each is measured once.
     fn measure(&mut self) -> &Sizes {
         let (sizes, listing, folder) = (&mut self.sizes, &self.listing, &self.folder);
-        let length = |path: PathBuf| fs::metadata(path).map_or(0, |found| found.len());
         let Sizes { snapshots, chunks } = sizes;
         snapshots.retain(|index, _| listing.snapshots.binary_search(index).is_ok());
         chunks.retain(|chunk, _| listing.chunks.binary_search(chunk).is_ok());
         for index in &listing.snapshots {
-            let measure = || length(folder.join(snapshots::name_upto(*index)));
+            let measure = || length_of(&folder.join(snapshots::name_upto(*index)));
             snapshots.entry(*index).or_insert_with(measure);
         }
         for chunk in &listing.chunks {
-            let measure = || length(chunk.path(folder));
+            let measure = || length_of(&chunk.path(folder));
             chunks.entry(*chunk).or_insert_with(measure);
         }
         &self.sizes
@@ -302,20 +341,30 @@ impl Archiver {
 
     /// How long ago a snapshot was archived; zero if that is not known.
     fn age(&self, index: u64) -> Duration {
-        snapshots::age(&self.folder.join(snapshots::name_upto(index))).unwrap_or_default()
+        snapshots::age(&self.snapshot_path(index)).unwrap_or_default()
     }
 
-    /// Keeps the newest snapshot that is older than the retention, and everything after it.
+    /// Keeps the newest intact snapshot that is older than the retention, and everything after it.
     fn prune(&mut self) -> Result<(), StorageError> {
-        let old = self
-            .listing
-            .snapshots
-            .iter()
-            .take_while(|it| self.age(**it) >= self.retention);
-        match old.last().copied() {
-            Some(kept) => self.delete_before(kept).map(drop),
-            None => Ok(()),
+        let listed = self.listing.snapshots.iter().copied();
+        let mut old: Vec<u64> = listed
+            .take_while(|it| self.age(*it) >= self.retention)
+            .collect();
+        while let Some(kept) = old.pop() {
+            // Keeping the oldest snapshot deletes no other, so it is not read in every round.
+            let verified = match old.is_empty() {
+                true => Ok(()),
+                false => self.verify_snapshot(kept),
+            };
+            match verified {
+                Ok(()) => return self.delete_before(kept).map(drop),
+                Err(StorageError::Damaged { .. }) => self.set_aside_snapshot(kept)?,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot verify a snapshot of the archive, so an older one is kept");
+                }
+            }
         }
+        Ok(())
     }
 
     /// Deletes what the moments from the snapshot at `kept` on do not need. Returns true if there was any such file.
@@ -338,4 +387,16 @@ impl Archiver {
         }
         Ok(has_deleted)
     }
+}
+
+/// Returns 0 if the length is not known.
+fn length_of(path: &Path) -> u64 {
+    fs::metadata(path).map_or(0, |found| found.len())
+}
+
+fn set_aside(path: &Path) -> Result<(), StorageError> {
+    fs::rename(path, path.with_extension("damaged"))
+        .map_err(StorageError::during("rename", path))?;
+    tracing::warn!(file = %path.display(), "renamed a damaged file of the archive to *.damaged");
+    Ok(())
 }

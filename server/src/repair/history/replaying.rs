@@ -77,6 +77,22 @@ impl Timeline {
         Ok(())
     }
 
+    /// Returns the state in the first readable snapshot beyond `cursor`, if there is one.
+    pub(super) fn skip_gap(
+        &self,
+        cursor: Cursor,
+        scope: &Scope,
+    ) -> Result<Option<Cursor>, HistoryError> {
+        let next = cursor.next;
+        drop(cursor);
+        for (last, file) in self.snapshots.iter().filter(|it| it.0 >= next) {
+            if let Ok(loaded) = damage_of(self.load(*last, file, scope))? {
+                return Ok(Some(loaded));
+            }
+        }
+        Ok(None)
+    }
+
     /// Replays the whole history. With `compares`, each snapshot is compared with the replayed state.
     pub(super) fn replay_all(
         &self,

@@ -80,7 +80,7 @@ pub struct Sequel {
     pub highest: BTreeMap<String, Numbers>,
     /// By absolute path, the `czxid` of each znode that was created again as another type. Clients cannot read the type.
     pub retyped: BTreeMap<String, i64>,
-    /// The zxid up to which the history was followed.
+    /// The zxid up to which the history was followed without a gap.
     pub complete_to: i64,
 }
 
@@ -93,6 +93,8 @@ pub(crate) struct Follower {
     /// What each znode held at the moment.
     contents: HashMap<String, Content>,
     sequel: Sequel,
+    /// True once the commands have ended for the first time. Any later ones follow a gap.
+    is_interrupted: bool,
 }
 
 /// Hashes of a znode's data and ACL.
@@ -156,6 +158,7 @@ impl Follower {
                 last_kept,
                 ..Sequel::default()
             },
+            is_interrupted: false,
         }
     }
 
@@ -168,8 +171,9 @@ impl Follower {
         applied: &Applied,
         state: &State,
     ) {
-        let first_undone = &mut self.sequel.first_undone;
-        first_undone.get_or_insert_with(|| Record::of(zxid, stored, command));
+        if self.sequel.first_undone.is_none() && !self.is_interrupted {
+            self.sequel.first_undone = Some(Record::of(zxid, stored, command));
+        }
         // Counted, not read from the state: one transaction can hand out a number and delete the znode.
         for change in &applied.changes {
             match change.kind {
@@ -258,9 +262,9 @@ impl Follower {
         }
     }
 
-    /// `state` is the newest one.
-    pub(crate) fn finish(mut self, state: &State) -> Sequel {
-        let top = std::mem::take(&mut self.top);
+    /// Takes the state on each side of a gap, and the newest one.
+    pub(crate) fn note_state(&mut self, state: &State) {
+        let top = self.top.clone();
         for_each(state, &top, |path, znode| {
             let Some((kind, numbers)) = self.znodes.get(path).copied() else {
                 return;
@@ -273,7 +277,12 @@ impl Follower {
                 self.retire_versions(path, state);
             }
         });
-        self.sequel.complete_to = state.last_zxid().0;
+        if !std::mem::replace(&mut self.is_interrupted, true) {
+            self.sequel.complete_to = state.last_zxid().0;
+        }
+    }
+
+    pub(crate) fn finish(self) -> Sequel {
         self.sequel
     }
 }

@@ -244,7 +244,8 @@ impl Timeline {
         Ok(cursor.state.into_state())
     }
 
-    /// Returns `top` at `moment`, and what the history did to it from then up to its end or its next gap.
+    /// Returns `top` at `moment`, and what the history did to it from then on. After a gap, it continues from the next
+    /// snapshot.
     ///
     /// # Errors
     ///
@@ -254,19 +255,27 @@ impl Timeline {
         let mut cursor = self.seek(index, &scope)?;
         let state = cursor.state.excerpt(&scope).unwrap_or_default();
         let mut follower = Follower::new(top, cursor.state.state(), self.last_record(index)?);
-        let followed = self.advance(
-            &mut cursor,
-            u64::MAX,
-            &mut |zxid, stored, command, applied, state| {
-                follower.note(zxid, stored, command, applied, state);
-            },
-        );
-        // The sequel says how far it reaches.
-        damage_of(followed)?.ok();
+        loop {
+            let followed = self.advance(
+                &mut cursor,
+                u64::MAX,
+                &mut |zxid, stored, command, applied, state| {
+                    follower.note(zxid, stored, command, applied, state);
+                },
+            );
+            // The sequel says how far it is complete.
+            damage_of(followed)?.ok();
+            follower.note_state(cursor.state.state());
+            let Some(later) = self.skip_gap(cursor, &scope)? else {
+                break;
+            };
+            cursor = later;
+            follower.note_state(cursor.state.state());
+        }
         Ok(Excerpt {
             cluster: self.identity.cluster,
             state,
-            sequel: follower.finish(cursor.state.state()),
+            sequel: follower.finish(),
         })
     }
 

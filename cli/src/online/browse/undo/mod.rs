@@ -12,6 +12,7 @@ mod rights;
 mod tree;
 mod tree_plan;
 mod tree_writes;
+mod unseen;
 
 use quorate_console::text::shell_word;
 use quorate_server::locks::ETCD_PREFIX;
@@ -131,6 +132,11 @@ pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
         let incidents = (overview.chain, overview.incidents);
         return recent::list(cli, incidents, &absolute, &command).map(|()| Exit::Graceful);
     };
+    // Before the history is read, so that a running server's history reaches it.
+    let live_zxid = match prefix {
+        Some(_) => 0,
+        None => unseen::live_zxid(cli.client().await?).await?,
+    };
     let excerpt = given.source.excerpt(moment, &absolute, &cli.options.auth)?;
     let (state, sequel, source) = (excerpt.state, excerpt.sequel, excerpt.cluster);
     let zxid = format!("{:#x}", state.last_zxid().0);
@@ -146,6 +152,11 @@ pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
     let endpoint = given.endpoint.as_ref().filter(|_| prefix.is_some());
     let target = endpoint.unwrap_or(&cli.options.server);
     check_ensemble(given, source, (target, work.ensemble()))?;
+    if let Work::Tree(tree) = &mut work
+        && sequel.complete_to < live_zxid
+    {
+        tree.find_unseen(sequel.complete_to).await?;
+    }
     let plan = work.compare(&Progress::default()).await?;
     say(&format!(
         "plan to restore {} on {target} to zxid {zxid}:",

@@ -15,7 +15,7 @@ use super::Undo;
 use super::report::{Progress, Step};
 use super::rights::Rights;
 use super::tree_plan::{Live, Old, Plan, Terms, compare};
-use super::tree_writes;
+use super::{tree_writes, unseen};
 use crate::online::counters::{is_numbered, parent_of};
 use crate::online::ensemble::{Ensemble, read_virtual};
 use crate::online::throttle::unthrottled;
@@ -32,6 +32,8 @@ pub(super) struct Tree {
     /// The identity of the live ensemble, if its servers report it.
     pub(super) ensemble: Option<u64>,
     plan: Plan,
+    /// The queues whose counters the history cannot vouch for. No write resolves that.
+    unseen: Vec<Step>,
 }
 
 impl Tree {
@@ -94,14 +96,22 @@ impl Tree {
             },
             ensemble: ensemble.and_then(|it| u64::from_str_radix(&it.id, 16).ok()),
             plan: Plan::default(),
+            unseen: Vec::new(),
         })
+    }
+
+    /// For a history that is complete only up to the zxid `complete_to`. It must precede the first write.
+    pub(super) async fn find_unseen(&mut self, complete_to: i64) -> Result<(), Error> {
+        self.unseen = unseen::conflicts(&self.client, &self.olds, complete_to).await?;
+        Ok(())
     }
 
     /// Compares the moment with the live znodes, and keeps the writes that follow from that for [`Tree::apply`].
     pub(super) async fn compare(&mut self, progress: &Progress) -> Result<Vec<Step>, Failure> {
         let live = self.live().await?;
-        let steps;
+        let mut steps;
         (steps, self.plan) = compare(&self.terms, &self.olds, live, progress);
+        steps.extend_from_slice(&self.unseen);
         Ok(steps)
     }
 

@@ -141,3 +141,21 @@ fn a_response_that_is_cut_short_anywhere_is_an_error() {
         assert!(matches!(received, Err(HistoryError::Transfer { .. })));
     }
 }
+
+#[test]
+fn counters_are_followed_beyond_a_gap_but_are_complete_only_up_to_it() {
+    let mut scene = Scene::new();
+    let mut archiver = scene.archiver(1);
+    let session = scene.maker.open_session();
+    scene.maker.create(1, session, "/q", 0);
+    scene.round(&mut archiver, 2).unwrap();
+    scene.maker.create(1, session, "/q/lost", 0);
+    scene.write([2_000]);
+    scene.compact();
+    scene.maker.create(1, session, "/q/later", 0);
+    scene.round(&mut archiver, 5).unwrap();
+    let excerpt = scene.archived().excerpt(Moment::Before(Zxid(3)), "/q");
+    let sequel = excerpt.unwrap().sequel;
+    assert_eq!((sequel.highest["/q"].counter, sequel.complete_to), (2, 2));
+    assert_eq!(sequel.first_undone, None);
+}

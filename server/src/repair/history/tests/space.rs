@@ -135,3 +135,48 @@ fn a_torn_last_chunk_is_archived_again_or_counts_as_a_gap() {
         assert_eq!(scene.readable(&scene.archived()).contains(&3), !is_purged);
     }
 }
+
+fn tear(path: &Path) {
+    let bytes = fs::read(path).unwrap();
+    fs::write(path, &bytes[..bytes.len() - 1]).unwrap();
+}
+
+#[test]
+fn the_newest_files_are_archived_again_if_they_are_torn_while_the_server_runs() {
+    let mut scene = Scene::new();
+    let mut archiver = scene.archiver(1);
+    scene.write([1, 2]);
+    scene.round(&mut archiver, 2).unwrap();
+    let chunk = Listing::read(&scene.folder()).unwrap().chunks[0].path(&scene.folder());
+    for path in [chunk, scene.folder().join(snapshots::name_upto(0))] {
+        tear(&path);
+        scene.round(&mut archiver, 2).unwrap();
+        assert_eq!(scene.readable(&scene.archived()), [0, 1, 2]);
+    }
+}
+
+#[test]
+fn the_retention_never_keeps_a_torn_snapshot_in_place_of_an_intact_one() {
+    // The newest snapshot, and an older one that is the last beyond the retention.
+    for from_end in [1, 2] {
+        let mut scene = Scene::new();
+        let mut archiver = scene.archiver(1);
+        for _ in 0..4 {
+            scene.step();
+            scene.round_on(&mut archiver, u64::MAX, 0).unwrap();
+        }
+        let listed = Listing::read(&scene.folder()).unwrap().snapshots;
+        let old = &listed[..=listed.len() - from_end];
+        let [.., intact, torn] = *old else {
+            panic!("too few snapshots: {listed:?}");
+        };
+        let path = |index: u64| scene.folder().join(snapshots::name_upto(index));
+        tear(&path(torn));
+        for index in old {
+            let file = fs::File::open(path(*index)).unwrap();
+            file.set_modified(SystemTime::now() - 2 * HOUR).unwrap();
+        }
+        scene.round_on(&mut archiver, u64::MAX, 0).unwrap();
+        assert_eq!(scene.steps_left(&scene.archived()), 4 - intact / STEP);
+    }
+}
