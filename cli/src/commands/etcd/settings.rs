@@ -162,10 +162,13 @@ pub(super) fn translate(flags: &Flags) -> Result<Translation, Failure> {
         notes: Vec::new(),
         links: Vec::new(),
     };
-    let names_admin_port = flags
-        .settings
-        .iter()
-        .any(|it| it.contains("admin.enableServer="));
+    // An address alone must not open the port beyond loopback.
+    let admin_keys = ["admin.enableServer=", "admin.serverAddress="];
+    let names_admin_port = flags.settings.iter().any(|it| {
+        admin_keys
+            .iter()
+            .any(|key| it.trim_start().starts_with(key))
+    });
     let admin_port = PRIVATE_ADMIN_PORT.into_iter().filter(|_| !names_admin_port);
     for (key, value) in DEFAULTS.into_iter().chain(admin_port) {
         translation.set(key, value, "quorate etcd".to_owned());

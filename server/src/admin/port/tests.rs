@@ -315,6 +315,6 @@ async fn a_port_that_another_program_has_is_taken_when_it_is_free() {
 
 #[test]
 fn the_manual_has_the_table_of_pages() {
-    let rows = super::PAGES.map(|(path, _)| format!("| `{path}` | Nothing |"));
+    let rows = PAGES.map(|(path, _)| format!("| `{path}` | Nothing |"));
     crate::admin::manual::assert_has_table(rows);
 }
