@@ -257,18 +257,18 @@ fn a_key_whose_lease_is_missing_is_kept() {
 fn a_census_counts_a_database_that_etcd_has_locked() {
     for version in VERSIONS {
         let sample = sample(version);
-        let state = load(sample.path()).unwrap();
-        let db = sample.path().join(DB);
+        let dir = sample.path().join("data");
+        let (state, db) = (load(&dir).unwrap(), dir.join(DB));
         fs::write(&db, export(&state)).unwrap();
         let lock = File::open(&db).unwrap();
         lock.lock().unwrap();
-        let (census, versions) = (crate::Census::take(sample.path()).unwrap(), history(&state));
+        let (census, versions) = (crate::Census::take(&dir).unwrap(), history(&state));
         let bytes = versions.iter().map(|it| it.key.len() + it.value.len());
         assert_eq!(census.versions, versions.len() as u64);
         assert_eq!(census.data_bytes, bytes.sum::<usize>() as u64);
         assert_eq!(census.leases, store(&state).leases().len() as u64);
         fs::write(&db, b"not a database").unwrap();
-        assert!(crate::Census::take(sample.path()).is_err());
+        assert!(crate::Census::take(&dir).is_err());
     }
 }
 

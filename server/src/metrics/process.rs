@@ -34,6 +34,8 @@ pub(crate) struct Status {
     pub(crate) resident_bytes: u64,
     /// What no file stands for: heap and stacks.
     pub(crate) anonymous_bytes: u64,
+    /// The address space that `ulimit -d` limits.
+    pub(crate) data_bytes: u64,
     pub(crate) threads: u64,
 }
 
@@ -54,6 +56,7 @@ fn parse_status(text: &str) -> Status {
         virtual_bytes: number("VmSize") * 1024,
         resident_bytes: number("VmRSS") * 1024,
         anonymous_bytes: number("RssAnon") * 1024,
+        data_bytes: number("VmData") * 1024,
         threads: number("Threads"),
     }
 }
@@ -93,6 +96,12 @@ fn limit_files(groups: &str) -> impl Iterator<Item = PathBuf> {
 pub(crate) fn heap_limit_bytes() -> Option<u64> {
     let limits = [memory_limit_bytes(), getrlimit(Resource::Data).current];
     limits.into_iter().flatten().min()
+}
+
+/// Returns the address space in use and its limit, if `ulimit -d` sets one.
+pub(crate) fn data_space_bytes() -> Option<(u64, u64)> {
+    let limit = getrlimit(Resource::Data).current?;
+    Some((status()?.data_bytes, limit))
 }
 
 /// How far the anonymous resident memory can grow.
@@ -141,11 +150,12 @@ mod tests {
     #[test]
     fn the_kernels_page_is_read_by_name() {
         let text = "Name:\tquorate\nVmPeak:\t  900 kB\nVmSize:\t  800 kB\nVmRSS:\t  70 kB\n\
-                    RssAnon:\t  60 kB\nRssFile:\t 10 kB\nThreads:\t5\n";
+                    RssAnon:\t  60 kB\nRssFile:\t 10 kB\nVmData:\t 90 kB\nThreads:\t5\n";
         let expected = Status {
             virtual_bytes: 800 * 1024,
             resident_bytes: 70 * 1024,
             anonymous_bytes: 60 * 1024,
+            data_bytes: 90 * 1024,
             threads: 5,
         };
         assert_eq!(parse_status(text), expected);

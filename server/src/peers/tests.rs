@@ -30,6 +30,7 @@ const BALLOT: Ballot = Ballot {
 struct TestPolicy {
     me: Option<PeerIdentity>,
     refuses: Mutex<Option<Refusal>>,
+    handshakes: Mutex<usize>,
 }
 
 impl TestPolicy {
@@ -42,6 +43,7 @@ impl TestPolicy {
                 run: 0,
             }),
             refuses: Mutex::default(),
+            handshakes: Mutex::default(),
         })
     }
 }
@@ -52,6 +54,7 @@ impl PeerPolicy for TestPolicy {
     }
 
     fn admit(&self, _: PeerIdentity) -> Result<(), Refusal> {
+        *self.handshakes.lock() += 1;
         self.refuses.lock().clone().map_or(Ok(()), Err)
     }
 
@@ -601,7 +604,7 @@ async fn a_hung_server_costs_a_deadline_and_no_more() {
 /// Does the handshake and then says nothing, like a stopped server or a cut link.
 #[tokio::test]
 async fn a_server_that_falls_silent_is_dialled_again() {
-    let (mut host, peers) = host_and_peers().await;
+    let (host, peers) = host_and_peers().await;
     let mut lane = peers.lane(2, Lane::Heartbeat);
     let patience = Duration::from_millis(50);
     let begun = Instant::now();
@@ -613,12 +616,8 @@ async fn a_server_that_falls_silent_is_dialled_again() {
             break;
         }
     }
-    let mut sent = 0;
-    while host.held.try_recv().is_ok() {
-        sent += 1;
-    }
-    // One on each connection, as the others wait behind it.
-    assert!((2..6).contains(&sent), "{sent} connections");
+    let connections = *host.policy.handshakes.lock();
+    assert!((2..6).contains(&connections), "{connections} connections");
 }
 
 #[tokio::test]

@@ -55,6 +55,7 @@ etcd.tls=true => tls: true
 etcd.quotaBytes=77 => quota_bytes: 77
 etcd.quotaLikeEtcd=true => quota_like_etcd: true
 quorate.memoryBudgetBytes=77 => memory_budget_bytes: Some(77)
+quorate.adminKeyOnly=true => admin_key_only: true
 quorate.backupHistory=true => backup_history: true
 quorate.historyHours=2 => history: 7200s
 quorate.archiveDir=/a => archive_dir: Some("/a")

@@ -66,7 +66,9 @@ impl Members {
             }
             Some(known)
         };
-        let next = tokio::time::timeout(2 * TRANSFER_ATTEMPT, takes_over).await;
+        // The last entries and two votes are synced, and the winner connects.
+        let delays = 3 * self.log.sync_time() + 6 * self.peers.longest_round_trip();
+        let next = tokio::time::timeout(2 * TRANSFER_ATTEMPT + delays, takes_over).await;
         if self.raft.leads() {
             self.suspend_heartbeats().await;
         }

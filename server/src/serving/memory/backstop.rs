@@ -12,7 +12,7 @@ use std::time::Duration;
 use quorate_state::State;
 use tokio::time::{Instant, sleep};
 
-use super::pressure::{Headroom, Pressure, Reading};
+use super::pressure::{AddressSpace, Headroom, Pressure, Reading};
 use crate::metrics::process;
 use crate::replica::CONTENDER_BYTES;
 use crate::serving::services::Services;
@@ -139,6 +139,7 @@ pub(super) async fn measure(server: &Arc<Services>) {
     let read_limit = || (!tasks::is_simulated()).then(process::resident_limit_bytes);
     let (mut limit, mut limit_read) = (read_limit().flatten(), Instant::now());
     let (mut pressure, mut was_short) = (Pressure::default(), (false, false));
+    let mut address_space = AddressSpace::default();
     let index_attempts = LogLimit::new(1, LOCK_INDEX_INTERVAL);
     loop {
         if limit_read.elapsed() >= LIMIT_INTERVAL {
@@ -146,7 +147,13 @@ pub(super) async fn measure(server: &Arc<Services>) {
         }
         let (mut pause, mut index_room) = (LIMIT_INTERVAL, i64::MAX);
         if let Some(reading) = read(server, limit) {
-            let headroom = pressure.judge(reading);
+            let mut headroom = pressure.judge(reading);
+            if let Some((used, limit)) = process::data_space_bytes() {
+                let stored = reading.footprint.stored_bytes;
+                headroom.data = headroom
+                    .data
+                    .min(address_space.data_headroom(used, limit, stored));
+            }
             server.backstop().set(headroom);
             let is_short = (headroom.data < 0, headroom.clients < 0);
             if std::mem::replace(&mut was_short, is_short) != is_short {

@@ -77,9 +77,49 @@ impl Pressure {
     }
 }
 
+/// Limits the stored data under `ulimit -d`, where an allocation can fail long before that much memory is resident.
+///
+/// The allocator reuses address space but does not return it. So the data may always grow back to the size that it had when
+/// the address space last grew near its limit.
+#[derive(Debug, Default)]
+pub(super) struct AddressSpace {
+    peak: u64,
+    stored_at_peak: u64,
+}
+
+impl AddressSpace {
+    /// Returns the bytes by which the data may still grow.
+    pub(super) fn data_headroom(&mut self, used: u64, limit: u64, stored: u64) -> i64 {
+        if used > self.peak {
+            (self.peak, self.stored_at_peak) = (used, stored);
+        }
+        // A stored byte can take two bytes of address space.
+        let unused = (signed(limit - (limit / 5).min(RESERVE_BYTES_MAX)) - signed(used)) / 2;
+        // A peak that large requests caused must not keep a small store from growing.
+        let reusable = signed(self.stored_at_peak.max(limit / 3)) - signed(stored) - 1;
+        unused.max(reusable)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn growth_stops_near_the_end_of_the_address_space_and_resumes_after_a_delete() {
+        let mut space = AddressSpace::default();
+        let readings = [
+            (700, 400),
+            (810, 450),
+            (810, 100),
+            (810, 440),
+            (810, 450),
+            (830, 400),
+        ];
+        let grows = readings.map(|(used, stored)| space.data_headroom(used, 1_000, stored) >= 0);
+        assert_eq!(grows, [true, false, true, true, false, false]);
+        assert!(space.data_headroom(900, 1_000, 10) > 300);
+    }
 
     /// With a limit of 1,000, which makes a reserve of 200.
     fn judge(pressure: &mut Pressure, used: u64, stored: u64, deletion: u64) -> Headroom {
