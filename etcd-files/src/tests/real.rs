@@ -257,7 +257,7 @@ fn a_key_whose_lease_is_missing_is_kept() {
 fn a_census_counts_a_database_that_etcd_has_locked() {
     for version in VERSIONS {
         let sample = sample(version);
-        let dir = sample.path().join("data");
+        let dir = sample.path().join("killed");
         let (state, db) = (load(&dir).unwrap(), dir.join(DB));
         fs::write(&db, export(&state)).unwrap();
         let lock = File::open(&db).unwrap();
