@@ -121,7 +121,7 @@ fn every_console_route_needs_the_login_in_its_row() {
                     Who::ZooKeeperSuperuser
                         if ["/console/keys", "/console/locks"].contains(&&*row[0]) =>
                     {
-                        assert!(names_key, "{row:?}")
+                        assert!(names_key, "{row:?}");
                     }
                     Who::ZooKeeperSuperuser => {}
                     // Usage names prefixes, which are not protected.

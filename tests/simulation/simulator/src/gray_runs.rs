@@ -10,7 +10,7 @@ use crate::sweep::Sweep;
 pub(crate) fn run(arguments: &Sweep) -> ExitCode {
     let play = |seed| gray::run_plan(Plan::draw(seed));
     let swept = arguments.sweep("gray", play, |writes: &mut usize, verdict| {
-        *writes += verdict.seen
+        *writes += verdict.seen;
     });
     println!(
         "gray: {} seeds ({}), {:.1} hours, {} writes acknowledged; {} seeds with {} violations; {:.0} s",

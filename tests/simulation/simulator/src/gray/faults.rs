@@ -102,7 +102,7 @@ impl Run {
                 };
                 let blocked = async {
                     self.writes.burst(&mut raw, 1, LARGE).await;
-                    std::future::pending().await
+                    std::future::pending::<()>().await;
                 };
                 tokio::select! {
                     biased;
