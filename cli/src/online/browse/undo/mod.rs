@@ -38,7 +38,7 @@ use crate::online::verb::*;
     conflict, and is left alone unless you pass --overwrite. What has been added since is kept unless you pass --delete.\n\n\
     Ephemeral znodes, lock keys and keys whose lease has ended belong to their clients: they are never restored, overwritten \
     or deleted. Neither is the data of a znode with ephemeral children, such as a held lock.\n\n\
-    The restore is a series of transactions. If it is interrupted, run the same command again. It ends by comparing the live \
+    The restore is a series of transactions. If it is interrupted, run it again with the zxid that the plan shows. It ends by comparing the live \
     data with the moment, and lists every difference that remains, including what it kept, skipped or could not read.\n\n\
     Exit codes:\n  \
     0  the live data equals the moment; or the list or --dry-run was printed\n  \
@@ -140,6 +140,9 @@ pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
     let excerpt = given.source.excerpt(moment, &absolute, &cli.options.auth)?;
     let (state, sequel, source) = (excerpt.state, excerpt.sequel, excerpt.cluster);
     let zxid = format!("{:#x}", state.last_zxid().0);
+    // An age or `--latest` would select a later moment in the next run.
+    let next = state.last_zxid().0.saturating_add(1);
+    let resume = format!("to resume, run the command again with --before {next:#x} as the moment");
     let mut work = match prefix {
         Some(prefix) => Work::Prefix(keys::Prefix::open(cli, given, &state, prefix).await?.into()),
         None => Work::Tree(
@@ -163,10 +166,11 @@ pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
         escaped(&top)
     ));
     describe_moment(&sequel, prefix.is_none());
+    say(&format!("  if interrupted: {resume}"));
     summarize(&plan, if given.dry_run { 0 } else { NAMED_MAX });
     match given.dry_run {
         true => cli.output.rows(&plan).map(|()| Exit::Graceful),
-        false => restore(cli, work, &plan, zxid).await,
+        false => restore(cli, work, &plan, zxid, &resume).await,
     }
 }
 
@@ -202,7 +206,13 @@ fn describe_moment(sequel: &Sequel, has_numbers: bool) {
 }
 
 /// Applies the plan, compares again, and reports what still differs, however the writes have ended.
-async fn restore(cli: &Cli, mut work: Work, plan: &[Step], zxid: String) -> Result<Exit, Failure> {
+async fn restore(
+    cli: &Cli,
+    mut work: Work,
+    plan: &[Step],
+    zxid: String,
+    resume: &str,
+) -> Result<Exit, Failure> {
     let (mut progress, mut remaining) = (Progress::default(), None);
     let mut result = Ok(());
     if plan.iter().any(|step| step.action.writes()) {
@@ -227,8 +237,7 @@ async fn restore(cli: &Cli, mut work: Work, plan: &[Step], zxid: String) -> Resu
         _ if outcome.is_verified() => Ok(Exit::Graceful),
         Ok(()) => Ok(Exit::Conflict),
         Err(mut failure) => {
-            failure.message +=
-                "; the restore is incomplete: run the same command again to resume it";
+            failure.message += &format!("; the restore is incomplete: {resume}");
             Err(failure)
         }
     }

@@ -106,7 +106,7 @@ impl<'a> Write<'a> {
 impl<'a> Unit<'a> {
     fn all_of(restore: &'a Restore) -> impl Iterator<Item = Self> {
         let (old, path) = (&restore.old, &*restore.old.path);
-        let (mut version, mut sets, mut raise) = (
+        let (mut version, mut sets, raise) = (
             restore.live.map(|it| it.version),
             restore.sets,
             restore.raise,
@@ -122,8 +122,8 @@ impl<'a> Unit<'a> {
                 // The write of the data is the last step of the version.
                 sets = sets.saturating_sub(1);
                 let mut reached = u32::try_from(sets).unwrap_or(0);
-                if let Some(numbers) = &mut raise {
-                    numbers.version = numbers.version.saturating_sub(1);
+                // The empty znode must not have a version that stood for other data either.
+                if let Some(numbers) = &raise {
                     reached = numbers.version;
                 }
                 let version = Some(reached.cast_signed());
