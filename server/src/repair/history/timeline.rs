@@ -25,7 +25,7 @@ use crate::storage::log::LogEntry;
 use crate::storage::snapshots::SnapshotFile;
 use crate::storage::{Identity, StorageError};
 
-/// Only so many entries that are not commands are expected in a row.
+/// The most consecutive entries that are expected not to be commands.
 const LOOKED_BACK: u64 = 16;
 
 /// The retained history of one ensemble. Its entries are read on demand.

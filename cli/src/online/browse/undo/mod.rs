@@ -1,8 +1,8 @@
 //! `quorate undo`: puts a subtree or a key prefix back as it was at a past moment.
 //!
 //! The plan is the difference between that moment and the live data, and every write is conditional on what the plan saw. So
-//! no state is kept between runs: running the command again resumes it. After the writes, the same comparison runs again,
-//! and only a comparison without differences leads to exit code 0.
+//! no state is kept between runs: running the command again for the same zxid resumes it. After the writes, the same comparison runs
+//! again, and only a comparison without differences leads to exit code 0.
 
 mod key_writes;
 mod keys;

@@ -352,7 +352,7 @@ impl<'a> Comparison<'a> {
 
     /// Decides how each znode's versions and counter catch up, and adds the steps that write.
     fn with_numbers(&mut self, drafts: Vec<Draft<'_>>, progress: &Progress) -> Vec<Restore> {
-        // Each child that is created advances its parent's counter by itself.
+        // Each child that is created advances its parent's counter automatically.
         let mut children: HashMap<String, (u64, bool)> = HashMap::new();
         for Restore { old, live, .. } in drafts.iter().map(|draft| &draft.restore) {
             let parent = parent_of(&old.path).unwrap_or_default().to_owned();
