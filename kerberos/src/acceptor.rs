@@ -32,10 +32,10 @@ pub enum AcceptError {
     /// A token is not a valid message for this step of the exchange.
     #[error("the client's token is not valid for Kerberos (GSSAPI), or was modified in transit")]
     Malformed,
-    /// The ticket is for another service.
+    /// The ticket is for another service, which does not share this server's key.
     #[error(
-        "the client's ticket is for {requested}, but this server is {expected}: connect to the host name in the \
-         server's principal, or correct the client's service name"
+        "the client's ticket is for {requested}, and no key of this server, {expected}, decrypts it: connect to \
+         the host name in the server's principal, or correct the client's service name"
     )]
     #[non_exhaustive]
     WrongService {
@@ -234,6 +234,7 @@ impl Acceptor {
                 is_acceptor_subkey: false,
                 acceptor_sequence: stated.sequence,
                 initiator_sequence: stated.sequence,
+                checks_sequence: stated.gss_flags & (gss::REPLAY | gss::SEQUENCE) != 0,
             },
             has_offered: false,
         });
@@ -243,28 +244,36 @@ impl Acceptor {
         })
     }
 
-    /// Decrypts a ticket. The key version is only a hint: keytabs for Active Directory often have a wrong one.
+    /// Decrypts a ticket. Only the key shows that a ticket is for this server, as in Java.
+    ///
+    /// The service name and the key version are hints, because nothing protects them from modification. In Active
+    /// Directory, all service names of an account share its key, and keytabs often have a wrong version.
     fn open(
         &self,
         keytab: &Keytab,
         service: Principal,
         ticket: &Encrypted<'_>,
     ) -> Result<Vec<u8>, AcceptError> {
-        if let Some(expected) = self.service.as_ref().filter(|it| !it.is_service(&service)) {
-            return Err(AcceptError::WrongService {
+        let is_listed = || keytab.principals().any(|it| it.is_service(&service));
+        let owner = self
+            .service
+            .as_ref()
+            .or_else(|| is_listed().then_some(&service));
+        let opened = keytab
+            .service_keys(owner)
+            .find_map(|key| ticket.decrypt(key, usage::TICKET));
+        let etype = ticket.etype;
+        opened.ok_or_else(|| match &self.service {
+            _ if Etype::of(etype).is_none() => AcceptError::UnsupportedEncryption { etype },
+            Some(expected) if !expected.is_service(&service) => AcceptError::WrongService {
                 requested: service,
                 expected: expected.clone(),
-            });
-        }
-        let etype = ticket.etype;
-        Etype::of(etype).ok_or(AcceptError::UnsupportedEncryption { etype })?;
-        let opened = keytab
-            .keys_of(&service)
-            .find_map(|key| ticket.decrypt(key, usage::TICKET));
-        opened.ok_or(AcceptError::NoKey {
-            service,
-            version: ticket.version.unwrap_or(0),
-            etype,
+            },
+            _ => AcceptError::NoKey {
+                service,
+                version: ticket.version.unwrap_or(0),
+                etype,
+            },
         })
     }
 

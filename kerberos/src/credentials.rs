@@ -3,11 +3,12 @@
 //! The files are read again for every new ticket, so a renewed cache or a rotated keytab needs no restart.
 
 use std::collections::{BTreeSet, HashMap};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::{env, io};
 
 use crate::cache::Cache;
+use crate::cache_name::default_cache;
 use crate::files::FileError;
 use crate::kdc::Kdcs;
 use crate::keytab::Keytab;
@@ -145,7 +146,8 @@ impl KerberosLogin {
         }
     }
 
-    /// Sets the client's principal. The default is the owner of the cache, or the principal with the newest key in the keytab.
+    /// Sets the client's principal, which is case-sensitive. The default is the owner of the cache, or the principal
+    /// with the newest key in the keytab.
     #[must_use]
     pub fn principal(mut self, principal: impl Into<String>) -> Self {
         self.principal = Some(principal.into());
@@ -197,7 +199,7 @@ impl KerberosLogin {
         let named = self.principal.as_deref();
         let named = named.map(|name| parse(name, kdcs.conf.default_realm()));
         let named = named.transpose()?;
-        let keytab = Keytab::read(path, named.as_ref())?;
+        let keytab = Keytab::read_for_client(path, named.as_ref())?;
         let client = named.as_ref().or_else(|| keytab.principals().next());
         let client = client.ok_or_else(|| FileError::new(path, "it is empty: export it again"))?;
         let service = self.service_at(host, kdcs.conf, client)?;
@@ -234,16 +236,6 @@ fn parse(name: &str, realm: Option<&str>) -> Result<Principal, TicketError> {
     Principal::parse(name, realm).ok_or_else(|| TicketError::InvalidName {
         name: name.to_owned(),
     })
-}
-
-fn default_cache(conf: &Krb5Conf) -> PathBuf {
-    if let Some(name) = env::var_os("KRB5CCNAME").filter(|name| !name.is_empty()) {
-        return name.into();
-    }
-    let name = conf.default_cache().unwrap_or("/tmp/krb5cc_%{uid}");
-    #[cfg(unix)]
-    let name = name.replace("%{uid}", &rustix::process::getuid().as_raw().to_string());
-    name.into()
 }
 
 /// Obtains the tickets of one login, and remembers them until shortly before they expire.

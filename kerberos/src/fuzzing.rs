@@ -66,6 +66,7 @@ pub fn seeds() -> [(&'static str, Vec<u8>); 5] {
         is_acceptor_subkey: true,
         acceptor_sequence: 0,
         initiator_sequence: 0,
+        checks_sequence: true,
     };
     let selection = context.wrap(gss::Side::Initiator, &gss::NO_LAYER);
     let keytab =

@@ -14,6 +14,8 @@ const WRAP: [u8; 2] = [5, 4];
 /// The checksum type of an authenticator that carries GSS-API flags.
 pub(crate) const CHECKSUM_TYPE: i64 = 0x8003;
 pub(crate) const MUTUAL: u32 = 2;
+pub(crate) const REPLAY: u32 = 4;
+pub(crate) const SEQUENCE: u32 = 8;
 pub(crate) const INTEGRITY: u32 = 32;
 /// The offset of the flags in that checksum, after a length and the hash of the channel bindings.
 const FLAGS_AT: usize = 20;
@@ -59,6 +61,9 @@ pub(crate) struct Context {
     pub(crate) is_acceptor_subkey: bool,
     pub(crate) acceptor_sequence: u32,
     pub(crate) initiator_sequence: u32,
+    /// Whether a received token must have the expected sequence number. An acceptor checks that only if the initiator
+    /// requested replay or sequence detection (RFC 2743, section 1.2.3). Clients built on gokrb5 request neither, and send 0.
+    pub(crate) checks_sequence: bool,
 }
 
 impl Context {
@@ -89,7 +94,7 @@ impl Context {
         let is_expected = header[..2] == WRAP
             && header[2] & (FROM_ACCEPTOR | ACCEPTOR_SUBKEY) == flags
             && header[3] == 0xff
-            && header[12..] == sequence.to_be_bytes();
+            && (!self.checks_sequence || header[12..] == sequence.to_be_bytes());
         if !is_expected {
             return None;
         }

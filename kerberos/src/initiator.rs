@@ -50,6 +50,7 @@ impl Initiator {
                 is_acceptor_subkey: false,
                 acceptor_sequence: 0,
                 initiator_sequence: sequence,
+                checks_sequence: true,
             },
             time_us: now_us,
             is_server_proved: false,

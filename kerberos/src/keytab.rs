@@ -24,20 +24,40 @@ pub(crate) struct Entry {
 }
 
 impl Keytab {
-    /// Reads a keytab, which must have an AES key for `principal`, or with `None` for any principal.
+    /// Reads a keytab, which must have an AES key for the service `principal`, or with `None` for any principal.
+    /// Service names are compared without regard to case.
     ///
     /// # Errors
     ///
     /// [`FileError`]: the file is unreadable or invalid, or has no such key.
     pub fn read(path: &Path, principal: Option<&Principal>) -> Result<Self, FileError> {
+        Self::read_matching(path, principal, Principal::is_service)
+    }
+
+    /// Reads a keytab, which must have an AES key for exactly this client, or with `None` for any principal.
+    pub(crate) fn read_for_client(
+        path: &Path,
+        client: Option<&Principal>,
+    ) -> Result<Self, FileError> {
+        Self::read_matching(path, client, Principal::eq)
+    }
+
+    fn read_matching(
+        path: &Path,
+        wanted: Option<&Principal>,
+        matches: fn(&Principal, &Principal) -> bool,
+    ) -> Result<Self, FileError> {
         let (keytab, path) = (Self::read_any(path)?, files::without_prefix(path));
-        let first = keytab.principals().next();
-        let reason = match (first, principal) {
+        let similar =
+            wanted.and_then(|wanted| keytab.principals().find(|it| it.is_service(wanted)));
+        let reason = match (similar.or_else(|| keytab.principals().next()), wanted) {
             (None, _) => "the keytab has no AES keys: export it again with AES enabled".to_owned(),
-            (Some(other), Some(wanted)) if keytab.keys_of(wanted).next().is_none() => format!(
-                "the keytab has no AES key for {wanted}, but has one for {other}: correct the principal, or list the \
+            (Some(other), Some(wanted)) if !keytab.principals().any(|it| matches(it, wanted)) => {
+                format!(
+                    "the keytab has no AES key for {wanted}, but has one for {other}: correct the principal, or list the \
                  keys with klist -ke"
-            ),
+                )
+            }
             _ => return Ok(keytab),
         };
         Err(FileError::new(path, reason))
@@ -60,9 +80,18 @@ impl Keytab {
         self.entries.iter().map(|entry| &entry.principal)
     }
 
-    pub(crate) fn keys_of(&self, principal: &Principal) -> impl Iterator<Item = &Key> {
+    /// Returns a client's keys. Case matters: to an MIT KDC, `alice` and `Alice` are different principals.
+    pub(crate) fn keys_of(&self, client: &Principal) -> impl Iterator<Item = &Key> {
         let entries = self.entries.iter();
-        let entries = entries.filter(|entry| entry.principal.is_service(principal));
+        let entries = entries.filter(move |entry| entry.principal == *client);
+        entries.map(|entry| &entry.key)
+    }
+
+    /// Returns the keys of a service, or with `None` all keys.
+    pub(crate) fn service_keys(&self, service: Option<&Principal>) -> impl Iterator<Item = &Key> {
+        let entries = self.entries.iter();
+        let entries =
+            entries.filter(move |entry| service.is_none_or(|it| entry.principal.is_service(it)));
         entries.map(|entry| &entry.key)
     }
 

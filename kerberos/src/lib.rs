@@ -12,6 +12,7 @@
 mod acceptor;
 mod asn1;
 mod cache;
+mod cache_name;
 mod credentials;
 mod crypto;
 mod files;

@@ -34,7 +34,19 @@ impl Realm {
     }
 
     fn issue(&self, client: &str, flags: u32, transited: &str, times_s: (i64, i64)) -> Ticket {
-        let (client, service) = (name(client), name(SERVICE));
+        self.issue_for(SERVICE, client, flags, transited, times_s)
+    }
+
+    /// Encrypts with the first key in the keytab, whatever `service` is.
+    fn issue_for(
+        &self,
+        service: &str,
+        client: &str,
+        flags: u32,
+        transited: &str,
+        times_s: (i64, i64),
+    ) -> Ticket {
+        let (client, service) = (name(client), name(service));
         let service_key = &self.keytab.entries[0].key;
         let key = Key::random(service_key.etype());
         let part = asn1::fields([
@@ -148,6 +160,75 @@ fn a_ticket_cannot_be_used_under_another_name_or_without_the_service_key() {
 }
 
 #[test]
+fn a_ticket_for_another_name_is_accepted_only_with_a_key_of_the_service() {
+    let (mut realm, mut web) = (Realm::new(Etype::Aes256Sha1), Realm::new(Etype::Aes256Sha1));
+    web.keytab.entries[0].principal = name("HTTP/zk1@R");
+    realm.keytab.entries.extend(web.keytab.entries.clone());
+    let stranger = Realm::new(Etype::Aes256Sha1);
+    let tickets = [
+        (&realm, "zookeeper/alias@R"),
+        (&web, "HTTP/zk1@R"),
+        (&web, "HTTP/alias@R"),
+        (&web, SERVICE),
+        (&stranger, "zookeeper/alias@R"),
+    ]
+    .map(|(issuer, service)| issuer.issue_for(service, "alice@R", 0, "", (0, 900)));
+    let accepted = |realm: &Realm| {
+        tickets
+            .each_ref()
+            .map(|it| realm.log_in(it, NOW_US).is_ok())
+    };
+    assert_eq!(accepted(&realm), [true, false, false, false, false]);
+    let error = realm.log_in(&tickets[1], NOW_US);
+    assert!(matches!(error, Err(AcceptError::WrongService { .. })));
+    realm.acceptor = Acceptor::new(None, Duration::from_secs(300));
+    assert_eq!(accepted(&realm), [true, true, true, false, false]);
+}
+
+#[test]
+fn a_replay_is_rejected_under_another_service_name() {
+    let realm = Realm::new(Etype::Aes256Sha1);
+    let mut tokens = realm.log_in(&realm.ticket(), NOW_US).expect("a login");
+    let at = tokens[0].windows(3).position(|it| it == b"zk1");
+    tokens[0][at.expect("the name is in clear text") + 2] = b'2';
+    let again = replay(&realm.acceptor, &realm.keytab, &tokens);
+    assert!(matches!(again, Err(AcceptError::Replayed { .. })));
+}
+
+#[test]
+fn the_sequence_number_is_checked_only_if_the_client_requests_that() {
+    const FIRST: u32 = 1000;
+    let realm = Realm::new(Etype::Aes256Sha1);
+    let ticket = realm.ticket();
+    let is_accepted = |flags, sequence, key: &Key| {
+        let authenticator = messages::Authenticator {
+            time_us: NOW_US,
+            checksum: (gss::CHECKSUM_TYPE, &gss::checksum(gss::INTEGRITY | flags)),
+            sequence: Some(FIRST),
+        };
+        let request = ticket.request(0, usage::AUTHENTICATOR, &authenticator);
+        let context = gss::Context {
+            key: key.clone(),
+            is_acceptor_subkey: false,
+            acceptor_sequence: FIRST,
+            initiator_sequence: sequence,
+            checks_sequence: false,
+        };
+        let tokens = [
+            gss::frame(gss::AP_REQ, &request),
+            context.wrap(gss::Side::Initiator, &gss::NO_LAYER),
+        ];
+        replay(&realm.acceptor, &realm.keytab, &tokens).is_ok()
+    };
+    assert!(is_accepted(0, 0, &ticket.key));
+    assert!(!is_accepted(0, 0, &Key::random(Etype::Aes256Sha1)));
+    for flags in [gss::REPLAY, gss::SEQUENCE] {
+        assert!(is_accepted(flags, FIRST, &ticket.key));
+        assert!(!is_accepted(flags, 0, &ticket.key));
+    }
+}
+
+#[test]
 fn a_client_rejects_the_proof_from_an_earlier_login() {
     let realm = Realm::new(Etype::Aes128Sha1);
     let ticket = realm.ticket();
@@ -198,6 +279,7 @@ fn a_wrap_token_is_valid_only_unmodified_and_in_its_direction() {
         is_acceptor_subkey: true,
         acceptor_sequence: 5,
         initiator_sequence: 5,
+        checks_sequence: false,
     };
     let token = context.wrap(gss::Side::Initiator, b"data");
     let unwrap = |token: &[u8]| context.unwrap(gss::Side::Initiator, token);

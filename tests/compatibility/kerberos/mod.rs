@@ -3,13 +3,13 @@
 mod kdc;
 mod third_party;
 
-use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::{env, fs};
 
 use quorate_client::blocking::{Client, StartError};
 use quorate_client::{ConnectError, KerberosLogin, LoginFault, SaslLogin};
-use quorate_kerberos::{Credentials, Initiator, Ticket};
+use quorate_kerberos::{Credentials, Initiator, Ticket, TicketError};
 use quorate_protocol::{ErrorCode, Request, request};
 use quorate_tests::client::Connection;
 use quorate_tests::ensemble::Ensemble;
@@ -139,6 +139,51 @@ fn commands_log_in_with_a_cache_a_keytab_or_a_password_and_name_what_is_missing(
     kdc.stop();
     let unreachable = with(&kdc, &by_cache, "ls / --timeout 2s");
     assert_has(&unreachable.stderr, "KDC");
+}
+
+#[test]
+fn a_client_uses_only_the_keys_of_its_exact_name() {
+    let kdc = Kdc::start();
+    // The second export gives `Alice` the newest key in the keytab.
+    kdc.administer(
+        "addprinc -randkey Alice\nktadd -k unused.keytab Alice\nktadd -k alice.keytab Alice",
+    );
+    let ticket_of = |name| {
+        let login = kdc.login("alice.keytab").principal(name);
+        Credentials::new(login).ticket_for("localhost", now_us())
+    };
+    ticket_of("alice").unwrap();
+    ticket_of("Alice").unwrap();
+    assert!(matches!(ticket_of("ALICE"), Err(TicketError::File(_))));
+}
+
+#[test]
+fn commands_find_the_cache_that_kinit_names_with_parameters() {
+    let kdc = Kdc::start();
+    let cache = kdc.path("%{uid}-%{USERID}-%{euid}-%{username}%{null}");
+    let conf = fs::read_to_string(kdc.path("krb5.conf")).unwrap();
+    kdc.write(
+        "krb5.conf",
+        &format!("{conf}[libdefaults]\ndefault_ccache_name = FILE:{cache}\n"),
+    );
+    let configure = |command: &mut Command| {
+        kdc.configure(command);
+        command.env_remove("KRB5CCNAME");
+        command.envs(env::var_os("USER").map(|user| ("USER", user)));
+    };
+    let mut kinit = Command::new("kinit");
+    configure(kinit.args(["-k", "-t", &kdc.path("alice.keytab"), "alice"]));
+    assert!(run(kinit, "", LIMIT).unwrap().success);
+    let server = started(kdc.server(Product::Quorate));
+    let (address, auth) = (
+        server.connect_string(),
+        format!("kerberos:service={SERVICE}"),
+    );
+    let listed = quorate(
+        &["ls", "/", "--server", &address, "--auth", &auth],
+        configure,
+    );
+    assert!(listed.success, "{}", listed.stderr);
 }
 
 #[test]
