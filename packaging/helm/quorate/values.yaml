@@ -114,6 +114,10 @@ rollout:
   # Kubernetes restarts ready pods even while another is down, which can cost the quorum. With true, an upgrade in that
   # state restarts no pod; run it again once all pods are ready. Helm needs permission to get pods.
   holdWhileDegraded: true
+  # Make the API server refuse such a restart at any time: also after `helm rollback`, with tools that use
+  # `helm template`, and when a pod fails during a rollout. Recommended, but it needs Kubernetes 1.30 and permission to
+  # create a ValidatingAdmissionPolicy, which is cluster-scoped.
+  admissionPolicy: false
 
 # Pod anti-affinity that keeps servers on separate nodes: preferred, required or none.
 antiAffinity: preferred
