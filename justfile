@@ -109,7 +109,8 @@ bench *arguments:
 # Measure Quorate, etcd and ZooKeeper with slow disks and faulty links; needs root: `just gray-failures region --rounds 5`
 gray-failures *arguments:
     cargo build --profile dist -p quorate-cli
-    bench/gray/run.py --etcd-tools "$(tests/compatibility/etcd/install-etcd)" {{arguments}}
+    mvn -q -B -f bench/gray dependency:copy-dependencies -DoutputDirectory="$PWD/target/gray-zookeeper"
+    bench/gray/run.py --etcd-tools "$(tests/compatibility/etcd/install-etcd)" --zookeeper-classpath "target/gray-zookeeper/*" {{arguments}}
 
 # Test the client crate against ZooKeeper and Quorate: one server, three servers, and three with kills
 client: binary

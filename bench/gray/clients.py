@@ -10,18 +10,30 @@ from typing import Any
 ZOOKEEPER_PORT, ETCD_PORT = 2181, 2379
 FAILURES = (OSError, http.client.HTTPException, struct.error)
 # From ZooKeeper's ZooDefs.java and KeeperException.java.
-CREATE, GET_DATA, SYNC, NO_NODE = 1, 4, 9, -101
+CREATE, GET_DATA, SYNC, PING, PING_XID, NO_NODE = 1, 4, 9, 11, -2, -101
 
 
 def _sized(data: bytes) -> bytes:
     return struct.pack(">i", len(data)) + data
 
 
+class SessionExpired(ConnectionError):
+    pass
+
+
 class ZooKeeperClient:
-    def __init__(self, host: str, timeout_s: float) -> None:
+    def __init__(
+        self, host: str, timeout_s: float, session_ms: int = 40_000, session: tuple[int, bytes] | None = None
+    ) -> None:
+        """Resumes `session`, which is an ID and a password, or opens a new one."""
         self._socket = socket.create_connection((host, ZOOKEEPER_PORT), timeout_s)
         self._stream, self._xid = self._socket.makefile("rb"), 0
-        self._exchange(struct.pack(">iqiq", 0, 0, 40_000, 0) + _sized(bytes(16)))
+        number, password = session or (0, bytes(16))
+        response = self._exchange(struct.pack(">iqiq", 0, 0, session_ms, number) + _sized(password))
+        _, granted_ms, number, _, password = struct.unpack_from(">iiqi16s", response)
+        if granted_ms <= 0:
+            raise SessionExpired
+        self.session = (number, password)
 
     def _exchange(self, frame: bytes) -> bytes:
         self._socket.sendall(_sized(frame))
@@ -40,6 +52,9 @@ class ZooKeeperClient:
         self._call(
             CREATE, key, _sized(value) + struct.pack(">ii", 1, 31) + _sized(b"world") + _sized(b"anyone") + bytes(4)
         )
+
+    def ping(self) -> None:
+        self._exchange(struct.pack(">ii", PING_XID, PING))
 
     def sync(self) -> None:
         self._call(SYNC, "", b"")

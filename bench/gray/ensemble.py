@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import clients
-from clients import ETCD_PORT, FAILURES, ZOOKEEPER_PORT, EtcdClient, ZooKeeperClient
+from clients import ETCD_PORT, FAILURES, ZOOKEEPER_PORT, EtcdClient, SessionExpired, ZooKeeperClient
 from wires import Way, Wires, address
 
 PEER_PORT, ELECTION_PORT = 2888, 3888
@@ -38,12 +38,15 @@ def wait_until(condition: Callable[[], object], limit_s: float) -> bool:
 
 
 class Ensemble:
-    """Servers 1 to 3 vote. Server 4 is an observer, except in etcd, whose learners accept no writes."""
+    """Three voters by default. In etcd, `observers` vote too, because its learners accept no writes."""
 
     def __init__(self, system: str, programs: Programs, directory: Path) -> None:
         self.system, self.programs, self._directory = system, programs, directory
-        self.wires = Wires(4)
+        self.wires = Wires(5)
         self.ids = [1, 2, 3]
+        self.observers: list[int] = []
+        # Further lines of zoo.cfg.
+        self.settings: list[str] = []
         self.servers: dict[int, subprocess.Popen[bytes]] = {}
         self._helpers: list[subprocess.Popen[bytes]] = []
         self._has_tls = False
@@ -76,9 +79,10 @@ class Ensemble:
 
     def _zookeeper_command(self, server: int, data: Path) -> list[str | Path]:
         lines = [f"dataDir={data}", f"clientPort={ZOOKEEPER_PORT}", "tickTime=2000", "initLimit=10", "syncLimit=5"]
-        lines += ["maxClientCnxns=0", "admin.enableServer=false"]
+        lines += ["maxClientCnxns=0", "admin.enableServer=false", *self.settings]
         for it in self.ids:
-            lines.append(f"server.{it}={address(it)}:{PEER_PORT}:{ELECTION_PORT}{':observer' if it == 4 else ''}")
+            role = "observer" if it in self.observers else "participant"
+            lines.append(f"server.{it}={address(it)}:{PEER_PORT}:{ELECTION_PORT}:{role}")
         if self._has_tls:
             stores = {"keyStore": "both", "trustStore": "certificate"}
             lines += [f"ssl.quorum.{store}.location={self._directory}/{name}.pem" for store, name in stores.items()]
@@ -107,7 +111,7 @@ class Ensemble:
         """Starts the servers. Returns the leader and two followers."""
         for server in self.ids:
             self.start(server)
-        for server in self.ids[:3]:
+        for server in set(self.ids) - set(self.observers):
             if not wait_until(lambda it=server: self.client(it, 5).sync() is None, START_S):
                 raise RuntimeError(f"server {server} of {self.system} does not start: see {self._directory}")
         return self.roles()
@@ -152,32 +156,89 @@ class Ensemble:
 
 
 class Writer(threading.Thread):
-    """Creates keys through one server, one at a time, and reconnects after a failure."""
+    """Creates keys through one server, and reconnects after a failure.
+
+    If it `overlaps`, each write begins on schedule, on another connection if earlier writes are still waiting. A pause
+    then shows when the system recovers, and not when a lost request times out.
+    """
 
     _numbers = itertools.count()
 
-    def __init__(self, ensemble: Ensemble, server: int, value_bytes: int = 100, pause_s: float = 0.02) -> None:
+    def __init__(
+        self, ensemble: Ensemble, server: int, value_bytes: int = 100, pause_s: float = 0.02, overlaps: bool = False
+    ) -> None:
         super().__init__(daemon=True)
-        self._ensemble, self._server, self._value_bytes, self._pause_s = ensemble, server, value_bytes, pause_s
+        self._ensemble, self._server, self._value_bytes = ensemble, server, value_bytes
+        self._pause_s, self._overlaps = pause_s, overlaps
+        self._idle: list[EtcdClient | ZooKeeperClient] = []
+        self._lock = threading.Lock()
         self.acknowledged: dict[str, bytes] = {}
         # When each acknowledged write was sent, and when it was acknowledged.
         self.times: list[tuple[float, float]] = []
         # The longest time for which a write got neither a response nor a closed connection.
         self.longest_wait_s = 0.0
+        self.failures = 0
         self.is_stopped = False
         self.start()
 
     def run(self) -> None:
-        client = None
         while not self.is_stopped and not self._ensemble.is_closed:
-            key, value, sent = f"k{next(self._numbers)}", os.urandom(self._value_bytes), None
-            try:
-                client = client or self._ensemble.client(self._server)
-                sent = time.monotonic()
-                client.create(key, value)
+            if self._overlaps:
+                threading.Thread(target=self._write, daemon=True).start()
+            else:
+                self._write()
+            time.sleep(self._pause_s)
+
+    def _write(self) -> None:
+        key, value, sent = f"k{next(self._numbers)}", os.urandom(self._value_bytes), None
+        with self._lock:
+            client = self._idle.pop() if self._idle else None
+        try:
+            client = client or self._ensemble.client(self._server)
+            sent = time.monotonic()
+            client.create(key, value)
+        except FAILURES:
+            client = None
+        done = time.monotonic()
+        with self._lock:
+            self.longest_wait_s = max(self.longest_wait_s, done - (sent or done))
+            if client and sent:
                 self.acknowledged[key] = value
-                self.times.append((sent, time.monotonic()))
+                self.times.append((sent, done))
+                self._idle.append(client)
+                return
+            self.failures += 1
+            self._idle.clear()
+        time.sleep(0.1)
+
+
+class SessionHolder(threading.Thread):
+    """Keeps a ZooKeeper session alive as client libraries do.
+
+    It pings after a third of the timeout, and moves to the next server after two thirds without a response.
+    """
+
+    def __init__(self, ensemble: Ensemble, server: int, timeout_s: int) -> None:
+        super().__init__(daemon=True)
+        self._ensemble, self._server, self._timeout_s = ensemble, server, timeout_s
+        self._client = self._connect(None)
+        self.has_expired = False
+        self.start()
+
+    def _connect(self, session: tuple[int, bytes] | None) -> ZooKeeperClient:
+        return ZooKeeperClient(address(self._server), self._timeout_s / 3, self._timeout_s * 1000, session)
+
+    def run(self) -> None:
+        is_connected = True
+        while not self._ensemble.is_closed:
+            try:
+                if not is_connected:
+                    self._client, is_connected = self._connect(self._client.session), True
+                time.sleep(self._timeout_s / 3)
+                self._client.ping()
+            except SessionExpired:
+                self.has_expired = True
+                return
             except FAILURES:
-                client = None
-            self.longest_wait_s = max(self.longest_wait_s, time.monotonic() - sent if sent else 0)
-            time.sleep(self._pause_s if client else 0.1)
+                self._server, is_connected = self._server % len(self._ensemble.ids) + 1, False
+                time.sleep(0.1)
