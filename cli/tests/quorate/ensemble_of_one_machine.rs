@@ -1,5 +1,9 @@
 //! `quorate health` and `status` where the `server.N` lines do not say where clients go: nobody can ask the other servers.
 
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 
 use quorate_ports::reserve_port;
@@ -70,6 +74,43 @@ fn each_server_gives_the_same_verdict_and_a_dead_one_has_its_id() {
     until("health exits without a quorum", || checking.is_finished());
     let verdict = checking.join().expect("the exit code is 8");
     assert!(verdict.contains("not served"), "{verdict}");
+}
+
+/// Relays one connection. The first response to `srvr` reports a follower, as all servers do during a transfer.
+fn relay(mut client: TcpStream, upstream: &str, has_led: &AtomicBool) -> io::Result<()> {
+    let (mut server, mut first) = (TcpStream::connect(upstream)?, [0; 4]);
+    client.read_exact(&mut first)?;
+    server.write_all(&first)?;
+    if &first == b"srvr" && !has_led.swap(true, Relaxed) {
+        let response = io::read_to_string(server)?.replace("standalone", "follower");
+        return client.write_all(response.as_bytes());
+    }
+    let (mut from, mut to) = (client.try_clone()?, server.try_clone()?);
+    thread::spawn(move || io::copy(&mut from, &mut to));
+    io::copy(&mut server, &mut client)?;
+    client.shutdown(Shutdown::Write)
+}
+
+#[test]
+fn health_finds_a_leader_that_took_over_during_the_check() {
+    let folder = TempDir::new().expect("a temporary directory");
+    let mut server = Server::start(folder.path(), &["--client-address", "127.0.0.1"]);
+    let upstream = address(&mut server);
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let relayed = listener.local_addr().expect("an address").to_string();
+    let has_led = Arc::new(AtomicBool::new(false));
+    let shared = Arc::clone(&has_led);
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let (upstream, has_led) = (upstream.clone(), Arc::clone(&shared));
+            thread::spawn(move || relay(client, &upstream, &has_led));
+        }
+    });
+    said(
+        &quorate(&["health", "--server", &relayed, "--timeout", "1m"]),
+        0,
+    );
+    assert!(has_led.load(Relaxed));
 }
 
 fn until_verdict(address: &str, code: i32, verdict: &str) {

@@ -82,8 +82,19 @@ pub(crate) async fn run(cli: &Cli, given: &Health) -> Result<Exit, Failure> {
         print(cli, &health)?;
         return Ok(Exit::Unavailable);
     };
-    let survey = survey?;
+    let mut survey = survey?;
     let asker = Asker::new(cli);
+    // A survey during a change of leader shows no leader, or two. A successful write shows that the change is over.
+    let mut first_probe = None;
+    if !shows_one_leader(&survey) {
+        let probed = probe(cli, &asker, &survey, deadline).await;
+        if !probed.as_ref().is_err_and(|it| it.exit != Exit::Denied) {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let again = timeout_at(deadline, survey_within(cli, WORDS, left / 2)).await;
+            survey = again.ok().and_then(Result::ok).unwrap_or(survey);
+        }
+        first_probe = Some(probed);
+    }
     for server in survey.servers.iter().filter(|server| !serves(server)) {
         let vouched = survey.vouched(server);
         let why = match &server.said {
@@ -116,7 +127,12 @@ pub(crate) async fn run(cli: &Cli, given: &Health) -> Result<Exit, Failure> {
     let (behind, agree, probed) = tokio::join!(
         timeout_at(deadline, behind(&asker, &survey)),
         timeout_at(deadline, digests::compare(&asker, &survey.servers)),
-        probe(cli, &asker, &survey, deadline),
+        async {
+            match first_probe {
+                Some(probed) => probed,
+                None => probe(cli, &asker, &survey, deadline).await,
+            }
+        },
     );
     let behind = behind.unwrap_or_else(|_| unknown());
     let differing = survey.servers.iter().zip(agree.unwrap_or_default());
@@ -239,6 +255,15 @@ fn several_leaders(survey: &Survey) -> Option<String> {
             names.join(", ")
         )
     })
+}
+
+/// Returns true if the survey has exactly one leader. Servers of Quorate must also have passed on its list of members.
+fn shows_one_leader(survey: &Survey) -> bool {
+    let said = || survey.servers.iter().filter_map(|it| it.said.as_ref().ok());
+    let has_leader = survey.leader().is_some()
+        || said().any(|it| matches!(it.role(), Some("leader" | "standalone")))
+            && !said().any(Said::knows_no_leader);
+    has_leader && several_leaders(survey).is_none()
 }
 
 fn serves(server: &Server) -> bool {
