@@ -39,6 +39,7 @@ impl Consensus {
     pub async fn hand_over(&self, to: Option<u64>) -> Result<u64, HandOverError> {
         let own = self.author.server;
         let before = self.raft.leadership();
+        let delays = self.members.longest_transfer_delays();
         match before {
             Leadership::Unknown => return Err(HandOverError::NoLeader),
             Leadership::Mine { .. } if to == Some(own) => return Ok(own),
@@ -46,7 +47,11 @@ impl Consensus {
             Leadership::Other { leader, .. } if to == Some(leader) => return Ok(leader),
             Leadership::Other { leader, .. } => {
                 let request = PeerRequest::HandOver { to };
-                match self.peers.ask(leader, request, HAND_OVER_PATIENCE).await {
+                match self
+                    .peers
+                    .ask(leader, request, HAND_OVER_PATIENCE + delays)
+                    .await
+                {
                     Ok(PeerResponse::Done) => {}
                     Ok(PeerResponse::Refused { reason }) => {
                         return Err(HandOverError::ByLeader { leader, reason });
@@ -67,7 +72,7 @@ impl Consensus {
                 known = self.raft.leadership_after(known).await?;
             }
         };
-        let leader = tokio::time::timeout(NEWS_PATIENCE, news).await;
+        let leader = tokio::time::timeout(NEWS_PATIENCE + delays, news).await;
         let leader = leader.ok().flatten().ok_or(HandOverError::NoLeader)?;
         match to {
             // It took over, and lost an election before this server heard of it.

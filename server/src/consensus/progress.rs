@@ -1,4 +1,4 @@
-//! Whether a follower makes progress.
+//! Whether a server makes progress, and how its peers compare.
 //!
 //! A follower regularly requests a read index and applies the log up to it (see `serving.rs`). That probe needs everything
 //! that its clients need: the leader, the links in both directions, and the local log. `serving::stalls` decides what to do
@@ -7,12 +7,14 @@
 //! A probe's messages are small. So a forwarded write that breaks one connection after another, as on a link that drops large
 //! packets, counts as an unfinished probe too.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 use super::Consensus;
@@ -20,16 +22,45 @@ use super::extra::NoFields;
 use super::leadership::Leadership;
 use super::timings::RESPONSE_TIMEOUT;
 
-/// The name of the request, which is part of the peer protocol. The response is true if the peer admits clients and has
-/// just finished a probe.
+/// The name of the request, which is part of the peer protocol. The response is a [`Term`] if the peer admits clients and
+/// has just finished a probe.
 pub(crate) const CAN_SERVE: &str = "can-serve";
+/// The round trips that a follower may need to follow a new leader. Both sides connect, perhaps with TLS, and the leader finds
+/// the end of the follower's log, sends entries and commits them.
+const FOLLOW_ROUND_TRIPS: u32 = 12;
 
 #[derive(Debug)]
 pub(super) struct Progress {
     pub(super) interval: Duration,
-    probe: Mutex<Option<Probe>>,
+    probes: Mutex<Probes>,
     undelivered: Mutex<Option<Undelivered>>,
     is_stalled: AtomicBool,
+    /// The last contact with a quorum before the most recent partition.
+    partitioned_after: Mutex<Option<Instant>>,
+}
+
+#[derive(Debug, Default)]
+struct Probes {
+    /// The unfinished probe, and the term of its latest request.
+    current: Option<(Probe, Option<Term>)>,
+    /// The term of the last probe that finished, and how long it took.
+    last_term: Option<Term>,
+    last_took: Duration,
+}
+
+/// A leader and its term. The field names are part of the peer protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Term {
+    leader: u64,
+    number: u64,
+}
+
+/// A peer that has proved that it can serve clients.
+#[derive(Debug)]
+pub(crate) struct ServingPeer {
+    pub(crate) term: Term,
+    /// How long the proof took.
+    pub(crate) took: Duration,
 }
 
 /// The oldest write in flight when the stream to a leader last broke.
@@ -41,36 +72,28 @@ struct Undelivered {
     since: Option<Instant>,
 }
 
-/// A probe that has not finished. It makes progress whenever this value changes.
+/// A probe that has not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Probe {
-    pub(crate) begun: Instant,
-    /// The last applied entry, once the read index is confirmed.
-    applied: Option<u64>,
+    begun: Instant,
 }
 
 impl Progress {
     pub(super) fn new(interval: Duration) -> Self {
         Self {
             interval,
-            probe: Mutex::default(),
+            probes: Mutex::default(),
             undelivered: Mutex::default(),
             is_stalled: AtomicBool::new(false),
+            partitioned_after: Mutex::default(),
         }
     }
 
     /// A retry continues the same probe.
-    pub(super) fn on_request(&self) {
-        self.probe.lock().get_or_insert_with(|| Probe {
-            begun: Instant::now(),
-            applied: None,
-        });
-    }
-
-    pub(super) fn on_confirmed(&self) {
-        if let Some(probe) = &mut *self.probe.lock() {
-            probe.applied = Some(0);
-        }
+    pub(super) fn on_request(&self, term: Option<Term>) {
+        let current = &mut self.probes.lock().current;
+        let begun = current.map_or_else(Instant::now, |(probe, _)| probe.begun);
+        *current = Some((Probe { begun }, term));
     }
 
     pub(super) fn on_stream_broken(&self, leadership: Leadership, write: (u64, u64)) {
@@ -84,14 +107,33 @@ impl Progress {
         });
     }
 
+    /// A leader calls this without having begun a probe.
     pub(super) fn on_finished(&self) {
-        *self.probe.lock() = None;
+        let mut probes = self.probes.lock();
+        probes.last_took = Duration::ZERO;
+        if let Some((probe, term)) = probes.current.take() {
+            (probes.last_term, probes.last_took) = (term, probe.begun.elapsed());
+        }
+    }
+
+    /// Returns true if a partition was detected after `last_contact`. Any newer contact with a quorum ends it.
+    pub(super) fn is_partitioned(&self, last_contact: Option<Instant>) -> bool {
+        last_contact <= *self.partitioned_after.lock()
     }
 }
 
 impl Consensus {
     pub(crate) fn probe_interval(&self) -> Duration {
         self.progress.interval
+    }
+
+    pub(super) fn known_term(&self) -> Option<Term> {
+        let (leader, number) = match self.raft.leadership() {
+            Leadership::Mine { term } => (self.author.server, term),
+            Leadership::Other { leader, term } => (leader, term),
+            Leadership::Unknown => return None,
+        };
+        Some(Term { leader, number })
     }
 
     pub(crate) fn unfinished_probe(&self) -> Option<Probe> {
@@ -103,16 +145,24 @@ impl Consensus {
         }) = undelivered
             && (self.raft.leadership(), self.proposals.front()) == (leadership, Some(write))
         {
-            return Some(Probe {
-                begun,
-                applied: None,
-            });
+            return Some(Probe { begun });
         }
-        let probe = (*self.progress.probe.lock())?;
-        let applied = probe
-            .applied
-            .map(|_| self.raft.applied_index().unwrap_or(0));
-        Some(Probe { applied, ..probe })
+        self.progress.probes.lock().current.map(|(probe, _)| probe)
+    }
+
+    /// Returns how long the last probe took, or the age of the unfinished one if that is longer.
+    pub(crate) fn probe_time(&self) -> Duration {
+        let age = self.unfinished_probe().map(|probe| probe.begun.elapsed());
+        let last_took = self.progress.probes.lock().last_took;
+        last_took.max(age.unwrap_or_default())
+    }
+
+    /// Returns how long a healthy follower may take to follow the leader of `term`: zero once it has finished a probe in it.
+    pub(crate) fn time_to_follow(&self, term: Term) -> Duration {
+        if self.progress.probes.lock().last_term == Some(term) {
+            return Duration::ZERO;
+        }
+        FOLLOW_ROUND_TRIPS * self.members.vitals.last_round_trip(term.leader)
     }
 
     /// Returns true while this server makes no progress although a peer does.
@@ -120,23 +170,22 @@ impl Consensus {
         self.progress.is_stalled.load(Relaxed)
     }
 
-    /// Returns the previous value.
-    pub(crate) fn set_stalled(&self, is_stalled: bool) -> bool {
-        self.progress.is_stalled.swap(is_stalled, Relaxed)
+    pub(crate) fn set_stalled(&self, is_stalled: bool) {
+        self.progress.is_stalled.store(is_stalled, Relaxed);
     }
 
-    /// Runs one probe for a peer. Returns whether it has finished in time.
-    pub(crate) async fn probe(&self) -> bool {
+    /// Runs one probe for a peer. Returns the current term if it has finished in time.
+    pub(crate) async fn probe(&self) -> Option<Term> {
         let probe = async {
             self.replica.reach(self.read_index().await?).await;
-            Some(())
+            self.known_term()
         };
         let limit = 2 * self.progress.interval + self.election_pause.election_time();
-        matches!(timeout(limit, probe).await, Ok(Some(())))
+        timeout(limit, probe).await.ok()?
     }
 
-    /// Returns the time that the first peer took to prove that it can serve clients.
-    pub(crate) async fn first_serving_peer(&self) -> Option<Duration> {
+    /// Returns the first peer that proves that it can serve clients.
+    pub(crate) async fn first_serving_peer(&self) -> Option<ServingPeer> {
         let begun = Instant::now();
         let ask = |server| {
             self.peers
@@ -145,10 +194,48 @@ impl Consensus {
         let mut responses: FuturesUnordered<_> =
             self.raft.view().others().into_iter().map(ask).collect();
         while let Some(response) = responses.next().await {
-            if response == Ok(true) {
-                return Some(begun.elapsed());
+            if let Ok(Some(term)) = response {
+                let took = begun.elapsed();
+                return Some(ServingPeer { term, took });
             }
         }
         None
+    }
+
+    /// Returns the time of the last confirmed contact with a quorum.
+    pub(crate) fn last_contact(&self) -> Option<Instant> {
+        self.reads.count_applied();
+        self.contact
+            .followed_since(&self.raft.view(), Instant::now());
+        self.contact.majority_at()
+    }
+
+    /// Makes this server count as having no quorum until it has newer contact than `last_contact`.
+    pub(crate) fn set_partitioned(&self, last_contact: Option<Instant>) {
+        *self.progress.partitioned_after.lock() = last_contact;
+    }
+
+    pub(crate) fn other_voters(&self) -> BTreeSet<u64> {
+        let mut voters = self.raft.view().voters();
+        voters.remove(&self.author.server);
+        voters
+    }
+
+    /// Returns true if `servers` could elect a leader.
+    pub(crate) fn is_quorum(&self, servers: &BTreeSet<u64>) -> bool {
+        let is_majority =
+            |voters: &BTreeSet<u64>| 2 * voters.intersection(servers).count() > voters.len();
+        !servers.is_empty() && self.raft.view().voter_sets().iter().all(is_majority)
+    }
+
+    pub(crate) fn longest_round_trip_to_a_voter(&self) -> Duration {
+        let voters = self.other_voters().into_iter();
+        let round_trips = voters.map(|voter| self.members.vitals.last_round_trip(voter));
+        round_trips.max().unwrap_or_default()
+    }
+
+    /// Returns true if the host of `server` accepts or refuses a connection. The caller limits the time.
+    pub(crate) async fn is_host_reachable(&self, server: u64) -> bool {
+        self.peers.is_host_reachable(server).await
     }
 }

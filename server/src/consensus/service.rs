@@ -100,6 +100,9 @@ impl Service for Consensus {
         if request.name() == super::vitals::REQUEST {
             return self.answer_vitals(from, &request);
         }
+        if request.name() == super::vitals::ECHO {
+            return super::vitals::answer_echo(&request);
+        }
         match self.extra.get() {
             Some(handler) => handler(request).await,
             None => Err(request.unknown()),

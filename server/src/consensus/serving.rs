@@ -31,6 +31,7 @@ impl Consensus {
     fn has_quorum(&self) -> bool {
         self.reads.count_applied();
         self.contact.is_kept(&self.raft.view(), Instant::now())
+            && !self.progress.is_partitioned(self.contact.majority_at())
     }
 
     /// Returns the time since the last confirmed contact with a quorum, or `None` before the first.
@@ -87,13 +88,12 @@ impl Consensus {
             let confirmed = match leads {
                 true => None,
                 false => {
-                    self.progress.on_request();
+                    self.progress.on_request(self.known_term());
                     self.reads.request(Vec::new()).await
                 }
             };
             let is_heard = match confirmed {
                 Some(ReadIndex { index, .. }) => {
-                    self.progress.on_confirmed();
                     let wait = self.raft.wait(None);
                     let applied = wait.applied_index_at_least(Some(index), "hear");
                     applied.await.is_ok()

@@ -25,7 +25,7 @@ pub use self::forward_stream::ForwardStream;
 pub use self::rpc_lane::RpcLane;
 
 use self::connection::{
-    HANDSHAKE_PATIENCE, Target, connect, dial, is_port_closed, lost, read_answer,
+    HANDSHAKE_PATIENCE, Target, connect, dial, is_host_reachable, is_port_closed, lost, read_answer,
 };
 use self::control_lane::{PendingRequest, REQUESTS_MAX, control_lane};
 use super::traffic::{PeerTraffic, Traffic};
@@ -104,6 +104,14 @@ impl Peers {
         book.set_agreed([(server, address)].into());
         Self {
             book: Arc::new(book),
+            known: Arc::default(),
+            ..self.clone()
+        }
+    }
+
+    /// A handle that shares no connection with this one. It knows no members yet.
+    pub(crate) fn with_own_connections(&self) -> Self {
+        Self {
             known: Arc::default(),
             ..self.clone()
         }
@@ -270,6 +278,11 @@ impl Peers {
             Ok(known) => is_port_closed(&known.target).await,
             Err(_) => false,
         }
+    }
+
+    /// Returns true if a host of `server` accepts or refuses a connection. The caller limits the time.
+    pub(crate) async fn is_host_reachable(&self, server: u64) -> bool {
+        is_host_reachable(&self.target(server)).await
     }
 
     /// Asks a server for its status. Neither of the two need belong to an ensemble.

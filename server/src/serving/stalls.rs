@@ -1,92 +1,201 @@
-//! Sends clients to other servers when this follower makes no progress although a peer does.
+//! Sends clients to other servers when this server cannot serve them and its peers can, or may be able to.
 //!
-//! The cause may be a broken link to the leader, a link that drops large packets, or a disk that hangs. Without this, clients
-//! would wait until the quorum-loss timeout, and lose their sessions or leases first. During an election, without a quorum,
-//! or when all servers are equally slow, no peer does better, so the clients stay.
+//! Without this, clients would wait until the quorum-loss timeout, and lose their sessions or leases first. There are two cases:
+//!
+//! - **A stall:** this follower's probe does not finish, and a peer's does. The cause may be a broken link to the leader, a link
+//!   that is too thin or drops large packets, or a disk that hangs.
+//! - **A partition:** this server has no quorum, and the voters whose hosts it cannot reach could form one without it.
+//!
+//! Neither applies during an election, when a quorum of servers has exited or is paused, or when all servers are equally slow. No
+//! peer does better then, so the clients stay.
 
+use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;
 
 use super::admission::Service;
 use super::services::Services;
 use crate::consensus::Consensus;
-use crate::consensus::progress::Probe;
+use crate::consensus::progress::{Probe, ServingPeer, Term};
 use crate::replica::outbox::Disconnect;
 
 /// Checks for progress in one probe interval.
 const CHECKS_PER_PROBE: u32 = 4;
-/// Checks without progress, after a peer has shown progress, that make a stall. The measured delays add to them.
+/// Checks without progress that make a stall. The measured delays add to them.
 const STALL_CHECKS: u32 = 6;
+/// Further checks for a server that is applying entries, because a burst of writes may have caused its lag.
+const LAG_CHECKS: u32 = 4;
+/// Attempts to reach each host within `STALL_CHECKS`, so that a lost packet is not taken for a partition.
+const CONNECT_ATTEMPTS: u32 = 3;
 
 /// The reason, for the log and the health checks.
-pub(crate) const STALLED: &str = "this server cannot reach the leader or apply its entries, and other servers can: check \
-    its disk and its link to the leader";
+pub(crate) const STALLED: &str = "this server cannot reach the leader or keep up with its entries, and other servers can: \
+    check its disk, its CPU and its link to the leader";
 
 /// Runs until it is dropped.
 pub(crate) async fn watch(server: Arc<Services>) {
     let consensus = &server.consensus;
     consensus.settled().await;
     let step = consensus.probe_interval() / CHECKS_PER_PROBE;
-    loop {
-        sleep(step).await;
-        let Some(probe) = consensus.unfinished_probe() else {
-            continue;
-        };
-        tokio::select! {
-            biased;
-            () = progress(consensus, probe, step) => {}
-            () = compare_with_peers(&server, step) => {}
-        }
-        consensus.set_stalled(false);
-    }
+    let watcher = Watcher {
+        server: &server,
+        consensus,
+        step,
+    };
+    tokio::join!(watcher.watch_probes(), watcher.watch_contact());
 }
 
-/// Resolves when `probe` makes progress. A stall ends only when the probe has finished and the disk responds, because
-/// clients that returned sooner would be sent away again.
-async fn progress(consensus: &Consensus, probe: Probe, step: Duration) {
-    loop {
-        sleep(step).await;
-        let now = consensus.unfinished_probe();
-        let has_progressed = match consensus.is_stalled() {
-            true => {
-                now.is_none_or(|now| now.begun != probe.begun)
+struct Watcher<'a> {
+    server: &'a Services,
+    consensus: &'a Consensus,
+    /// The time between two checks.
+    step: Duration,
+}
+
+impl Watcher<'_> {
+    /// Sleeps in steps, so that a pause of this process does not count.
+    async fn wait(&self, mut left: Duration) {
+        while !left.is_zero() {
+            sleep(self.step.min(left)).await;
+            left = left.saturating_sub(self.step);
+        }
+    }
+
+    async fn until(&self, is_reached: impl Fn() -> bool) {
+        while !is_reached() {
+            sleep(self.step).await;
+        }
+    }
+
+    fn send_clients_away(&self, reason: &str) {
+        tracing::warn!("sending clients to other servers: {reason}");
+        let replica = &self.server.replica;
+        replica.cut_sessions(false, Disconnect::NoQuorum);
+    }
+
+    async fn watch_probes(&self) {
+        let consensus = self.consensus;
+        loop {
+            sleep(self.step).await;
+            let Some(probe) = consensus.unfinished_probe() else {
+                continue;
+            };
+            tokio::select! {
+                biased;
+                () = self.until(|| consensus.unfinished_probe() != Some(probe)) => continue,
+                () = self.peer_stays_ahead() => {}
+            }
+            if consensus.unfinished_probe() == Some(probe) {
+                consensus.set_stalled(true);
+                self.send_clients_away(STALLED);
+                self.stall_ends(probe).await;
+                consensus.set_stalled(false);
+            }
+        }
+    }
+
+    /// How much longer than `peer` a healthy follower may take for a probe.
+    fn allowance(&self, peer: &ServingPeer) -> Duration {
+        self.step * STALL_CHECKS + 2 * self.server.log.sync_time() + peer.took
+    }
+
+    /// Resolves when peers have been serving for longer than this server would need to do the same.
+    async fn peer_stays_ahead(&self) {
+        let consensus = self.consensus;
+        loop {
+            sleep(self.step).await;
+            if let Some(peer) = consensus.first_serving_peer().await {
+                let applied = self.server.replica.last_zxid();
+                self.wait(self.allowance(&peer) + consensus.time_to_follow(peer.term))
+                    .await;
+                if self.server.replica.last_zxid() != applied {
+                    self.wait(self.step * LAG_CHECKS).await;
+                }
+                let again = consensus.first_serving_peer().await;
+                if again.is_some_and(|again| again.term == peer.term) {
+                    return;
+                }
+            }
+            sleep(consensus.probe_interval()).await;
+        }
+    }
+
+    /// Resolves when no peer does better, or when a later probe has finished promptly and the disk responds. Clients that
+    /// returned sooner would be sent away again.
+    async fn stall_ends(&self, stalled: Probe) {
+        let consensus = self.consensus;
+        while let Some(peer) = consensus.first_serving_peer().await {
+            for _ in 0..CHECKS_PER_PROBE {
+                sleep(self.step).await;
+                if consensus.unfinished_probe() != Some(stalled)
+                    && consensus.probe_time() < self.allowance(&peer) + peer.took
                     && consensus.members().writing_for() < Some(consensus.probe_interval())
+                {
+                    return;
+                }
             }
-            false => now != Some(probe),
-        };
-        if has_progressed {
-            return;
         }
     }
-}
 
-async fn compare_with_peers(server: &Services, step: Duration) {
-    let consensus = &server.consensus;
-    loop {
-        sleep(step).await;
-        let mut peer = consensus.first_serving_peer().await;
-        if let Some(took) = peer.filter(|_| !consensus.is_stalled()) {
-            // After an election, this server may be two syncs and a few round trips behind the peer.
-            let mut left = step * STALL_CHECKS + 2 * server.log.sync_time() + took;
-            // In steps, so that a pause of this process does not count.
-            while !left.is_zero() {
-                sleep(step.min(left)).await;
-                left = left.saturating_sub(step);
+    async fn watch_contact(&self) {
+        let consensus = self.consensus;
+        loop {
+            let contact = consensus.last_contact();
+            let is_renewed = || consensus.last_contact() != contact;
+            tokio::select! {
+                biased;
+                () = self.until(is_renewed) => continue,
+                () = self.quorum_is_out_of_reach() => {}
             }
-            peer = consensus.first_serving_peer().await;
+            if !is_renewed() {
+                consensus.set_partitioned(contact);
+                self.send_clients_away(
+                    "this server cannot reach the hosts of a quorum, which may be serving without it: check the network",
+                );
+                self.until(is_renewed).await;
+            }
         }
-        let was_stalled = consensus.set_stalled(peer.is_some());
-        if peer.is_some() && !was_stalled {
-            tracing::warn!("sending clients to other servers: {STALLED}");
-            server.replica.cut_sessions(false, Disconnect::NoQuorum);
+    }
+
+    /// Resolves when the voters whose hosts do not respond form a quorum. A host responds even if its server has exited or is
+    /// paused.
+    async fn quorum_is_out_of_reach(&self) {
+        let consensus = self.consensus;
+        loop {
+            let window = self.step * STALL_CHECKS + consensus.longest_round_trip_to_a_voter();
+            self.wait(window).await;
+            let mut silent: BTreeSet<u64> = consensus.other_voters();
+            let reach = |(voter, attempt): (u64, u32)| async move {
+                self.wait(self.step * STALL_CHECKS * attempt / CONNECT_ATTEMPTS)
+                    .await;
+                consensus.is_host_reachable(voter).await.then_some(voter)
+            };
+            let mut attempts: FuturesUnordered<_> = silent
+                .iter()
+                .flat_map(|voter| (0..CONNECT_ATTEMPTS).map(move |attempt| (*voter, attempt)))
+                .map(reach)
+                .collect();
+            let mut over = pin!(self.wait(window));
+            while consensus.is_quorum(&silent) {
+                tokio::select! {
+                    biased;
+                    Some(reached) = attempts.next() => silent.retain(|voter| Some(*voter) != reached),
+                    () = &mut over => return,
+                }
+            }
         }
-        sleep(consensus.probe_interval()).await;
     }
 }
 
 /// Responds to [`CAN_SERVE`](crate::consensus::progress::CAN_SERVE).
-pub(super) async fn can_serve(server: &Services) -> bool {
-    server.admission() == Ok(Service::Full) && server.consensus.probe().await
+pub(super) async fn can_serve(server: &Services) -> Option<Term> {
+    match server.admission() {
+        Ok(Service::Full) => server.consensus.probe().await,
+        _ => None,
+    }
 }

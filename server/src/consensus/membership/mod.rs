@@ -64,6 +64,8 @@ pub struct Members {
     pub(super) server: u64,
     pub(super) cluster: Arc<Cluster>,
     pub(super) peers: Peers,
+    /// Separate connections for testing links with large packets.
+    pub(super) echo_peers: Peers,
     pub(super) replica: Arc<Replica>,
     pub(super) zxids: Arc<Zxids>,
     pub(super) log: Arc<Log>,
@@ -101,6 +103,7 @@ impl Members {
             server: parts.server,
             cluster: Arc::clone(cluster),
             peers: parts.peers.clone(),
+            echo_peers: parts.peers.with_own_connections(),
             replica: Arc::clone(&parts.replica),
             zxids: Arc::clone(&applied.zxids),
             log: Arc::clone(parts.log.log()),

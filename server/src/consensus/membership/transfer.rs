@@ -27,6 +27,7 @@ impl Members {
     /// Makes another server the leader if this one leads. Returns whether it no longer leads.
     pub(in crate::consensus) async fn transfer_leadership(&self, patience: Duration) -> bool {
         let _transferring = self.transferring.lock().await;
+        let patience = patience + self.longest_transfer_delays();
         if self.try_successors(patience).await && self.raft.leads() {
             self.suspend_heartbeats().await;
         }
@@ -66,8 +67,7 @@ impl Members {
             }
             Some(known)
         };
-        // The last entries and two votes are synced, and the winner connects.
-        let delays = 3 * self.log.sync_time() + 6 * self.peers.longest_round_trip();
+        let delays = self.longest_transfer_delays();
         let next = tokio::time::timeout(2 * TRANSFER_ATTEMPT + delays, takes_over).await;
         if self.raft.leads() {
             self.suspend_heartbeats().await;
@@ -76,6 +76,24 @@ impl Members {
             Ok(Some(Leadership::Other { leader, .. })) if leader == to => Ok(()),
             _ => Err(HandOverError::Missed(to)),
         }
+    }
+
+    /// Returns what slow disks and links add to a transfer to `server`. It finishes a sync, and syncs the last entries and its
+    /// vote. Its peers sync their votes, perhaps behind another sync, and it connects to them.
+    fn transfer_delays(&self, server: u64) -> Duration {
+        let sync = match server == self.server {
+            true => self.log.sync_time(),
+            false => self.vitals.sync_time(server),
+        };
+        let round_trip = self.vitals.last_round_trip(server);
+        5 * sync + 6 * round_trip.max(self.peers.longest_round_trip())
+    }
+
+    /// Returns the delays of a transfer that involves the slowest voter.
+    pub(in crate::consensus) fn longest_transfer_delays(&self) -> Duration {
+        let voters = self.raft.view().voters().into_iter();
+        let delays = voters.map(|server| self.transfer_delays(server));
+        delays.max().unwrap_or_default()
     }
 
     /// `to`, if it can lead.
@@ -109,7 +127,8 @@ impl Members {
                 break;
             }
             let changed = self.raft.leadership_after(now);
-            let _ = tokio::time::timeout(TRANSFER_ATTEMPT.min(left), changed).await;
+            let attempt = TRANSFER_ATTEMPT + self.transfer_delays(to);
+            let _ = tokio::time::timeout(attempt.min(left), changed).await;
         }
         !tried.is_empty()
     }

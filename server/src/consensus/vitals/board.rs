@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::large_packets::RETEST_AFTER;
 use super::{Link, Reports, Vitals};
 use crate::config::placement::Placement;
 
@@ -35,8 +36,18 @@ struct Inner {
 struct Probe {
     /// The last two round trips, of which the shorter counts: the other may include a stall or a handshake.
     round_trips: Option<[Duration; 2]>,
+    /// The round trip when the peer last responded, even if it no longer does.
+    last_round_trip: Duration,
     since: Instant,
     loses_entries_since: Option<Instant>,
+    /// The time of the last test with large packets, and the number of consecutive failures.
+    tested: Option<(Instant, u32)>,
+}
+
+impl Probe {
+    fn failed_tests(&self) -> u32 {
+        self.tested.map_or(0, |(_, failures)| failures)
+    }
 }
 
 pub(super) fn micros(span: Duration) -> u64 {
@@ -78,16 +89,62 @@ impl Board {
     ) {
         let mut inner = self.inner.lock();
         let last = inner.probes.remove(&server);
+        let last_round_trip = last
+            .as_ref()
+            .map_or(Duration::ZERO, |it| it.last_round_trip);
         // A peer that was down has also lost entries, which says nothing about the link once it is back.
         let last = last.filter(|last| last.round_trips.is_some() == took.is_some());
         let previous = last.as_ref().and_then(|last| Some(last.round_trips?[1]));
         let losing_since = last.as_ref().and_then(|last| last.loses_entries_since);
+        let round_trips = took.map(|took| [previous.unwrap_or(took), took]);
         let probe = Probe {
-            round_trips: took.map(|took| [previous.unwrap_or(took), took]),
+            round_trips,
+            last_round_trip: round_trips.map_or(last_round_trip, |[one, other]| one.min(other)),
+            tested: last.as_ref().and_then(|last| last.tested),
             since: last.map_or(now, |last| last.since),
             loses_entries_since: loses_entries.then(|| losing_since.unwrap_or(now)),
         };
         inner.probes.insert(server, probe);
+    }
+
+    /// Returns the round trip to a voter when it last responded; zero if it never has.
+    pub(in crate::consensus) fn last_round_trip(&self, server: u64) -> Duration {
+        let inner = self.inner.lock();
+        let probe = inner.probes.get(&server);
+        probe.map_or(Duration::ZERO, |probe| probe.last_round_trip)
+    }
+
+    /// Returns the time of a peer's recent syncs, as it last reported them; zero if it never has.
+    pub(in crate::consensus) fn sync_time(&self, server: u64) -> Duration {
+        let inner = self.inner.lock();
+        let report = inner.reports.get(&server);
+        Duration::from_micros(report.map_or(0, |(vitals, _)| vitals.sync_us))
+    }
+
+    /// Returns the voters whose links are due for a test with large packets. A test covers both directions, so the end with
+    /// the lower ID runs it. An end that has seen a failure repeats the test until it passes.
+    pub(super) fn links_to_test(&self, own: u64, now: Instant) -> Vec<u64> {
+        let is_due = |server: u64, probe: &Probe| match probe.tested {
+            _ if probe.round_trips.is_none() => false,
+            Some((_, 1..)) => true,
+            tested => own < server && tested.is_none_or(|(at, _)| now >= at + RETEST_AFTER),
+        };
+        let inner = self.inner.lock();
+        let due = inner
+            .probes
+            .iter()
+            .filter(|(id, probe)| is_due(**id, probe));
+        due.map(|(server, _)| *server).collect()
+    }
+
+    /// The result is ignored if small requests fail too.
+    pub(super) fn on_link_test(&self, server: u64, has_passed: bool, now: Instant) {
+        let mut inner = self.inner.lock();
+        let probe = inner.probes.get_mut(&server);
+        if let Some(probe) = probe.filter(|probe| probe.round_trips.is_some()) {
+            let failures = probe.failed_tests().saturating_add(1);
+            probe.tested = Some((now, if has_passed { 0 } else { failures }));
+        }
     }
 
     /// Forgets the reports of former members, and the links that are no longer measured.
@@ -110,6 +167,7 @@ impl Board {
                 round_trip_us: probe.round_trips.map(|[one, other]| micros(one.min(other))),
                 unchanged_ms: age_ms(probe.since),
                 loses_entries_ms: probe.loses_entries_since.map_or(0, age_ms),
+                failed_tests: probe.failed_tests(),
             };
             (*server, link)
         });

@@ -15,6 +15,8 @@ const LAGGING_MS: u64 = 5_000;
 const LAGGING_SYNC_US: u64 = 500_000;
 /// A link's state counts after this time, by when the reports about a restarted server agree.
 const LINK_SETTLED_MS: u64 = 3_000;
+/// One test with large packets may fail by chance.
+const FAILED_TESTS_MIN: u32 = 2;
 /// Syncs and round trips below this are never called slow.
 const SLOW_US: u64 = 50_000;
 
@@ -210,12 +212,13 @@ impl Reports {
                         pair,
                         "requests get no response: check the network and firewalls",
                     );
-                } else if link.loses_entries_ms >= LINK_SETTLED_MS
-                    && self.vitals.get(&to).is_none_or(stores)
+                } else if link.failed_tests >= FAILED_TESTS_MIN
+                    || link.loses_entries_ms >= LINK_SETTLED_MS
+                        && self.vitals.get(&to).is_none_or(stores)
                 {
                     broken.insert(
                         pair,
-                        "small messages arrive, but entries do not: check the MTU",
+                        "small messages arrive, but large ones do not: check the MTU",
                     );
                 }
             }

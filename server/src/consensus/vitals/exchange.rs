@@ -23,7 +23,7 @@ use crate::replica::outbox::OutOfService;
 /// The name of the request, which is part of the peer protocol. Request and response each carry their sender's vitals.
 pub(in crate::consensus) const REQUEST: &str = "vitals";
 /// Also the timeout of a request. A connection that takes longer to open is used by the next one.
-const INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 
 impl Consensus {
     /// Returns this server's assessment of the members' disks, links and progress, from reports that are at most a few
@@ -55,8 +55,12 @@ impl Consensus {
     /// Runs until it is dropped. Until the server has caught up, it only responds: its members may be out of date.
     pub(in crate::consensus) async fn exchange_vitals(self: Arc<Self>) {
         self.settled().await;
+        self.members.vitals.is_settled.store(true, Relaxed);
+        tokio::join!(self.probe_voters(), self.test_links());
+    }
+
+    async fn probe_voters(&self) {
         let members = &self.members;
-        members.vitals.is_settled.store(true, Relaxed);
         loop {
             let next = Instant::now() + INTERVAL;
             let now = self.raft.view();
@@ -74,7 +78,7 @@ impl Consensus {
 }
 
 impl Members {
-    async fn probe(&self, server: u64, own: &Vitals) {
+    pub(super) async fn probe(&self, server: u64, own: &Vitals) {
         let begun = Instant::now();
         let report = match self.peers.ask_extra(server, REQUEST, own, INTERVAL).await {
             Ok(vitals) => Some(Some(vitals)),
@@ -91,7 +95,7 @@ impl Members {
         }
     }
 
-    fn own_vitals(&self) -> Vitals {
+    pub(super) fn own_vitals(&self) -> Vitals {
         let mut vitals = Vitals {
             zone: self.vitals.placement.zone.clone(),
             leader_priority: self.vitals.placement.leader_priority,
@@ -160,9 +164,11 @@ impl Members {
     }
 
     async fn hand_over_to_preferred(&self, to: u64) {
-        // A drain may have begun since the last report, and an earlier release sends no reports.
-        let status = ask_status(&self.peers, to, self.cluster.status_request()).await;
-        if !status.is_ok_and(|status| !status.draining && !status.full) || !self.raft.leads() {
+        // A drain or a fault of the link may have begun since the last report, and an earlier release sends no reports.
+        let status = ask_status(&self.peers, to, self.cluster.status_request());
+        let (status, has_intact_link) = tokio::join!(status, self.test_link(to));
+        let is_available = status.is_ok_and(|status| !status.draining && !status.full);
+        if !is_available || !has_intact_link || !self.raft.leads() {
             return;
         }
         tracing::info!(to, "a healthy server has a higher quorate.leaderPriority");

@@ -8,6 +8,7 @@
 mod board;
 mod diagnosis;
 mod exchange;
+mod large_packets;
 mod preference;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::board::Board;
 pub use self::diagnosis::{Culprit, Diagnosis, Finding, MemberHealth};
 pub(super) use self::exchange::REQUEST;
+pub(super) use self::large_packets::{ECHO, answer_echo};
 use crate::config::placement::DEFAULT_LEADER_PRIORITY;
 
 /// One server's report about itself. The field names are part of the peer protocol.
@@ -77,6 +79,8 @@ struct Link {
     unchanged_ms: u64,
     /// For how long connections have been breaking with this leader's entries in flight.
     loses_entries_ms: u64,
+    /// How many tests with large packets have failed in a row, although small requests succeed.
+    failed_tests: u32,
 }
 
 /// What one server knows about its ensemble at one moment.
@@ -99,6 +103,12 @@ impl Reports {
 
     fn round_trip_us(&self, from: u64, to: u64) -> Option<u64> {
         self.link(from, to)?.round_trip_us
+    }
+
+    /// Returns true if the last test of a link, from either end, has failed.
+    fn drops_large_packets(&self, one: u64, other: u64) -> bool {
+        let ends = [self.link(one, other), self.link(other, one)];
+        ends.iter().flatten().any(|link| link.failed_tests > 0)
     }
 
     fn zone(&self, server: u64) -> Option<&str> {

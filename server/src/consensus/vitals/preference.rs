@@ -36,7 +36,10 @@ impl Reports {
             // It responds without a report, so it runs an earlier release.
             return true;
         };
-        let reaches = |from, to| from == to || self.round_trip_us(from, to).is_some();
+        let reaches = |from, to| {
+            from == to
+                || self.round_trip_us(from, to).is_some() && !self.drops_large_packets(from, to)
+        };
         let mut reached = self
             .other_voters(server)
             .filter(|peer| reaches(self.own, *peer));

@@ -46,7 +46,7 @@ impl Reports {
         let link = Link {
             round_trip_us: round_trip_ms.map(|ms| ms * 1000),
             unchanged_ms: MINUTE_MS,
-            loses_entries_ms: 0,
+            ..Link::default()
         };
         self.of(one).links.insert(other, link);
         self.of(other).links.insert(one, link);
@@ -60,6 +60,10 @@ impl Reports {
 
     fn lose_entries_to(&mut self, server: u64) {
         self.of(1).links.get_mut(&server).unwrap().loses_entries_ms = MINUTE_MS;
+    }
+
+    fn fail_tests(&mut self, from: u64, to: u64, count: u32) {
+        self.of(from).links.get_mut(&to).unwrap().failed_tests = count;
     }
 
     fn set_zones(&mut self, zones: &str) {
@@ -143,6 +147,17 @@ fn a_link_is_blamed_only_if_both_of_its_ends_work() {
     reports.lose_entries_to(2);
     reports.of(2).writing_us = 9_000_000;
     assert_eq!(reports.blamed(), [(Culprit::Disk, vec![2], true)]);
+}
+
+#[test]
+fn links_that_keep_dropping_large_packets_are_blamed_although_neither_end_leads() {
+    let mut reports = ensemble(&[1; 3]);
+    reports.fail_tests(2, 3, 1);
+    assert_eq!(reports.blamed(), []);
+    reports.fail_tests(2, 3, 2);
+    assert_eq!(reports.blamed(), [(Culprit::Link, vec![2, 3], true)]);
+    reports.fail_tests(1, 3, 2);
+    assert_eq!(reports.blamed(), [(Culprit::Link, vec![3], true)]);
 }
 
 #[test]
@@ -240,7 +255,7 @@ fn leadership_moves_only_to_a_higher_priority() {
 
 #[test]
 fn leadership_never_moves_to_an_unfit_server() {
-    let others: [Change; 10] = [
+    let others: [Change; 13] = [
         |it| it.of(2).is_draining = true,
         |it| it.of(2).abstains = true,
         |it| it.of(2).is_settled = false,
@@ -249,6 +264,9 @@ fn leadership_never_moves_to_an_unfit_server() {
         |it| it.connect(1, 2, None),
         |it| it.connect(2, 3, None),
         |it| it.lose_entries_to(2),
+        |it| it.fail_tests(1, 2, 1),
+        |it| it.fail_tests(2, 1, 1),
+        |it| it.fail_tests(3, 2, 1),
         |it| assert!(it.voters.remove(&2)),
         |it| {
             it.set_zones("baa");

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};
@@ -316,6 +318,23 @@ pub(super) async fn is_port_closed(target: &Target) -> bool {
         }
     }
     is_refused
+}
+
+/// Returns true as soon as a connection to any of its addresses is accepted or refused.
+pub(super) async fn is_host_reachable(target: &Target) -> bool {
+    let responds = |address: SocketAddr| async move {
+        match target.network.connect(address).await {
+            Ok(_) => true,
+            Err(error) => error.kind() == io::ErrorKind::ConnectionRefused,
+        }
+    };
+    let responds_at = |name: String| async move {
+        let resolved = target.network.resolve(&name).await.unwrap_or_default();
+        let attempts: FuturesUnordered<_> = resolved.into_iter().map(responds).collect();
+        attempts.any(std::future::ready).await
+    };
+    let attempts: FuturesUnordered<_> = target.addresses().into_iter().map(responds_at).collect();
+    attempts.any(std::future::ready).await
 }
 
 /// Connects, and measures the round trip.

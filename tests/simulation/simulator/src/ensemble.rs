@@ -33,6 +33,8 @@ pub struct Ensemble {
     trace: Trace,
     places: BTreeMap<u64, Place>,
     seeds: SmallRng,
+    /// Further configuration keys, for servers that start from now on.
+    pub keys: Vec<(&'static str, String)>,
 }
 
 /// The parts of one server that are there while it is down, too.
@@ -65,6 +67,7 @@ impl Ensemble {
             settings,
             trace,
             seeds,
+            keys: Vec::new(),
         }
     }
 
@@ -188,7 +191,7 @@ impl Ensemble {
     }
 
     /// The server, if it is up.
-    fn server(&self, id: u64) -> Option<Arc<Server>> {
+    pub fn server(&self, id: u64) -> Option<Arc<Server>> {
         self.places[&id].running.as_ref()?.server()
     }
 
@@ -245,6 +248,7 @@ impl Ensemble {
                 .iter()
                 .map(|(key, value)| (*key, value.to_string())),
         );
+        overrides.extend(self.keys.iter().cloned());
         let mut full = configure(overrides);
         let config = &mut full.config;
         // Smaller than a file may ask for, so that segments come and go.

@@ -4,6 +4,7 @@ mod books;
 mod distance;
 mod founding;
 mod gray;
+mod health;
 mod leader_gone;
 mod operators;
 mod short;

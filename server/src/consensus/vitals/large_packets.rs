@@ -1,0 +1,68 @@
+//! Finds links that pass small packets and drop large ones, as with a wrong MTU.
+//!
+//! Heartbeats and vitals are small, so such a link looks healthy until it has to carry entries. A test sends padding, and the
+//! peer sends it back. A dropped packet blocks everything behind it, so the tests have a connection of their own.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::exchange::INTERVAL;
+use crate::consensus::Consensus;
+use crate::consensus::membership::Members;
+use crate::consensus::timings::RESPONSE_TIMEOUT;
+use crate::peers::{ExtraRequest, ExtraResponse, PeerError, ServiceError};
+
+/// The name of the request, which is part of the peer protocol.
+pub(in crate::consensus) const ECHO: &str = "echo";
+/// More than a jumbo frame holds, and less than TCP's initial window.
+static PADDING: [u8; 10_000] = [0; 10_000];
+/// The time between two tests of a link that has passed. It limits the cost to 2 kB/s in each direction.
+pub(super) const RETEST_AFTER: Duration = Duration::from_secs(5);
+
+#[derive(Serialize, Deserialize)]
+struct Echo {
+    padding: Bytes,
+}
+
+pub(in crate::consensus) fn answer_echo(
+    request: &ExtraRequest,
+) -> Result<ExtraResponse, ServiceError> {
+    ExtraResponse::new(&request.decode::<Echo>()?)
+}
+
+impl Consensus {
+    /// Runs until it is dropped.
+    pub(super) async fn test_links(&self) {
+        let members = &self.members;
+        loop {
+            sleep(INTERVAL).await;
+            if self.raft.view().has_vote(members.server) {
+                let due = members.vitals.links_to_test(members.server, Instant::now());
+                join_all(due.into_iter().map(|peer| members.test_link(peer))).await;
+            }
+        }
+    }
+}
+
+impl Members {
+    /// Returns true if large packets reach `server` and return from it.
+    pub(super) async fn test_link(&self, server: u64) -> bool {
+        let peers = &self.echo_peers;
+        peers.set_members(&self.raft.view().others());
+        let padding = Bytes::from_static(&PADDING);
+        let request = Echo { padding };
+        let response = peers.ask_extra::<Echo>(server, ECHO, &request, RESPONSE_TIMEOUT);
+        // An earlier release rejects the request, which it has therefore received.
+        let has_passed = matches!(response.await, Ok(_) | Err(PeerError::Failed { .. }));
+        if !has_passed {
+            // The failure counts only if small packets still arrive.
+            self.probe(server, &self.own_vitals()).await;
+        }
+        self.vitals.on_link_test(server, has_passed, Instant::now());
+        has_passed
+    }
+}

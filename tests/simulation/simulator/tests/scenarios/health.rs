@@ -1,0 +1,338 @@
+//! When a server sends its clients away, and when leadership moves to another server.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_checker::history::{CreateKind, Data, Request};
+use quorate_server::consensus::vitals::Culprit;
+use quorate_sim::calm::{self, next_leader};
+use quorate_sim::ensemble::{Ensemble, node};
+use quorate_sim::gray::session_at;
+use quorate_sim::link::LinkFaults;
+use quorate_sim::network::{Way, ways_between};
+use quorate_workload::{Connected, Raw};
+use tokio::time::{Instant, sleep};
+
+/// An etcd client may renew a lease of 5 s as late as this before its end.
+const LEASE_LEFT: Duration = Duration::from_secs(3);
+/// Less than `tickTime` × `syncLimit`.
+const OUTAGE: Duration = Duration::from_secs(8);
+
+const fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
+
+fn with_servers(count: u64, act: impl AsyncFnOnce(Ensemble, u64)) {
+    calm::with_ensemble(1, (0, 1), calm::settings(count), act);
+}
+
+fn ways_of(ensemble: &Ensemble, id: u64) -> Vec<Way> {
+    let peers = ensemble.ids().into_iter().filter(|peer| *peer != id);
+    ways_between(node(id), peers.map(node))
+}
+
+/// Returns true if the write was acknowledged.
+async fn write(client: &mut Raw, bytes: usize) -> bool {
+    let create = Request::Create {
+        path: "/n".into(),
+        data: Data::from(vec![0; bytes]),
+        kind: CreateKind::PersistentSequential,
+        acl: None,
+        with_stat: false,
+    };
+    let outcome = client.call(create, seconds(20)).await;
+    outcome.is_some_and(|outcome| outcome.is_done())
+}
+
+/// Writes until it is dropped.
+async fn keep_writing(client: &mut Raw, bytes: usize) {
+    loop {
+        assert!(write(client, bytes).await, "a write has failed");
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// Runs `act` while `client` writes. No write may fail.
+async fn while_writing(client: &mut Raw, bytes: usize, act: impl Future<Output = ()>) {
+    tokio::select! {
+        biased;
+        () = act => {}
+        () = keep_writing(client, bytes) => {}
+    }
+}
+
+async fn stays_connected(client: &mut Raw, span: Duration) -> bool {
+    client.listen(Instant::now() + span).await;
+    client.is_connected()
+}
+
+async fn resume(client: &mut Raw, server: u64) {
+    let deadline = Instant::now() + seconds(5);
+    loop {
+        match client.connect(server).await {
+            Connected::Yes => return assert!(write(client, 1).await),
+            Connected::Expired => panic!("the session has expired"),
+            Connected::No => assert!(Instant::now() < deadline, "server {server} rejects clients"),
+        }
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+fn admits_clients(ensemble: &Ensemble, id: u64) -> bool {
+    let server = ensemble.server(id);
+    server.is_some_and(|server| server.services().admission().is_ok())
+}
+
+#[test]
+fn a_partitioned_minority_sends_its_clients_away_before_their_leases_end() {
+    // The number of servers, and the minority by its distance from the leader's ID.
+    for (servers, offsets) in [(3, &[1][..]), (3, &[0]), (5, &[1, 2]), (5, &[0, 1])] {
+        with_servers(servers, async |ensemble, leader| {
+            let minority = offsets.iter().map(|it| (leader - 1 + it) % servers + 1);
+            let (minority, network) = (Vec::from_iter(minority), &ensemble.network);
+            let mut clients = join_all(minority.iter().map(|id| session_at(network, *id))).await;
+            let mut majority = ensemble.ids();
+            majority.retain(|id| !minority.contains(id));
+            for id in &minority {
+                network.block(&ways_between(node(*id), majority.iter().copied().map(node)));
+            }
+            let stay = clients.iter_mut();
+            let stay = join_all(stay.map(|it| stays_connected(it, LEASE_LEFT * 2 / 3))).await;
+            assert!(!stay.contains(&true), "{minority:?} of {servers}: {stay:?}");
+            sleep(seconds(3)).await;
+            assert!(!minority.iter().any(|id| admits_clients(&ensemble, *id)));
+            assert!(majority.iter().all(|id| admits_clients(&ensemble, *id)));
+            network.unblock(|_| true);
+            resume(&mut clients[0], minority[0]).await;
+        });
+    }
+}
+
+#[test]
+fn clients_stay_connected_while_a_quorum_has_exited_or_is_paused() {
+    for is_killed in [false, true] {
+        with_servers(3, async |mut ensemble, leader| {
+            let survivor = leader % 3 + 1;
+            let mut client = session_at(&ensemble.network, survivor).await;
+            for id in ensemble.ids().into_iter().filter(|id| *id != survivor) {
+                if is_killed {
+                    ensemble.kill(id);
+                } else {
+                    ensemble.freeze(id);
+                }
+            }
+            assert!(stays_connected(&mut client, OUTAGE).await);
+        });
+    }
+}
+
+#[test]
+fn a_session_survives_a_partition_of_all_servers_for_longer_than_its_timeout() {
+    with_servers(3, async |ensemble, leader| {
+        let mut client = session_at(&ensemble.network, leader).await;
+        for id in ensemble.ids() {
+            ensemble.network.block(&ways_of(&ensemble, id));
+        }
+        assert!(!stays_connected(&mut client, LEASE_LEFT).await);
+        sleep(client.session_timeout()).await;
+        ensemble.network.unblock(|_| true);
+        resume(&mut client, leader).await;
+    });
+}
+
+#[test]
+fn a_follower_that_falls_behind_sends_its_clients_away_until_it_has_caught_up() {
+    with_servers(3, async |ensemble, leader| {
+        let (follower, network) = (leader % 3 + 1, &ensemble.network);
+        let mut client = session_at(network, follower).await;
+        let mut writer = session_at(network, leader).await;
+        // The writer adds about 40 kB per second. The link still delivers several entries per second.
+        let way = [(node(leader), node(follower))];
+        let thin = LinkFaults {
+            bytes_per_second: Some(15_000),
+            ..LinkFaults::default()
+        };
+        network.set_faults(&way, thin);
+        while_writing(&mut writer, 2_000, async {
+            assert!(!stays_connected(&mut client, LEASE_LEFT + seconds(1)).await);
+            let applied = ensemble.applied()[&follower];
+            for _ in 0..100 {
+                assert!(!admits_clients(&ensemble, follower));
+                sleep(Duration::from_millis(100)).await;
+            }
+            assert!(ensemble.applied()[&follower] > applied);
+        })
+        .await;
+        network.set_faults(&way, LinkFaults::default());
+        // What is already on the link still arrives slowly.
+        sleep(seconds(30)).await;
+        resume(&mut client, follower).await;
+    });
+}
+
+#[test]
+fn a_distant_follower_keeps_its_clients_during_a_failover() {
+    for (servers, is_only_one_distant) in [(3, false), (5, false), (5, true)] {
+        with_servers(servers, async |mut ensemble, leader| {
+            let (follower, network) = (leader % servers + 1, ensemble.network.clone());
+            let mut client = session_at(&network, follower).await;
+            // A new leader has to search a log of some length.
+            for _ in 0..500 {
+                assert!(write(&mut client, 1).await);
+            }
+            for id in ensemble.ids() {
+                if id == follower || !is_only_one_distant {
+                    network.slow_down(&ways_of(&ensemble, id), Some(Duration::from_millis(200)));
+                }
+            }
+            sleep(seconds(10)).await;
+            let leader = next_leader(&ensemble, None, seconds(30)).await.unwrap();
+            let mut survivors = ensemble.ids();
+            survivors.retain(|id| *id != leader);
+            let mut clients = join_all(survivors.iter().map(|id| session_at(&network, *id))).await;
+            network.block(&ways_of(&ensemble, leader));
+            ensemble.cut_power(leader);
+            let writers = clients.iter_mut();
+            join_all(writers.map(|it| while_writing(it, 1, sleep(seconds(15))))).await;
+        });
+    }
+}
+
+#[test]
+fn a_preferred_server_does_not_lead_while_its_links_drop_large_packets() {
+    for is_inbound in [false, true] {
+        with_servers(3, async |mut ensemble, leader| {
+            let (preferred, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+            let network = ensemble.network.clone();
+            let priority = ("quorate.leaderPriority", format!("{preferred}:2"));
+            ensemble.keys.push(priority);
+            ensemble.kill(preferred);
+            ensemble.start(preferred);
+            let mut ways = ways_of(&ensemble, preferred);
+            ways.retain(|(_, to)| (*to == node(preferred)) == is_inbound);
+            let small_packets = LinkFaults {
+                segment_bytes_max: Some(1_500),
+                ..LinkFaults::default()
+            };
+            // The fault begins after the links have passed a test, and before the probation ends.
+            sleep(Duration::from_millis(2_900)).await;
+            network.set_faults(&ways, small_packets);
+            let mut client = session_at(&network, other).await;
+            while_writing(&mut client, 1, async {
+                assert_eq!(
+                    next_leader(&ensemble, Some(leader), seconds(30)).await,
+                    None
+                );
+                let server = ensemble.server(leader).unwrap();
+                let findings = server.services().consensus.diagnosis().findings;
+                let blamed = findings
+                    .into_iter()
+                    .map(|it| (it.culprit, it.servers, it.is_fault));
+                assert_eq!(
+                    Vec::from_iter(blamed),
+                    [(Culprit::Link, vec![preferred], true)]
+                );
+                network.set_faults(&ways, LinkFaults::default());
+                let next = next_leader(&ensemble, Some(leader), seconds(10)).await;
+                assert_eq!(next, Some(preferred));
+                sleep(seconds(2)).await;
+            })
+            .await;
+        });
+    }
+}
+
+#[test]
+fn a_transfer_succeeds_on_slow_disks_whichever_server_requests_it() {
+    for sync_ms in [200, 1_200] {
+        with_servers(3, async |ensemble, mut leader| {
+            for id in ensemble.ids() {
+                ensemble.disk(id).set_sync_ms(sync_ms);
+            }
+            let mut client = session_at(&ensemble.network, leader).await;
+            while_writing(&mut client, 1, async {
+                for offset in 0..3 {
+                    sleep(seconds(8)).await;
+                    let (asked, to) = ((leader - 1 + offset) % 3 + 1, leader % 3 + 1);
+                    let server = ensemble.server(asked).unwrap();
+                    let outcome = server.services().consensus.hand_over(Some(to)).await;
+                    assert_eq!(outcome, Ok(to), "{sync_ms} ms, at server {asked}");
+                    leader = to;
+                }
+            })
+            .await;
+        });
+    }
+}
+
+/// Tests a layout of `docs/guides/regions.md`. The first zone is preferred, and the client is in the second.
+fn survives_the_loss_of_each_zone(
+    zones: &[&str],
+    priorities: &str,
+    round_trips_ms: [(&str, &str, u64); 3],
+) {
+    with_servers(zones.len() as u64, async |mut ensemble, _| {
+        let network = ensemble.network.clone();
+        let servers_in = |zone: &str| -> Vec<u64> {
+            let servers = (1..).zip(zones).filter(|(_, it)| **it == zone);
+            servers.map(|(id, _)| id).collect()
+        };
+        let ways = |one: &str, other: &str| -> Vec<Way> {
+            let of = |id| ways_between(node(id), servers_in(other).into_iter().map(node));
+            servers_in(one).into_iter().flat_map(of).collect()
+        };
+        for (one, other, ms) in round_trips_ms {
+            network.slow_down(&ways(one, other), Some(Duration::from_millis(ms / 2)));
+        }
+        let listed = (1..).zip(zones).map(|(id, zone)| format!("{id}:{zone}"));
+        ensemble.keys = vec![
+            ("quorate.zone", Vec::from_iter(listed).join(",")),
+            ("quorate.leaderPriority", priorities.to_owned()),
+        ];
+        for id in ensemble.ids() {
+            ensemble.kill(id);
+            ensemble.start(id);
+        }
+        sleep(seconds(15)).await;
+        let preferred = servers_in(zones[0]);
+        let is_led_by_preferred = || matches!(*ensemble.leaders(), [id] if preferred.contains(&id));
+        let [(first, second, _), (_, third, _), _] = round_trips_ms;
+        for (lost, stays) in [(first, second), (second, third), (third, second)] {
+            assert!(is_led_by_preferred(), "before the loss of {lost}");
+            let mut client = session_at(&network, servers_in(stays)[0]).await;
+            for other in [first, second, third].into_iter().filter(|it| *it != lost) {
+                network.block(&ways(lost, other));
+            }
+            let begun = Instant::now();
+            assert!(write(&mut client, 1).await && begun.elapsed() < seconds(3));
+            while_writing(&mut client, 1, async {
+                sleep(seconds(5)).await;
+                network.unblock(|_| true);
+                sleep(seconds(10)).await;
+                assert!(is_led_by_preferred(), "after the loss of {lost}");
+            })
+            .await;
+        }
+    });
+}
+
+#[test]
+fn three_regions_survive_the_loss_of_each() {
+    let round_trips = [
+        ("east", "central", 20),
+        ("east", "west", 140),
+        ("central", "west", 120),
+    ];
+    survives_the_loss_of_each_zone(&["east", "central", "west"], "1:2,2:1,3:0", round_trips);
+}
+
+#[test]
+fn two_regions_and_a_tie_breaker_survive_the_loss_of_each() {
+    let zones = ["east", "east", "west", "west", "tie"];
+    let round_trips = [
+        ("east", "west", 70),
+        ("east", "tie", 30),
+        ("west", "tie", 90),
+    ];
+    survives_the_loss_of_each_zone(&zones, "1:2,2:2,3:1,4:1,5:0", round_trips);
+}
