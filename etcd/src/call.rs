@@ -194,7 +194,18 @@ impl Handler {
     where
         F: Future<Output = Result<A, Status>> + Send + 'static,
     {
-        Self::with_one_response(answer, |call, lists, buffers| {
+        Self::unary_with_size(answer, Q::encoded_len)
+    }
+
+    /// Like [`Handler::unary`], where `size` returns the bytes of a request that count against the size limit.
+    pub(crate) fn unary_with_size<Q: Shape, A: Shape, F>(
+        answer: fn(Call, Q) -> F,
+        size: fn(&Q) -> usize,
+    ) -> Self
+    where
+        F: Future<Output = Result<A, Status>> + Send + 'static,
+    {
+        Self::with_one_response(answer, size, |call, lists, buffers| {
             Ok(call.peer.account.force(lists + buffers))
         })
     }
@@ -204,10 +215,16 @@ impl Handler {
     where
         F: Future<Output = Result<A, Status>> + Send + 'static,
     {
-        Self::with_one_response(answer, |call, lists, buffers| call.charge(lists + buffers))
+        Self::with_one_response(answer, Q::encoded_len, |call, lists, buffers| {
+            call.charge(lists + buffers)
+        })
     }
 
-    fn with_one_response<Q: Shape, A: Shape, F>(answer: fn(Call, Q) -> F, charge: Charging) -> Self
+    fn with_one_response<Q: Shape, A: Shape, F>(
+        answer: fn(Call, Q) -> F,
+        size: fn(&Q) -> usize,
+        charge: Charging,
+    ) -> Self
     where
         F: Future<Output = Result<A, Status>> + Send + 'static,
     {
@@ -216,7 +233,7 @@ impl Handler {
                 call.authorize_size(request.len()).await?;
                 let (request, _request_charge) = call.decode::<Q>(request)?;
                 call.request_bytes = request.encoded_len();
-                if call.request_bytes > call.request_bytes_max {
+                if size(&request) > call.request_bytes_max {
                     return Err(errors::too_large());
                 }
                 let response = answer(call.clone(), request).await?;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use prost::Message as _;
 use quorate_state::kv::{
     Answer, Compare, Delete, Done, Error, Found, Keys, Op, Pair, Put, Range, Relation, Request,
     Sort, SortBy, Target, Txn,
@@ -48,6 +49,33 @@ pub(super) async fn txn(call: Call, request: TxnRequest) -> Result<TxnResponse, 
         header,
         ..response.response_txn.unwrap_or_default()
     })
+}
+
+/// A put that is conditional on its key's revision counts as the put alone, so that every value can be written without a race.
+pub(super) fn txn_size(request: &TxnRequest) -> usize {
+    /// Room for the comparison, which repeats the key.
+    const CONDITION_BYTES_MAX: usize = 64 << 10;
+    let bytes = request.encoded_len();
+    match (
+        &request.compare[..],
+        &request.success[..],
+        &request.failure[..],
+    ) {
+        (
+            [compare],
+            [
+                RequestOp {
+                    request_put: Some(put),
+                    ..
+                },
+            ],
+            [],
+        ) if compare.key == put.key && compare.value.is_empty() && compare.range_end.is_empty() => {
+            put.encoded_len()
+                .max(bytes.saturating_sub(CONDITION_BYTES_MAX))
+        }
+        _ => bytes,
+    }
 }
 
 /// One of comparisons alone is not.

@@ -20,13 +20,13 @@ use tonic::Status;
 use crate::call::{Handler, Login, Method, Rate};
 
 macro_rules! methods {
-    ($($service:literal { $($name:literal $($gateway:literal)* => $login:ident $rate:ident $kind:ident($answer:path),)* })*) => {
+    ($($service:literal { $($name:literal $($gateway:literal)* => $login:ident $rate:ident $kind:ident($($function:path),+),)* })*) => {
         [$($(Method {
             path: concat!("/", $service, "/", $name),
             gateway: &[$($gateway),*],
             login: Login::$login,
             rate: Rate::$rate,
-            handler: Handler::$kind($answer),
+            handler: Handler::$kind($($function),+),
             index: 0,
         },)*)*].into_iter().enumerate().map(|(index, method)| Method { index, ..method }).collect()
     };
@@ -37,7 +37,7 @@ pub(crate) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
     methods! {
         "etcdserverpb.KV" {
             "Range" "kv/range" => User PerOperation query(kv::range),
-            "Txn" "kv/txn" => User PerOperation unary(kv::txn),
+            "Txn" "kv/txn" => User PerOperation unary_with_size(kv::txn, kv::txn_size),
             "Put" "kv/put" => User PerOperation unary(kv::put),
             "DeleteRange" "kv/deleterange" => User PerOperation unary(kv::delete_range),
             "RangeStream" => User PerOperation streaming(range_stream::range_stream),
