@@ -84,6 +84,9 @@ pub(crate) fn parse_time(text: &str, now: SystemTime) -> Result<i64, String> {
     let text = Vec::from_iter(text.split_whitespace()).join(" ");
     let text = text.trim_matches(['"', '\'', '\u{feff}']);
     if let Some(age) = text.strip_suffix("ago") {
+        if age.contains('M') {
+            return Err("M could mean minutes or months: write m for minutes".to_owned());
+        }
         let then = humantime::parse_duration(age.trim()).ok();
         let then = then.and_then(|age| now.checked_sub(age)?.duration_since(UNIX_EPOCH).ok());
         let ms = then.and_then(|then| i64::try_from(then.as_millis()).ok());
@@ -288,6 +291,7 @@ mod tests {
             "20261220",
             "20261220140300",
             "10m",
+            "10M ago",
             "99999 years ago",
         ] {
             assert!(parse(text).is_err(), "{text}");

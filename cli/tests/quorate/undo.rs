@@ -723,6 +723,7 @@ fn the_plan_names_the_keys_that_an_etcd_user_may_not_write() {
     add_etcd_user(&scene.etcd, "/k/", "/k/mine");
     let moment = scene.deleted_at("etcd:/k/", "$/zoo.cfg");
     let undo = format!("undo etcd:/k/ --from $/zoo.cfg --before {moment} --auth etcd:user:secret");
+    scene.out(&format!("{} -y", undo.replace("etcd:/k/", "etcd:/")), 9);
     let plan = scene.json(&format!("{undo} --dry-run"), 0);
     assert_eq!(
         [&plan[0]["action"], &plan[1]["action"]],

@@ -87,6 +87,8 @@ fn differing(then: &Entries, now: &Entries) -> BTreeSet<String> {
 enum Disturbance {
     None,
     Writers,
+    /// Sets the top to a value of this length.
+    Writer(usize),
     LostConnection,
     Signal(Signal),
 }
@@ -211,6 +213,14 @@ impl Round {
         if self.has_keys { "etcd:/app" } else { "/app" }
     }
 
+    /// The length of the largest value that a plain write can carry.
+    fn largest(&self, path: &str) -> usize {
+        match self.has_keys {
+            true => REQUEST_BYTES - 6 - (path.len() - "etcd:".len()),
+            false => REQUEST_BYTES - 20 - path.len(),
+        }
+    }
+
     async fn read(&self) -> Entries {
         let mut entries = Entries::new();
         if self.has_keys {
@@ -280,11 +290,7 @@ impl Round {
                 0 | 1 if self.has_keys => self.put(&path, VALUE.to_vec(), self.leases[0]).await,
                 0 if has_owners => drop(self.client.create(&path, VALUE).ephemeral().await),
                 2 => {
-                    // The largest value that a plain write can carry, or a little less.
-                    let largest = match self.has_keys {
-                        true => REQUEST_BYTES - 6 - (path.len() - "etcd:".len()),
-                        false => REQUEST_BYTES - 20 - path.len(),
-                    };
+                    let largest = self.largest(&path);
                     let less = *[0, 30, 200, 5_000].choose(&mut self.random).unwrap();
                     for _ in 0..self.random.random_range(0..3) {
                         self.write(&path, 0).await;
@@ -341,8 +347,18 @@ impl Round {
 
     /// Also returns whether the command got far enough to be disturbed.
     async fn undo(&mut self, flags: &str, disturbance: Disturbance) -> (Output, bool) {
-        let (sprung, held) = oneshot::channel();
         let skipped = self.random.random_range(0..2);
+        self.undo_disturbed_after(skipped, flags, disturbance).await
+    }
+
+    /// Holds back the write that follows `skipped` others, and checks that it replaces nothing that was written meanwhile.
+    async fn undo_disturbed_after(
+        &mut self,
+        skipped: u32,
+        flags: &str,
+        disturbance: Disturbance,
+    ) -> (Output, bool) {
+        let (sprung, held) = oneshot::channel();
         *self.trap.lock() = Some(Trap { skipped, sprung });
         let child = Command::new(env!("CARGO_BIN_EXE_quorate"))
             .args(["undo", self.top(), "--from", text(self.folder.path())])
@@ -359,7 +375,9 @@ impl Round {
             output = &mut output => return (output.unwrap(), false),
             verdict = held => verdict.unwrap(),
         };
+        let undisturbed = self.read().await;
         match disturbance {
+            Disturbance::Writer(length) => self.write(self.top(), length).await,
             Disturbance::None | Disturbance::LostConnection => {}
             Disturbance::Writers => {
                 // The first one races with the restore of the top.
@@ -373,10 +391,17 @@ impl Round {
                 return (output.await.unwrap(), true);
             }
         }
+        let mut written = self.read().await;
+        written.retain(|path, now| undisturbed.get(path).is_none_or(|it| it.data != now.data));
         verdict
             .send(disturbance != Disturbance::LostConnection)
             .ok();
-        (output.await.unwrap(), true)
+        let (output, now) = (output.await.unwrap(), self.read().await);
+        for (path, entry) in written {
+            let is_kept = now.get(&path).is_some_and(|it| it.data == entry.data);
+            assert!(is_kept, "the concurrent write of {path} is lost");
+        }
+        (output, true)
     }
 
     /// Checks that the command has claimed no more than it did. Returns the paths that differ.
@@ -485,9 +510,12 @@ impl Round {
     }
 }
 
-async fn play(seed: u64, seen: &mut BTreeSet<&'static str>) {
-    let mut random = StdRng::seed_from_u64(seed);
-    let (has_keys, advances) = (random.random_bool(0.35), random.random_bool(0.7));
+/// Runs `script` against a new server. `advances` is whether that can raise numbers in one write.
+async fn play(
+    random: StdRng,
+    (has_keys, advances): (bool, bool),
+    script: impl AsyncFnOnce(&mut Round, &SetClock),
+) {
     let (folder, ports) = (TempDir::new().unwrap(), [reserve_port(), reserve_port()]);
     let file = folder.path().join("zoo.cfg");
     let settings = format!(
@@ -552,7 +580,7 @@ async fn play(seed: u64, seen: &mut BTreeSet<&'static str>) {
     };
     let port = ports[usize::from(has_keys)];
     let proxy = tokio::spawn(proxy(listener, port, Arc::clone(&round.trap)));
-    round.run(&clock, seen).await;
+    script(&mut round, &clock).await;
     proxy.abort();
     round.client.close().await;
     drop(round.etcd);
@@ -568,10 +596,81 @@ fn exit_code_0_means_equal_to_an_independent_copy_and_any_other_names_each_diffe
     let mut seen = BTreeSet::new();
     for seed in first..first + rounds {
         println!("QUORATE_SEED={seed}");
-        let round =
-            async { tokio::time::timeout(Duration::from_secs(300), play(seed, &mut seen)).await };
+        let mut random = StdRng::seed_from_u64(seed);
+        let kind = (random.random_bool(0.35), random.random_bool(0.7));
+        let round = play(random, kind, async |round, clock| {
+            round.run(clock, &mut seen).await;
+        });
+        let round = async { tokio::time::timeout(Duration::from_secs(300), round).await };
         runtime.block_on(round).unwrap();
     }
     // Each disturbance, an ambiguous time, and both ends.
     assert!(rounds < 40 || seen.len() == 8, "only {seen:?} happened");
+}
+
+/// Writes a value of the largest size, replaces it, and deletes it. Returns the first value and the flag for its moment.
+async fn lose_largest_value(round: &mut Round) -> (Entries, String) {
+    let top = round.top();
+    round.write(top, round.largest(top)).await;
+    let then = round.read().await;
+    round.client.ensure_path("/mark").await.unwrap();
+    let zxid = round.client.set("/mark", b"").await.unwrap().mzxid.0;
+    round.write(top, 0).await;
+    round.delete(top).await;
+    (then, format!("--before {zxid:#x}"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_concurrent_write_of_the_largest_size_survives_whichever_write_it_precedes() {
+    for has_keys in [true, false] {
+        play(
+            StdRng::seed_from_u64(1),
+            (has_keys, true),
+            async |round, _| {
+                for skipped in 0.. {
+                    let (then, moment) = lose_largest_value(round).await;
+                    let writer = Disturbance::Writer(round.largest(round.top()));
+                    let (output, was_disturbed) =
+                        round.undo_disturbed_after(skipped, &moment, writer).await;
+                    round.judge(&output, &then).await;
+                    said(&output, if was_disturbed { 7 } else { 0 });
+                    if !was_disturbed {
+                        assert!(skipped > 0, "no write was held back");
+                        break;
+                    }
+                }
+            },
+        )
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_znode_that_was_left_empty_has_a_new_version_and_the_advised_zxid_resumes_it() {
+    play(
+        StdRng::seed_from_u64(1),
+        (false, true),
+        async |round, clock| {
+            round.write("/app", round.largest("/app")).await;
+            let then = round.read().await;
+            let moment_ms = clock.wall_ms.fetch_add(2 * MINUTE_MS, Relaxed) + MINUTE_MS;
+            let seen = round.client.set("/app", b"later").await.unwrap();
+            round.delete("/app").await;
+            let (at, stop) = (
+                format!("--at {moment_ms}"),
+                Disturbance::Signal(Signal::TERM),
+            );
+            let (output, _) = round.undo_disturbed_after(0, &at, stop).await;
+            let (data, stat) = round.client.get("/app").await.unwrap();
+            assert!(data.is_empty() && stat.version > seen.version, "{stat:?}");
+            let before = format!("--before {:#x}", seen.mzxid.0);
+            assert_names(&String::from_utf8_lossy(&output.stderr), &[&before]);
+            let (output, _) = round
+                .undo(&format!("{before} --overwrite"), Disturbance::None)
+                .await;
+            said(&output, 0);
+            round.judge(&output, &then).await;
+        },
+    )
+    .await;
 }

@@ -42,7 +42,10 @@ impl Record {
                     }
                     Write::SetData(_) => "set".to_owned(),
                     Write::SetAcl(_) => "set the ACL of".to_owned(),
-                    Write::Multi(ops) => format!("multi of {}, first on", ops.len()),
+                    Write::Multi(ops) if ops.len() == 1 => "transaction on".to_owned(),
+                    Write::Multi(ops) => {
+                        format!("transaction of {} operations, first on", ops.len())
+                    }
                     Write::Extended(_) | Write::Reconfig(_) => "write".to_owned(),
                 };
                 format!("{verb} {}", paths_of_write(write).next().unwrap_or("/"))

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_etcd::wire::{
-    Compare, DeleteRangeRequest, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
-    TxnRequest, TxnResponse,
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
+    TxnResponse,
 };
 
 use super::keys::name;
@@ -21,9 +21,10 @@ const TXN: &str = "/etcdserverpb.KV/Txn";
 const OPERATIONS_MAX: usize = 128;
 /// `Compare.CompareTarget.MOD`.
 const MOD_REVISION: i32 = 2;
+const TOO_LARGE: &str =
+    "it does not fit the servers' limit for a request: raise etcd.requestBytesMax";
 
 /// A put, or a delete without a value.
-#[derive(Clone)]
 pub(super) struct Write {
     pub(super) key: Bytes,
     pub(super) value: Option<Bytes>,
@@ -71,8 +72,7 @@ pub(super) async fn check(
         };
         match etcd.call::<RangeResponse>(RANGE, &probe).await {
             Err(failure) if is_too_large(&failure) => {
-                let why = "its value is over the servers' limit: raise etcd.requestBytesMax";
-                impossible.insert(write.key.clone(), why.to_owned());
+                impossible.insert(write.key.clone(), TOO_LARGE.to_owned());
             }
             _ => break,
         }
@@ -81,7 +81,7 @@ pub(super) async fn check(
     let never = |write: &&Write| Write {
         key: write.key.clone(),
         value: Some(Bytes::new()),
-        lease: 0,
+        lease: write.lease,
         mod_revision: -1,
     };
     let probes = Vec::from_iter(writes.iter().filter(|_| checks_permissions).map(never));
@@ -90,7 +90,7 @@ pub(super) async fn check(
         match (commit(etcd, part).await, part) {
             (Err(failure), _) if failure.exit == Exit::Unavailable => return Err(failure),
             (Err(failure), [write]) if failure.exit == Exit::Denied => {
-                let why = "this user may not write it: authenticate with --auth etcd:root:PASSWORD";
+                let why = "this user may not write it, or another key of its lease: authenticate with --auth etcd:root:PASSWORD";
                 impossible.insert(write.key.clone(), why.to_owned());
             }
             (Ok(_), _) | (Err(_), [_]) => {}
@@ -118,18 +118,17 @@ pub(super) async fn apply(
         // A request that is refused, or is too large for a rate limit, is split until the keys in the way are found.
         let mut parts = vec![batch];
         while let Some(part) = parts.pop() {
-            let result = match part {
-                [write] => commit_one(etcd, write).await,
-                _ => commit(etcd, part).await,
-            };
             let first = name(&part[0].key);
-            match result {
+            match commit(etcd, part).await {
                 Ok(true) => part
                     .iter()
                     .for_each(|it| progress.note_written(name(&it.key))),
                 Err(failure) if failure.exit == Exit::Unavailable => return Err(failure),
                 _ if part.len() > 1 => parts.extend(part.chunks(part.len().div_ceil(2)).rev()),
                 Ok(false) => drop(progress.refused.insert(first, RACED.to_owned())),
+                Err(failure) if is_too_large(&failure) => {
+                    progress.refused.insert(first, TOO_LARGE.to_owned());
+                }
                 Err(failure) if !is_rate_limit(&failure) => {
                     progress.refused.insert(first, failure.message);
                 }
@@ -141,44 +140,8 @@ pub(super) async fn apply(
     Ok(())
 }
 
-/// Returns false if the key was written since the plan was made.
-async fn commit_one(etcd: &Etcd, write: &Write) -> Result<bool, Failure> {
-    match (commit(etcd, std::slice::from_ref(write)).await, write.put()) {
-        (Err(failure), Some(put)) if is_too_large(&failure) => put_alone(etcd, write, &put).await,
-        (result, _) => result,
-    }
-}
-
-/// A value just below the limit leaves no room for a condition. So the key is checked before the put, and again after it:
-/// a write that came between the two is put back.
-async fn put_alone(etcd: &Etcd, write: &Write, put: &PutRequest) -> Result<bool, Failure> {
-    let read = async |revision| {
-        let request = RangeRequest {
-            key: write.key.clone(),
-            revision,
-            ..RangeRequest::default()
-        };
-        let response: RangeResponse = etcd.call(RANGE, &request).await?;
-        Ok::<_, Failure>(response.kvs.into_iter().next())
-    };
-    if read(0).await?.map_or(0, |it| it.mod_revision) != write.mod_revision {
-        return Ok(false);
-    }
-    let response: PutResponse = etcd.call("/etcdserverpb.KV/Put", put).await?;
-    let revision = response.header.map_or(0, |header| header.revision);
-    let replaced = read(revision - 1).await?;
-    if replaced.as_ref().map_or(0, |it| it.mod_revision) == write.mod_revision {
-        return Ok(true);
-    }
-    let back = Write {
-        key: write.key.clone(),
-        lease: replaced.as_ref().map_or(0, |it| it.lease),
-        value: replaced.map(|it| it.value),
-        mod_revision: revision,
-    };
-    commit(etcd, &[back]).await.map(|_| false)
-}
-
+/// Returns false, and writes nothing, if one of the keys was written since the plan was made.
+///
 /// Waits for a rate limit only if there is one write. Several may be too many for the limit.
 async fn commit(etcd: &Etcd, writes: &[Write]) -> Result<bool, Failure> {
     let compare = |write: &Write| Compare {

@@ -50,17 +50,24 @@ impl Prefix {
         let keys = Keys::with_prefix(prefix.to_owned().into());
         let stores = state.kv().into_iter();
         let olds: Vec<_> = stores.flat_map(|store| store.pairs(&keys)).collect();
-        let Some(first) = olds.first() else {
+        if olds.is_empty() {
             bail!(NotFound: "no key began with {} at that moment: omit the moment to list when they were deleted", escaped(prefix));
-        };
+        }
         let etcd = Etcd::connect(&cli.options, given.endpoint.as_deref()).await?;
         let etcd = etcd.unthrottled();
         let request = RangeRequest {
-            key: first.key.clone(),
+            key: keys.key.clone(),
+            range_end: keys.end.clone(),
             count_only: true,
             ..RangeRequest::default()
         };
-        let response: RangeResponse = etcd.call(RANGE, &request).await?;
+        let response: RangeResponse = match etcd.call(RANGE, &request).await {
+            Err(failure) if failure.exit == Exit::Denied => {
+                bail!(Denied: "{}. Nothing was written, because the whole prefix must be readable: name a narrower prefix, or pass \
+                    --auth etcd:root:PASSWORD", failure.message)
+            }
+            response => response?,
+        };
         let options = &cli.options;
         Ok(Self {
             etcd,

@@ -14,7 +14,6 @@ mod tree_plan;
 mod tree_writes;
 mod unseen;
 
-use quorate_console::text::shell_word;
 use quorate_server::locks::ETCD_PREFIX;
 use quorate_server::repair::history::{Moment, Record, Sequel};
 
@@ -120,17 +119,9 @@ pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
     };
     let latest = given.latest.then_some(Moment::Newest);
     let Some(moment) = given.when.moment().or(latest) else {
-        let from = given.source.from.to_string_lossy();
-        let (path, from) = (shell_word(&given.path), shell_word(&from));
-        let archive = if given.source.archive {
-            " --archive"
-        } else {
-            ""
-        };
-        let command = format!("quorate undo {path} --from {from}{archive}");
         let overview = given.source.overview(&absolute, &cli.options.auth)?;
         let incidents = (overview.chain, overview.incidents);
-        return recent::list(cli, incidents, &absolute, &command).map(|()| Exit::Graceful);
+        return recent::list(cli, incidents, &absolute).map(|()| Exit::Graceful);
     };
     // Before the history is read, so that a running server's history reaches it.
     let live_zxid = match prefix {

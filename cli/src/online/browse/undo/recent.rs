@@ -44,12 +44,10 @@ impl From<Incident> for Event {
     }
 }
 
-/// `command` is the command line to suggest, without its moment.
 pub(super) fn list(
     cli: &Cli,
     (chain, incidents): (Chain, Vec<Incident>),
     top: &str,
-    command: &str,
 ) -> Result<(), Failure> {
     let Some((oldest, newest)) = chain.oldest.zip(chain.newest) else {
         bail!(NotFound: "there is no history here, only one state: pass --latest to restore from it");
@@ -74,9 +72,9 @@ pub(super) fn list(
             "it has no deletes or changes at or below {}",
             escaped(top)
         )),
-        false => say(&format!(
-            "to restore the state before a row, run: {command} --before ZXID"
-        )),
+        false => {
+            say("to restore the state before a row, run this command again with --before ZXID");
+        }
     }
     if events.iter().any(|it| it.continues.is_some()) {
         say(
