@@ -6,6 +6,7 @@
 //! To standard error, so that standard output stays free, or to a file, for where no journal keeps them. What
 //! is logged follows, strongest first: `--log-level`, `QUORATE_LOG_LEVEL`, `RUST_LOG`, `info`.
 
+pub(crate) mod etcd;
 mod file;
 
 use std::io::{self, IsTerminal, Write};
@@ -24,11 +25,12 @@ use tracing_subscriber::fmt::MakeWriter;
 use self::file::LogFile;
 use crate::Failure;
 
-/// What is logged unless told otherwise. The Raft library narrates every step at its own info level, and
-/// at its warn level every attempt to reach a server that is down. The recipes would speak of a lock's strange children
-/// each time that the console looks at it.
-const FILTER_DEFAULT: &str = "info,openraft=error,quorate_recipes=error";
+/// The part of the default filter for libraries. The Raft library logs every step at its info level, and every attempt to
+/// reach a server that is down at its warn level. The recipes would report a lock's unexpected children whenever the console
+/// reads it.
+pub(crate) const FILTER_LIBRARIES: &str = "openraft=error,quorate_recipes=error";
 
+pub(crate) const FORMAT_VARIABLE: &str = "QUORATE_LOG_FORMAT";
 pub(crate) const FILE_VARIABLE: &str = "QUORATE_LOG_FILE";
 
 /// Lines that may wait to be written: about a megabyte.
@@ -54,7 +56,7 @@ pub(crate) struct Options {
     )]
     log_level: Option<String>,
     /// Log format; json writes one object per line
-    #[arg(long, value_name = "FORMAT", env = "QUORATE_LOG_FORMAT", hide_env_values = true, value_parser = ["text", "json"], default_value = "text")]
+    #[arg(long, value_name = "FORMAT", env = FORMAT_VARIABLE, hide_env_values = true, value_parser = ["text", "json"], default_value = "text")]
     log_format: String,
     /// Log to this file, which is reopened on SIGHUP [default: standard error]
     #[arg(long, value_name = "FILE", env = FILE_VARIABLE, hide_env_values = true)]
@@ -65,17 +67,29 @@ pub(crate) struct Options {
     /// Number of rotated log files to keep, FILE.1 to FILE.N
     #[arg(long, value_name = "N", env = "QUORATE_LOG_FILES_KEPT", hide_env_values = true, value_parser = value_parser!(u32).range(0..=1000), default_value = "9")]
     log_files_kept: u32,
+    #[arg(skip)]
+    pub(crate) style: Style,
 }
 
-/// To be called once: a process has one place for its log lines. They are all written, if somebody
-/// reads them, before the result is dropped.
-pub(crate) fn start(options: &Options) -> Result<Flush, Failure> {
+/// The choices that only `quorate etcd` has.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Style {
+    /// Takes precedence over `--log-format`.
+    pub(crate) format: Option<etcd::Format>,
+    pub(crate) to_stdout: bool,
+    /// Log to standard error even if there is another output.
+    pub(crate) to_stderr: bool,
+}
+
+/// Parses the log level.
+pub(crate) fn filter(options: &Options) -> Result<EnvFilter, Failure> {
     let level = options.log_level.clone();
     let level = level
         .or_else(|| std::env::var(EnvFilter::DEFAULT_ENV).ok())
         .unwrap_or_default();
+    let default = format!("info,{FILTER_LIBRARIES}");
     let filter = if level.trim().is_empty() {
-        FILTER_DEFAULT
+        &default
     } else {
         level.trim()
     };
@@ -84,10 +98,16 @@ pub(crate) fn start(options: &Options) -> Result<Flush, Failure> {
     if is_word && filter.parse::<LevelFilter>().is_err() && filter != "quorate" {
         say!(err: "warning: \"{filter}\" is not a log level, so only a module of that name will log: use error, warn, info, debug or trace");
     }
-    let filter = EnvFilter::try_new(filter).map_err(|error| {
+    EnvFilter::try_new(filter).map_err(|error| {
         let filter = filter.escape_debug();
         failure!(Usage: "log level \"{filter}\": {error}: use error, warn, info, debug or trace")
-    })?;
+    })
+}
+
+/// To be called once: a process has one place for its log lines. They are all written, if somebody
+/// reads them, before the result is dropped.
+pub(crate) fn start(options: &Options) -> Result<Flush, Failure> {
+    let filter = filter(options)?;
     let (queue, waiting) = sync_channel(WAITING_MAX);
     let sink = Sink {
         queue: queue.clone(),
@@ -100,18 +120,20 @@ pub(crate) fn start(options: &Options) -> Result<Flush, Failure> {
             .clone()
             .map(|path| LogFile::new(path, options.log_file_bytes_max, options.log_files_kept)),
         is_failing: false,
+        style: options.style,
     };
-    let is_terminal = output.file.is_none() && io::stderr().is_terminal();
+    let is_terminal =
+        output.file.is_none() && !output.style.to_stdout && io::stderr().is_terminal();
     let flush = spawn_writer(queue.clone(), waiting, output, left_out)
         .map_err(|error| failure!(Other: "cannot start the logging thread: {error}"))?;
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(sink)
         .with_ansi(is_terminal);
-    let started = if options.log_format == "json" {
-        lines.json().try_init()
-    } else {
-        lines.try_init()
+    let started = match options.style.format {
+        Some(format) => lines.event_format(format).try_init(),
+        None if options.log_format == "json" => lines.json().try_init(),
+        None => lines.try_init(),
     };
     match started {
         Ok(()) => {
@@ -213,32 +235,40 @@ struct Output {
     file: Option<LogFile>,
     /// The last line did not get into the file.
     is_failing: bool,
+    style: Style,
 }
 
 impl Output {
     /// What the file does not take (its disk is full, its folder gone) goes to standard error.
     fn write(&mut self, line: &[u8]) {
-        let mut errors = io::stderr();
-        // There is nobody to tell that nothing can be told.
-        let _ = match &mut self.file {
-            None => errors.write_all(line),
-            Some(file) => match file.write(line) {
-                Ok(()) => {
-                    self.is_failing = false;
-                    Ok(())
-                }
-                Err(error) => {
-                    if !std::mem::replace(&mut self.is_failing, true) {
-                        let path = file.path().display();
-                        let _ = writeln!(
-                            errors,
-                            "quorate: log file {path}: {error}: logging to standard error until the file is writable"
-                        );
-                    }
-                    errors.write_all(line)
-                }
-            },
-        };
+        let mut to_stderr = self.style.to_stderr || self.file.is_none() && !self.style.to_stdout;
+        // A failure to write to a standard stream cannot be reported anywhere.
+        if let Some(file) = &mut self.file {
+            let error = file.write(line).err();
+            let was_failing = std::mem::replace(&mut self.is_failing, error.is_some());
+            to_stderr |= self.is_failing;
+            if let Some(error) = error.filter(|_| !was_failing) {
+                let notice = self.style.notice(&format!(
+                    "quorate: log file {}: {error}: logging to standard error until the file is writable",
+                    file.path().display()
+                ));
+                let _ = io::stderr().write_all(notice.as_bytes());
+            }
+        }
+        if to_stderr {
+            let _ = io::stderr().write_all(line);
+        }
+        if self.style.to_stdout {
+            let _ = io::stdout().write_all(line);
+        }
+    }
+}
+
+impl Style {
+    /// Formats a line that the logger writes about itself.
+    fn notice(self, text: &str) -> String {
+        self.format
+            .map_or_else(|| format!("{text}\n"), |format| format.warning(text))
     }
 }
 
@@ -265,9 +295,9 @@ fn write_all(
         }
         let left_out = left_out.swap(0, Relaxed);
         if left_out > 0 {
-            let line = format!(
-                "{left_out} log lines were dropped because the log output could not keep up\n"
-            );
+            let line = output.style.notice(&format!(
+                "{left_out} log lines were dropped because the log output could not keep up"
+            ));
             output.write(line.as_bytes());
         }
     }
@@ -288,6 +318,7 @@ mod tests {
             let output = Output {
                 file: Some(LogFile::new(path.clone(), 1024, 1)),
                 is_failing: false,
+                style: Style::default(),
             };
             let line = |text: &str| Entry::Line(text.into());
             let (queue, waiting) = sync_channel(capacity);

@@ -30,6 +30,8 @@ const SIGNS_PER_INTERVAL: u32 = 3;
 const RETRY: Duration = Duration::from_secs(1);
 /// How long a process that ends waits for its last message to be sent.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// Keeps systemd from killing a server that waits for its peers, or copies their data.
+const START_EXTENSION: Duration = Duration::from_hours(7 * 24);
 
 /// `None` where nobody wants to know.
 static OUTBOX: OnceLock<Option<&'static Outbox>> = OnceLock::new();
@@ -85,14 +87,25 @@ pub(crate) fn flush() {
     }
 }
 
-/// Speaks for a server that is not there yet. A new one may have to wait for others that systemd, or
-/// whoever goes from machine to machine, only starts once this one is ready: so it counts as ready after
-/// `patience`. `None` is for a server that still reads its own data.
-pub(crate) async fn starting(patience: Option<Duration>) -> Infallible {
+/// Reports that the server has done its own part, and waits for its peers.
+///
+/// Those may be started only once this one is ready, so it counts as ready. A member of etcd does not: its launchers
+/// write as soon as they are notified.
+pub(crate) fn waiting(is_etcd: bool) {
+    const STATUS: &str = "waiting for the other servers: see the log";
+    match is_etcd {
+        true => tell(|unsent| unsent.waiting = Some(STATUS)),
+        false => ready(STATUS),
+    }
+}
+
+/// Speaks for a server that is not there yet, and is [`waiting`] after `patience`. `None` is for a server that still reads
+/// its own data.
+pub(crate) async fn starting(patience: Option<Duration>, is_etcd: bool) -> Infallible {
     let announce = async {
         if let Some(patience) = patience {
             sleep(patience).await;
-            ready(WAITING);
+            waiting(is_etcd);
         }
         pending().await
     };
@@ -101,9 +114,6 @@ pub(crate) async fn starting(patience: Option<Duration>) -> Infallible {
         never = give_signs(|| async {}) => never,
     }
 }
-
-/// Of a server that nobody can do more for here.
-pub(crate) const WAITING: &str = "waiting for the other servers: see the log";
 
 /// Has systemd know that `server` moves, for as long as it does.
 pub(crate) async fn watch(server: &Server) -> Infallible {
@@ -134,6 +144,8 @@ fn watchdog_interval() -> Option<Duration> {
 struct Unsent {
     /// It comes first, as a reload ends with the state behind it.
     reloading: Option<String>,
+    /// The status of a server that is not ready, and needs more time.
+    waiting: Option<&'static str>,
     state: Option<&'static str>,
     /// What people read beside the state.
     status: Option<String>,
@@ -147,6 +159,10 @@ impl Unsent {
     fn next(&mut self) -> Option<String> {
         if let Some(reloading) = self.reloading.take() {
             return Some(reloading);
+        }
+        if let Some(status) = self.waiting.take() {
+            let micros = START_EXTENSION.as_micros();
+            return Some(format!("STATUS={status}\nEXTEND_TIMEOUT_USEC={micros}"));
         }
         if let Some(state) = self.state.take() {
             let status = self.status.take();

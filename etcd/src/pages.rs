@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::{Response, StatusCode, Uri};
 use quorate_server::admin::metrics::prometheus;
 use quorate_server::consensus::leadership::Leadership;
+use quorate_server::room::Writes;
 use quorate_server::services::Services;
 use serde_json::json;
 use tonic::body::Body;
@@ -110,6 +111,9 @@ pub(crate) async fn problem(
     }
     if let Err(why) = server.admission() {
         return Some(why.to_string());
+    }
+    if server.writes() == Writes::Refused {
+        return Some("the log disk is full".to_owned());
     }
     match tokio::time::timeout(READ_PATIENCE, server.catch_up_kv()).await {
         Ok(Ok(())) => None,

@@ -1,7 +1,7 @@
 //! The one port for gRPC, the gateway and the pages, with or without TLS.
 //!
-//! The port is bound before the server reads its data, and closes every connection until a server runs. While that
-//! server does not [admit](Services::admission) clients, the port disconnects them, because a gRPC balancer avoids only
+//! The port is bound before the server reads its data, and after a moment closes every connection until a server runs. While
+//! that server does not [admit](Services::admission) clients, the port disconnects them, because a gRPC balancer avoids only
 //! the endpoints that it cannot connect to. Probes and scrapes are still answered then, over HTTP/1.1.
 //!
 //! A voter without a quorum also serves the calls that etcd's disaster recovery needs: see `Scope::Recovery`.
@@ -49,11 +49,16 @@ const IDLE: Duration = Duration::from_secs(300);
 const STOP_PATIENCE: Duration = Duration::from_secs(1);
 /// How often it is looked whether clients are to go elsewhere, and how long accepting pauses after a failure.
 const LOOK: Duration = Duration::from_millis(200);
+/// How long connections stay queued while the server starts. Some launchers take an open port for readiness, and a gRPC
+/// client whose connection is closed backs off for a second.
+const STARTUP_HOLD: Duration = Duration::from_millis(500);
 
 /// Dropping this closes the port.
 #[derive(Debug)]
 pub struct EtcdPort {
     server: watch::Sender<Option<Arc<Services>>>,
+    /// Whether the current server has become ready for writes.
+    is_ready: watch::Sender<bool>,
     task: Option<JoinHandle<()>>,
 }
 
@@ -78,8 +83,13 @@ impl EtcdPort {
         options: &EtcdOptions,
     ) -> Result<Self, (SocketAddr, io::Error)> {
         let (server, servers) = watch::channel(None);
+        let is_ready = watch::Sender::new(false);
         let Some(address) = config.etcd.address else {
-            return Ok(Self { server, task: None });
+            return Ok(Self {
+                server,
+                is_ready,
+                task: None,
+            });
         };
         let bind = |address, tls, scope| {
             let listener = socket::listen(network, config, address);
@@ -108,13 +118,27 @@ impl EtcdPort {
                 sockets.push(bind(listener.address, listener.tls, scope)?);
             }
         }
-        let task = Some(tasks::spawn(serve(sockets, servers)));
-        Ok(Self { server, task })
+        let task = Some(tasks::spawn(serve(sockets, servers, is_ready.clone())));
+        Ok(Self {
+            server,
+            is_ready,
+            task,
+        })
     }
 
     /// This server answers from now on, or none.
     pub fn serves(&self, server: Option<&Arc<Services>>) {
+        self.is_ready.send_replace(false);
         self.server.send_replace(server.cloned());
+    }
+
+    /// Resolves once a client that connects can write, or immediately without a port. Cancel safe.
+    #[doc(hidden)]
+    pub async fn ready(&self) {
+        if self.task.is_some() {
+            // The sender is ours.
+            let _ = self.is_ready.subscribe().wait_for(|it| *it).await;
+        }
     }
 
     /// Closes the port, and tells clients to go elsewhere. Calls under way get a moment to end.
@@ -137,12 +161,17 @@ struct Socket {
 }
 
 /// The first socket is the one that clients are told of.
-async fn serve(sockets: Vec<Socket>, mut servers: watch::Receiver<Option<Arc<Services>>>) {
+async fn serve(
+    sockets: Vec<Socket>,
+    mut servers: watch::Receiver<Option<Arc<Services>>>,
+    is_ready: watch::Sender<bool>,
+) {
     let connections = TaskTracker::new();
     loop {
         let server = servers.borrow_and_update().clone();
         let serving = async {
             let Some(server) = server else {
+                sleep(STARTUP_HOLD).await;
                 let close_all = async |socket: &Socket| {
                     loop {
                         accept(&socket.listener).await;
@@ -156,7 +185,11 @@ async fn serve(sockets: Vec<Socket>, mut servers: watch::Receiver<Option<Arc<Ser
                 api.server.open_kv(sockets[0].port).await;
                 tokio::join!(
                     api.server.settle_kv_member(),
-                    api.server.prepare_large_kv_transactions()
+                    api.server.prepare_large_kv_transactions(),
+                    async {
+                        api.server.until_kv_member_is_ready().await;
+                        is_ready.send_replace(true);
+                    }
                 );
             };
             tokio::join!(

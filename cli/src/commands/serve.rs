@@ -112,7 +112,7 @@ async fn serve(full: FullConfig, given: &Serve) -> Result<Exit, Failure> {
     ));
     let started = tokio::select! {
         started = start => started,
-        never = supervisor::starting(waits_for_others.then_some(patience)) => match never {},
+        never = supervisor::starting(waits_for_others.then_some(patience), given.is_etcd) => match never {},
         // Nothing has been acknowledged yet, so there is nothing to flush.
         signal = stop.next() => {
             tracing::info!(signal, "stopped while starting");
@@ -122,13 +122,13 @@ async fn serve(full: FullConfig, given: &Serve) -> Result<Exit, Failure> {
     let mut server = started.or_fail(Exit::Other)?.map_err(refuse_to_start)?;
     admin.serves(server.services());
     etcd.serves(Some(server.services()));
-    while let End::GivesWay = attend(&server, &mut stop, patience).await? {
+    while let End::GivesWay = attend((&server, &etcd), &mut stop, patience, given.is_etcd).await? {
         admin.starts_again();
         etcd.serves(None);
         let restart = on_its_own_thread(server.begin_anew());
         let restarted = tokio::select! {
             restarted = restart => restarted,
-            never = supervisor::starting(Some(patience)) => match never {},
+            never = supervisor::starting(Some(patience), given.is_etcd) => match never {},
             signal = stop.next() => {
                 tracing::info!(signal, "stopped while restarting");
                 return Ok(Exit::Graceful);
@@ -156,20 +156,31 @@ fn on_its_own_thread<T: Send + 'static>(
 /// Why a server that runs well is to run no longer.
 enum End {
     Signal,
+    /// It is no longer a member, and runs as `quorate etcd`.
+    Removed,
     /// Its data are to make room for those of another.
     GivesWay,
 }
 
 /// Waits for the end of a server.
-async fn attend(server: &Server, stop: &mut Signals, patience: Duration) -> Result<End, Failure> {
+async fn attend(
+    (server, etcd): (&Server, &EtcdPort),
+    stop: &mut Signals,
+    patience: Duration,
+    is_etcd: bool,
+) -> Result<End, Failure> {
     let mut is_ready = false;
     loop {
         tokio::select! {
-            () = ready(server, patience), if !is_ready => {
+            () = ready(server, etcd, patience, is_etcd), if !is_ready => {
                 if server.services().extra_config().zookeeper_port_enabled {
                     tracing::info!(address = %server.client_address(), "serving clients");
                 } else {
                     tracing::info!("serving clients on the etcd port only");
+                }
+                if is_etcd {
+                    // etcd's launchers wait for these words.
+                    tracing::info!("ready to serve client requests");
                 }
                 supervisor::ready("serving clients");
                 is_ready = true;
@@ -186,6 +197,13 @@ async fn attend(server: &Server, stop: &mut Signals, patience: Duration) -> Resu
                 return Ok(End::Signal);
             }
             () = server.gives_way() => return Ok(End::GivesWay),
+            () = server.removed(), if is_etcd => {
+                tracing::warn!(
+                    "this member was removed from its cluster, and exits; to add it again, empty its data directory and run \
+                     `etcdctl member add`"
+                );
+                return Ok(End::Removed);
+            }
         }
     }
 }
@@ -206,18 +224,22 @@ fn reload(server: &Server) {
 }
 
 /// Resolves when clients are served. That may take long, and whoever waits for it should know.
-async fn ready(server: &Server, patience: Duration) {
-    if tokio::time::timeout(patience, server.ready())
-        .await
-        .is_err()
-    {
+async fn ready(server: &Server, etcd: &EtcdPort, patience: Duration, is_etcd: bool) {
+    let mut serves = std::pin::pin!(async {
+        server.ready().await;
+        // ZooKeeper's clients do not wait for the etcd API, which a rolling restart opens only at its end.
+        if is_etcd || !server.services().extra_config().zookeeper_port_enabled {
+            etcd.ready().await;
+        }
+    });
+    if tokio::time::timeout(patience, &mut serves).await.is_err() {
         tracing::warn!(
             "not serving after {} ms (initLimit × tickTime), still trying: check that a majority of the servers are \
              running and can reach each other",
             patience.as_millis()
         );
-        supervisor::ready(supervisor::WAITING);
-        server.ready().await;
+        supervisor::waiting(is_etcd);
+        serves.await;
     }
 }
 

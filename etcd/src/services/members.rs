@@ -102,10 +102,18 @@ fn peer_address(call: &Call, urls: &[String]) -> Result<(String, u16), Status> {
     else {
         return Err(invalid());
     };
-    if (scheme == "https") != call.server().config.tls.quorum {
-        return Err(Status::invalid_argument(format!(
-            "quorate: the peers of this ensemble do not use {scheme}: use the scheme of the other members' peer URLs"
-        )));
+    match (scheme == "https", call.server().config.tls.quorum) {
+        (true, false) => {
+            return Err(Status::invalid_argument(
+                "quorate: the peers of this ensemble do not use TLS: use the scheme of the other members' peer URLs",
+            ));
+        }
+        // The member list shows the URL that counts.
+        (false, true) => tracing::warn!(
+            %url,
+            "the peers of this ensemble always use TLS: start that member with an https peer URL"
+        ),
+        _ => {}
     }
     Ok((host.trim_matches(['[', ']']).to_owned(), port))
 }

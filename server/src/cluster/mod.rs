@@ -16,6 +16,7 @@ pub mod plan;
 mod reconciler;
 pub(crate) mod record;
 mod rejoin;
+mod removal;
 mod rivals;
 pub(crate) mod rollback;
 pub(crate) mod roster;

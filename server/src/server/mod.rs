@@ -36,6 +36,7 @@ use crate::consensus::Consensus;
 use crate::consensus::{Role, Stopped};
 use crate::peers::Links;
 use crate::repair::founding::first_start::end_permit;
+use crate::replica::outbox::OutOfService;
 use crate::security::audit::{Outcome, Record};
 use crate::security::authentication::Authentication;
 use crate::security::tls::{ServerTls, TlsError};
@@ -53,6 +54,8 @@ use crate::system::tasks;
 
 /// How long handing leadership over may hold up a stop.
 const TRANSFER_PATIENCE: Duration = Duration::from_secs(2);
+/// How often a server that cannot serve asks its peers whether it is still a member.
+const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A running server.
 pub struct Server {
@@ -473,6 +476,22 @@ impl Server {
     /// [`Server::begin_anew`]. Cancel safe.
     pub async fn gives_way(&self) {
         self.services.consensus.superseded().await;
+    }
+
+    /// Resolves when this server is no longer a member, even if it was down or partitioned during its removal. Cancel safe.
+    #[doc(hidden)]
+    pub async fn removed(&self) {
+        let consensus = &self.services.consensus;
+        let mut service = consensus.members().service();
+        loop {
+            let _ = tokio::time::timeout(REMOVAL_CHECK_INTERVAL, service.changed()).await;
+            let is_in_log = *service.borrow() == Some(OutOfService::Removed);
+            if is_in_log && consensus.cluster.can_confirm_removal()
+                || !consensus.may_serve() && consensus.cluster.has_missed_removal().await
+            {
+                return;
+            }
+        }
     }
 
     /// Stops, sets the data aside if no client has used them, and starts again with the same configuration.

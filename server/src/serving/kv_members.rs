@@ -12,7 +12,9 @@ use quorate_protocol::{ErrorCode, Id};
 use quorate_state::kv::{Caller, Note, Request, Store};
 use tokio::time::sleep;
 
+use super::admission::Service;
 use super::kv::KvError;
+use super::room::Writes;
 use super::services::Services;
 use crate::cluster::change::Requester;
 use crate::cluster::plan::{ReconfigError, ReconfigRequest};
@@ -24,6 +26,7 @@ use crate::security::audit::{Outcome, Record};
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How often a server checks whether its name is listed and whether it should promote itself.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const SERVER_ID_MAX: u8 = 254;
 
 /// An entry of etcd's member list.
@@ -125,6 +128,10 @@ fn edit(
         }
         Promote(_) | Remove(_) => Vec::new(),
     };
+    let is_other_voter = |member: &Member| member.id != id && member.role == Role::Participant;
+    if matches!(change, Remove(_)) && !members.iter().any(is_other_voter) {
+        return Err(MemberError::NoQuorum("it is the only voter".to_owned()));
+    }
     match (change, members.iter_mut().find(|member| member.id == id)) {
         (Remove(_), _) => members.retain(|member| member.id != id),
         (Promote(_), Some(member)) if member.role == Role::Observer => {
@@ -313,6 +320,26 @@ impl Services {
         }
     }
 
+    /// Resolves when this server accepts writes, is listed with its name, and has the vote that it was added with. Cancel safe.
+    #[doc(hidden)]
+    pub async fn until_kv_member_is_ready(&self) {
+        let (id, name) = (self.config.server_id, &self.extra_config().etcd.name);
+        let is_listed = |store: &Store| {
+            store.check_served().is_ok() && store.note(Note::Name(id)) == name.as_deref()
+        };
+        let mut pause = READY_POLL_INTERVAL;
+        while !(self.inspect_kv(is_listed) == Ok(true)
+            && !self.awaits_promotion()
+            && !self.consensus.awaits_vote()
+            && self.writes() == Writes::Taken
+            && self.catch_up_kv().await.is_ok()
+            && matches!(self.admission(), Ok(Service::Full)))
+        {
+            sleep(pause).await;
+            pause = POLL_INTERVAL.min(pause + READY_POLL_INTERVAL);
+        }
+    }
+
     /// Returns true if nothing is left to do.
     async fn take_next_member_step(&self) -> Result<bool, MemberError> {
         let (id, options) = (self.config.server_id, &self.extra_config().etcd);
@@ -373,6 +400,15 @@ mod tests {
         assert_eq!(new_id(&[1, 3], &[]), 4);
         assert_eq!(new_id(&[1, 3], &[2, 9]), 10);
         assert_eq!(new_id(&[1, 3], &[2, 254]), 2);
+    }
+
+    #[test]
+    fn the_only_voter_cannot_be_removed() {
+        let mut all = members(&[1, 2]);
+        all[1].role = Role::Observer;
+        let refused = edit(&mut all, &MemberChange::Remove(1), |_| false);
+        assert!(matches!(refused, Err(MemberError::NoQuorum(_))));
+        assert!(edit(&mut all, &MemberChange::Remove(2), |_| false).is_ok());
     }
 
     #[test]

@@ -96,7 +96,8 @@ class Server(ABC):
 
     def has_objected(self) -> bool:
         """Returns true if the server has exited or logged an error since its last start."""
-        return self.has_exited() or re.search(r"^\S+ +ERROR ", self.process.output(), re.MULTILINE) is not None
+        error = r'^(\S+ +ERROR |{"level":"error")'
+        return self.has_exited() or re.search(error, self.process.output(), re.MULTILINE) is not None
 
     def has(self, pattern: str) -> bool:
         return any(self.data.glob(pattern)) if "*" in pattern else (self.data / pattern).exists()

@@ -5,6 +5,7 @@
 
 mod flags;
 mod force;
+mod log;
 mod members;
 mod memory;
 mod renumber;
@@ -13,13 +14,13 @@ mod settings;
 use std::ffi::OsString;
 use std::io::Write as _;
 
-use clap::{Args as _, FromArgMatches as _};
+use clap::Args as _;
 use quorate_server::build;
 use quorate_server::config::FullConfig;
 
 use self::flags::Flags;
 use super::container::make_data_dir;
-use super::serve::{self, Serve};
+use super::serve;
 use crate::{Exit, Failure, OrFail as _, logging};
 
 /// The binary behaves as `quorate etcd` when it is called by this name.
@@ -45,6 +46,10 @@ pub(crate) struct Etcd {
 }
 
 pub(crate) fn run(arguments: Vec<OsString>) -> Result<Exit, Failure> {
+    let first = arguments.first().and_then(|it| it.to_str());
+    if let Some(proxy @ ("gateway" | "grpc-proxy")) = first {
+        bail!(Usage: "`etcd {proxy}` is not supported: connect clients to the members directly, or run etcd's own {proxy} in front of them");
+    }
     let flags = Flags::read(arguments, std::env::vars_os())?;
     if flags.is_on("version")? {
         say!(std: "etcd Version: {}\nQuorate Version: {}", quorate_etcd::VERSION, build::VERSION);
@@ -55,10 +60,7 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<Exit, Failure> {
         say!(std: "{}", command.clone().render_help());
         return Ok(Exit::Graceful);
     }
-    let command = Serve::augment_args(clap::Command::new("etcd"));
-    let matches = command.try_get_matches_from(settings::serve_arguments(&flags)?);
-    let matches = matches.map_err(|error| Failure::new(Exit::Usage, crate::one_line_of(&error)))?;
-    let given = Serve::from_arg_matches(&matches).or_fail(Exit::Usage)?;
+    let given = log::serve_options(&flags)?;
     let mut translated = settings::translate(&flags)?;
     if flags.is_on("check")? {
         flags.is_on(force::FLAG)?;

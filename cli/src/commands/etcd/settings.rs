@@ -119,33 +119,6 @@ pub(super) fn name(flags: &Flags) -> &str {
     flags.get("name").unwrap_or("default")
 }
 
-/// The logging flags, as a command line of `quorate serve`.
-pub(super) fn serve_arguments(flags: &Flags) -> Result<Vec<String>, Failure> {
-    let mut arguments = vec!["etcd".to_owned()];
-    let level = match flags.get("log-level") {
-        _ if flags.is_on("debug")? => Some("debug"),
-        None => None,
-        Some("panic" | "fatal") => Some("error"),
-        Some(level @ ("debug" | "info" | "warn" | "error")) => Some(level),
-        Some(_) => return Err(flags.invalid("log-level", "expected debug, info, warn or error")),
-    };
-    arguments.extend(level.map(|level| format!("--log-level={level}")));
-    match flags.get("log-format") {
-        None => {}
-        Some("json") => arguments.push("--log-format=json".to_owned()),
-        Some("console") => arguments.push("--log-format=text".to_owned()),
-        Some(_) => return Err(flags.invalid("log-format", "expected json or console")),
-    }
-    let mut files = [flags.list("log-outputs"), flags.list("log-output")].concat();
-    files.retain(|output| !["default", "stderr", "stdout", "systemd/journal"].contains(output));
-    match files[..] {
-        [] => {}
-        [file] => arguments.push(format!("--log-file={file}")),
-        _ => return Err(flags.invalid("log-outputs", "only one file is supported")),
-    }
-    Ok(arguments)
-}
-
 pub(super) fn translate(flags: &Flags) -> Result<Translation, Failure> {
     let data_dir = flags.get("data-dir").map(str::to_owned);
     let data_dir = data_dir.unwrap_or_else(|| format!("{}.etcd", name(flags)));

@@ -134,6 +134,9 @@ pub(crate) struct Serve {
     pub(super) threads: Option<u16>,
     #[command(flatten)]
     pub(in super::super) log: logging::Options,
+    /// Set by `quorate etcd`: the process reports readiness and exits as etcd's does.
+    #[arg(skip)]
+    pub(in super::super) is_etcd: bool,
 }
 
 /// What is given of [`SETTINGS`], and by what.
