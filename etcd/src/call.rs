@@ -684,8 +684,8 @@ impl Call {
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> impl Future<Output = Option<T>> {
-        // Otherwise the future of every call that might run it would have room for it twice.
-        let work = Box::pin(work);
+        // This also boxes it. Otherwise the future of every call that might run it would have room for it twice.
+        let work = self.server().outside_pauses(work);
         async {
             match self.streams {
                 true => AbortOnDropHandle::new(tasks::spawn(work)).await.ok(),

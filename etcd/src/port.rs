@@ -198,9 +198,9 @@ async fn serve(
                         .iter()
                         .map(|socket| admit(socket, &api, &connections))
                 ),
-                enlist,
-                api.watches.follow(),
-                api.watch_leader(),
+                api.server.outside_pauses(enlist),
+                api.server.outside_pauses(api.watches.follow()),
+                api.server.outside_pauses(api.watch_leader()),
             );
         };
         tokio::select! {
@@ -256,18 +256,23 @@ async fn admit(socket: &Socket, api: &Arc<Api>, connections: &TaskTracker) {
         };
         let tls = socket.tls;
         let (api, leave, refusals) = (Arc::clone(api), leave.child_token(), Arc::clone(&refusals));
-        connections.spawn(on_this_host(async move {
+        let connection = async move {
             let _held = (slot, awaited);
             match converse(stream, address, api, (scope, tls), leave).await {
-                Err(error) if scope == Scope::Calls && error.kind() == io::ErrorKind::InvalidData => {
+                Err(error)
+                    if scope == Scope::Calls && error.kind() == io::ErrorKind::InvalidData =>
+                {
                     if let Some(left_out) = refusals.next() {
                         tracing::info!(peer = %address, %error, left_out, "rejected a client on the etcd port");
                     }
                 }
-                Err(error) => tracing::debug!(peer = %address, %error, "etcd client connection closed"),
+                Err(error) => {
+                    tracing::debug!(peer = %address, %error, "etcd client connection closed");
+                }
                 Ok(()) => {}
             }
-        }));
+        };
+        connections.spawn(on_this_host(server.outside_pauses(connection)));
     }
 }
 

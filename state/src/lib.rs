@@ -33,6 +33,7 @@ mod state;
 mod tree;
 mod walk;
 mod watches;
+mod work;
 
 pub use advance::Numbers;
 pub use applied::{Applied, Change, ChangeKind, Reply, SessionEvent, SessionGrant};

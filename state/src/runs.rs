@@ -85,6 +85,18 @@ impl<T: Copy, S: Summary<T>> Runs<T, S> {
         Place { run, at }
     }
 
+    /// The place that follows an item's. After the last item, it is only good for [`Self::get`].
+    pub(crate) fn after(&self, Place { run, at }: Place) -> Place {
+        let next = Place { run, at: at + 1 };
+        match self.get(next) {
+            Some(_) => next,
+            None => Place {
+                run: run + 1,
+                at: 0,
+            },
+        }
+    }
+
     pub(crate) fn get(&self, place: Place) -> Option<T> {
         self.0.get(place.run)?.items.get(place.at).copied()
     }

@@ -179,13 +179,13 @@ async fn win(
     );
     // In a task, so that a key which is made after the caller has gone is deleted as well.
     let waits = Arc::new(());
-    let entering = tasks::spawn(Place::take(
+    let entering = tasks::spawn(call.server().outside_pauses(Place::take(
         call.clone(),
         Arc::downgrade(&waits),
         key.clone(),
         value,
         lease,
-    ));
+    )));
     let mut place = entering
         .await
         .map_err(|error| Status::internal(error.to_string()))??;
@@ -273,7 +273,8 @@ impl Drop for Place {
             let (call, key) = (self.call.clone(), self.key.clone());
             let leave = only_if(key.clone(), Target::Mod(self.created_at), delete(key));
             // If this fails, the key goes with its lease.
-            tasks::spawn(async move { call.write(leave).await.ok() });
+            let leave = async move { call.write(leave).await.ok() };
+            tasks::spawn(self.call.server().outside_pauses(leave));
         }
     }
 }

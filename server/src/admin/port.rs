@@ -171,13 +171,22 @@ async fn serve(shared: Arc<Shared>, pages: Router, address: SocketAddr, stop: Ca
     let idle = Duration::from_millis(shared.config.idle_timeout_ms.into());
     let check = middleware::from_fn_with_state(Arc::clone(&shared), check_host);
     let key = middleware::from_fn_with_state(Arc::clone(&shared), check_key);
-    http::serve(
-        listener,
-        router(shared).merge(pages).layer(check).layer(key),
-        idle,
-        stop,
-    )
-    .await;
+    let pauses = middleware::from_fn_with_state(Arc::clone(&shared), outside_pauses);
+    let router = router(shared).merge(pages).layer(pauses);
+    http::serve(listener, router.layer(check).layer(key), idle, stop).await;
+}
+
+/// Keeps a request from occupying a thread while long work holds the state.
+async fn outside_pauses(
+    State(shared): State<Arc<Shared>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let pause = match &*shared.phase.lock() {
+        Phase::Running(server) => Arc::clone(server.replica.pause()),
+        _ => Arc::default(),
+    };
+    pause.outside(next.run(request)).await
 }
 
 /// With `quorate.adminKeyOnly=true`, rejects every request that lacks the local key.

@@ -124,7 +124,8 @@ impl ClientPort {
         let mut connection = Connection::new(Arc::clone(&shared), outbox, input);
         let (stop, ends) = (stop.clone(), Arc::clone(&self.ends));
         // There may be tens of thousands of them: each uses in place what it is given.
-        connections.spawn(on_this_host(async move {
+        let pause = server.replica.pause();
+        connections.spawn(on_this_host(pause.outside(async move {
             let reason = connection.run(&mut reader, &mut writer, &stop).await;
             drop((reader, writer));
             log_end(connection.peer(), reason, &ends);
@@ -132,7 +133,7 @@ impl ClientPort {
             metrics.connections_dropped.fetch_add(1, Relaxed);
             metrics.connection_ends.record(reason);
             drop(slot);
-        }));
+        })));
     }
 }
 

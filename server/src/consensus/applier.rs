@@ -2,7 +2,7 @@
 //!
 //! It decodes entries, gives each its zxid, and hands them to [`Replica::apply`] in chunks. One
 //! critical section applies many entries, but not so many that readers notice, and these have the
-//! thread between two.
+//! thread between two. A chunk that takes long is applied in a [pause](crate::system::pause), so that heartbeats continue.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -77,12 +77,12 @@ impl RaftStateMachine<TypeConfig> for Applier {
             self.check_follows(entry.log_id, 1..=1)?;
             chunk.responders.extend(responder);
             self.add(&mut chunk, entry);
-            if chunk.entries.is_empty() {
+            if chunk.is_full() {
+                self.apply_chunk(&mut chunk).await?;
                 tokio::task::yield_now().await;
             }
         }
-        self.apply_chunk(&mut chunk);
-        Ok(())
+        self.apply_chunk(&mut chunk).await
     }
 
     async fn get_snapshot_builder(&mut self) -> NewestSnapshot {
@@ -111,10 +111,13 @@ impl RaftStateMachine<TypeConfig> for Applier {
         );
         self.shared.roster.on_snapshot(&state, last, members);
         self.shared.usage.note(index > 0);
-        // In this order, because `replace` disconnects the clients whose proposals are dropped.
-        self.shared.proposals.clear();
-        self.replica.replace(state);
-        Ok(())
+        let proposals = Arc::clone(&self.shared.proposals);
+        let replace = move |replica: &Replica| {
+            // In this order, because `replace` disconnects the clients whose proposals are dropped.
+            proposals.clear();
+            replica.replace(state);
+        };
+        self.replica.in_pause(replace).await
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
@@ -187,6 +190,10 @@ struct Chunk {
 }
 
 impl Chunk {
+    fn is_full(&self) -> bool {
+        self.entries.len() >= CHUNK_ENTRIES
+    }
+
     fn on_command(&mut self, bytes: u64) {
         self.bytes += bytes;
         let sizes = self.sizes.get_or_insert(Sizes::of(bytes));
@@ -246,11 +253,13 @@ impl Applier {
         let mut chunk = Chunk::default();
         for entry in entries {
             self.add(&mut chunk, entry);
+            if chunk.is_full() {
+                self.apply_here(&mut chunk);
+            }
         }
-        self.apply_chunk(&mut chunk);
+        self.apply_here(&mut chunk);
     }
 
-    /// Applies the chunk once it is full.
     fn add(&mut self, chunk: &mut Chunk, entry: Decoded) {
         let log_id = entry.log_id;
         let zxid = self.shared.zxids.zxid(log_id.index);
@@ -285,13 +294,35 @@ impl Applier {
             command,
             configuration: configured,
         });
-        if chunk.entries.len() >= CHUNK_ENTRIES {
-            self.apply_chunk(chunk);
-        }
     }
 
-    fn apply_chunk(&mut self, chunk: &mut Chunk) {
-        let count = chunk.entries.len() as u64;
+    async fn apply_chunk(&mut self, chunk: &mut Chunk) -> io::Result<()> {
+        self.replica.pause().over().await;
+        if !self.replica.takes_long(&chunk.entries, chunk.bytes) {
+            self.apply_here(chunk);
+            return Ok(());
+        }
+        let count = self.before_applying(chunk);
+        let entries = std::mem::take(&mut chunk.entries);
+        let apply = move |replica: &Replica| {
+            let mut outcome = Outcome::default();
+            replica.apply(entries, &mut outcome);
+            outcome
+        };
+        chunk.outcome = self.replica.in_pause(apply).await?;
+        self.after_applying(chunk, count);
+        Ok(())
+    }
+
+    fn apply_here(&self, chunk: &mut Chunk) {
+        let count = self.before_applying(chunk);
+        self.replica
+            .apply(chunk.entries.drain(..), &mut chunk.outcome);
+        self.after_applying(chunk, count);
+    }
+
+    /// Returns the number of entries.
+    fn before_applying(&self, chunk: &Chunk) -> u64 {
         self.shared
             .roster
             .on_applied(self.last_applied.map(|last| last.index));
@@ -300,8 +331,12 @@ impl Applier {
         let commands = chunk.entries.iter().flat_map(|entry| &entry.command);
         let origins = commands.map(|command| command.origin);
         self.shared.proposals.on_committed(origins.filter(is_ours));
+        chunk.entries.len() as u64
+    }
+
+    fn after_applying(&self, chunk: &mut Chunk, count: u64) {
+        let is_ours = |origin: &Origin| self.run.proposed(origin.connection);
         let outcome = &mut chunk.outcome;
-        self.replica.apply(chunk.entries.drain(..), outcome);
         outcome.applied.retain(is_ours);
         self.shared.proposals.on_applied(&outcome.applied);
         outcome.void.retain(is_ours);

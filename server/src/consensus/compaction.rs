@@ -182,7 +182,8 @@ impl Compaction {
             rules,
             failed,
         };
-        tasks.spawn_to_its_end(compaction.run(tasks.stop_signal()));
+        let pause = members.replica.pause();
+        tasks.spawn_to_its_end(pause.outside(compaction.run(tasks.stop_signal())));
         why
     }
 

@@ -332,6 +332,7 @@ impl Consensus {
         match request {
             PeerRequest::ReadIndex { touched } => self.serve_read_index(touched).await,
             PeerRequest::Digests => {
+                self.replica.pause().over().await;
                 let digests = self.replica.digests().into_iter();
                 let at = digests.map(|(zxid, digest)| (zxid.0, digest)).collect();
                 PeerResponse::Digests { at }
@@ -351,6 +352,7 @@ impl Consensus {
             PeerRequest::KnowsKv => PeerResponse::Done,
             PeerRequest::KnowExtendedWrites => self.knowing.tell(),
             PeerRequest::Report { sessions, path } => {
+                self.replica.pause().over().await;
                 PeerResponse::Report(self.report(&sessions, path.as_deref()).into())
             }
         }

@@ -294,6 +294,7 @@ async fn answer_when_applied(
 ) {
     while let Some((index, mut waiters)) = confirmed.recv().await {
         let zxid = zxids.zxid(index);
+        replica.pause().over().await;
         if replica.last_zxid() < zxid {
             // Answers that do not depend on the state need not wait.
             let see_state = |waiter: &mut ReadIndexWaiter| !waiter.sees_state;

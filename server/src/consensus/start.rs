@@ -255,6 +255,8 @@ fn settings(heartbeat_ms: u64) -> openraft::Config {
         replication_lag_threshold: 1_000_000,
         // The log reader bounds the bytes.
         max_payload_entries: 4096,
+        // One message per commit. If this queue fills during a long apply, the library stops, and its heartbeats too.
+        state_machine_channel_size: Some(1 << 17),
         install_snapshot_timeout: 60_000,
         backoff: "20ms 40ms 80ms 160ms 200ms".to_owned(),
         ..openraft::Config::default()

@@ -18,6 +18,7 @@ use super::layout::{self, Contender, Lock, REQUESTS, Record, Standing};
 use super::names::{Access, Family, Kind};
 use super::observe::{Actor, Fact, Step, shortened};
 use super::query::{HistoryQuery, Readers};
+use crate::system::pause::Pause;
 
 /// Holders are looked for among this many contenders at the head of a queue.
 const HEAD_MAX: usize = 1_000;
@@ -26,6 +27,7 @@ const HEAD_MAX: usize = 1_000;
 #[derive(Debug)]
 pub struct Locks {
     tracker: Mutex<Tracker>,
+    pause: Arc<Pause>,
     /// The most contenders in the index.
     capacity: usize,
     /// Whether the index was dropped. It changes under the tracker's lock, and becomes false only under the state's too.
@@ -36,6 +38,7 @@ impl Default for Locks {
     fn default() -> Self {
         Self {
             tracker: Mutex::default(),
+            pause: Arc::default(),
             capacity: usize::MAX,
             is_suspended: AtomicBool::new(false),
         }
@@ -84,6 +87,11 @@ impl Locks {
         };
         locks.rebuild(state);
         locks
+    }
+
+    /// Names the pauses in which the index may be locked for long.
+    pub(crate) fn with_pause(self, pause: Arc<Pause>) -> Self {
+        Self { pause, ..self }
     }
 
     pub(crate) fn capacity(&self) -> usize {
@@ -150,7 +158,10 @@ impl Locks {
 
     /// Locks the index. The state must not be locked afterwards.
     pub(crate) fn tracker(&self) -> MutexGuard<'_, Tracker> {
-        self.tracker.lock()
+        self.pause.lock(
+            |limit| self.tracker.try_lock_for(limit),
+            || self.tracker.lock(),
+        )
     }
 
     /// Lists the locks that have contenders, with the number of these, ordered by path.

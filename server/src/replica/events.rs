@@ -70,7 +70,7 @@ impl Watches {
 impl Replica {
     /// What has come of the watches.
     pub(crate) fn watchers_told(&self) -> WatchersTold {
-        let watches = self.watches.lock();
+        let watches = self.lock_watches();
         WatchersTold {
             bytes: watches.pending.bytes_given(),
             ..watches.told
@@ -139,7 +139,7 @@ impl Replica {
     }
 
     fn deliver_some(&self) -> bool {
-        let mut watches = self.watches.lock();
+        let mut watches = self.lock_watches();
         let has_more = self.deliver(&mut watches, EVENTS_AT_ONCE);
         MutexGuard::unlock_fair(watches);
         has_more

@@ -96,6 +96,10 @@ impl Kv {
         }
     }
 
+    pub(super) fn postpone_leases(&self, ms: u64, now_ms: u64) {
+        self.deadlines.lock().postpone(ms, now_ms);
+    }
+
     pub(super) fn publish(&self, state: &State) {
         if let Some(revision) = state.kv().map(Store::revision) {
             self.revision
@@ -146,10 +150,17 @@ impl Deadlines {
     }
 
     fn grant_grace(&mut self, now_ms: u64) {
+        self.extend(|timer| now_ms + ms_of(timer.lease).min(GRACE_MAX_MS));
+    }
+
+    /// Moves every deadline by `ms`, to at most a full time to live from now.
+    fn postpone(&mut self, ms: u64, now_ms: u64) {
+        self.extend(|timer| (timer.ends_ms + ms).min(now_ms + ms_of(timer.lease)));
+    }
+
+    fn extend(&mut self, until_ms: impl Fn(&Timer) -> u64) {
         for timer in self.timers.values_mut() {
-            timer.ends_ms = timer
-                .ends_ms
-                .max(now_ms + ms_of(timer.lease).min(GRACE_MAX_MS));
+            timer.ends_ms = timer.ends_ms.max(until_ms(timer));
             timer.look_ms = timer.ends_ms;
         }
         self.queue = self
@@ -235,6 +246,17 @@ mod tests {
         assert_eq!(deadlines.overdue(3_001 + AGAIN_MS, 9), [(7, Zxid(5))]);
         deadlines.set(7, None);
         assert_eq!(deadlines.overdue(u64::MAX / 2, 9), []);
+    }
+
+    #[test]
+    fn a_pause_postpones_a_lease_by_its_length_and_no_further_than_its_time_to_live() {
+        let mut deadlines = Deadlines::default();
+        deadlines.renew(1, lease(2, 1), 0);
+        deadlines.renew(2, lease(2, 2), 5_000);
+        deadlines.postpone(4_500, 5_100);
+        assert_eq!(deadlines.overdue(6_500, 9), []);
+        assert_eq!(deadlines.overdue(6_501, 9), [(1, Zxid(1))]);
+        assert_eq!(deadlines.overdue(7_100, 9), [(2, Zxid(2))]);
     }
 
     #[test]

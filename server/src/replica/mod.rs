@@ -6,7 +6,8 @@
 //! answer which shows its change. Of many events most wait to be delivered (`pending_events`), and no answer is
 //! given before those of its connection.
 //!
-//! Lock order: state, then watches, then one outbox at a time. Nothing waits under them.
+//! Lock order: state, then watches, then one outbox at a time. Nothing waits under them. Work that holds the state
+//! for long runs on a thread of its own (`long_work`).
 
 pub mod budget;
 pub mod checkpoints;
@@ -14,6 +15,7 @@ mod events;
 pub(crate) mod extensions;
 mod kv;
 mod listing;
+mod long_work;
 pub mod outbox;
 mod pending_events;
 mod responder;
@@ -46,6 +48,7 @@ use crate::replica::outbox::{
 use crate::replica::session_tracker::SessionTracker;
 use crate::security::audit::AuditLog;
 use crate::system::clock::Clock;
+use crate::system::pause::Pause;
 
 use checkpoints::{Checkpoints, Digests};
 use events::{EVENTS_AT_ONCE, Watches};
@@ -125,6 +128,7 @@ pub struct Replica {
     server: u64,
     skip_acl: bool,
     state: RwLock<State>,
+    pause: Arc<Pause>,
     watches: Mutex<Watches>,
     /// Whether events are pending for anybody, for those who have no other need of the watches. Becomes true
     /// under the state's lock only.
@@ -166,12 +170,15 @@ impl Replica {
         clock: Arc<dyn Clock>,
         witness: Option<Arc<dyn Witness>>,
     ) -> Self {
+        let pause = Arc::<Pause>::default();
+        let locks = Locks::of(&state, lock_index_capacity()).with_pause(Arc::clone(&pause));
         Self {
             server,
             skip_acl,
+            pause,
             kv: Kv::new(&state, clock.monotonic_ms()),
             kv_connection: 0,
-            locks: Arc::new(Locks::of(&state, lock_index_capacity())),
+            locks: Arc::new(locks),
             extensions: Extensions::default(),
             state: RwLock::new(state),
             watches: Mutex::new(Watches::new(seed)),
@@ -223,12 +230,12 @@ impl Replica {
     }
 
     pub fn last_zxid(&self) -> Zxid {
-        self.state.read().last_zxid()
+        self.read_state().last_zxid()
     }
 
     /// An immutable view of the state as it is now, for a snapshot.
     pub fn view(&self) -> StateView {
-        self.state.read().view()
+        self.read_state().view()
     }
 
     /// Puts another state in place of this one: a snapshot from another server. Connections end, as
@@ -305,19 +312,19 @@ impl Replica {
 
     /// The digests of the state at the last checkpoints, and as it is now.
     pub fn digests(&self) -> Digests {
-        let state = self.state.read();
+        let state = self.read_state();
         let now = (state.last_zxid(), state.digest());
         self.checkpoints.lock().iter().chain([now]).collect()
     }
 
     /// Looks into the state, for status pages and timers.
     pub fn inspect<T>(&self, look: impl FnOnce(&State) -> T) -> T {
-        look(&self.state.read())
+        look(&self.read_state())
     }
 
     /// Looks into the watches, for status pages.
     pub fn inspect_watches<T>(&self, look: impl FnOnce(&WatchTable) -> T) -> T {
-        look(&self.watches.lock().table)
+        look(&self.lock_watches().table)
     }
 
     /// Waits until `zxid` has been applied here, at most for `patience`. Cancel safe.
@@ -344,6 +351,7 @@ impl Replica {
     /// Waits for what only applying can bring about.
     async fn when(&self, is_so: impl Fn() -> bool) {
         loop {
+            self.pause.over().await;
             let woken = self.applied.notified();
             tokio::pin!(woken);
             woken.as_mut().enable();
@@ -363,7 +371,7 @@ impl Replica {
         self.outboxes.remove(&number);
         // Nobody hears of those that are left between two turns: the outbox is gone.
         loop {
-            let mut watches = self.watches.lock();
+            let mut watches = self.lock_watches();
             watches.pending.forget(number);
             let is_done = watches.table.remove_some_of(number, FORGOTTEN_AT_ONCE);
             MutexGuard::unlock_fair(watches);
@@ -399,11 +407,11 @@ impl Replica {
         if requests.is_empty() && !has_ready {
             return;
         }
-        let state = self.state.read();
+        let state = self.read_state();
         let touches_watches = has_ready
             || self.has_pending_events.load(Acquire)
             || requests.iter().any(|local| local.request.touches_watches());
-        let mut watches = touches_watches.then(|| self.watches.lock());
+        let mut watches = touches_watches.then(|| self.lock_watches());
         let mut tally = Tally::default();
         let now_us = self.clock.monotonic_us();
         let mut responder =
@@ -454,8 +462,8 @@ impl Replica {
     /// Gives a reply that was deferred, and those behind it, as soon as those before it are given.
     pub fn confirm(&self, ReplyHandle { outbox, ticket }: &ReplyHandle) {
         let mut tally = Tally::default();
-        let state = self.state.read();
-        let mut watches = self.watches.lock();
+        let state = self.read_state();
+        let mut watches = self.lock_watches();
         let now_us = self.clock.monotonic_us();
         let mut responder = self.responder(&state, Some(&mut watches), outbox, now_us, &mut tally);
         responder.inner.pending.confirm(*ticket);
@@ -486,7 +494,7 @@ impl Replica {
         let mut drafts = audited.collect::<Vec<_>>().into_iter();
         let mut lock_steps = Vec::new();
         let mut state = self.state.write();
-        let mut watches = self.watches.lock();
+        let mut watches = self.lock_watches();
         let soft_quotas_exceeded = state.soft_quota_exceeded_count();
         for Committed {
             zxid,
@@ -636,7 +644,7 @@ impl Replica {
 
     /// Changes what the connection has proved, which decides what it hears of from now on.
     pub fn set_identities(&self, outbox: &Outbox, identities: Arc<[Id]>) {
-        let mut watches = self.watches.lock();
+        let mut watches = self.lock_watches();
         let mut inner = outbox.lock();
         self.give_events(&mut watches.pending, outbox.number(), &mut inner);
         inner.set_identities(identities);

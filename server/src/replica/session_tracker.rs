@@ -116,6 +116,15 @@ impl SessionTracker {
         }
     }
 
+    /// Moves every deadline by `ms`, to at most a full timeout from now. Unlike a grace period, repeating this cannot keep a
+    /// silent session alive.
+    pub(super) fn postpone(&self, ms: u64, now_ms: u64) {
+        for timer in &self.timers {
+            let heartbeat = &timer.heartbeat;
+            heartbeat.extend(now_ms.min(heartbeat.last_ms() + ms));
+        }
+    }
+
     /// Forgets proposed expiries: this server leads in a new term, and what it confirms from now on
     /// comes after them in the log.
     pub fn forget_proposals(&self) {
@@ -337,6 +346,17 @@ mod tests {
         tracker.heartbeat(id(1)).expect("it is tracked").touch(900);
         assert_eq!(tracker.overdue(1899), []);
         assert_eq!(tracker.overdue(1900 + TICK_MS).len(), 1);
+    }
+
+    #[test]
+    fn a_pause_postpones_expiry_by_its_length_and_no_further_than_a_full_timeout() {
+        let tracker = SessionTracker::new(TICK_MS);
+        tracker.on_event(&attached(id(1), 1000, 7), 0);
+        tracker.on_event(&attached(id(2), 1000, 8), 5000);
+        tracker.postpone(4500, 5100);
+        assert_eq!(tracker.deadlines(), [(5500, id(1)), (6100, id(2))]);
+        assert_eq!(tracker.overdue(5499), []);
+        assert_eq!(tracker.overdue(5500 + TICK_MS).len(), 1);
     }
 
     #[test]

@@ -1,8 +1,10 @@
-//! Long lists of children, and what happens between their turns.
+//! Long lists of children and what happens between their turns, and commands that take long.
 
 use std::sync::Arc;
 
 use bytes::{Buf as _, BytesMut};
+use quorate_protocol::extension::{ExtendedWrite, Subtree};
+use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request::{Create, Delete, SetAcl};
 use quorate_protocol::{
     AclEntry, ErrorCode, OpCode, Password, Perms, ReplyHeader, Response, SessionId, Xid, Zxid, jute,
@@ -228,4 +230,47 @@ fn only_a_few_long_lists_are_kept_half_made() {
     assert!(!waits(&scene.ask()), "it is made in one turn");
     assert!(scene.answer(&begun[0]).is_ok());
     assert!(waits(&scene.ask()));
+}
+
+#[test]
+fn commands_that_visit_a_large_subtree_or_session_take_long() {
+    let mut scene = Scene::new();
+    let takes_long = |scene: &Scene, action| {
+        let command = Command {
+            time_ms: 0,
+            origin: Origin::default(),
+            rules: Rules::default(),
+            action,
+        };
+        let entry = Committed {
+            zxid: Zxid::ZERO,
+            term: 1,
+            command: Some(command),
+            configuration: None,
+        };
+        scene.replica.takes_long(&[entry], 100)
+    };
+    let session = scene.session;
+    let write = |write| Action::Write {
+        session,
+        identities: Arc::from([]),
+        write,
+    };
+    for (path, is_large) in [("/p", true), ("/p/child-000000", false), ("absent", false)] {
+        let (path, limit) = (path.to_owned(), -1);
+        let quota = create(format!("/zookeeper/quota{path}/zookeeper_limits"));
+        let remove = ExtendedWrite::RemoveRecursive(Subtree { path, limit });
+        let multi = Write::Multi(vec![MultiOp::Extended(remove.clone())]);
+        for it in [quota, Write::Extended(remove), multi] {
+            assert_eq!(takes_long(&scene, write(it)), is_large);
+        }
+    }
+    assert!(!takes_long(&scene, Action::CloseSession { session }));
+    for number in 0..=CHILDREN {
+        let Write::Create(it) = create(format!("/{}", name(number))) else {
+            unreachable!();
+        };
+        scene.write(Write::Create(Create { flags: 1, ..it }));
+    }
+    assert!(takes_long(&scene, Action::CloseSession { session }));
 }

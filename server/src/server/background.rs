@@ -15,7 +15,20 @@ use crate::repair::history::archiving;
 use crate::serving::services::Services;
 use crate::serving::{drain, limits, memory, peer_traffic, room, stalls};
 use crate::storage::{DataDir, Joining};
+use crate::system::pause::Pause;
 use crate::system::tasks::{self, on_this_host};
+
+/// These tasks read the state, or judge progress by the clock. So none of them runs during a pause.
+struct Background<'a> {
+    tasks: TaskTracker,
+    pause: &'a Arc<Pause>,
+}
+
+impl Background<'_> {
+    fn spawn(&self, task: impl Future<Output: Send> + Send + 'static) {
+        self.tasks.spawn(on_this_host(self.pause.outside(task)));
+    }
+}
 
 /// Starts all of it. `joining` is given where the server has yet to catch up with its ensemble.
 pub(super) fn spawn(
@@ -24,7 +37,10 @@ pub(super) fn spawn(
     joining: Option<Joining>,
     stop: &CancellationToken,
 ) -> TaskTracker {
-    let tracker = TaskTracker::new();
+    let tracker = Background {
+        tasks: TaskTracker::new(),
+        pause: services.replica.pause(),
+    };
     let Services {
         config,
         replica,
@@ -36,30 +52,30 @@ pub(super) fn spawn(
     let tick = Duration::from_millis(config.tick_ms.into());
     if let Some(joining) = joining {
         let (consensus, stop) = (Arc::clone(consensus), stop.clone());
-        tracker.spawn(on_this_host(async move {
+        tracker.spawn(async move {
             tokio::select! {
                 () = end_joining(&consensus, joining) => {}
                 () = stop.cancelled() => {}
             }
-        }));
+        });
     }
-    tracker.spawn(on_this_host({
+    tracker.spawn({
         let (replica, stop) = (Arc::clone(replica), stop.clone());
         async move { replica.deliver_events(stop).await }
-    }));
-    tracker.spawn(on_this_host(timers::disconnect_when_isolated(
+    });
+    tracker.spawn(timers::disconnect_when_isolated(
         Arc::clone(replica),
         Arc::clone(consensus),
         tick,
         config.read_only_mode_enabled,
         stop.clone(),
-    )));
-    tracker.spawn(on_this_host(timers::disconnect_when_out_of_service(
+    ));
+    tracker.spawn(timers::disconnect_when_out_of_service(
         Arc::clone(replica),
         Arc::clone(consensus),
         stop.clone(),
-    )));
-    tracker.spawn(on_this_host(timers::expire_sessions(
+    ));
+    tracker.spawn(timers::expire_sessions(
         Arc::clone(sessions),
         Arc::clone(replica),
         Arc::clone(consensus),
@@ -67,32 +83,26 @@ pub(super) fn spawn(
         Arc::clone(&services.metrics),
         tick,
         stop.clone(),
-    )));
-    tracker.spawn(on_this_host(timers::reap(
+    ));
+    tracker.spawn(timers::reap(
         Arc::clone(replica),
         Arc::clone(consensus),
         Arc::clone(clock),
         config.clone(),
         stop.clone(),
-    )));
+    ));
     let (disk, data_dir, _) = dir.places();
     let lock_history = HistoryFile::new(Arc::clone(disk), data_dir)
         .keep(Arc::clone(replica.locks()), stop.clone());
-    tracker.spawn(on_this_host(lock_history));
+    tracker.spawn(lock_history);
     let retention = services.extra_config().etcd.retention;
     let keep_kv = Arc::clone(consensus).keep_kv(config.etcd.revisions_kept, retention);
-    tracker.spawn(on_this_host(
-        stop.clone().run_until_cancelled_owned(keep_kv),
-    ));
+    tracker.spawn(stop.clone().run_until_cancelled_owned(keep_kv));
     let extended_writes = Arc::clone(consensus).follow_extended_writes(config.extended_writes);
-    tracker.spawn(on_this_host(
-        stop.clone().run_until_cancelled_owned(extended_writes),
-    ));
+    tracker.spawn(stop.clone().run_until_cancelled_owned(extended_writes));
     if let Some(file) = &config.members_file {
         let cluster = Arc::clone(&consensus.cluster);
-        tracker.spawn(on_this_host(
-            cluster.follow_file(file.clone(), stop.clone()),
-        ));
+        tracker.spawn(cluster.follow_file(file.clone(), stop.clone()));
     }
     let extra = services.extra_config();
     if let Some(folder) = &config.backup_dir {
@@ -104,7 +114,7 @@ pub(super) fn spawn(
             Arc::clone(clock),
         );
         let state = (!extra.backup_history).then(|| Arc::clone(consensus));
-        tracker.spawn(on_this_host(schedule.run(state, stop.clone())));
+        tracker.spawn(schedule.run(state, stop.clone()));
     }
     if let Some((root, identity)) = extra.archive_dir.clone().zip(dir.identity()) {
         let (_, data, log) = dir.places();
@@ -117,34 +127,29 @@ pub(super) fn spawn(
         };
         let metrics = Arc::clone(&services.metrics);
         let archive = archiving::run(settings, Arc::clone(consensus), metrics);
-        tracker.spawn(on_this_host(
-            stop.clone().run_until_cancelled_owned(archive),
-        ));
+        tracker.spawn(stop.clone().run_until_cancelled_owned(archive));
     }
     #[cfg(feature = "http")]
     if let Some(address) = config.monitoring.address {
         let serving = metrics::port::serve(Arc::clone(services), address, stop.clone());
-        tracker.spawn(on_this_host(serving));
+        tracker.spawn(serving);
     }
     #[cfg(not(feature = "http"))]
     if let Some(address) = config.monitoring.address {
         tracing::error!(%address, "cannot serve metrics: this server was built without the feature `http`");
     }
-    tracker.spawn(on_this_host(drain::run(Arc::clone(services), stop.clone())));
-    tracker.spawn(on_this_host(room::watch(
-        Arc::clone(services),
-        stop.clone(),
-    )));
+    tracker.spawn(drain::run(Arc::clone(services), stop.clone()));
+    tracker.spawn(room::watch(Arc::clone(services), stop.clone()));
     let (server, stop) = (Arc::clone(services), stop.clone());
-    tracker.spawn(on_this_host(stop.run_until_cancelled_owned(async move {
+    tracker.spawn(stop.run_until_cancelled_owned(async move {
         tokio::join!(
             limits::follow(Arc::clone(&server)),
             memory::watch(Arc::clone(&server)),
             stalls::watch(Arc::clone(&server)),
             peer_traffic::run(server),
         );
-    })));
-    tracker
+    }));
+    tracker.tasks
 }
 
 /// Removes the marker of a joining server once its log names it. From then on it may stand for election.

@@ -85,6 +85,12 @@ impl Services {
         in_memory(self.memory_budget().etcd)
     }
 
+    /// Polls `task` only while no long command holds the state. Every task of a client that uses the store must run this way.
+    #[doc(hidden)]
+    pub fn outside_pauses<F: Future>(&self, task: F) -> impl Future<Output = F::Output> + use<F> {
+        self.replica.pause().outside(task)
+    }
+
     /// How much of `etcd.quotaBytes` the store uses.
     pub fn kv_quota_used_bytes(&self, store: &Store) -> u64 {
         match self.extra_config().etcd.quota_like_etcd {

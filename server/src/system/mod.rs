@@ -7,6 +7,7 @@ pub mod build;
 pub mod clock;
 pub mod log_limit;
 pub mod network;
+pub(crate) mod pause;
 pub(crate) mod platform;
 pub mod random;
 pub(crate) mod summary;

@@ -7,7 +7,7 @@
 //!
 //! On any other runtime, such as that of a simulation or of a process that embeds a server, nothing ever blocks.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -24,6 +24,8 @@ const READER_MS: u64 = 20;
 thread_local! {
     /// Set on the threads that may block.
     static SERVING: OnceCell<Arc<Shared>> = const { OnceCell::new() };
+    /// Set on all threads of a runtime from [`builder`].
+    static IS_OWN: Cell<bool> = const { Cell::new(false) };
 }
 
 struct Shared {
@@ -45,16 +47,19 @@ struct Waits {
 pub fn builder(count: usize) -> Builder {
     let mut builder = Builder::new_multi_thread();
     builder.worker_threads(count).enable_all();
-    if count > 1 {
-        let shared = Arc::new(Shared {
+    let shared = (count > 1).then(|| {
+        Arc::new(Shared {
             waits: Mutex::default(),
             since: Instant::now(),
             not_before_ms: AtomicU64::new(0),
-        });
-        builder.on_thread_start(move || {
-            SERVING.with(|serving| drop(serving.set(Arc::clone(&shared))));
-        });
-    }
+        })
+    });
+    builder.on_thread_start(move || {
+        IS_OWN.set(true);
+        if let Some(shared) = &shared {
+            SERVING.with(|serving| drop(serving.set(Arc::clone(shared))));
+        }
+    });
     builder
 }
 
@@ -62,6 +67,15 @@ pub fn builder(count: usize) -> Builder {
 /// have had their turn. Returns `false`, and drops it, if that would be in somebody's way.
 pub(crate) fn block_briefly(job: impl FnOnce() + Send + 'static) -> bool {
     SERVING.with(|serving| serving.get().is_some_and(|shared| shared.accept(job)))
+}
+
+/// Runs `wait`, which may block for long, after another thread has taken over this worker's tasks. Not every runtime allows
+/// that, so on one that is not from [`builder`] the worker itself waits.
+pub(crate) fn block_without_worker<T>(wait: impl FnOnce() -> T) -> T {
+    match IS_OWN.get() {
+        true => tokio::task::block_in_place(wait),
+        false => wait(),
+    }
 }
 
 /// A client that does not write has read, or is about to. It has no reason to wait for a disk.

@@ -21,6 +21,7 @@ mod tests;
 mod txn;
 mod versions;
 mod words;
+mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

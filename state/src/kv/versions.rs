@@ -26,7 +26,13 @@ pub(super) const TOMBSTONE_BYTES: u64 = 120;
 const COPIED_KEY_BYTES_MAX: usize = 32;
 
 /// So many versions are looked at in one sweep: a millisecond or two. All replicas have to agree on it.
-const SWEPT_AT_ONCE: usize = 4_096;
+pub(super) const SWEPT_AT_ONCE: usize = 4_096;
+
+thread_local! {
+    /// Where the last search ended, in any store. An operation looks up its key several times, and a search takes two cache
+    /// misses per step. The place is verified, so it affects only the time.
+    static LAST_PLACE: Cell<Place> = Cell::default();
+}
 
 /// A key at one revision, or its deletion.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -293,11 +299,6 @@ impl Versions {
 
     /// Where a key is in the index, or would be, and what is there of it.
     fn find(&self, key: &[u8]) -> (Place, Option<Newest>) {
-        thread_local! {
-            /// Where the last search ended, in any store. An operation looks up its key several times, and a search takes two
-            /// cache misses per step. The place is verified, so it affects only the time.
-            static LAST_PLACE: Cell<Place> = Cell::default();
-        }
         let key_at = |place| {
             let found = self.index.get(place);
             found.filter(|newest| self.slot(newest.slot).key() == key)
@@ -472,6 +473,8 @@ impl Versions {
     /// Deletes a key that exists.
     pub(super) fn delete(&mut self, key: &[u8], revision: i64) {
         self.add(self.next(key, &[], revision));
+        // A large delete usually continues with the next key.
+        LAST_PLACE.set(self.index.after(LAST_PLACE.get()));
     }
 
     fn next(&self, key: &[u8], value: &[u8], revision: i64) -> Version {

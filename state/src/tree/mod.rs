@@ -30,6 +30,7 @@ mod refusal;
 mod set_acl;
 mod set_data;
 pub(crate) mod sorted;
+mod work;
 pub(crate) mod znode;
 
 use std::cell::RefCell;

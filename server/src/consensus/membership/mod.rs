@@ -122,7 +122,8 @@ impl Members {
         tasks.spawn(Arc::clone(&members).note_leaders());
         tasks.spawn(Arc::clone(&members).prefer_leaders());
         tasks.spawn(Arc::clone(&members).compare_clocks());
-        tasks.spawn(Arc::clone(&members).compare_digests());
+        let pause = parts.replica.pause();
+        tasks.spawn(pause.outside(Arc::clone(&members).compare_digests()));
         members
     }
 

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::pressure::{AddressSpace, Headroom, Pressure, Reading};
 use crate::metrics::process;
-use crate::replica::CONTENDER_BYTES;
+use crate::replica::{CONTENDER_BYTES, Replica};
 use crate::serving::services::Services;
 use crate::system::log_limit::LogLimit;
 use crate::system::tasks;
@@ -172,15 +172,16 @@ pub(super) async fn measure(server: &Arc<Services>) {
 }
 
 async fn adjust_lock_index(server: &Services, room_bytes: i64, attempts: &LogLimit) {
-    let (locks, replica) = (server.locks(), Arc::clone(&server.replica));
+    let (locks, replica) = (server.locks(), &server.replica);
     if room_bytes < 0 && locks.contender_count() > CONTENDERS_KEPT {
-        tasks::blocking(move || replica.locks().suspend())
-            .await
-            .ok();
+        let suspend = |replica: &Replica| replica.locks().suspend();
+        replica.in_pause(suspend).await.ok();
     } else if room_bytes >= 0 && locks.is_suspended() && attempts.next().is_some() {
         let fitting = super::in_memory(room_bytes.unsigned_abs() / CONTENDER_BYTES);
-        let resume = move || replica.inspect(|state| replica.locks().resume(state, fitting));
-        tasks::blocking(resume).await.ok();
+        let resume = move |replica: &Replica| {
+            replica.inspect(|state| replica.locks().resume(state, fitting));
+        };
+        replica.in_pause(resume).await.ok();
     }
 }
 

@@ -100,3 +100,37 @@ fn a_write_that_no_client_awaits_has_the_same_effect_and_lists_no_keys() {
     );
     assert_eq!(stored(&unawaited), stored(&awaited));
 }
+
+#[test]
+fn the_estimate_of_a_delete_grows_with_its_keys() {
+    let mut state = open();
+    run(&mut state, Request::Grant { id: 7, ttl_s: 60 }).unwrap();
+    for number in 0..300 {
+        let put = Put {
+            key: format!("b{number:03}").into(),
+            value: Some(Bytes::new()),
+            lease: Some(7),
+            wants_previous: false,
+        };
+        run(&mut state, Request::Op(Op::Put(put))).unwrap();
+    }
+    let is_short = |request| {
+        let command = crate::Command {
+            time_ms: 0,
+            origin: Origin::default(),
+            rules: Rules::default(),
+            action: Action::Kv(Command::of_server(request)),
+        };
+        state.steps_to_apply(&command, 200).is_some()
+    };
+    let nested = Op::Txn(Txn {
+        failure: vec![delete(keys("b", "c"))],
+        ..Txn::default()
+    });
+    assert!(is_short(Request::Op(delete(keys("b0", "b1")))));
+    assert!(is_short(Request::Renew { id: 7 }));
+    assert!(is_short(Request::Revoke { id: 8 }));
+    assert!(!is_short(Request::Op(delete(keys("b", "c")))));
+    assert!(!is_short(Request::Op(nested)));
+    assert!(!is_short(Request::Revoke { id: 7 }));
+}
