@@ -266,12 +266,11 @@ impl Cluster {
     /// The planned participants without a vote that respond at their planned addresses.
     async fn running_learners(&self, plan: &Plan, deadline: Instant) -> BTreeSet<u64> {
         let voters = self.raft.view().voters();
-        let deadline = deadline.min(Instant::now() + ANSWER_PATIENCE);
         let ask = async |server: &u64| {
             let peers = self.peers.at(*server, plan.members[server].peer_address());
-            let status =
-                timeout_at(deadline, ask_status(&peers, *server, self.status_request())).await;
-            Some(status.ok()?.ok()?.server).filter(|found| found == server)
+            let status = ask_status(&peers, *server, self.status_request());
+            let status = timeout_at(deadline, peers.within(*server, ANSWER_PATIENCE, status)).await;
+            Some(status.ok()??.ok()?.server).filter(|found| found == server)
         };
         let answers = join_all(plan.voters.difference(&voters).map(ask)).await;
         answers.into_iter().flatten().collect()

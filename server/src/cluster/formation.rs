@@ -3,7 +3,6 @@
 //! `rules::founding` decides how a server without an ensemble finds or founds one.
 
 use quorate_protocol::Zxid;
-use tokio::time::timeout;
 
 use super::peer_admission::PeerAdmission;
 use super::server_lines::ServerLines;
@@ -150,7 +149,8 @@ pub(crate) async fn ask_status(
             answered => answered,
         }
     };
-    timeout(STATUS_PATIENCE, answered)
+    peers
+        .within(server, STATUS_PATIENCE, answered)
         .await
         .unwrap_or(Err(late))
 }

@@ -95,6 +95,12 @@ pub(super) async fn write(
     request.await.map_err(|_| super::Stopped)
 }
 
+/// Gives a new leader time to hear its majority. A write that it rejected would cost a new stream and a marker.
+pub(super) async fn until_writable(raft: &Raft, election_pause: &ElectionPause) {
+    raft.until_writable(FORWARD_PAUSE_MAX + election_pause.election_time())
+        .await;
+}
+
 /// Notices that nothing of what was sent is applied.
 struct Stall<'a> {
     proposals: &'a Proposals,
@@ -194,6 +200,8 @@ impl Forwarder {
         let mut before = Leadership::Unknown;
         // The oldest write at the last stall, and how many epochs in a row have stalled on it.
         let mut stalls = (None, 0);
+        // The newest term for which a write was sent.
+        let mut sent_term = 0;
         loop {
             let now = self.raft.leadership();
             if now != before {
@@ -205,7 +213,7 @@ impl Forwarder {
                 let begun = Instant::now();
                 // Writes wait for the marker of the newest epoch, so an epoch must outlast a commit, however slow that is.
                 let period = (STALL + self.election_pause.election_time()) * (1 << stalls.1.min(4));
-                stalls = match self.send_epoch(now, route, period).await {
+                stalls = match self.send_epoch(now, route, period, &mut sent_term).await {
                     SendEnd::Stopping => return,
                     SendEnd::RouteEnded => {
                         if let (Leadership::Other { .. }, Some(write)) =
@@ -250,10 +258,13 @@ impl Forwarder {
 
     async fn open_route(&self, now: Leadership) -> Option<Route> {
         match now {
-            Leadership::Mine { term } => Some(Route::Local {
-                term,
-                rejections: Arc::default(),
-            }),
+            Leadership::Mine { term } => {
+                until_writable(&self.raft, &self.election_pause).await;
+                Some(Route::Local {
+                    term,
+                    rejections: Arc::default(),
+                })
+            }
             Leadership::Other { leader, term } => {
                 let opened = tokio::select! {
                     biased;
@@ -278,8 +289,17 @@ impl Forwarder {
         now: Leadership,
         mut route: Route,
         stall_period: Duration,
+        sent_term: &mut u64,
     ) -> SendEnd {
-        if let Some(marker) = self.begin()
+        let (Leadership::Mine { term } | Leadership::Other { term, .. }) = now else {
+            return SendEnd::RouteEnded;
+        };
+        let (epoch, is_doubtful) = self.proposals.begin_epoch();
+        // No write for an earlier term follows the first entry of this one, so that entry serves as the marker.
+        let mut awaits_term = is_doubtful && *sent_term < term;
+        if is_doubtful
+            && !awaits_term
+            && let Some(marker) = self.marker(epoch)
             && let Err(end) = route.send(&self.raft, vec![marker]).await
         {
             return end;
@@ -290,6 +310,7 @@ impl Forwarder {
         loop {
             match self.proposals.next() {
                 Next::Send(batch) => {
+                    *sent_term = term.max(*sent_term);
                     if let Err(end) = route.send(&self.raft, batch).await {
                         return end;
                     }
@@ -297,6 +318,10 @@ impl Forwarder {
                 Next::Renew => return SendEnd::RouteEnded,
                 Next::Wait => tokio::select! {
                     () = self.proposals.work() => {}
+                    () = self.raft.applied_term(term), if awaits_term => {
+                        awaits_term = false;
+                        self.proposals.on_marker(epoch);
+                    }
                     () = route.broken() => return SendEnd::RouteEnded,
                     after = &mut after => {
                         return if after.is_some() { SendEnd::RouteEnded } else { SendEnd::Stopping };
@@ -307,12 +332,7 @@ impl Forwarder {
         }
     }
 
-    /// Begins an epoch. Returns the marker, if one is needed.
-    fn begin(&self) -> Option<Bytes> {
-        let (epoch, needs_marker) = self.proposals.begin_epoch();
-        if !needs_marker {
-            return None;
-        }
+    fn marker(&self, epoch: u64) -> Option<Bytes> {
         let run = self.author.run.run;
         self.author.own_command(Action::Marker { run, epoch })
     }

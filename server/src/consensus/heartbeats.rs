@@ -24,7 +24,7 @@ use crate::peers::wire::{Appended, Kind};
 use crate::peers::{PeerError, RpcLane};
 
 /// At this limit, no further heartbeat is sent until one is answered.
-const IN_FLIGHT_MAX: usize = 64;
+const IN_FLIGHT_MAX: usize = 1024;
 
 #[derive(Debug)]
 struct Sent {
@@ -116,10 +116,12 @@ impl Heartbeats {
                 break;
             };
             let (call, appended): (u64, Appended) = response?;
+            // The first response on a new connection takes its handshake and a round trip.
+            let outage = lane.traffic().with_round_trips(lease);
             if self
                 .unanswered_since
                 .take()
-                .is_some_and(|since| since.elapsed() >= lease)
+                .is_some_and(|since| since.elapsed() >= outage)
             {
                 self.outages.send_modify(|outages| *outages += 1);
             }
@@ -132,7 +134,7 @@ impl Heartbeats {
             if matches!(appended, Appended::Outvoted(_)) {
                 return Ok(appended);
             }
-            contact.on_answer(server, sent.term, sent.at);
+            contact.on_answer(server, sent.term, sent.at, lane.traffic().round_trip());
             contact
                 .confirmations
                 .on_response(server, sent.term, sent.round);

@@ -25,7 +25,7 @@ use crate::storage::log::{Completion, EntryId, Log, LogEntry, Reader, SavedVote,
 
 /// Bytes in one append request. The Raft library's configuration limits only the number of entries, which
 /// would allow hundreds of megabytes.
-const REPLICATION_BYTES_MAX: usize = 1 << 20;
+pub(super) const REPLICATION_BYTES_MAX: usize = 1 << 20;
 /// Bytes that the applier reads at a time, so that the lock is held briefly.
 const STREAM_BYTES_MAX: usize = 256 << 10;
 

@@ -28,6 +28,7 @@ mod heartbeats;
 mod kv;
 mod leader_gone;
 pub mod leadership;
+mod log_search;
 pub mod log_store;
 mod member_states;
 pub mod membership;

@@ -29,6 +29,7 @@ use tokio::time::{Instant, timeout};
 
 use super::election_pause::ElectionPause;
 use super::heartbeats::Heartbeats;
+use super::log_search::{LogEnds, LogSearch};
 use super::quorum_contact::QuorumContact;
 use super::quorum_loss::Silenced;
 use super::replication::Forwarders;
@@ -40,6 +41,7 @@ use crate::metrics::Metrics;
 use crate::peers::wire::{Kind, SnapshotBegin, SnapshotChunk, SnapshotTaken, Voted};
 use crate::peers::{Lane, PeerError, Peers, RpcLane};
 use crate::storage::StorageError;
+use crate::storage::log::Log;
 
 /// Bytes of a snapshot file in one frame.
 const CHUNK_BYTES: usize = 512 << 10;
@@ -53,6 +55,8 @@ pub struct Network {
     silenced: Silenced,
     contact: Arc<QuorumContact>,
     election_pause: Arc<ElectionPause>,
+    log: Arc<Log>,
+    log_ends: LogEnds,
     pub(super) forwarders: Forwarders,
     outages: Arc<Mutex<BTreeMap<u64, watch::Sender<u64>>>>,
 }
@@ -65,6 +69,7 @@ impl Network {
         silenced: Silenced,
         contact: Arc<QuorumContact>,
         election_pause: Arc<ElectionPause>,
+        log: Arc<Log>,
     ) -> Self {
         Self {
             peers,
@@ -73,6 +78,8 @@ impl Network {
             silenced,
             contact,
             election_pause,
+            log,
+            log_ends: LogEnds::default(),
             forwarders: Forwarders::default(),
             outages: Arc::default(),
         }
@@ -94,6 +101,8 @@ impl Network {
             forwarders: self.forwarders.clone(),
             election_pause: Arc::clone(&self.election_pause),
             heartbeats: Heartbeats::new(outages),
+            log_ends: self.log_ends.clone(),
+            search: LogSearch::new(Arc::clone(&self.log), self.log_ends.clone(), server),
         }
     }
 }
@@ -127,6 +136,8 @@ pub struct PeerClient {
     forwarders: Forwarders,
     election_pause: Arc<ElectionPause>,
     heartbeats: Heartbeats,
+    log_ends: LogEnds,
+    search: LogSearch,
 }
 
 impl PeerClient {
@@ -143,12 +154,20 @@ impl PeerClient {
             (server, expectation.incarnation()),
             translate::vote_asked(request),
         );
-        let limit = RESPONSE_TIMEOUT + self.election_pause.election_time();
+        let election_time = self.election_pause.election_time();
+        for lane in [Lane::Replication, Lane::Heartbeat] {
+            self.peers.dial_ahead(server, (lane, 0), election_time);
+        }
+        let limit = RESPONSE_TIMEOUT + election_time;
         let voted = self
             .peers
             .request_of(to, kind, &asked, Kind::Voted, limit)
             .await;
         let voted: Voted = voted.map_err(|error| rpc_error(&error))?;
+        if let Some(last) = voted.last {
+            self.log_ends
+                .on_vote_response(server, asked.candidate.term, last);
+        }
         if self
             .roster
             .cold_start
@@ -170,6 +189,7 @@ impl PeerClient {
         self.lane.open().await?;
         // It has no use for entries until it has the snapshot.
         self.lane.traffic().loses_entries.store(false, Relaxed);
+        let patience = self.lane.traffic().with_round_trips(SNAPSHOT_PATIENCE);
         let lost = |reason: &str| PeerError::Lost {
             server,
             reason: reason.to_owned(),
@@ -213,7 +233,7 @@ impl PeerClient {
                     }
                 }
             };
-            let frame = timeout(SNAPSHOT_PATIENCE, turn)
+            let frame = timeout(patience, turn)
                 .await
                 .map_err(|_| lost("no response"))?
                 .map_err(broken)?;
@@ -286,7 +306,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         }
         let outages = self.heartbeats.outages.subscribe();
         let (silenced, forwarders) = (self.silenced.clone(), self.forwarders.clone());
-        let answers = replication::answers(&mut self.lane, outages, silenced, forwarders, requests);
+        let (lane, search) = (&mut self.lane, &mut self.search);
+        let answers = replication::answers(lane, search, outages, silenced, forwarders, requests);
         Box::pin(async { Ok(answers) })
     }
 

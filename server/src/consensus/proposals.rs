@@ -9,6 +9,7 @@
 //! - within a term, the leader appends in the order in which it receives, and takes one stream of a
 //!   server at a time, so everything sent before the marker is before it in the log or nowhere;
 //! - across terms, each write names the term that it is meant for, and no other leader appends it.
+//!   The first entry of a new term therefore serves as the marker, and none is sent.
 //!
 //! Then the rest is sent again, in order, and clients notice only a pause. As a second line of
 //! defence the state ignores a command that is not the next one of its connection.

@@ -49,6 +49,8 @@ struct Answer {
     term: u64,
     /// When the heartbeat was sent.
     asked_at: Instant,
+    /// The estimated round trip to the follower.
+    round_trip: Duration,
     /// Whether its connection is still open.
     is_open: bool,
 }
@@ -68,10 +70,17 @@ impl QuorumContact {
     }
 
     /// A follower has answered a heartbeat of `term`, and follows this leader.
-    pub(crate) fn on_answer(&self, server: u64, term: u64, asked_at: Instant) {
+    pub(crate) fn on_answer(
+        &self,
+        server: u64,
+        term: u64,
+        asked_at: Instant,
+        round_trip: Duration,
+    ) {
         let answer = Answer {
             term,
             asked_at,
+            round_trip,
             is_open: true,
         };
         self.answered.lock().insert(server, answer);
@@ -123,13 +132,39 @@ impl QuorumContact {
     /// The newest moment since which a majority is certain to have followed this server as the leader. `None` if it does
     /// not lead, or if too few have answered.
     pub(crate) fn followed_since(&self, raft: &View, now: Instant) -> Option<Instant> {
+        let followed = self.of_majority(raft, now, |answer| answer.asked_at)?;
+        self.majority.note(followed);
+        Some(followed)
+    }
+
+    /// The moment from which an answer ages. It is a round trip old when it arrives, so it counts for at least two.
+    fn fresh_at(&self, answer: &Answer) -> Instant {
+        answer.asked_at + (2 * answer.round_trip).saturating_sub(self.confirmed_within)
+    }
+
+    /// The round trip to the most distant follower that has answered.
+    pub(crate) fn longest_round_trip(&self) -> Duration {
+        let answered = self.answered.lock();
+        let open = answered.values().filter(|answer| answer.is_open);
+        open.map(|answer| answer.round_trip)
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// The newest `moment` that the answers of a majority have reached in this leader's term.
+    fn of_majority(
+        &self,
+        raft: &View,
+        now: Instant,
+        moment: impl Fn(&Answer) -> Instant,
+    ) -> Option<Instant> {
         let Leadership::Mine { term } = raft.leadership else {
             return None;
         };
         let answered = self.answered.lock();
         let at = |server: &u64| match answered.get(server) {
             _ if *server == raft.server => Some(now),
-            Some(answer) if answer.term == term => Some(answer.asked_at),
+            Some(answer) if answer.term == term => Some(moment(answer)),
             _ => None,
         };
         let of_half = |voters: &BTreeSet<u64>| {
@@ -139,9 +174,7 @@ impl QuorumContact {
         };
         // Of each half, if the members are changing.
         let halves = raft.members().get_joint_config().iter();
-        let followed = halves.map(of_half).min()??;
-        self.majority.note(followed);
-        Some(followed)
+        halves.map(of_half).min()?
     }
 
     /// Whether `server` is in contact with this leader, or is this leader.
@@ -164,15 +197,18 @@ impl QuorumContact {
             return None;
         };
         let answer = self.answered.lock().get(&server).copied()?;
-        let counts =
-            answer.term == term && is_within(Some(answer.asked_at), self.confirmed_within, now);
+        let counts = answer.term == term
+            && is_within(Some(self.fresh_at(&answer)), self.confirmed_within, now);
         counts.then_some(answer)
     }
 
     /// Who leads, if that was confirmed a moment ago: this server by a majority, another one by what it sends.
     pub(crate) fn leadership(&self, raft: &View, now: Instant) -> Leadership {
         let confirmed = match raft.leadership {
-            Leadership::Mine { .. } => self.followed_since(raft, now),
+            Leadership::Mine { .. } => {
+                self.followed_since(raft, now);
+                self.of_majority(raft, now, |answer| self.fresh_at(answer))
+            }
             Leadership::Other { .. } => self.leader.at(),
             Leadership::Unknown => None,
         };

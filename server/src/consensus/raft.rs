@@ -7,11 +7,12 @@
 use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::alias::{InstantOf, WatchReceiverOf};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
-use openraft::{RaftMetrics, ServerState};
+use openraft::{Instant as _, RaftMetrics, ServerState};
 
 use super::applier::Applier;
 use super::leadership::Leadership;
@@ -179,6 +180,32 @@ impl Raft {
         let metrics = self.metrics();
         let now = metrics.borrow_watched();
         now.last_quorum_acked.map(|at| *at)
+    }
+
+    /// Waits up to `limit` for the lease of this leader, without which the library rejects writes. Cancel safe.
+    pub(crate) async fn until_writable(&self, limit: Duration) {
+        let lease = Duration::from_millis(self.config().election_timeout_max);
+        let is_waiting = || {
+            let now = self.view();
+            let has_lease = self
+                .acknowledged_at()
+                .is_some_and(|at| at.elapsed() < lease);
+            now.leads() && now.voters().len() > 1 && !has_lease
+        };
+        let mut steps = self.steps();
+        let waited = async { while is_waiting() && steps.next().await {} };
+        tokio::time::timeout(limit, waited).await.ok();
+    }
+
+    /// Resolves when this server has applied an entry of `term` or of a later one. Cancel safe.
+    pub(crate) async fn applied_term(&self, term: u64) {
+        let applied = || self.metrics().borrow_watched().last_applied;
+        let mut steps = self.steps();
+        while applied().is_none_or(|last| last.leader_id.term < term) {
+            if !steps.next().await {
+                std::future::pending::<()>().await;
+            }
+        }
     }
 
     /// Why the library has stopped, if it has failed.

@@ -346,9 +346,8 @@ pub(crate) async fn confirm_leadership(raft: &Raft, contact: &QuorumContact) -> 
             && contact.confirmations.confirmed(raft, term, round).await;
         is_led.then(|| read_at.index())
     };
-    tokio::time::timeout(READ_INDEX_PATIENCE, confirmed)
-        .await
-        .ok()?
+    let patience = READ_INDEX_PATIENCE + 2 * contact.longest_round_trip();
+    tokio::time::timeout(patience, confirmed).await.ok()?
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::log_search::{LogSearch, last_of};
 use super::network::rpc_error;
 use super::quorum_loss::Silenced;
 use super::timings::{APPEND_PATIENCE, APPEND_PAUSE, COMMIT_WAIT, FORWARDING, OUTAGE};
@@ -93,6 +94,7 @@ pub(super) type Answer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeCon
 /// after an answer that asks for others.
 pub(super) fn answers<'s, S>(
     lane: &'s mut RpcLane,
+    search: &'s mut LogSearch,
     outages: watch::Receiver<u64>,
     silenced: Silenced,
     forwarders: Forwarders,
@@ -104,6 +106,7 @@ where
     let server = lane.server();
     let replication = Replication {
         lane,
+        search,
         outages,
         silenced,
         requests: Requests {
@@ -136,6 +139,7 @@ where
 
 struct Replication<'s, S> {
     lane: &'s mut RpcLane,
+    search: &'s mut LogSearch,
     /// Counts outages that have ended.
     outages: watch::Receiver<u64>,
     silenced: Silenced,
@@ -199,21 +203,67 @@ struct Sent {
     bytes: usize,
 }
 
+impl Sent {
+    /// A request that is answered without being sent.
+    fn skipped(request: &AppendEntriesRequest<TypeConfig>) -> Self {
+        Self {
+            call: 0,
+            at: Instant::now(),
+            previous: request.prev_log_id,
+            last: last_of(request),
+            bytes: 0,
+        }
+    }
+}
+
 impl<S> Replication<'_, S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
 {
     /// `None`: all requests are answered.
     async fn next_answer(&mut self) -> Result<Option<(Sent, Appended)>, PeerError> {
+        if self.unanswered.is_empty() {
+            let Some(request) = self.requests.next().await else {
+                return Ok(None);
+            };
+            if let Some(appended) = self.answer_by_search(&request).await? {
+                return Ok(Some((Sent::skipped(&request), appended)));
+            }
+            self.send(request).await?;
+        }
+        self.next_response(true).await
+    }
+
+    /// Returns the answer to a request that need not be sent; see [`super::log_search`].
+    async fn answer_by_search(
+        &mut self,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<Option<Appended>, PeerError> {
+        if self.search.is_new() {
+            // A distant voter reports the end of its log while the connection is opened.
+            self.silenced.check(self.lane.server())?;
+            self.lane.open().await?;
+            if let Some(shortcut) = self.search.shortcut(request).await {
+                self.send(shortcut).await?;
+                if let Some((sent, appended)) = self.next_response(false).await? {
+                    self.search.on_response(request, sent.last, appended);
+                }
+            }
+        }
+        Ok(self.search.implied_response(request))
+    }
+
+    /// Waits for the response to the oldest request in flight. With `sends_more`, further requests are sent meanwhile.
+    async fn next_response(
+        &mut self,
+        sends_more: bool,
+    ) -> Result<Option<(Sent, Appended)>, PeerError> {
         loop {
             let Some(oldest) = self.unanswered.front() else {
-                let Some(request) = self.requests.next().await else {
-                    return Ok(None);
-                };
-                self.send(request).await?;
-                continue;
+                return Ok(None);
             };
-            let has_room = !self.requests.is_done()
+            let has_room = sends_more
+                && !self.requests.is_done()
                 && self.unanswered.len() < REQUESTS_MAX
                 && self.unanswered_bytes < BYTES_MAX;
             let is_early = self.unanswered.len() >= AT_ONCE && Instant::now() < self.next_at;

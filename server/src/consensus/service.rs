@@ -21,7 +21,7 @@ use crate::peers::wire::{
     Voted,
 };
 use crate::peers::{
-    ExtraRequest, ExtraResponse, Forwarded, Incoming, PeerRequest, PeerResponse, Service,
+    ExtraRequest, ExtraResponse, Forwarded, Incoming, Lane, PeerRequest, PeerResponse, Service,
     ServiceError,
 };
 use crate::storage::StorageError;
@@ -72,6 +72,15 @@ impl Consensus {
         self.cluster.has_members()
             && (is_probe || roster.is_long_enough(last))
             && roster.may_vote().await
+    }
+
+    /// Connects to a candidate that this server supports, to be able to forward writes as soon as it has won.
+    fn expect_leader(&self, candidate: Ballot) {
+        let (lane, election_time) = (
+            (Lane::Forward, candidate.term),
+            self.election_pause.election_time(),
+        );
+        self.peers.dial_ahead(candidate.server, lane, election_time);
     }
 
     /// The response of a server that may not vote. A leader recognises it by the missing log position.
@@ -134,6 +143,7 @@ impl Service for Consensus {
         let voted = translate::voted(&response.map_err(failed)?);
         if voted.granted {
             self.election_pause.on_vote(asked.candidate.term);
+            self.expect_leader(asked.candidate);
         }
         Ok(voted)
     }
@@ -149,6 +159,7 @@ impl Service for Consensus {
         if voted.granted {
             self.election_pause
                 .on_pre_vote_granted(term, server < self.author.server);
+            self.expect_leader(asked.candidate);
         }
         Ok(voted)
     }
@@ -214,6 +225,7 @@ impl Service for Consensus {
             term,
             rejections: Arc::default(),
             decoder: CommandDecoder::default(),
+            is_new: true,
         }
     }
 }
@@ -225,11 +237,16 @@ pub struct ForwardedWrites {
     term: u64,
     rejections: Arc<Rejections>,
     decoder: CommandDecoder,
+    /// No write has arrived yet.
+    is_new: bool,
 }
 
 impl Forwarded for ForwardedWrites {
     async fn take(&mut self, commands: Vec<BytesMut>) -> Result<(), String> {
         let term = self.term;
+        if std::mem::take(&mut self.is_new) {
+            forwarding::until_writable(&self.consensus.raft, &self.consensus.election_pause).await;
+        }
         if self.consensus.raft.leadership() != (Leadership::Mine { term }) {
             return Err(format!("this server is not the leader of term {term}"));
         }

@@ -21,6 +21,7 @@ use super::formation::{Misfit, Plan};
 use super::forwarding::Forwarder;
 use super::health::Silence;
 use super::leader_gone::LeaderGone;
+use super::log_search::ENTRIES_MAX;
 use super::log_store::LogStore;
 use super::membership::{MemberRules, Members};
 use super::network::Network;
@@ -120,6 +121,7 @@ impl Consensus {
             silenced.clone(),
             Arc::clone(&contact),
             Arc::clone(&election_pause),
+            Arc::clone(parts.log.log()),
         );
         let forwarders = network.forwarders.clone();
         let raft = start_library(applier, network, &parts).await?;
@@ -254,7 +256,7 @@ fn settings(heartbeat_ms: u64) -> openraft::Config {
         purge_batch_size: 10_000,
         replication_lag_threshold: 1_000_000,
         // The log reader bounds the bytes.
-        max_payload_entries: 4096,
+        max_payload_entries: ENTRIES_MAX,
         // One message per commit. If this queue fills during a long apply, the library stops, and its heartbeats too.
         state_machine_channel_size: Some(1 << 17),
         install_snapshot_timeout: 60_000,

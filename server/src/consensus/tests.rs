@@ -343,7 +343,11 @@ async fn a_server_that_a_lost_leader_was_taking_in_again_is_taken_in_by_the_next
         while cluster.has(server)
             || (is_written_down && leader.known_incarnation(server) == Some(known))
         {
-            cluster.step(None, Age::New).await.unwrap();
+            // A busy machine may delay the confirmation of the leader. The reconciler retries in the same way.
+            if cluster.step(None, Age::New).await.is_err() {
+                assert!(leader.raft.leads());
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
         }
         let index = last_applied(&leader);
         let led = leader_of(&servers);
@@ -597,7 +601,9 @@ async fn a_leader_that_nobody_relieves_is_silent_until_somebody_does() {
             // gone, and then there is nobody to try.
             for server in others.clone() {
                 let now = tokio::time::Instant::now();
-                leader.contact.on_answer(server as u64, led_in, now);
+                leader
+                    .contact
+                    .on_answer(server as u64, led_in, now, Duration::ZERO);
             }
             let begun = std::time::Instant::now();
             let relieved = leader.members.transfer_leadership(Duration::from_secs(2));

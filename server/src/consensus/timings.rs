@@ -1,7 +1,11 @@
-//! All times of consensus, and what has to hold between them.
+//! The constant times of consensus, and the relations between them.
 //!
-//! How soon servers notice that one is gone follows from the heartbeat. `quorate.heartbeatMs` sets it, and with it
-//! the lease and the elections (`settings` in [`super::start`]); the times here are multiples of its default. How long clients are served without a majority follows from `tickTime` and `syncLimit`.
+//! Liveness depends on none of them. A pause or an interval only paces a retry or a check. A timeout is either extended by the
+//! measured delays, or its comment explains why a late response is harmless. Round trips are estimated in
+//! [`crate::peers::traffic`], and the timeout of every request to a peer is extended by that estimate.
+//!
+//! `quorate.heartbeatMs` sets the lease and the election timeout (`settings` in [`super::start`]); `heartbeats` here are multiples
+//! of its default. `tickTime` and `syncLimit` set how long clients are served without a majority.
 
 use std::time::Duration;
 
@@ -21,11 +25,14 @@ const fn heartbeats(count: u32) -> Duration {
 // Leaders and elections.
 
 /// A follower stands by its leader for so many heartbeats.
+/// Heartbeats are pipelined, so their interval does not grow with the distance.
 pub(crate) const LEASE_HEARTBEATS: u32 = 6;
 /// So long a silence, in heartbeats, has the others elect: their leases end, and they wait for as long again at most.
+/// The measured time of an election is added.
 pub(crate) const SILENCE_HEARTBEATS: u32 = 14;
 /// A leader that has heard no majority for so long, or was not heard for so long, is none, and a follower that has not
 /// answered for so long is not there. The others have elected another leader by then, if they can.
+/// A distant follower's response counts for at least two of its round trips.
 const CONFIRMED_WITHIN: Duration = heartbeats(20);
 /// The same with other heartbeats, which make it longer, and never shorter.
 pub(crate) fn confirmed_within(heartbeat: Duration) -> Duration {
@@ -34,11 +41,13 @@ pub(crate) fn confirmed_within(heartbeat: Duration) -> Duration {
 /// How often to look whether that time is over, which is no event.
 pub(crate) const LEADER_LOOK: Duration = heartbeats(5);
 /// How long followers try to replace a leader whose process has ended. Then timeouts have taken over.
+/// A pre-vote that is granted later still counts.
 pub(crate) const REPLACE_PATIENCE: Duration = heartbeats(20);
 /// A process that ends closes its port and its connections one after the other, so the port may be found open at
 /// first. The pause between two looks begins with this, and doubles.
 pub(crate) const PORT_LOOK: Duration = ms(2);
 /// The others take turns of this length, so that two do not stand at once and share the votes.
+/// Between distant servers, `election_pause` separates the candidates instead.
 pub(crate) const VOTE_TURN: Duration = ms(20);
 /// How often one asks for votes in its turn: the others may not have noticed yet.
 pub(crate) const VOTE_AGAIN: Duration = ms(5);
@@ -46,8 +55,10 @@ pub(crate) const VOTE_AGAIN: Duration = ms(5);
 /// earlier by its connection, and a late response is as good as a timely one.
 pub(crate) const RESPONSE_TIMEOUT: Duration = seconds(10);
 /// Heartbeat intervals after which a leader steps down if broken connections keep its entries from a majority.
+/// The measured time of an election is added.
 pub(crate) const UNDELIVERED_HEARTBEATS: u32 = 10;
 /// After so long without a leader several elections have failed, and any leader is better than none.
+/// If an election is merely slow, this only adds candidates.
 pub(crate) const LEADERLESS_MAX: Duration = heartbeats(40);
 
 const _: () = assert!(
@@ -70,14 +81,19 @@ const _: () = assert!(
 // Leadership that is handed over.
 
 /// Time for one candidate to write the last entries to its disk and win an election.
+/// The measured delays are added.
 pub(crate) const TRANSFER_ATTEMPT: Duration = heartbeats(10);
 /// How long a leader tries one candidate after the other.
+/// The measured delays are added.
 pub(crate) const TRANSFER_PATIENCE: Duration = heartbeats(40);
 /// Time for the others to notice the missing leader and elect another, if no candidate took over.
+/// A slower election continues after this.
 pub(crate) const TRANSFER_SILENCE: Duration = heartbeats(40);
 /// How long the leader may take to hand over because another server has asked for it.
+/// The measured delays are added.
 pub(crate) const HAND_OVER_PATIENCE: Duration = heartbeats(80);
 /// How long a server may take to hear of a new leader that the old one has made.
+/// The measured delays are added.
 pub(crate) const NEWS_PATIENCE: Duration = heartbeats(40);
 /// Disk write latency at which a leader transfers leadership, if a majority of the other disks is faster.
 pub(crate) const DISK_PATIENCE: Duration = seconds(1);
@@ -99,6 +115,7 @@ const _: () = assert!(
 // Reads, and contact to a majority.
 
 /// How long a leader waits for a majority to confirm a read index. After that it is requested again.
+/// Two measured round trips are added.
 pub(crate) const READ_INDEX_PATIENCE: Duration = heartbeats(20);
 /// Pause after a read index that was not confirmed.
 pub(crate) const READ_INDEX_PAUSE: Duration = ms(20);
@@ -126,8 +143,10 @@ pub(crate) const FORWARD_PAUSE_MAX: Duration = ms(160);
 pub(crate) const STALL: Duration = seconds(3);
 /// How long a follower may take to store entries: a slow disk is no reason to send them again. Dead
 /// connections are noticed earlier.
+/// After a timeout, the follower acknowledges what it has stored meanwhile without another sync.
 pub(crate) const APPEND_PATIENCE: Duration = seconds(5);
 /// When an outage ends, answers to entries that were sent before it are not waited for.
+/// A heartbeat's delay counts as an outage only beyond the measured round trips.
 pub(crate) const OUTAGE: Duration = heartbeats(LEASE_HEARTBEATS);
 /// The least time between requests with entries that are under way together, but for the first.
 pub(crate) const APPEND_PAUSE: Duration = ms(2);
@@ -136,6 +155,7 @@ pub(crate) const COMMIT_WAIT: Duration = ms(1);
 /// A follower that has forwarded a write within this time is told of commits at once.
 pub(crate) const FORWARDING: Duration = heartbeats(2);
 /// A disk that takes longer is not waited for by heartbeats.
+/// Acknowledgements of entries always wait for the disk.
 pub(crate) const SLOW_SYNC: Duration = ms(20);
 
 const _: () = assert!(
@@ -150,6 +170,7 @@ const _: () = assert!(
 // Snapshots.
 
 /// How long a peer may be silent while it stores a part of a snapshot.
+/// A peer with a slow disk reports that it is busy.
 pub(crate) const SNAPSHOT_PATIENCE: Duration = seconds(10);
 /// After a snapshot could not be stored, no other is accepted for so long: it would fail again, and
 /// each attempt costs the leader the whole file.
@@ -168,10 +189,12 @@ pub(crate) const MAINTENANCE_INTERVAL: Duration = heartbeats(5);
 /// A learner that has caught up for a change that no client requests any more is removed after this time.
 pub(crate) const ABANDONED_AFTER: Duration = seconds(30);
 /// How long a reconfig waits for a new participant to start before it continues without it.
+/// A later participant gets its vote once it has caught up.
 pub(crate) const STARTUP_GRACE: Duration = seconds(4);
 /// A membership change without progress for this long is reported as stuck.
 pub(crate) const STUCK_AFTER: Duration = seconds(30);
 /// How long to wait for a leaving server that does not answer.
+/// Its removal does not depend on its response.
 pub(crate) const LEAVING_PATIENCE: Duration = heartbeats(60);
 /// By then a leaving server knows that the change is committed.
 pub(crate) const LEAVING_DELAY: Duration = heartbeats(10);
@@ -183,8 +206,10 @@ pub(crate) const ANSWER_SLACK: Duration = heartbeats(10);
 /// clients close a connection after two thirds of the timeout without an answer.
 pub(crate) const RECONFIG_TIMEOUT_SHARE: u32 = 3;
 /// Upper bound for sessions with a very long timeout.
+/// After a timeout, the client can repeat its request.
 pub(crate) const RECONFIG_PATIENCE_MAX: Duration = seconds(15);
 /// How long a server may take to apply the change after the leader.
+/// The change is committed by then, so only the response is affected.
 pub(crate) const APPLY_PATIENCE: Duration = seconds(5);
 /// How often to look at a file that has the `server.N` lines.
 pub(crate) const LINES_FILE_INTERVAL: Duration = seconds(2);
@@ -193,6 +218,7 @@ pub(crate) const LINES_INTERVAL: Duration = seconds(1);
 /// How often if only the servers' names or client addresses differ.
 pub(crate) const NAMES_INTERVAL: Duration = seconds(10);
 /// A leader calls a server that its members list within a fraction of that.
+/// The server continues to wait after this time.
 pub(crate) const LISTED_WITHIN: Duration = seconds(5);
 
 const _: () = assert!(
@@ -205,22 +231,28 @@ const _: () = assert!(
 /// Pause between two rounds of questions to all servers.
 pub(crate) const FORMATION_PAUSE: Duration = heartbeats(2);
 /// How long one server may take to say what data it has.
+/// The measured round trips are added.
 pub(crate) const STATUS_PATIENCE: Duration = heartbeats(60);
 /// The pause while a founding ballot is in progress.
 pub(crate) const BALLOT_PAUSE: Duration = ms(20);
 /// The unit of the delays in `cluster::rules::founding`.
+/// Once a ballot has begun, the measured round trips and the time to store a promise are added.
 pub(crate) const FOUNDING_TURN: Duration = heartbeats(20);
 /// A running member reports its membership to a server that refuses it within this time: see `cluster::rollback`.
+/// A later report still stops that server.
 pub(crate) fn rollback_notice_within(heartbeat_ms: u32) -> Duration {
     ms(400 + 4 * u64::from(heartbeat_ms))
 }
 /// How often to ask servers that do not answer on the peer port whether they serve clients by themselves.
 pub(crate) const STANDALONE_INTERVAL: Duration = heartbeats(20);
 /// How long one may take to answer that.
+/// The measured round trips are added.
 pub(crate) const STANDALONE_PATIENCE: Duration = heartbeats(6);
 /// How long one server may take to have this one taken in again.
+/// The request is idempotent, and is repeated.
 pub(crate) const REJOIN_PATIENCE: Duration = heartbeats(600);
 /// How long a new leader may take to apply its log before it takes servers in again.
+/// After a timeout, the step is tried again.
 pub(crate) const OWN_LOG_PATIENCE: Duration = heartbeats(100);
 /// How often to compare with a server of another ensemble.
 pub(crate) const RIVAL_INTERVAL: Duration = heartbeats(20);
@@ -240,6 +272,7 @@ const _: () = assert!(
 // What servers compare, and tell people.
 
 /// How long another server may take to say what it knows.
+/// The measured round trip is added, and the response needs no sync.
 pub(crate) const ANSWER_PATIENCE: Duration = seconds(1);
 /// How often the leader looks whether there are states to compare.
 pub(crate) const DIGEST_INTERVAL: Duration = seconds(1);

@@ -8,6 +8,7 @@ mod connection;
 mod control_lane;
 mod forward_stream;
 mod rpc_lane;
+mod spares;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,15 +20,17 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 pub use self::forward_stream::ForwardStream;
 pub use self::rpc_lane::RpcLane;
 
 use self::connection::{
-    HANDSHAKE_PATIENCE, Target, connect, dial, is_host_reachable, is_port_closed, lost, read_answer,
+    HANDSHAKE_PATIENCE, Target, connect, dial, dial_once, is_host_reachable, is_port_closed, lost,
+    read_answer,
 };
 use self::control_lane::{PendingRequest, REQUESTS_MAX, control_lane};
+use self::forward_stream::FORWARD_STALL_MAX;
 use super::traffic::{PeerTraffic, Traffic};
 use super::wire::{
     self, FrameReader, FrameWriter, Kind, Lane, PeerIdentity, PeerRequest, PeerResponse, Probe,
@@ -42,6 +45,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A connection with an open request is closed after so long without any message. That is two and a
 /// half times the interval at which a busy server reports.
 pub(super) const SILENCE_MAX: Duration = Duration::from_millis(1250);
+/// How much longer than an election a spare connection is kept.
+const SPARE_LIFETIME: Duration = Duration::from_secs(1);
 /// How often a server reports that it still works on a request.
 pub(super) const BUSY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -90,6 +95,42 @@ impl Peers {
     /// The round trip to the most distant peer that was measured recently.
     pub(crate) fn longest_round_trip(&self) -> Duration {
         self.traffic.longest_round_trip()
+    }
+
+    /// Runs an exchange that opens a connection to `server`. Returns `None` after `patience` plus the round trips of a
+    /// handshake, which that connection may be the first to measure.
+    pub(crate) async fn within<T>(
+        &self,
+        server: u64,
+        patience: Duration,
+        exchange: impl Future<Output = T>,
+    ) -> Option<T> {
+        let expired = async {
+            sleep(patience).await;
+            sleep(self.traffic_with(server).with_round_trips(Duration::ZERO)).await;
+        };
+        tokio::select! {
+            biased;
+            done = exchange => Some(done),
+            () = expired => None,
+        }
+    }
+
+    /// Opens a connection that a lane will probably need after the election in progress. The term is that of the handshake.
+    pub(crate) fn dial_ahead(
+        &self,
+        server: u64,
+        (lane, term): (Lane, u64),
+        election_time: Duration,
+    ) {
+        let Ok(KnownPeer { target, .. }) = self.find(server) else {
+            return;
+        };
+        let (policy, to) = (Arc::clone(&self.policy), Arc::clone(&target));
+        let dial = async move { dial_once(&*policy, &to, lane, term, None).await.ok() };
+        target
+            .spares
+            .prepare((lane, term), SPARE_LIFETIME + election_time, dial);
     }
 
     /// Has connections to them encrypted.
@@ -182,7 +223,7 @@ impl Peers {
     ///
     /// # Errors
     ///
-    /// [`PeerError`]; after `patience` at the latest.
+    /// [`PeerError`]; at the latest after `patience` plus the measured round trips.
     pub async fn ask(
         &self,
         server: u64,
@@ -197,7 +238,7 @@ impl Peers {
     ///
     /// # Errors
     ///
-    /// [`PeerError`]; after `patience` at the latest.
+    /// [`PeerError`]; at the latest after `patience` plus the measured round trips.
     pub(crate) async fn request<Q: Serialize, A: DeserializeOwned>(
         &self,
         server: u64,
@@ -214,7 +255,7 @@ impl Peers {
     ///
     /// # Errors
     ///
-    /// [`PeerError`]; after `patience` at the latest.
+    /// [`PeerError`]; at the latest after `patience` plus the measured round trips.
     pub(crate) async fn request_of<Q: Serialize, A: DeserializeOwned>(
         &self,
         (server, incarnation): (u64, Option<u64>),
@@ -224,6 +265,7 @@ impl Peers {
         patience: Duration,
     ) -> Result<A, PeerError> {
         let known = self.find(server)?;
+        let patience = patience + known.target.traffic.round_trip();
         let lost = |reason: &dyn ToString| PeerError::Lost {
             server,
             reason: reason.to_string(),
@@ -256,7 +298,7 @@ impl Peers {
     ///
     /// # Errors
     ///
-    /// [`PeerError`]; after `patience` at the latest.
+    /// [`PeerError`]; at the latest after `patience` plus the measured round trips.
     pub async fn open_forward(
         &self,
         server: u64,
@@ -264,11 +306,17 @@ impl Peers {
         patience: Duration,
     ) -> Result<ForwardStream, PeerError> {
         let known = self.find(server)?;
+        let patience = known.target.with_round_trips(patience);
         let dialled = dial(&self.policy, &known.target, Lane::Forward, term, None);
         let connection = timeout(patience, dialled)
             .await
             .map_err(|_| PeerError::Late { server, patience })??;
-        Ok(ForwardStream { server, connection })
+        let stall_max = known.target.with_round_trips(FORWARD_STALL_MAX);
+        Ok(ForwardStream {
+            server,
+            connection,
+            stall_max,
+        })
     }
 
     /// Whether no process listens where `server` should, as the machines there say themselves. Without an answer
@@ -366,17 +414,21 @@ impl Peers {
     ///
     /// [`PeerError`].
     pub async fn rejoin(&self, server: u64, rejoin: Rejoin) -> Result<PeerResponse, PeerError> {
-        let mut connection = connect(&self.target(server)).await?;
+        let target = self.target(server);
+        let mut connection = connect(&target).await?;
         let broken = |error: io::Error| lost(server, &error.to_string());
         wire::send_first_frame(&mut connection.writer, Kind::Rejoin, &rejoin)
             .await
             .map_err(broken)?;
         loop {
-            let frame = timeout(SILENCE_MAX, connection.reader.next())
-                .await
-                .map_err(|_| lost(server, "no response"))?
-                .map_err(broken)?
-                .ok_or_else(|| lost(server, "the peer closed the connection"))?;
+            let frame = timeout(
+                target.with_round_trips(SILENCE_MAX),
+                connection.reader.next(),
+            )
+            .await
+            .map_err(|_| lost(server, "no response"))?
+            .map_err(broken)?
+            .ok_or_else(|| lost(server, "the peer closed the connection"))?;
             if frame.kind != Kind::Busy {
                 return read_answer(server, &frame, Kind::Response);
             }

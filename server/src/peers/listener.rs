@@ -175,15 +175,24 @@ impl<S: Service> PeerPort<S> {
     }
 
     async fn connection(&self, stream: Stream, address: SocketAddr) -> Result<(), Ended> {
-        stream.prepare_for_peer()?;
+        // The peer is not known yet.
+        let round_trip = self
+            .peers
+            .as_ref()
+            .map(Peers::longest_round_trip)
+            .unwrap_or_default();
+        stream.prepare_for_peer_at(round_trip)?;
         let stream = match &self.tls {
             Some(tls) => tls.accept(stream),
             None => stream,
         };
         let (mut reader, mut writer) = frame::opening(stream.into_split());
-        let frame = timeout(HELLO_PATIENCE, wire::read_first_frame(&mut reader))
-            .await
-            .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+        let frame = timeout(
+            HELLO_PATIENCE + 2 * round_trip,
+            wire::read_first_frame(&mut reader),
+        )
+        .await
+        .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         match frame.kind {
             Kind::Hello => {
                 let hello: Hello = frame.decode()?;

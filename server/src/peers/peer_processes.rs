@@ -153,11 +153,13 @@ pub(crate) async fn check_returning(
         server: own,
         ..StatusAsked::default()
     };
-    let answer = timeout(RETURN_PATIENCE, peers.status(server, asked)).await;
+    let answer = peers
+        .within(server, RETURN_PATIENCE, peers.status(server, asked))
+        .await;
     let place = peers.book().addresses(server).join(" or ");
     let found = match answer {
-        Ok(Ok(found)) if asks.run == Some(found.run) => return Ok(()),
-        Ok(Ok(found))
+        Some(Ok(found)) if asks.run == Some(found.run) => return Ok(()),
+        Some(Ok(found))
             if found.server == server
                 && matches!(found.standing, Standing::Unsettled | Standing::Settled) =>
         {
@@ -165,9 +167,9 @@ pub(crate) async fn check_returning(
             return Err(PeerResponse::Refused { reason });
         }
         _ if asks.run.is_none() => return Ok(()),
-        Ok(Ok(_)) => format!("another process responds at {place}"),
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("no process responds at {place}"),
+        Some(Ok(_)) => format!("another process responds at {place}"),
+        Some(Err(error)) => error.to_string(),
+        None => format!("no process responds at {place}"),
     };
     Err(PeerResponse::Elsewhere {
         reason: format!(

@@ -1,6 +1,7 @@
-//! Counts the traffic with each peer, and measures its delays.
+//! Counts the traffic with each peer, and estimates the round trip from which the timeouts for that peer are derived.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -11,13 +12,46 @@ use tokio::time::Instant;
 
 use crate::system::times::SharedTimes;
 
-/// A longer sample of the round trip is a stalled process rather than a distance.
-const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
+/// A longer response time is a stalled process rather than a distance, unless connecting takes as long. The peer's kernel
+/// accepts a connection without its process.
+const STALL_MIN: Duration = Duration::from_secs(1);
 /// An older sample is forgotten, because its peer may have left.
 const ROUND_TRIP_LIFETIME: Duration = Duration::from_secs(60);
 
-/// The last two samples of the round trip, and the time of the last one.
-type Samples = ([Duration; 2], Instant);
+/// The last two independent samples of a delay.
+#[derive(Debug, Default)]
+struct Samples {
+    previous: Option<Duration>,
+    /// With the time at which it was taken.
+    last: Option<(Duration, Instant)>,
+}
+
+impl Samples {
+    /// One stall delays everything that is in flight, so an exchange that overlaps the last one can only lower its sample.
+    fn add(&mut self, took: Duration, limit: Duration) {
+        match &mut self.last {
+            Some((last, at)) if at.elapsed() < took => *last = took.min(*last),
+            last => {
+                let previous = last.replace((took.min(limit), Instant::now()));
+                self.previous = previous.map(|(took, _)| took);
+            }
+        }
+    }
+
+    /// The shorter of the two, so that one stall does not count.
+    fn estimate(&self) -> Option<Duration> {
+        let (last, _) = self
+            .last
+            .filter(|(_, at)| at.elapsed() < ROUND_TRIP_LIFETIME)?;
+        Some(self.previous.map_or(last, |previous| previous.min(last)))
+    }
+}
+
+#[derive(Debug, Default)]
+struct Delays {
+    round_trips: Samples,
+    connects: Samples,
+}
 
 /// The traffic with all peers.
 #[derive(Debug, Default)]
@@ -30,12 +64,12 @@ pub(crate) struct PeerTraffic {
     pub(crate) received_bytes: AtomicU64,
     /// Connections to the peer that could not be made.
     pub(crate) failures: AtomicU64,
-    /// Consecutive attempts to connect that got no response in time.
-    pub(crate) connect_timeouts: AtomicU64,
     /// Of heartbeats, which only a leader sends.
     pub(crate) round_trips: SharedTimes,
     /// The wrapper keeps the public frame types, which share this, `UnwindSafe`.
-    recent_round_trips: AssertUnwindSafe<Mutex<Option<Samples>>>,
+    delays: AssertUnwindSafe<Mutex<Delays>>,
+    /// The addresses with an attempt to connect that has timed out, and continues only to measure the distance.
+    pub(super) measuring: AssertUnwindSafe<Mutex<BTreeSet<SocketAddr>>>,
     /// How long the peer took to acknowledge the last entries from this leader.
     pub(crate) append_us: AtomicU64,
     /// Whether a connection broke with entries in flight, and the peer has acknowledged none since.
@@ -44,16 +78,31 @@ pub(crate) struct PeerTraffic {
 
 impl PeerTraffic {
     pub(crate) fn on_round_trip(&self, took: Duration) {
-        let (mut recent, took) = (self.recent_round_trips.lock(), took.min(ROUND_TRIP_MAX));
-        let previous = recent.map_or(took, |([_, last], _)| last);
-        *recent = Some(([previous, took], Instant::now()));
+        let Delays {
+            round_trips,
+            connects,
+        } = &mut *self.delays.lock();
+        let connect_time = connects.previous.min(connects.last.map(|(last, _)| last));
+        round_trips.add(took, STALL_MIN.max(2 * connect_time.unwrap_or_default()));
     }
 
-    /// The shorter of the last two samples, so that one stall does not count. Zero without a recent sample.
+    pub(super) fn on_connected(&self, took: Duration) {
+        self.delays.lock().connects.add(took, Duration::MAX);
+        self.on_round_trip(took);
+    }
+
+    /// Zero without a recent sample.
     pub(crate) fn round_trip(&self) -> Duration {
-        let recent = *self.recent_round_trips.lock();
-        let recent = recent.filter(|(_, at)| at.elapsed() < ROUND_TRIP_LIFETIME);
-        recent.map_or(Duration::ZERO, |([previous, last], _)| previous.min(last))
+        self.delays
+            .lock()
+            .round_trips
+            .estimate()
+            .unwrap_or_default()
+    }
+
+    /// Extends a timeout by the round trips of a handshake.
+    pub(crate) fn with_round_trips(&self, timeout: Duration) -> Duration {
+        timeout + 3 * self.round_trip()
     }
 }
 
@@ -68,5 +117,41 @@ impl Traffic {
     pub(crate) fn with(&self, server: u64) -> Arc<PeerTraffic> {
         let id = u8::try_from(server).unwrap_or(u8::MAX);
         Arc::clone(self.0.lock().entry(id).or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const FAST: Duration = Duration::from_millis(1);
+    const SLOW: Duration = Duration::from_secs(3);
+
+    #[tokio::test(start_paused = true)]
+    async fn one_stall_is_no_distance_however_many_requests_it_delays() {
+        let traffic = PeerTraffic::default();
+        traffic.on_round_trip(FAST);
+        sleep(SLOW).await;
+        for request in 0..5 {
+            traffic.on_round_trip(SLOW - FAST * request);
+        }
+        assert_eq!(traffic.round_trip(), FAST);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_round_trip_of_seconds_counts_only_if_connecting_takes_as_long() {
+        let traffic = PeerTraffic::default();
+        for _ in 0..3 {
+            sleep(SLOW).await;
+            traffic.on_round_trip(SLOW);
+        }
+        assert_eq!(traffic.round_trip(), STALL_MIN);
+        for _ in 0..3 {
+            sleep(SLOW).await;
+            traffic.on_connected(SLOW);
+        }
+        assert_eq!(traffic.round_trip(), SLOW);
     }
 }

@@ -195,13 +195,19 @@ impl Stream {
 
     /// Sets the options of a connection between servers.
     pub fn prepare_for_peer(&self) -> io::Result<()> {
+        self.prepare_for_peer_at(Duration::ZERO)
+    }
+
+    /// As [`Stream::prepare_for_peer`], with time for a retransmission at this distance.
+    pub(crate) fn prepare_for_peer_at(&self, round_trip: Duration) -> io::Result<()> {
         use rustix::net::sockopt;
 
+        let unacknowledged_max = UNACKNOWLEDGED_MAX.max(3 * round_trip);
         let stream = match self {
             Self::Tcp(stream) => stream,
             Self::Tls(socket) => socket.tcp(),
             Self::Simulated(stream) => {
-                stream.give_up_after(UNACKNOWLEDGED_MAX);
+                stream.give_up_after(unacknowledged_max);
                 return Ok(());
             }
         };
@@ -211,7 +217,7 @@ impl Stream {
         sockopt::set_tcp_keepidle(socket, KEEPALIVE)?;
         sockopt::set_tcp_keepintvl(socket, KEEPALIVE)?;
         sockopt::set_tcp_keepcnt(socket, KEEPALIVE_PROBES)?;
-        super::platform::limit_unacknowledged(socket, UNACKNOWLEDGED_MAX)
+        super::platform::limit_unacknowledged(socket, unacknowledged_max)
     }
 
     /// A connection that was accepted where clients may, or must, speak TLS. Simulated ones never do.

@@ -73,6 +73,8 @@ pub enum Canary {
     StallIgnored,
     /// Entries in flight are sent again whenever they have delayed a heartbeat.
     ResendsAfterLateHeartbeat,
+    /// A new leader bisects its log for each follower, with one round trip per step.
+    LogSearchBisects,
     // Sessions.
     /// Reads that a follower answers are no sign of life.
     FollowerReadsDoNotTouch,

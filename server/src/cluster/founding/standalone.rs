@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::survey::Applicant;
 use crate::cluster::server_lines::is_this_machine;
@@ -58,8 +58,12 @@ impl StandaloneServers {
             .filter_map(|id| Some((*id, applicant.client_place(*id)?)));
         let network = applicant.peers.network();
         let found = join_all(places.map(|(id, place)| async move {
-            let service = timeout(STANDALONE_PATIENCE, service_at(network, &place)).await;
-            Some((id, (place, service.ok()??)))
+            let service = service_at(network, &place);
+            let service = applicant
+                .peers
+                .within(id, STANDALONE_PATIENCE, service)
+                .await;
+            Some((id, (place, service??)))
         }));
         self.note(absent, found.await.into_iter().flatten());
     }

@@ -42,13 +42,13 @@ fn a_majority_of_each_half_has_to_answer_a_heartbeat_of_this_term_that_was_sent_
     let raft = view(LEADS, &[&[1, 2, 3], &[1, 4, 5]]);
     let contact = QuorumContact::new(LIMIT, HEARTBEAT, before);
     let is_majority = || contact.followed_since(&raft, since) >= Some(since);
-    contact.on_answer(2, 7, since);
+    contact.on_answer(2, 7, since, Duration::ZERO);
     assert!(!is_majority(), "nobody of the second half");
-    contact.on_answer(4, 7, before);
+    contact.on_answer(4, 7, before, Duration::ZERO);
     assert!(!is_majority(), "it was asked before");
-    contact.on_answer(4, 6, since);
+    contact.on_answer(4, 6, since, Duration::ZERO);
     assert!(!is_majority(), "in an earlier term");
-    contact.on_answer(5, 7, since);
+    contact.on_answer(5, 7, since, Duration::ZERO);
     assert!(is_majority());
 }
 
@@ -57,7 +57,7 @@ fn a_connection_that_closes_takes_the_follower_away_and_not_the_leadership() {
     let now = Instant::now();
     let raft = view(LEADS, &[&[1, 2, 3]]);
     let contact = QuorumContact::new(LIMIT, HEARTBEAT, now);
-    contact.on_answer(2, 7, now);
+    contact.on_answer(2, 7, now, Duration::ZERO);
     assert_eq!(contact.followed_since(&raft, now), Some(now));
     assert!(contact.hears(2, &raft, now));
     contact.on_closed(2);
@@ -81,8 +81,10 @@ fn whoever_asks_is_told_the_same_at_the_same_moment() {
     let begun = Instant::now();
     let after = |ms| begun + Duration::from_millis(ms);
     let health = Duration::from_secs(2);
+    let answer: Hear =
+        |contact, server, term, at| contact.on_answer(server, term, at, Duration::ZERO);
     for (raft, hear) in [
-        (view(LEADS, &[&[1, 2, 3]]), QuorumContact::on_answer as Hear),
+        (view(LEADS, &[&[1, 2, 3]]), answer),
         (
             view(FOLLOWS, &[&[1, 2, 3]]),
             |contact: &QuorumContact, _, _, at| {
@@ -121,7 +123,7 @@ fn the_heartbeats_of_a_leader_alone_keep_no_client_connected() {
 fn contact_as_the_leader_counts_on_after_another_was_elected() {
     let now = Instant::now();
     let contact = QuorumContact::new(LIMIT, HEARTBEAT, now);
-    contact.on_answer(2, 7, now);
+    contact.on_answer(2, 7, now, Duration::ZERO);
     assert!(contact.is_kept(&view(LEADS, &[&[1, 2, 3]]), now));
     let raft = view(Leadership::Unknown, &[&[1, 2, 3]]);
     assert!(contact.is_kept(&raft, now + LIMIT / 2));

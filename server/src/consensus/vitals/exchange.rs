@@ -87,6 +87,10 @@ impl Members {
         };
         let now = Instant::now();
         let took = report.is_some().then(|| now - begun);
+        if let Some(took) = took {
+            // Two followers have no other samples.
+            self.peers.traffic_with(server).on_round_trip(took);
+        }
         let loses_entries =
             self.raft.leads() && self.peers.traffic_with(server).loses_entries.load(Relaxed);
         self.vitals.on_probe(server, took, loses_entries, now);

@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};
 
 use super::HostCheck;
+use super::spares::Spares;
 use crate::peers::frame::{self, Framing};
 use crate::peers::traffic::PeerTraffic;
 use crate::peers::wire::{
@@ -24,14 +25,15 @@ use crate::peers::wire::{
 use crate::peers::{AddressBook, PeerError, PeerPolicy};
 use crate::security::tls::PeerTls;
 use crate::system::network::{Network, ReadHalf, Stream, WriteHalf};
+use crate::system::tasks;
 
 /// How long a name may take to resolve.
 const RESOLVE_PATIENCE: Duration = Duration::from_secs(2);
 /// How long connecting may take. A lost packet is sent again only after a second, so a new attempt
 /// finds a returning server sooner.
 const CONNECT_PATIENCE: Duration = Duration::from_millis(400);
-/// Every fourth attempt waits this long, so that a peer is reached whose distance is not known yet.
-const LONG_CONNECT_TIMEOUT: Duration = Duration::from_millis(1600);
+/// How long an attempt that has timed out continues, to measure a peer whose distance is not known yet.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the other side may take for its part: it may be busy.
 pub(super) const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(1);
 
@@ -43,6 +45,7 @@ pub(crate) struct Target {
     tls: Option<Arc<PeerTls>>,
     pub(super) server: u64,
     pub(super) traffic: Arc<PeerTraffic>,
+    pub(super) spares: Spares,
     /// The address that worked last, which is tried first.
     reached_at: Mutex<Option<String>>,
     /// The problem that was logged last; `None` while all is well.
@@ -63,6 +66,7 @@ impl Target {
             tls: tls.cloned(),
             server,
             traffic,
+            spares: Spares::default(),
             reached_at: Mutex::new(None),
             trouble: Mutex::new(None),
         })
@@ -70,7 +74,7 @@ impl Target {
 
     /// Extends a timeout by the round trips of a handshake.
     pub(super) fn with_round_trips(&self, timeout: Duration) -> Duration {
-        timeout + 3 * self.traffic.round_trip()
+        self.traffic.with_round_trips(timeout)
     }
 
     /// Its addresses in the order to try them.
@@ -128,11 +132,11 @@ impl Target {
 pub(super) struct Connection {
     pub(super) reader: FrameReader<ReadHalf>,
     pub(super) writer: FrameWriter<WriteHalf>,
-    /// The data directory at the other end; `None` without a handshake.
-    pub(super) incarnation: Option<u64>,
+    /// The process at the other end; `None` without a handshake.
+    pub(super) host: Option<PeerIdentity>,
 }
 
-/// Connects and does the handshake.
+/// Connects and does the handshake, unless the lane has a spare connection.
 pub(super) async fn dial(
     policy: &Arc<dyn PeerPolicy>,
     target: &Target,
@@ -140,7 +144,21 @@ pub(super) async fn dial(
     term: u64,
     check: Option<&dyn HostCheck>,
 ) -> Result<Connection, PeerError> {
-    let dialled = dial_once(&**policy, target, lane, term, check).await;
+    let server = target.server;
+    let dialled = match target.spares.take(lane, term).await {
+        // The members may have changed since its handshake, which also lacked `check`.
+        Some(
+            spare @ Connection {
+                host: Some(host), ..
+            },
+        ) => {
+            let checked = check_host(&**policy, host, server, check).await;
+            checked
+                .map(|()| spare)
+                .map_err(|refusal| PeerError::Refused { server, refusal })
+        }
+        _ => dial_once(&**policy, target, lane, term, check).await,
+    };
     match &dialled {
         Ok(_) => target.on_reached(),
         Err(error) => {
@@ -157,7 +175,7 @@ pub(super) async fn dial(
     dialled
 }
 
-async fn dial_once(
+pub(super) async fn dial_once(
     policy: &dyn PeerPolicy,
     target: &Target,
     lane: Lane,
@@ -199,7 +217,7 @@ async fn dial_once(
             check_host(policy, welcome.host, server, check)
                 .await
                 .map_err(refused)?;
-            connection.incarnation = Some(welcome.host.incarnation);
+            connection.host = Some(welcome.host);
             let framing = Framing::of_version(welcome.version);
             connection.reader.set_framing(framing);
             connection.writer.set_framing(framing);
@@ -250,7 +268,7 @@ pub(super) async fn connect(target: &Target) -> Result<Connection, PeerError> {
                 return Ok(Connection {
                     reader,
                     writer,
-                    incarnation: None,
+                    host: None,
                 });
             }
             Err(error) => {
@@ -339,24 +357,33 @@ pub(super) async fn is_host_reachable(target: &Target) -> bool {
 
 /// Connects, and measures the round trip.
 async fn connect_one(target: &Target, address: SocketAddr) -> io::Result<Stream> {
-    let timeouts = &target.traffic.connect_timeouts;
-    let limit = match timeouts.load(Relaxed) % 4 {
-        3 => LONG_CONNECT_TIMEOUT,
-        _ => target.with_round_trips(CONNECT_PATIENCE),
-    };
-    let begun = Instant::now();
-    let Ok(connected) = timeout(limit, target.network.connect(address)).await else {
-        timeouts.fetch_add(1, Relaxed);
+    let (network, begun) = (Arc::clone(&target.network), Instant::now());
+    let mut connecting = Box::pin(async move { network.connect(address).await });
+    let limit = target.with_round_trips(CONNECT_PATIENCE);
+    let Ok(connected) = timeout(limit, &mut connecting).await else {
+        let traffic = Arc::clone(&target.traffic);
+        if traffic.measuring.lock().insert(address) {
+            tasks::spawn(async move {
+                if let Ok(connected) = timeout(MEASURE_TIMEOUT, connecting).await {
+                    measure(&traffic, &connected, begun);
+                }
+                traffic.measuring.lock().remove(&address);
+            });
+        }
         return Err(io::Error::new(io::ErrorKind::TimedOut, "no answer"));
     };
-    timeouts.store(0, Relaxed);
+    measure(&target.traffic, &connected, begun);
     let stream = connected?;
-    // A connection whose first packet was lost takes a second longer.
-    if begun.elapsed() < Duration::from_secs(1) {
-        target.traffic.on_round_trip(begun.elapsed());
-    }
-    stream.prepare_for_peer()?;
+    stream.prepare_for_peer_at(target.traffic.round_trip())?;
     Ok(stream)
+}
+
+/// A refusal takes a round trip too.
+fn measure(traffic: &PeerTraffic, connected: &io::Result<Stream>, begun: Instant) {
+    let error = connected.as_ref().err();
+    if error.is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
+        traffic.on_connected(begun.elapsed());
+    }
 }
 
 pub(super) fn read_answer<A: DeserializeOwned>(

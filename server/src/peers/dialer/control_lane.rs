@@ -41,8 +41,7 @@ pub(super) async fn control_lane(
             Ok(connection) => {
                 let mut open = BTreeMap::new();
                 let reason =
-                    control_connection(target.server, connection, first, &mut requests, &mut open)
-                        .await;
+                    control_connection(&target, connection, first, &mut requests, &mut open).await;
                 tracing::debug!(server = target.server, reason, "a control lane was closed");
                 for (_, answer) in open {
                     answer.send(Err(lost(target.server, &reason))).ok();
@@ -62,7 +61,7 @@ pub(super) async fn control_lane(
 
 /// Sends requests and receives responses on one connection. Returns why it has ended.
 async fn control_connection(
-    server: u64,
+    target: &Target,
     connection: Connection,
     first: PendingRequest,
     requests: &mut mpsc::Receiver<PendingRequest>,
@@ -71,8 +70,9 @@ async fn control_connection(
     let Connection {
         mut reader,
         mut writer,
-        incarnation,
+        host,
     } = connection;
+    let (server, incarnation) = (target.server, host.map(|host| host.incarnation));
     let mut calls = 0;
     let mut next = Some(first);
     let mut last_sign = Instant::now();
@@ -123,7 +123,7 @@ async fn control_connection(
             },
             // Requests whose callers have given up count as well.
             _ = check.tick(), if !open.is_empty() => {
-                if last_sign.elapsed() > SILENCE_MAX {
+                if last_sign.elapsed() > target.with_round_trips(SILENCE_MAX) {
                     return "the connection timed out".to_owned();
                 }
             }

@@ -10,13 +10,14 @@ use crate::peers::PeerError;
 use crate::peers::wire::{Forward, Kind};
 
 /// How long a leader may accept no bytes.
-const FORWARD_STALL_MAX: Duration = Duration::from_secs(5);
+pub(super) const FORWARD_STALL_MAX: Duration = Duration::from_secs(5);
 
 /// An ordered stream of writes to the leader.
 #[derive(Debug)]
 pub struct ForwardStream {
     pub(super) server: u64,
     pub(super) connection: Connection,
+    pub(super) stall_max: Duration,
 }
 
 impl ForwardStream {
@@ -28,17 +29,14 @@ impl ForwardStream {
     pub async fn send(&mut self, commands: &[Bytes]) -> Result<(), PeerError> {
         let server = self.server;
         let lost = |reason: String| PeerError::Lost { server, reason };
-        let writer = &mut self.connection.writer;
+        let (writer, patience) = (&mut self.connection.writer, self.stall_max);
         writer
             .queue(Kind::Forward, 0, &Forward(commands))
             .map_err(|error| lost(error.to_string()))?;
         while !writer.is_empty() {
-            timeout(FORWARD_STALL_MAX, writer.write_some())
+            timeout(patience, writer.write_some())
                 .await
-                .map_err(|_| PeerError::Late {
-                    server,
-                    patience: FORWARD_STALL_MAX,
-                })?
+                .map_err(|_| PeerError::Late { server, patience })?
                 .map_err(|error| lost(error.to_string()))?;
         }
         Ok(())

@@ -36,7 +36,7 @@ pub struct RpcLane {
 enum LaneState {
     Closed { retry_at: Option<Instant> },
     Dialling(Dialling),
-    Open(OpenLane),
+    Open(Box<OpenLane>),
 }
 
 /// A connection attempt, which dropping ends.
@@ -134,14 +134,15 @@ impl RpcLane {
     ///
     /// # Errors
     ///
-    /// [`PeerError`], also when nothing was sent or received for `patience`. Then the connection
-    /// is closed.
+    /// [`PeerError`], also when nothing was sent or received for `patience` plus the measured
+    /// round trip. Then the connection is closed.
     pub async fn response<A: DeserializeOwned>(
         &mut self,
         expected: Kind,
         patience: Duration,
     ) -> Result<(u64, A), PeerError> {
         let server = self.target.server;
+        let patience = patience + self.target.traffic.round_trip();
         loop {
             let LaneState::Open(open) = &mut self.state else {
                 return Err(lost(server, "the connection was closed"));
@@ -185,12 +186,12 @@ impl RpcLane {
                 .unwrap_or_else(|error| Err(lost(self.target.server, &error.to_string())));
             match dialled {
                 Ok(connection) => {
-                    self.state = LaneState::Open(OpenLane {
+                    self.state = LaneState::Open(Box::new(OpenLane {
                         connection,
                         waiting_since: None,
                         last_sent: 0,
                         last_answered: None,
-                    });
+                    }));
                 }
                 Err(error) => {
                     self.state = LaneState::Closed {

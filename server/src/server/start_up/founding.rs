@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::time::Duration;
 
 use quorate_protocol::Zxid;
 use quorate_state::{Action, Command, Rules, State, kv};
@@ -155,6 +156,8 @@ impl Founder<'_> {
         // The last decision, and since when it has held.
         let mut pending: Option<(Step, Instant)> = None;
         let mut was_busy = false;
+        // How long the last promise took to store.
+        let mut store_time = Duration::ZERO;
         loop {
             let refusal = self.refusal();
             let own = self.publish(refusal.is_none());
@@ -177,6 +180,11 @@ impl Founder<'_> {
             was_busy = is_busy;
             let (_, since) = pending.get_or_insert_with(|| (step.clone(), Instant::now()));
             let waited = since.elapsed();
+            // The owner of a ballot needs time to poll its peers and to store each step, or it would always be outbid.
+            let turn = match own.ledger.promised.round {
+                0 => FOUNDING_TURN,
+                _ => FOUNDING_TURN + 2 * store_time + 4 * applicant.peers.longest_round_trip(),
+            };
             let situation = Situation {
                 applicant: &applicant,
                 round: &round,
@@ -194,7 +202,7 @@ impl Founder<'_> {
                         .waits(&reason, situation.advice(obstacle), is_conflict);
                 }
                 Step::Promise { turns, .. } | Step::Create { turns, .. }
-                    if turns > 0 && waited < FOUNDING_TURN * turns.saturating_add(grace) =>
+                    if turns > 0 && waited < turn * turns.saturating_add(grace) =>
                 {
                     if !round.absent.is_empty() {
                         let absent: Vec<&str> = round.absent.values().map(String::as_str).collect();
@@ -210,9 +218,13 @@ impl Founder<'_> {
                     }
                 }
                 step => {
-                    let before = self.stored.clone();
+                    let (before, begun) = (self.stored.clone(), Instant::now());
+                    let is_promise = matches!(step, Step::Promise { .. });
                     if let Some(outcome) = self.execute(step, &round).await? {
                         return Ok(outcome);
+                    }
+                    if is_promise {
+                        store_time = begun.elapsed();
                     }
                     if self.stored != before {
                         continue;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_protocol::Zxid;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::StartError;
@@ -317,9 +317,9 @@ impl PeerSide {
         let unlisted = unlisted.map(|(id, node)| (id, self.peers.at(id, node.peer_address())));
         let ask = async |(id, peers): (u64, Peers)| {
             let request = Request::default();
-            let response =
-                timeout(STATUS_PATIENCE, exchange::send(&peers, id, asked, &request)).await;
-            let (Response { status, report }, _) = response.ok()?.ok()?;
+            let response = exchange::send(&peers, id, asked, &request);
+            let response = peers.within(id, STATUS_PATIENCE, response).await;
+            let (Response { status, report }, _) = response?.ok()?;
             let applied = report.and_then(|it| it.applied);
             if let Some(index) = applied.filter(|_| status.cluster == identity.cluster) {
                 self.exchange().note_committed(index);

@@ -232,6 +232,7 @@ const PLANTED: &[(Canary, Weather)] = {
         (C::PeerChecksumIgnored, W::Gray),
         (C::StallIgnored, W::Gray),
         (C::ResendsAfterLateHeartbeat, W::Gray),
+        (C::LogSearchBisects, W::Gray),
         (C::EmptyDiskVotes, life(Three, &[Act::WipeWhileBehind])),
         (C::AddressesOfTheLog, life(Three, &[Act::TestCopy])),
         (C::AloneWhateverTheLines, life(One, &[Act::GrowWhileDown])),

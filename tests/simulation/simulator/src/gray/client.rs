@@ -35,6 +35,22 @@ pub async fn session_at(network: &SimNetwork, server: u64) -> Raw {
     raw
 }
 
+/// Overwrites the root znode `count` times, pipelined. Returns true once all writes are acknowledged.
+pub async fn overwrite(raw: &mut Raw, count: usize) -> bool {
+    let set = |_| {
+        raw.send(Request::SetData {
+            path: "/".into(),
+            data: Data::default(),
+            version: -1,
+        })
+    };
+    let Some(last) = (0..count).map(set).fold(None, |_, sequence| sequence) else {
+        return false;
+    };
+    let outcome = raw.answer_to(last, SESSION_TIMEOUT).await;
+    outcome.is_some_and(|outcome| outcome.is_done())
+}
+
 /// Creates znodes, and remembers those that were acknowledged.
 pub(super) struct Writes {
     network: SimNetwork,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Run, session_at};
+use super::{Run, overwrite, session_at};
 use crate::calm::next_leader;
 use crate::ensemble::node;
 use crate::link::LinkFaults;
@@ -86,11 +86,26 @@ impl Run {
                 }
             }
             Fault::LeaderKilled | Fault::LeaderLosesPower => {
+                let mut raw = within(limit, "a session", session_at(&network, follower)).await?;
                 match fault {
                     Fault::LeaderKilled => self.ensemble.kill(leader),
                     _ => self.ensemble.cut_power(leader),
                 }
-                within(limit, "a write", self.writes.write_at(follower, 100)).await?;
+                let takeover = async {
+                    next_leader(&self.ensemble, Some(leader), Duration::MAX).await;
+                    sleep(self.plan.takeover_limit()).await;
+                };
+                let writing = async {
+                    // A long election exceeds the time for which a server keeps its clients without a quorum.
+                    tokio::select! {
+                        biased;
+                        _ = overwrite(&mut raw, 1) => {}
+                        () = takeover => return Err("a write waits too long for the new leader".to_owned()),
+                    }
+                    self.writes.write_at(follower, 100).await;
+                    Ok(())
+                };
+                within(limit, "a write", writing).await??;
                 self.ensemble.start(leader);
             }
             Fault::LeaderDropsLargePackets => {

@@ -15,7 +15,7 @@ use rand::{Rng, SeedableRng};
 use tokio::time::{sleep, timeout};
 
 use self::client::Writes;
-pub use self::client::session_at;
+pub use self::client::{overwrite, session_at};
 pub use self::faults::Fault;
 use crate::calm::{self, next_leader};
 use crate::ensemble::{Ensemble, node};
@@ -25,6 +25,8 @@ use crate::verdict::{Verdict, play};
 const SYNC_MS_MAX: u32 = 2_000;
 const ROUND_TRIP_MS_MAX: u32 = 500;
 const FAULTS_PER_RUN: usize = 3;
+/// Entries before the first fault, so that a search in the log takes several steps.
+const FIRST_ENTRIES: usize = 500;
 
 /// A sync time or a round trip.
 #[derive(Clone, Copy, Debug)]
@@ -85,6 +87,11 @@ impl Plan {
         Duration::from_secs(3) + 14 * self.sync.time() + 30 * self.round_trip.time()
     }
 
+    /// The limit for a write that waits at a follower, from the moment at which a majority has confirmed a new leader.
+    fn takeover_limit(&self) -> Duration {
+        Duration::from_millis(500) + 6 * self.sync.time() + 5 * self.round_trip.time()
+    }
+
     /// The limit for a follower to serve a request or to disconnect its client.
     fn stall_limit(&self) -> Duration {
         Duration::from_secs(2) + 4 * self.sync.time() + 12 * self.round_trip.time()
@@ -126,7 +133,11 @@ impl Run {
         for id in self.ensemble.ids() {
             self.ensemble.start(id);
         }
-        self.heal().await?;
+        let leader = self.heal().await?;
+        let mut raw = session_at(&self.ensemble.network, leader).await;
+        if !overwrite(&mut raw, FIRST_ENTRIES).await {
+            return Err("a write fails before the first fault".to_owned());
+        }
         self.slow_down();
         // To the servers, a sudden distance looks like a partition at first.
         sleep(30 * self.plan.round_trip.time()).await;

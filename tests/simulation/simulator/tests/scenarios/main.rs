@@ -2,6 +2,7 @@
 
 mod books;
 mod distance;
+mod failover;
 mod founding;
 mod gray;
 mod health;

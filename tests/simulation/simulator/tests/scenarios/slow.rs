@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_checker::history::{Data, Outcome, Request};
 use quorate_sim::calm::{self, next_leader};
 use quorate_sim::ensemble::{Ensemble, node};
+use quorate_sim::gray::{overwrite, session_at};
 use quorate_sim::network::ways_between;
 use quorate_workload::{Connected, Manners, Raw, Recorder};
 use tokio::time::{Instant, sleep, timeout};
@@ -124,6 +125,25 @@ fn a_slow_ensemble_bootstraps() {
                 write_at(&ensemble, leader % 3 + 1),
             );
             written.await.expect("a write through a follower");
+        });
+    }
+}
+
+#[test]
+fn an_ensemble_with_round_trips_of_seconds_bootstraps_and_replaces_its_leader() {
+    for (seed, delays) in [(1, (1, 1_200)), (2, (500, 2_000))] {
+        let mut settings = calm::settings(3);
+        settings.sync_ms = (delays.0, delays.0);
+        let latency_ms = (delays.1 / 2, delays.1 / 2);
+        calm::with_ensemble(seed, latency_ms, settings, async |mut ensemble, leader| {
+            let network = ensemble.network.clone();
+            let write = async || {
+                while !overwrite(&mut session_at(&network, leader % 3 + 1).await, 1).await {}
+            };
+            timeout(limit(delays), write()).await.expect("a write");
+            assert_eq!(ensemble.leaders(), [leader]);
+            ensemble.cut_power(leader);
+            timeout(limit(delays), write()).await.expect("a new leader");
         });
     }
 }
