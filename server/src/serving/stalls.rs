@@ -66,9 +66,13 @@ impl Watcher<'_> {
         }
     }
 
+    /// Sleeps before the first check, so that a loop around it cannot spin.
     async fn until(&self, is_reached: impl Fn() -> bool) {
-        while !is_reached() {
+        loop {
             sleep(self.step).await;
+            if is_reached() {
+                return;
+            }
         }
     }
 
