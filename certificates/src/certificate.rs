@@ -81,6 +81,7 @@ pub struct Certificate<'a> {
     pub(crate) signature: &'a [u8],
     /// 1 to 3.
     pub(crate) version: u32,
+    pub(crate) serial: &'a [u8],
     /// The issuer's name, without tag and length.
     pub issuer: &'a [u8],
     /// The subject's name, likewise.
@@ -122,7 +123,7 @@ impl<'a> Certificate<'a> {
             Some(number) => Reader::new(number).number()?.saturating_add(1),
             None => 1,
         };
-        fields.take(tag::INTEGER)?;
+        let serial = fields.take(tag::INTEGER)?;
         // Nobody has signed the algorithm outside.
         if fields.take(tag::SEQUENCE)? != signature_algorithm {
             return Err(Malformed);
@@ -156,6 +157,7 @@ impl<'a> Certificate<'a> {
             signature_algorithm,
             signature,
             version,
+            serial,
             issuer,
             subject,
             not_before,

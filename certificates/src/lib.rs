@@ -16,6 +16,7 @@ mod p521;
 mod path;
 mod policies;
 mod refusal;
+mod restrictions;
 mod subject;
 #[cfg(test)]
 mod tests;
@@ -25,5 +26,7 @@ pub use self::certificate::{Certificate, Purpose};
 pub use self::identity::{Identity, Unusable};
 pub use self::names::common_name_of;
 pub use self::refusal::{Reason, Refusal, duration, take};
+#[doc(hidden)]
+pub use self::restrictions::{Restrictions, Revoked};
 pub use self::subject::subject_of;
 pub use self::trust::{Hosts, Trust, Unsafe, Visitors};

@@ -65,6 +65,13 @@ pub enum Reason {
     AuthorityForOthers {
         authority: String,
     },
+    /// A revocation list has its serial number.
+    Revoked,
+    /// It has none of the `allowed` names of this `kind`.
+    NotAllowed {
+        kind: &'static str,
+        allowed: Vec<String>,
+    },
 }
 
 impl Refusal {
@@ -95,6 +102,7 @@ impl Refusal {
             Reason::NotYetValid { .. } => CertificateError::NotValidYet,
             Reason::WrongHost { .. } => CertificateError::NotValidForName,
             Reason::WrongPurpose(_) => CertificateError::InvalidPurpose,
+            Reason::Revoked => CertificateError::Revoked,
             Reason::NotUnderstood { .. } => CertificateError::UnhandledCriticalExtension,
             _ => CertificateError::Other(OtherError(Arc::new(self.clone()))),
         };
@@ -194,6 +202,12 @@ impl Refusal {
                 f,
                 "has a name that the nameConstraints of {authority} do not permit: reissue it with permitted \
                  names, or use another CA"
+            ),
+            Reason::Revoked => f.write_str("is in the revocation list: issue a new certificate"),
+            Reason::NotAllowed { kind, allowed } => write!(
+                f,
+                "has none of the allowed {kind} ({}): reissue it with one of them, or allow its name",
+                allowed.join(", ")
             ),
             Reason::NoPolicy => f.write_str(
                 "has none of the certificatePolicies that a CA in its chain requires: reissue it with a required \

@@ -24,6 +24,7 @@ use crate::certificate::{Certificate, Purpose};
 use crate::der::Malformed;
 use crate::path::{self, Rules};
 use crate::refusal::{Reason, Refusal};
+use crate::restrictions::Restrictions;
 
 /// How long the names of the issuers may be together: the list has to fit into a message with two bytes for its
 /// length, and clients that have one certificate need no list.
@@ -52,6 +53,9 @@ pub struct Trust {
     not_safe: Unsafe,
     /// How many could not be read.
     left_out: usize,
+    restrictions: Arc<Restrictions>,
+    /// Every certificate counts as trusted.
+    trusts_all: bool,
 }
 
 impl Trust {
@@ -66,6 +70,8 @@ impl Trust {
             issuers: Vec::new(),
             not_safe,
             left_out: 0,
+            restrictions: Arc::default(),
+            trusts_all: false,
         };
         for certificate in certificates {
             let Ok(fields) = Certificate::parse(&certificate) else {
@@ -87,6 +93,22 @@ impl Trust {
             trust.issuers.clear();
         }
         trust
+    }
+
+    /// Trusts every certificate, for connections that are encrypted but not authenticated.
+    #[doc(hidden)]
+    pub fn unauthenticated() -> Self {
+        Self {
+            trusts_all: true,
+            ..Self::new([], Unsafe::Believed)
+        }
+    }
+
+    /// Also rejects certificates that violate `restrictions`, including those in the trust store.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn restricted(self, restrictions: Arc<Restrictions>) -> Self {
+        Self { restrictions, ..self }
     }
 
     /// Whether nobody at all is believed.
@@ -111,11 +133,13 @@ impl Trust {
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<(), Refusal> {
-        if self.certificates.contains(shown) {
-            return Ok(());
-        }
+        let is_trusted = self.trusts_all || self.certificates.contains(shown);
         let shown = parse(shown)?;
         let others: Vec<_> = others.iter().filter_map(|it| parse(it).ok()).collect();
+        self.restrictions.check(&shown, &others)?;
+        if is_trusted {
+            return Ok(());
+        }
         let trusted: Vec<_> = self
             .authorities
             .iter()

@@ -33,7 +33,7 @@ pub mod metrics {
     pub use crate::metrics_layer::*;
 }
 
-pub use self::cluster::discovery::discover_members;
+pub use self::cluster::discovery::{discover_members, discover_members_with};
 pub use self::repair::takeover::TakeoverError;
 pub use self::server::Server;
 pub use self::server::start_up::StartError;

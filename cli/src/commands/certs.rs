@@ -172,7 +172,7 @@ fn make(
     Ok(true)
 }
 
-fn params(name: &str, days: u32) -> CertificateParams {
+pub(super) fn params(name: &str, days: u32) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);

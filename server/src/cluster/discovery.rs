@@ -12,7 +12,7 @@ use super::founding::exchange;
 use super::peer_admission::PeerAdmission;
 use super::rules::origin::Kind;
 use super::server_lines::ServerLines;
-use crate::config::{Config, Member};
+use crate::config::{Config, ExtraConfig, Member};
 use crate::peers::wire::{Standing, StatusAsked};
 use crate::peers::{AddressBook, Peers};
 use crate::security::tls::{ServerTls, TlsError};
@@ -41,11 +41,20 @@ fn anonymous_request() -> StatusAsked {
 pub async fn discover_members(
     config: &Config,
 ) -> Result<Vec<Result<Vec<Member>, String>>, TlsError> {
+    discover_members_with(config, &ExtraConfig::default()).await
+}
+
+/// Runs [`discover_members`] with the TLS settings of `extra` as well.
+#[doc(hidden)]
+pub async fn discover_members_with(
+    config: &Config,
+    extra: &ExtraConfig,
+) -> Result<Vec<Result<Vec<Member>, String>>, TlsError> {
     let lines = ServerLines::new(&config.members);
     let policy = Arc::new(PeerAdmission::new(NO_SERVER, 0, &lines, None));
     let book = Arc::new(AddressBook::new(lines.addresses()));
     let peers = Peers::new(policy, Arc::new(SystemNetwork), book);
-    let peers = peers.with_tls(ServerTls::load(config, &[])?.peers);
+    let peers = peers.with_tls(ServerTls::load(config, extra, &[])?.peers);
     let ask = async |server| {
         let address = peers.book().addresses(server).join(" or ");
         let status = ask_status(&peers, server, anonymous_request()).await;

@@ -10,7 +10,7 @@ use super::error::{ConfigError, ConfigWarning};
 use super::kerberos::KerberosConfig;
 use super::placement::Placements;
 use super::settings::Settings;
-use super::{Config, EtcdOptions, Override, check, exposure, value};
+use super::{Config, EtcdOptions, Override, TlsOptions, TlsPort, check, exposure, value};
 
 /// The settings that were added after [`Config`] was frozen. Later versions add fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +38,10 @@ pub struct ExtraConfig {
     pub archive_retention: Duration,
     /// The `etcd.*` settings that [`EtcdConfig`](super::EtcdConfig) has no field for.
     pub etcd: EtcdOptions,
+    /// The `ssl.*` settings that [`TlsSettings`](super::TlsSettings) has no field for.
+    pub(crate) client_tls: TlsOptions,
+    /// The corresponding `ssl.quorum.*` settings.
+    pub(crate) peer_tls: TlsOptions,
     /// `quorate.zone` and `quorate.leaderPriority`.
     pub(crate) placements: Placements,
     /// Set by [`FullConfig::load`] if the JAAS file has a `Krb5LoginModule` for the server.
@@ -60,6 +64,8 @@ impl ExtraConfig {
             archive_interval: Duration::from_millis(set.number("quorate.archiveIntervalMs")),
             archive_retention: hours("quorate.archiveHours"),
             etcd: EtcdOptions::new(set)?,
+            client_tls: TlsOptions::new(set, TlsPort::Client)?,
+            peer_tls: TlsOptions::new(set, TlsPort::Peer)?,
             placements: Placements::new(set),
             kerberos: None,
         })

@@ -55,6 +55,7 @@ pub use self::member::{ClientAddress, Member, PeerAddress, Role};
 pub use self::monitoring::MonitoringConfig;
 pub use self::secret::Secret;
 pub use self::throttling::{SessionRate, ThrottlingConfig};
+pub(crate) use self::tls::TlsOptions;
 pub use self::tls::{ClientAuth, Store, TlsConfig, TlsPort, TlsSettings};
 pub use self::words::FourLetterWords;
 

@@ -127,21 +127,100 @@ impl TlsConfig {
             return Err(host.place.invalid(reason));
         }
         let secure = |_| set.address("secureClientPortAddress", "secureClientPort");
-        let asks = |key| set.last(key).filter(|_| set.is(key)).map(|it| &it.place);
-        let for_clients = port.or(asks("client.portUnification")).or(asks("etcd.tls"));
-        let for_peers = asks("sslQuorum").or(asks("portUnification"));
+        let settings = |port| enabled_at(set, port).map(|place| TlsSettings::new(set, port, place));
         Ok(Self {
             secure_client_address: port.map(secure).transpose()?,
             secure_clients_only: false,
             client_port_unification: set.is("client.portUnification"),
             quorum: set.is("sslQuorum"),
             quorum_port_unification: set.is("portUnification"),
-            client: for_clients
-                .map(|place| TlsSettings::new(set, TlsPort::Client, place))
-                .transpose()?,
-            peers: for_peers
-                .map(|place| TlsSettings::new(set, TlsPort::Peer, place))
-                .transpose()?,
+            client: settings(TlsPort::Client).transpose()?,
+            peers: settings(TlsPort::Peer).transpose()?,
+        })
+    }
+}
+
+/// Returns the setting that enables TLS on a kind of port.
+fn enabled_at(set: &Settings, port: TlsPort) -> Option<&Place> {
+    let asks = |key| set.last(key).filter(|_| set.is(key));
+    let setting = match port {
+        TlsPort::Client => set
+            .last("secureClientPort")
+            .or(asks("client.portUnification"))
+            .or(asks("etcd.tls")),
+        TlsPort::Peer => asks("sslQuorum").or(asks("portUnification")),
+    };
+    setting.map(|it| &it.place)
+}
+
+const UNAUTHENTICATED: &str = "ssl.quorum.allowUnauthenticated";
+
+fn is_unauthenticated(set: &Settings, port: TlsPort) -> bool {
+    port == TlsPort::Peer && set.is(UNAUTHENTICATED)
+}
+
+fn client_auth_of(set: &Settings, port: TlsPort) -> ClientAuth {
+    match set.text(&format!("{}clientAuth", port.prefix())).as_str() {
+        _ if is_unauthenticated(set, port) => ClientAuth::None,
+        "want" => ClientAuth::Want,
+        "none" => ClientAuth::None,
+        _ => ClientAuth::Need,
+    }
+}
+
+/// The settings of one kind of port that were added after [`TlsSettings`] was frozen.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TlsOptions {
+    /// `crlFile`.
+    pub(crate) crl_file: Option<PathBuf>,
+    /// `allowedCommonNames`. Empty allows any name.
+    pub(crate) allowed_common_names: Vec<String>,
+    /// `allowedHostnames`. Empty allows any name.
+    pub(crate) allowed_hosts: Vec<String>,
+    /// `allowUnauthenticated`: peers accept each other without verifying certificates.
+    pub(crate) is_unauthenticated: bool,
+}
+
+impl TlsOptions {
+    /// Rejects every restriction that the other settings would leave without effect.
+    pub(super) fn new(set: &Settings, port: TlsPort) -> Result<Self, ConfigError> {
+        let given = |name: &str| {
+            let setting = set.last(&format!("{}{name}", port.prefix()))?;
+            let text = setting.value.text().filter(|text| !text.is_empty())?;
+            Some((text, &setting.place))
+        };
+        let restriction = |name: &str, effective_with: &[ClientAuth]| {
+            let Some((text, place)) = given(name) else {
+                return Ok(None);
+            };
+            if enabled_at(set, port).is_none() {
+                return Err(place.invalid("cannot be enforced without TLS: enable TLS on this port, or remove the setting"));
+            }
+            if !effective_with.contains(&client_auth_of(set, port)) {
+                return Err(place.invalid(
+                    "cannot be enforced, because this port does not require certificates from a trusted CA: require \
+                     them, or remove the setting",
+                ));
+            }
+            Ok(Some(text))
+        };
+        let names = |name: &str| {
+            let text = restriction(name, &[ClientAuth::Need])?;
+            let names: Vec<String> = list(text.unwrap_or_default()).collect();
+            match given(name) {
+                Some((_, place)) if names.is_empty() => Err(place.invalid("lists no name: separate names with commas")),
+                _ => Ok(names),
+            }
+        };
+        let is_unauthenticated = is_unauthenticated(set, port);
+        if is_unauthenticated && let Some((_, place)) = given("trustStore.location").or(given("clientAuth")) {
+            return Err(place.invalid(format!("contradicts {UNAUTHENTICATED}=true: remove one of them")));
+        }
+        Ok(Self {
+            crl_file: restriction("crlFile", &[ClientAuth::Need, ClientAuth::Want])?.map(PathBuf::from),
+            allowed_common_names: names("allowedCommonNames")?,
+            allowed_hosts: names("allowedHostnames")?,
+            is_unauthenticated,
         })
     }
 }
@@ -164,11 +243,7 @@ impl TlsSettings {
             )
         })?;
         let trust_store = Store::new(set, &key("trustStore"));
-        let client_auth = match set.text(&key("clientAuth")).as_str() {
-            "want" => ClientAuth::Want,
-            "none" => ClientAuth::None,
-            _ => ClientAuth::Need,
-        };
+        let client_auth = client_auth_of(set, port);
         if trust_store.is_none() && client_auth != ClientAuth::None {
             let what = match port {
                 TlsPort::Client => {
@@ -181,7 +256,7 @@ impl TlsSettings {
         }
         let versions = set.set_text(&key("enabledProtocols"));
         let versions = versions.or(set.set_text(&key("protocol")));
-        let hostname_verification = set.is(&key("hostnameVerification"));
+        let hostname_verification = set.is(&key("hostnameVerification")) && !is_unauthenticated(set, port);
         Ok(Self {
             port,
             key_store,

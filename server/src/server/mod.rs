@@ -196,7 +196,7 @@ impl Server {
             ..
         } = &mut origin;
         let config = &*config;
-        let tls = ServerTls::load(config, &known_addresses(config))?;
+        let tls = ServerTls::load(config, extra, &known_addresses(config))?;
         environment.peer_tls.clone_from(&tls.peers);
         let network = &*environment.network;
         let cannot_bind = |(address, source)| StartError::Bind { address, source };

@@ -116,7 +116,7 @@ fn a_running_or_restarted_etcd_in_the_directory_stops_the_start() {
         checked.success && checked.stdout.contains(" MiB"),
         "{checked:?}"
     );
-    assert_eq!(a.refusal(Quorate, "--check --auto-tls").code, Some(2));
+    assert_eq!(a.refusal(Quorate, "--check --discovery-srv=example.invalid").code, Some(2));
     let data = a.path("data");
     let check = || {
         Command::new(quorate_binary().unwrap())

@@ -6,3 +6,4 @@ mod drop_in;
 mod files;
 mod live_import;
 mod members;
+mod tls;

@@ -57,17 +57,15 @@ const FLAGS: &[(&str, Meaning)] = &[
     ("metrics enable-pprof? enable-distributed-tracing? distributed-tracing-address distributed-tracing-service-name \
       distributed-tracing-instance-id distributed-tracing-sampling-rate",
         NoEffect("all metrics are always exported, and there are no profiles or traces")),
-    ("self-signed-cert-validity discovery-fallback discovery-proxy discovery-srv-name discovery-dial-timeout \
+    ("discovery-fallback discovery-proxy discovery-srv-name discovery-dial-timeout \
       discovery-request-timeout discovery-keepalive-time discovery-keepalive-timeout discovery-insecure-transport? \
       discovery-insecure-skip-tls-verify? discovery-cert discovery-key discovery-cacert discovery-user discovery-password \
       proxy-failure-wait proxy-refresh-interval proxy-dial-timeout proxy-write-timeout proxy-read-timeout",
         NoEffect("it belongs to a feature that is not supported")),
     ("discovery discovery-srv discovery-token discovery-endpoints", Refused("list the members in --initial-cluster")),
     ("proxy", Refused("point the clients at the members")),
-    ("auto-tls? peer-auto-tls?", Refused("create certificates, for example with `quorate certs init`")),
-    ("client-crl-file peer-crl-file", Refused("use short-lived certificates, which are reloaded without a restart")),
-    ("client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname",
-        Refused("use a separate CA for those certificates")),
+    ("auto-tls? peer-auto-tls? self-signed-cert-validity client-crl-file peer-crl-file client-cert-allowed-cn \
+      client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname", Used),
     ("peer-client-cert-file peer-client-key-file", Refused("use one peer certificate for both directions")),
     ("host-whitelist", Refused("enable TLS or authentication instead")),
     // A variable of some images, whose scripts enable authentication with it.
@@ -262,10 +260,6 @@ impl Flags {
         match find(key) {
             Some(known) => self.set(known.name, &text, &source),
             None if text.is_empty() => {}
-            // Ignoring this restriction would admit other clients.
-            None if key == "client-cert-allowed-cn" => {
-                self.set("peer-cert-allowed-cn", &text, &source);
-            }
             None => self
                 .notes
                 .push(format!("{}; ignoring it", unknown(&source, key))),

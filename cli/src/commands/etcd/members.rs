@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use quorate_etcd_files::{StoppedMember, find_wal_dir, is_data_dir};
 use quorate_server::clock::{Clock as _, SystemClock};
-use quorate_server::config::{Config, FullConfig, Member, Override, Role};
-use quorate_server::discover_members;
+use quorate_server::config::{FullConfig, Member, Override, Role};
+use quorate_server::discover_members_with;
 use quorate_server::founding::is_prepared;
 use quorate_server::offline::Folders;
 use quorate_server::storage::DataDir;
@@ -361,7 +361,7 @@ fn discover(
 
 /// Asks the assumed members for the actual ones.
 pub(super) struct Search {
-    config: Config,
+    full: FullConfig,
     own: Url,
     is_new: bool,
 }
@@ -392,7 +392,7 @@ impl Search {
         }));
         let (full, _) = FullConfig::load(None, &overrides).or_fail(Exit::Usage)?;
         Ok(Some(Self {
-            config: full.config,
+            full,
             own: own.or_fail(Exit::Usage)?,
             is_new: assumed.is_new,
         }))
@@ -400,7 +400,8 @@ impl Search {
 
     pub(super) async fn once(&self) -> Result<Finding, Failure> {
         let (mut reasons, mut is_running) = (Vec::new(), false);
-        for answer in discover_members(&self.config).await.or_fail(Exit::Usage)? {
+        let answers = discover_members_with(&self.full.config, &self.full.extra).await;
+        for answer in answers.or_fail(Exit::Usage)? {
             match answer.map(|members| Membership::of(members, &self.own, self.is_new)) {
                 Ok(Some(found)) => return Ok(Finding::Member(found)),
                 Ok(None) => is_running = true,

@@ -10,6 +10,7 @@ mod members;
 mod memory;
 mod renumber;
 mod settings;
+mod tls;
 
 use std::ffi::OsString;
 use std::io::Write as _;

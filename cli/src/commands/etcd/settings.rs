@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate_server::config::Override;
 
 use super::flags::Flags;
+use super::tls::SelfSigned;
 use crate::Failure;
 
 /// How a member of etcd differs from a server of `quorate serve`.
@@ -77,7 +78,7 @@ impl Display for Url {
     }
 }
 
-fn urls(flags: &Flags, name: &str) -> Result<Vec<Url>, Failure> {
+pub(super) fn urls(flags: &Flags, name: &str) -> Result<Vec<Url>, Failure> {
     let urls: Result<_, _> = flags.list(name).into_iter().map(Url::parse).collect();
     urls.map_err(|why| flags.invalid(name, why))
 }
@@ -113,6 +114,8 @@ pub(super) struct Translation {
     pub(super) notes: Vec<String>,
     /// Symbolic links to make, with their targets.
     links: Vec<(PathBuf, PathBuf)>,
+    /// Targets of links that may have to be created first.
+    self_signed: Vec<SelfSigned>,
 }
 
 pub(super) fn name(flags: &Flags) -> &str {
@@ -134,6 +137,7 @@ pub(super) fn translate(flags: &Flags) -> Result<Translation, Failure> {
         overrides: Vec::new(),
         notes: Vec::new(),
         links: Vec::new(),
+        self_signed: Vec::new(),
     };
     // An address alone must not open the port beyond loopback.
     let admin_keys = ["admin.enableServer=", "admin.serverAddress="];
@@ -162,6 +166,7 @@ pub(super) fn translate(flags: &Flags) -> Result<Translation, Failure> {
     translation.add_compaction(flags)?;
     translation.add_client_urls(flags)?;
     translation.add_peer_urls(flags)?;
+    translation.add_restrictions(flags);
     for setting in &flags.settings {
         let Some((key, value)) = setting.split_once('=') else {
             bail!(Usage: "--set {setting:?}: expected KEY=VALUE, with a key of zoo.cfg");
@@ -185,7 +190,7 @@ fn duration(flags: &Flags, name: &str, text: &str) -> Result<Duration, Failure> 
 }
 
 impl Translation {
-    fn set(&mut self, key: &'static str, value: impl Display, name: String) {
+    pub(super) fn set(&mut self, key: &'static str, value: impl Display, name: String) {
         let value = value.to_string();
         self.overrides.push(Override { key, value, name });
     }
@@ -298,7 +303,7 @@ impl Translation {
         if !first.tls {
             self.note_unused_tls(
                 flags,
-                &["cert-file", "trusted-ca-file", "client-cert-auth"],
+                &["auto-tls", "cert-file", "trusted-ca-file", "client-cert-auth"],
                 LISTEN,
             );
             return Ok(());
@@ -353,6 +358,7 @@ impl Translation {
             self.note_unused_tls(
                 flags,
                 &[
+                    "peer-auto-tls",
                     "peer-cert-file",
                     "peer-trusted-ca-file",
                     "peer-client-cert-auth",
@@ -363,17 +369,7 @@ impl Translation {
         }
         self.set("sslQuorum", true, flags.source(LISTEN));
         self.add_identity(flags, "peer-", "ssl.quorum.keyStore.location")?;
-        let Some(file) = flags.get("peer-trusted-ca-file") else {
-            return Err(flags.invalid(
-                LISTEN,
-                "requires --peer-trusted-ca-file: peers always verify each other",
-            ));
-        };
-        self.set(
-            "ssl.quorum.trustStore.location",
-            file,
-            flags.source("peer-trusted-ca-file"),
-        );
+        self.add_peer_trust(flags)?;
         const SKIP: &str = "peer-skip-client-san-verification";
         self.set(
             "ssl.quorum.clientHostnameVerification",
@@ -412,10 +408,14 @@ impl Translation {
             opened.map_err(|error| flags.invalid(flag, error))
         };
         let certificate_flag = format!("{prefix}cert-file");
-        let (mut certificate, private_key) = (
-            file(&certificate_flag)?,
-            file(&format!("{prefix}key-file"))?,
-        );
+        let (mut certificate, private_key) = match self.self_signed(flags, prefix)? {
+            Some(own) => {
+                let files = (own.certificate.clone(), own.key.clone());
+                self.self_signed.push(own);
+                files
+            }
+            None => (file(&certificate_flag)?, file(&format!("{prefix}key-file"))?),
+        };
         if private_key != certificate && private_key != certificate.with_extension("key") {
             let link = self.data_dir.join(format!("{prefix}tls.crt"));
             self.links.push((link.with_extension("key"), private_key));
@@ -464,8 +464,9 @@ impl Translation {
         Ok(())
     }
 
-    /// Makes the links of [`Self::add_identity`] in the data directory.
+    /// Makes the self-signed certificates and the links of [`Self::add_identity`] in the data directory.
     pub(super) fn link_keys(&mut self) -> Result<(), Failure> {
+        self.self_signed.iter().try_for_each(SelfSigned::create)?;
         for (link, target) in self.links.drain(..) {
             relink(&link, &target).map_err(
                 |error| failure!(DataDirectory: "cannot create the link {}: {error}: check --data-dir", link.display()),

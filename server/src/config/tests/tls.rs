@@ -114,3 +114,31 @@ fn what_would_leave_the_server_more_open_than_asked_is_refused() {
         has(&error, reason);
     }
 }
+
+#[test]
+fn a_restriction_that_cannot_be_enforced_is_refused() {
+    let clients = format!("secureClientPort=2281\n{STORES}");
+    let optional = format!("{clients}ssl.clientAuth=want\n");
+    let anonymous = format!("{clients}ssl.clientAuth=none\n");
+    let peers = format!("sslQuorum=true\n{PEER_STORES}");
+    let open_peers = "sslQuorum=true\nssl.quorum.keyStore.location=/k.pem\nssl.quorum.allowUnauthenticated=true\n";
+    for (lines, key, is_accepted) in [
+        (&*clients, "ssl.crlFile", true),
+        (&clients, "ssl.allowedHostnames", true),
+        (&clients, "ssl.quorum.crlFile", false),
+        (&optional, "ssl.crlFile", true),
+        (&optional, "ssl.allowedCommonNames", false),
+        (&anonymous, "ssl.crlFile", false),
+        (&peers, "ssl.quorum.allowedCommonNames", true),
+        (&peers, "ssl.allowedHostnames", false),
+        (open_peers, "ssl.quorum.keyStore.location", true),
+        (open_peers, "ssl.quorum.crlFile", false),
+        (open_peers, "ssl.quorum.allowedHostnames", false),
+        (open_peers, "ssl.quorum.trustStore.location", false),
+    ] {
+        match Files::with(&format!("{lines}{key}=/x\n")).load() {
+            Ok(_) => assert!(is_accepted, "{lines}{key}"),
+            Err(error) => assert!(!is_accepted && error.to_string().contains(key), "{lines}{error}"),
+        }
+    }
+}

@@ -63,7 +63,7 @@ pub fn check_with(file: &Path, overrides: &[Override]) -> (Verdict, Option<FullC
     verdict.warnings.extend(unknown_names(config, &addresses));
     let ports = ports(config, extra.zookeeper_port_enabled, &addresses);
     let mut errors = Vec::new();
-    if let Err(error) = ServerTls::load(config, &known_addresses(config)) {
+    if let Err(error) = ServerTls::load(config, extra, &known_addresses(config)) {
         errors.push(error.to_string());
     }
     if let Err(error) = check_folders(config) {

@@ -23,8 +23,8 @@ pub enum TlsError {
     #[error("{}ciphersuites: none of the listed cipher suites is secure and supported: remove the line, or choose \
          from {supported}", port.prefix())]
     CipherSuites { port: TlsPort, supported: String },
-    /// The TLS library finds something else.
-    #[error("{}*: {source}", port.prefix())]
+    /// The TLS library rejects the settings, or a revocation list cannot be used.
+    #[error("{}{}", port.prefix(), explain(source))]
     Refused {
         port: TlsPort,
         source: rustls::Error,
@@ -139,6 +139,14 @@ impl StoreFault {
             }
             _ => text,
         }
+    }
+}
+
+/// The text after the prefix of the keys. An `Other` error is this crate's, and begins with its key.
+fn explain(source: &rustls::Error) -> String {
+    match source {
+        rustls::Error::Other(error) => error.to_string(),
+        error => format!("*: {error}"),
     }
 }
 

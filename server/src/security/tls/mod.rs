@@ -10,6 +10,7 @@ mod own;
 mod peers;
 mod ports;
 mod probe;
+mod revocation;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -21,7 +22,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 pub(crate) use quorate_certificates::der;
 pub use quorate_certificates::subject_of;
-use quorate_certificates::{Certificate, Hosts, Purpose, Trust, Unsafe, Visitors};
+use quorate_certificates::{Certificate, Hosts, Purpose, Restrictions, Trust, Unsafe, Visitors};
 use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
@@ -39,13 +40,16 @@ pub use self::ports::ServerTls;
 pub use self::probe::ask;
 use self::store::{Files, Shown};
 pub use self::watch::follow;
-use crate::config::{ClientAuth, Store, TlsPort, TlsSettings};
+use crate::config::{ClientAuth, Store, TlsOptions, TlsPort, TlsSettings};
 use crate::system::clock::{Clock as _, SystemClock};
 pub(crate) use crate::system::network::host_of;
 
 /// What TLS needs at one kind of port: our certificate, whom we trust, how strict we are. Reloadable.
 pub struct Credentials {
     settings: TlsSettings,
+    options: TlsOptions,
+    /// Shared by every [`InForce`], so that a revocation applies even if the other files cannot be reloaded.
+    restrictions: Arc<Restrictions>,
     in_force: Mutex<InForce>,
     /// Where others look for this server.
     addresses: Mutex<Addresses>,
@@ -83,18 +87,23 @@ impl Credentials {
     ///
     /// [`TlsError`], with the key, the file and what to do.
     pub fn load(settings: &TlsSettings) -> Result<Self, TlsError> {
-        Self::load_at(settings, Vec::new())
+        Self::load_at(settings, &TlsOptions::default(), Vec::new())
     }
 
     /// The same for a server that others look for at `addresses`, each a `host:port`.
     pub(crate) fn load_at(
         settings: &TlsSettings,
+        options: &TlsOptions,
         addresses: Vec<String>,
     ) -> Result<Self, TlsError> {
-        let in_force = InForce::read(settings)?;
+        let restrictions = Arc::new(Restrictions::new(options.allowed_common_names.clone(), options.allowed_hosts.clone()));
+        revocation::load(options, settings.port, &restrictions)?;
+        let in_force = InForce::new(settings, options, &restrictions, read_files(settings)?)?;
         in_force.warn(settings);
         let credentials = Self {
             settings: settings.clone(),
+            options: options.clone(),
+            restrictions,
             in_force: Mutex::new(in_force),
             addresses: Mutex::new(Box::new(move || addresses.clone())),
         };
@@ -125,6 +134,12 @@ impl Credentials {
     ///
     /// [`TlsError`]; the old ones stay in use.
     pub fn reload(&self) -> Result<bool, TlsError> {
+        let revoked = revocation::load(&self.options, self.settings.port, &self.restrictions);
+        let stores = self.reload_stores();
+        Ok(revoked? | stores?)
+    }
+
+    fn reload_stores(&self) -> Result<bool, TlsError> {
         let files = read_files(&self.settings)?;
         {
             let in_force = self.in_force.lock();
@@ -133,7 +148,7 @@ impl Credentials {
                 return Ok(false);
             }
         }
-        let next = InForce::new(&self.settings, files)?;
+        let next = InForce::new(&self.settings, &self.options, &self.restrictions, files)?;
         let addresses = self.addresses.lock()();
         let mut in_force = self.in_force.lock();
         let fault = |it: &InForce| it.fault(&self.settings, &addresses);
@@ -183,12 +198,10 @@ pub fn is_for_host(certificate: &CertificateDer<'_>, host: &str) -> bool {
 }
 
 impl InForce {
-    fn read(settings: &TlsSettings) -> Result<Self, TlsError> {
-        Self::new(settings, read_files(settings)?)
-    }
-
     fn new(
         settings: &TlsSettings,
+        options: &TlsOptions,
+        restrictions: &Arc<Restrictions>,
         (key_store, trust_store): (Files, Option<Files>),
     ) -> Result<Self, TlsError> {
         let faulty = |role| move |fault| store_error(settings, role, fault);
@@ -206,7 +219,11 @@ impl InForce {
             None => Vec::new(),
         };
         let own = Own::new(identity.cert[0].clone(), &trusted);
-        let trust = Arc::new(Trust::new(trusted, not_safe(settings)));
+        let trust = match options.is_unauthenticated {
+            true => Trust::unauthenticated(),
+            false => Trust::new(trusted, not_safe(settings)),
+        };
+        let trust = Arc::new(trust.restricted(Arc::clone(restrictions)));
         if trust.left_out() > 0 {
             let (key, left_out) = (settings.port.prefix(), trust.left_out());
             tracing::warn!(

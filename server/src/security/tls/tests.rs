@@ -2,6 +2,7 @@
 
 mod handshakes;
 mod reload;
+mod restrictions;
 mod stores;
 
 use std::path::{Path, PathBuf};

@@ -208,7 +208,7 @@ impl Files {
 }
 
 /// The bytes of a file, and its mode.
-fn read(path: &Path) -> Result<(Vec<u8>, u32), StoreFault> {
+pub(super) fn read(path: &Path) -> Result<(Vec<u8>, u32), StoreFault> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| {
         let metadata = file.metadata()?;

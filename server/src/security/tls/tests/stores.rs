@@ -309,7 +309,7 @@ fn a_servers_own_certificate_as_the_trust_store_is_noticed_where_clients_would_b
             client_auth,
             ..folder.settings()
         };
-        let read = InForce::read(&settings).unwrap();
+        let read = Credentials::load(&settings).unwrap().in_force.into_inner();
         assert_eq!(read.own.is_taken_for_an_authority(&settings), is_noticed);
     }
     folder.write("server.pem", &authority);
@@ -318,6 +318,6 @@ fn a_servers_own_certificate_as_the_trust_store_is_noticed_where_clients_would_b
         port: TlsPort::Client,
         ..folder.settings()
     };
-    let read = InForce::read(&settings).unwrap();
+    let read = Credentials::load(&settings).unwrap().in_force.into_inner();
     assert!(!read.own.is_taken_for_an_authority(&settings));
 }

@@ -1,0 +1,165 @@
+//! Revocation lists, allowed names, and peers that are not authenticated.
+
+use rcgen::{CertificateRevocationList, CertificateRevocationListParams, KeyIdMethod, RevokedCertParams};
+
+use super::*;
+
+impl Folder {
+    /// The credentials of a peer with this certificate, and without restrictions.
+    fn peer(&self, common_name: &str, hosts: &[&str], serial: u64) -> Credentials {
+        let key = KeyPair::generate().unwrap();
+        let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
+        let mut params = CertificateParams::new(hosts).unwrap();
+        params.distinguished_name.push(DnType::CommonName, common_name);
+        params.serial_number = Some(serial.into());
+        let certificate = params.signed_by(&key, &self.authority.issuer).unwrap();
+        self.write("peer.pem", &(certificate.pem() + &key.serialize_pem()));
+        let key_store = store(self.path("peer.pem"), "");
+        Credentials::load(&TlsSettings { key_store, ..self.settings() }).unwrap()
+    }
+
+    fn revocation_list(&self, serials: &[u64]) -> CertificateRevocationList {
+        let date = date_time_ymd(2001, 1, 1);
+        let entry = |serial: &u64| RevokedCertParams {
+            serial_number: (*serial).into(),
+            revocation_time: date,
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let params = CertificateRevocationListParams {
+            this_update: date,
+            // An outdated list still applies.
+            next_update: date_time_ymd(2002, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: serials.iter().map(entry).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        params.signed_by(&self.authority.issuer).unwrap()
+    }
+
+    fn revoke(&self, serials: &[u64]) {
+        self.write("crl", &self.revocation_list(serials).pem().unwrap());
+    }
+
+    fn with_revocation_list(&self) -> Result<Credentials, TlsError> {
+        let options = TlsOptions { crl_file: Some(self.path("crl")), ..TlsOptions::default() };
+        Credentials::load_at(&self.settings(), &options, Vec::new())
+    }
+}
+
+async fn admits(server: &Credentials, peer: &Credentials) -> bool {
+    connect(server, peer, "localhost").await.is_ok()
+}
+
+#[tokio::test]
+async fn a_revoked_certificate_is_rejected_in_both_directions_and_formats() {
+    let folder = Folder::new();
+    // The second serial number has a leading zero byte in DER.
+    let [good, revoked] = [1, 0x80].map(|serial| folder.peer("peer", &["localhost"], serial));
+    let (other, list) = (folder.revocation_list(&[7]), folder.revocation_list(&[0x80]));
+    let two_lists = other.pem().unwrap() + &list.pem().unwrap();
+    for bytes in [list.der().to_vec(), two_lists.into_bytes()] {
+        std::fs::write(folder.path("crl"), bytes).unwrap();
+        let server = folder.with_revocation_list().unwrap();
+        assert!(admits(&server, &good).await && admits(&good, &server).await);
+        assert!(!admits(&server, &revoked).await);
+        assert!(!admits(&revoked, &server).await);
+    }
+}
+
+#[tokio::test]
+async fn a_replaced_list_applies_even_if_the_key_store_cannot_be_reloaded() {
+    let folder = Folder::new();
+    let peer = folder.peer("peer", &["localhost"], 1);
+    folder.revoke(&[]);
+    let server = folder.with_revocation_list().unwrap();
+    assert!(admits(&server, &peer).await);
+    assert!(!server.reload().unwrap());
+    folder.revoke(&[1]);
+    assert!(server.reload().unwrap());
+    assert!(!admits(&server, &peer).await);
+    folder.revoke(&[]);
+    assert!(server.reload().unwrap());
+    assert!(admits(&server, &peer).await);
+
+    folder.write("server.pem", "");
+    folder.revoke(&[1]);
+    server.reload().unwrap_err();
+    assert!(!admits(&server, &peer).await);
+}
+
+#[tokio::test]
+async fn an_unusable_list_stops_the_start_and_never_replaces_a_good_one() {
+    let folder = Folder::new();
+    let peer = folder.peer("peer", &["localhost"], 1);
+    folder.revoke(&[1]);
+    let server = folder.with_revocation_list().unwrap();
+    let empty = folder.revocation_list(&[]);
+    let (pem, der) = (empty.pem().unwrap(), empty.der().to_vec());
+    for bytes in [
+        Some(Vec::new()),
+        Some(der[..der.len() - 1].to_vec()),
+        Some(der.repeat(2)),
+        Some(format!("{pem}{}", &pem[..pem.len() / 2]).into_bytes()),
+        Some(folder.authority.pem.clone().into_bytes()),
+        None,
+    ] {
+        match bytes {
+            Some(bytes) => std::fs::write(folder.path("crl"), bytes).unwrap(),
+            None => std::fs::remove_file(folder.path("crl")).unwrap(),
+        }
+        let error = folder.with_revocation_list().unwrap_err().to_string();
+        assert!(error.starts_with("ssl.quorum.crlFile: "), "{error}");
+        server.reload().unwrap_err();
+        assert!(!admits(&server, &peer).await);
+    }
+}
+
+#[tokio::test]
+async fn only_allowed_names_are_admitted() {
+    let folder = Folder::new();
+    let names = |text: &str| text.split_whitespace().map(str::to_owned).collect();
+    for (common_names, hosts, (common_name, alternative), is_admitted) in [
+        ("a b", "", ("b", &["x"][..]), true),
+        ("a b", "", ("B", &["b"]), false),
+        ("", "a B.test", ("x", &["y", "b.test"]), true),
+        ("", "b.test", ("x", &["*.test"]), true),
+        ("", "b.test", ("x", &["b*.test"]), false),
+        ("", "b.test", ("b.test", &[]), false),
+        ("", "127.0.0.1", ("x", &["127.0.0.1"]), true),
+        ("", "127.0.0.1", ("x", &["127.0.0.2"]), false),
+        ("a", "b", ("a", &["b"]), true),
+        ("a", "b", ("a", &["a"]), false),
+    ] {
+        let options = TlsOptions {
+            allowed_common_names: names(common_names),
+            allowed_hosts: names(hosts),
+            ..TlsOptions::default()
+        };
+        let settings = TlsSettings { hostname_verification: false, ..folder.settings() };
+        let server = Credentials::load_at(&settings, &options, Vec::new()).unwrap();
+        let peer = folder.peer(common_name, alternative, 1);
+        let both = (admits(&server, &peer).await, admits(&peer, &server).await);
+        assert_eq!(both, (is_admitted, is_admitted), "{options:?} {common_name} {alternative:?}");
+    }
+}
+
+#[tokio::test]
+async fn unauthenticated_peers_accept_each_other_but_verifying_peers_reject_them() {
+    let unauthenticated = || {
+        let folder = Folder::new();
+        let settings = TlsSettings {
+            trust_store: None,
+            client_auth: ClientAuth::None,
+            hostname_verification: false,
+            ..folder.settings()
+        };
+        let options = TlsOptions { is_unauthenticated: true, ..TlsOptions::default() };
+        Credentials::load_at(&settings, &options, Vec::new()).unwrap()
+    };
+    let (one, other) = (unauthenticated(), unauthenticated());
+    assert!(admits(&one, &other).await);
+    let verifying = Credentials::load(&Folder::new().settings()).unwrap();
+    assert!(!admits(&verifying, &one).await && !admits(&one, &verifying).await);
+}
