@@ -67,16 +67,21 @@ impl<'a> Certificate<'a> {
     /// Returns true if an alternative name matches `host` as in Go: the common name does not count, and an asterisk only
     /// as the whole first label.
     pub(crate) fn names_host(&self, host: &str) -> bool {
-        let host = host.trim_matches(['[', ']']).trim_end_matches('.').to_ascii_lowercase();
+        let host = host
+            .trim_matches(['[', ']'])
+            .trim_end_matches('.')
+            .to_ascii_lowercase();
         let ip = host.parse::<IpAddr>().ok();
         let matches = |name: &GeneralName<'_>| match (name, ip) {
             (GeneralName::Address(octets), Some(_)) => address(octets) == ip,
             (GeneralName::Host(name), None) => {
-                name.eq_ignore_ascii_case(host.as_bytes()) || name.starts_with(b"*.") && stands_for(name, &host)
+                name.eq_ignore_ascii_case(host.as_bytes())
+                    || name.starts_with(b"*.") && stands_for(name, &host)
             }
             _ => false,
         };
-        self.alternative_names().is_ok_and(|names| names.iter().any(matches))
+        self.alternative_names()
+            .is_ok_and(|names| names.iter().any(matches))
     }
 
     /// The hosts that it is for, for people to read.

@@ -108,7 +108,10 @@ impl Trust {
     #[doc(hidden)]
     #[must_use]
     pub fn restricted(self, restrictions: Arc<Restrictions>) -> Self {
-        Self { restrictions, ..self }
+        Self {
+            restrictions,
+            ..self
+        }
     }
 
     /// Whether nobody at all is believed.

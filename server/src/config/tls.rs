@@ -208,16 +208,23 @@ impl TlsOptions {
             let text = restriction(name, &[ClientAuth::Need])?;
             let names: Vec<String> = list(text.unwrap_or_default()).collect();
             match given(name) {
-                Some((_, place)) if names.is_empty() => Err(place.invalid("lists no name: separate names with commas")),
+                Some((_, place)) if names.is_empty() => {
+                    Err(place.invalid("lists no name: separate names with commas"))
+                }
                 _ => Ok(names),
             }
         };
         let is_unauthenticated = is_unauthenticated(set, port);
-        if is_unauthenticated && let Some((_, place)) = given("trustStore.location").or(given("clientAuth")) {
-            return Err(place.invalid(format!("contradicts {UNAUTHENTICATED}=true: remove one of them")));
+        if is_unauthenticated
+            && let Some((_, place)) = given("trustStore.location").or(given("clientAuth"))
+        {
+            return Err(place.invalid(format!(
+                "contradicts {UNAUTHENTICATED}=true: remove one of them"
+            )));
         }
         Ok(Self {
-            crl_file: restriction("crlFile", &[ClientAuth::Need, ClientAuth::Want])?.map(PathBuf::from),
+            crl_file: restriction("crlFile", &[ClientAuth::Need, ClientAuth::Want])?
+                .map(PathBuf::from),
             allowed_common_names: names("allowedCommonNames")?,
             allowed_hosts: names("allowedHostnames")?,
             is_unauthenticated,
@@ -256,7 +263,8 @@ impl TlsSettings {
         }
         let versions = set.set_text(&key("enabledProtocols"));
         let versions = versions.or(set.set_text(&key("protocol")));
-        let hostname_verification = set.is(&key("hostnameVerification")) && !is_unauthenticated(set, port);
+        let hostname_verification =
+            set.is(&key("hostnameVerification")) && !is_unauthenticated(set, port);
         Ok(Self {
             port,
             key_store,

@@ -16,12 +16,18 @@ fn encrypted(name: &str) -> (Member, String) {
     let mut member = Member::new(name);
     member.peer_url = member.peer_url.replace("http:", "https:");
     let url = format!("https://{}", member.gateway.address);
-    (member, format!("--listen-client-urls={url} --advertise-client-urls={url}"))
+    (
+        member,
+        format!("--listen-client-urls={url} --advertise-client-urls={url}"),
+    )
 }
 
 fn can_write(member: &Member, flags: &str) -> Result<(), String> {
     let endpoint = member.gateway.address;
-    let put = tool("etcdctl", &format!("--endpoints=https://{endpoint} --command-timeout=1s {flags} put key value"));
+    let put = tool(
+        "etcdctl",
+        &format!("--endpoints=https://{endpoint} --command-timeout=1s {flags} put key value"),
+    );
     put.success.then_some(()).ok_or(put.stderr)
 }
 
@@ -38,7 +44,8 @@ fn self_signed_members_form_a_cluster_and_keep_their_certificates_until_they_exp
     assert!(checked.success && !a.path("data").exists(), "{checked:?}");
     a.start(Quorate, &flags);
     b.start(Quorate, &format!("{common} {urls_b}"));
-    let [certificate, key] = ["cert", "key"].map(|it| a.path(&format!("data/fixtures/client/{it}.pem")));
+    let [certificate, key] =
+        ["cert", "key"].map(|it| a.path(&format!("data/fixtures/client/{it}.pem")));
     until(|| can_write(&a, &trusting(&certificate)));
     a.until_logged("--peer-auto-tls");
     assert_eq!(fs::metadata(&key).unwrap().permissions().mode() & 0o077, 0);
@@ -90,7 +97,13 @@ fn allowed_names_in_the_configuration_file_apply_to_their_own_port() {
     a.start(Quorate, "--config-file=etcd.yaml");
     let writes_as = |name: &str| {
         let file = a.path(name).display().to_string();
-        can_write(&a, &format!("{} --cert={file} --key={file}", trusting(authority.certificate())))
+        can_write(
+            &a,
+            &format!(
+                "{} --cert={file} --key={file}",
+                trusting(authority.certificate())
+            ),
+        )
     };
     until(|| writes_as("friend.pem"));
     writes_as("server.pem").unwrap_err();
@@ -110,7 +123,10 @@ fn a_protection_that_self_signed_certificates_cannot_give_is_refused() {
         "--client-cert-allowed-hostname=a",
         "--self-signed-cert-validity=0",
     ] {
-        let refused = a.refusal(Quorate, &format!("--auto-tls --peer-auto-tls {urls} {flag}"));
+        let refused = a.refusal(
+            Quorate,
+            &format!("--auto-tls --peer-auto-tls {urls} {flag}"),
+        );
         assert_eq!(refused.code, Some(2), "{flag}: {refused:?}");
         assert_names(&refused.stderr, &[flag.split('=').next().unwrap()]);
     }

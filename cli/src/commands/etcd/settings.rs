@@ -303,7 +303,12 @@ impl Translation {
         if !first.tls {
             self.note_unused_tls(
                 flags,
-                &["auto-tls", "cert-file", "trusted-ca-file", "client-cert-auth"],
+                &[
+                    "auto-tls",
+                    "cert-file",
+                    "trusted-ca-file",
+                    "client-cert-auth",
+                ],
                 LISTEN,
             );
             return Ok(());
@@ -414,7 +419,10 @@ impl Translation {
                 self.self_signed.push(own);
                 files
             }
-            None => (file(&certificate_flag)?, file(&format!("{prefix}key-file"))?),
+            None => (
+                file(&certificate_flag)?,
+                file(&format!("{prefix}key-file"))?,
+            ),
         };
         if private_key != certificate && private_key != certificate.with_extension("key") {
             let link = self.data_dir.join(format!("{prefix}tls.crt"));

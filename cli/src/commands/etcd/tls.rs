@@ -99,7 +99,11 @@ impl Translation {
             "{source}: connections are encrypted with a self-signed certificate, but {risk}"
         ));
         let mut hosts = Vec::new();
-        for url in url_flags.split(' ').flat_map(|flag| urls(flags, flag)).flatten() {
+        for url in url_flags
+            .split(' ')
+            .flat_map(|flag| urls(flags, flag))
+            .flatten()
+        {
             hosts.push(url.host.trim_matches(['[', ']']).to_owned());
         }
         hosts.sort();
@@ -142,7 +146,11 @@ impl Translation {
                 file
             }
         };
-        self.set("ssl.quorum.trustStore.location", file.display(), flags.source(CA));
+        self.set(
+            "ssl.quorum.trustStore.location",
+            file.display(),
+            flags.source(CA),
+        );
         Ok(())
     }
 }
@@ -150,7 +158,9 @@ impl Translation {
 fn system_ca_file() -> Option<PathBuf> {
     let named = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty());
     let mut usual = SYSTEM_CA_FILES.into_iter().map(PathBuf::from);
-    named.map(PathBuf::from).or_else(|| usual.find(|file| file.is_file()))
+    named
+        .map(PathBuf::from)
+        .or_else(|| usual.find(|file| file.is_file()))
 }
 
 impl SelfSigned {
@@ -163,7 +173,10 @@ impl SelfSigned {
         self.generate().map_err(
             |error| failure!(DataDirectory: "cannot create the self-signed certificate {path}: {error}: check --data-dir"),
         )?;
-        tracing::info!(days = self.days, "created the self-signed certificate {path}");
+        tracing::info!(
+            days = self.days,
+            "created the self-signed certificate {path}"
+        );
         Ok(())
     }
 
@@ -189,13 +202,19 @@ impl SelfSigned {
         ];
         let certificate = params.self_signed(&key).map_err(io::Error::other)?;
         let directory = self.key.parent().unwrap_or(Path::new("."));
-        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(directory)?;
         // The certificate goes first and comes last, so that a crash cannot leave it beside another key.
         if self.certificate.exists() {
             fs::remove_file(&self.certificate)?;
             sync_name(&self.certificate)?;
         }
-        for (path, text) in [(&self.key, key.serialize_pem()), (&self.certificate, certificate.pem())] {
+        for (path, text) in [
+            (&self.key, key.serialize_pem()),
+            (&self.certificate, certificate.pem()),
+        ] {
             // Only its owner can read a temporary file.
             let mut file = tempfile::NamedTempFile::new_in(directory)?;
             file.write_all(text.as_bytes())?;

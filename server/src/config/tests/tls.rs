@@ -138,7 +138,10 @@ fn a_restriction_that_cannot_be_enforced_is_refused() {
     ] {
         match Files::with(&format!("{lines}{key}=/x\n")).load() {
             Ok(_) => assert!(is_accepted, "{lines}{key}"),
-            Err(error) => assert!(!is_accepted && error.to_string().contains(key), "{lines}{error}"),
+            Err(error) => assert!(
+                !is_accepted && error.to_string().contains(key),
+                "{lines}{error}"
+            ),
         }
     }
 }

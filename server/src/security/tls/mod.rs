@@ -96,7 +96,10 @@ impl Credentials {
         options: &TlsOptions,
         addresses: Vec<String>,
     ) -> Result<Self, TlsError> {
-        let restrictions = Arc::new(Restrictions::new(options.allowed_common_names.clone(), options.allowed_hosts.clone()));
+        let restrictions = Arc::new(Restrictions::new(
+            options.allowed_common_names.clone(),
+            options.allowed_hosts.clone(),
+        ));
         revocation::load(options, settings.port, &restrictions)?;
         let in_force = InForce::new(settings, options, &restrictions, read_files(settings)?)?;
         in_force.warn(settings);

@@ -18,12 +18,16 @@ pub struct ServerTls {
 
 impl ServerTls {
     /// `addresses`: those at which the other servers look for this one.
-    pub(crate) fn load(config: &Config, extra: &ExtraConfig, addresses: &[String]) -> Result<Self, TlsError> {
+    pub(crate) fn load(
+        config: &Config,
+        extra: &ExtraConfig,
+        addresses: &[String],
+    ) -> Result<Self, TlsError> {
         let config = &config.tls;
         let load = |settings: &Option<TlsSettings>, options: &TlsOptions| -> Result<_, TlsError> {
             let settings = settings.as_ref();
-            let credentials =
-                settings.map(|settings| Credentials::load_at(settings, options, addresses.to_vec()));
+            let credentials = settings
+                .map(|settings| Credentials::load_at(settings, options, addresses.to_vec()));
             Ok(credentials.transpose()?.map(Arc::new))
         };
         let peers = load(&config.peers, &extra.peer_tls)?.map(|credentials| {

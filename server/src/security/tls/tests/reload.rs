@@ -78,7 +78,8 @@ fn a_new_certificate_that_others_refuse_leaves_the_old_one_in_use() {
         (client_port, here(), &for_clients, Some(is_clients)),
     ] {
         folder.write("server.pem", &folder.authority.issue("localhost", NOW));
-        let credentials = Credentials::load_at(&settings, &TlsOptions::default(), addresses.clone()).unwrap();
+        let credentials =
+            Credentials::load_at(&settings, &TlsOptions::default(), addresses.clone()).unwrap();
         let before = credentials.acceptor();
         folder.write("server.pem", text);
         let reloaded = credentials.reload();
@@ -136,7 +137,8 @@ fn a_certificate_that_is_itself_trusted_may_be_for_anything() {
 fn a_server_that_is_moved_takes_a_certificate_for_its_new_name() {
     let folder = Folder::new();
     let addresses = vec!["localhost:2888".to_owned()];
-    let credentials = Credentials::load_at(&folder.settings(), &TlsOptions::default(), addresses).unwrap();
+    let credentials =
+        Credentials::load_at(&folder.settings(), &TlsOptions::default(), addresses).unwrap();
     folder.write("server.pem", &folder.authority.issue("new", NOW));
     credentials.reload().unwrap_err();
     credentials.follow_addresses(Box::new(|| vec!["new:2888".to_owned()]));

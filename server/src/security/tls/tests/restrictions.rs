@@ -1,6 +1,8 @@
 //! Revocation lists, allowed names, and peers that are not authenticated.
 
-use rcgen::{CertificateRevocationList, CertificateRevocationListParams, KeyIdMethod, RevokedCertParams};
+use rcgen::{
+    CertificateRevocationList, CertificateRevocationListParams, KeyIdMethod, RevokedCertParams,
+};
 
 use super::*;
 
@@ -10,12 +12,18 @@ impl Folder {
         let key = KeyPair::generate().unwrap();
         let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
         let mut params = CertificateParams::new(hosts).unwrap();
-        params.distinguished_name.push(DnType::CommonName, common_name);
+        params
+            .distinguished_name
+            .push(DnType::CommonName, common_name);
         params.serial_number = Some(serial.into());
         let certificate = params.signed_by(&key, &self.authority.issuer).unwrap();
         self.write("peer.pem", &(certificate.pem() + &key.serialize_pem()));
         let key_store = store(self.path("peer.pem"), "");
-        Credentials::load(&TlsSettings { key_store, ..self.settings() }).unwrap()
+        Credentials::load(&TlsSettings {
+            key_store,
+            ..self.settings()
+        })
+        .unwrap()
     }
 
     fn revocation_list(&self, serials: &[u64]) -> CertificateRevocationList {
@@ -43,7 +51,10 @@ impl Folder {
     }
 
     fn with_revocation_list(&self) -> Result<Credentials, TlsError> {
-        let options = TlsOptions { crl_file: Some(self.path("crl")), ..TlsOptions::default() };
+        let options = TlsOptions {
+            crl_file: Some(self.path("crl")),
+            ..TlsOptions::default()
+        };
         Credentials::load_at(&self.settings(), &options, Vec::new())
     }
 }
@@ -57,7 +68,10 @@ async fn a_revoked_certificate_is_rejected_in_both_directions_and_formats() {
     let folder = Folder::new();
     // The second serial number has a leading zero byte in DER.
     let [good, revoked] = [1, 0x80].map(|serial| folder.peer("peer", &["localhost"], serial));
-    let (other, list) = (folder.revocation_list(&[7]), folder.revocation_list(&[0x80]));
+    let (other, list) = (
+        folder.revocation_list(&[7]),
+        folder.revocation_list(&[0x80]),
+    );
     let two_lists = other.pem().unwrap() + &list.pem().unwrap();
     for bytes in [list.der().to_vec(), two_lists.into_bytes()] {
         std::fs::write(folder.path("crl"), bytes).unwrap();
@@ -137,11 +151,18 @@ async fn only_allowed_names_are_admitted() {
             allowed_hosts: names(hosts),
             ..TlsOptions::default()
         };
-        let settings = TlsSettings { hostname_verification: false, ..folder.settings() };
+        let settings = TlsSettings {
+            hostname_verification: false,
+            ..folder.settings()
+        };
         let server = Credentials::load_at(&settings, &options, Vec::new()).unwrap();
         let peer = folder.peer(common_name, alternative, 1);
         let both = (admits(&server, &peer).await, admits(&peer, &server).await);
-        assert_eq!(both, (is_admitted, is_admitted), "{options:?} {common_name} {alternative:?}");
+        assert_eq!(
+            both,
+            (is_admitted, is_admitted),
+            "{options:?} {common_name} {alternative:?}"
+        );
     }
 }
 
@@ -155,7 +176,10 @@ async fn unauthenticated_peers_accept_each_other_but_verifying_peers_reject_them
             hostname_verification: false,
             ..folder.settings()
         };
-        let options = TlsOptions { is_unauthenticated: true, ..TlsOptions::default() };
+        let options = TlsOptions {
+            is_unauthenticated: true,
+            ..TlsOptions::default()
+        };
         Credentials::load_at(&settings, &options, Vec::new()).unwrap()
     };
     let (one, other) = (unauthenticated(), unauthenticated());
