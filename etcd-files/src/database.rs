@@ -30,6 +30,7 @@ pub(crate) const AUTH_ENABLED: &[u8] = b"authEnabled";
 pub(crate) const AUTH_REVISION: &[u8] = b"authRevision";
 pub(crate) const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
 pub(crate) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
+pub(crate) const STORAGE_VERSION: &[u8] = b"storageVersion";
 
 /// The last etcd 3.x whose files and apply-time behaviour are known.
 pub(crate) const MINOR_MAX: u32 = 7;
@@ -113,6 +114,12 @@ pub(crate) fn supported_minor(path: &Path, version: &[u8]) -> Result<u32, Error>
     }
 }
 
+fn is_run_by_older_etcd(bolt: &Reader) -> Result<bool, Error> {
+    let cluster = bolt.bucket(CLUSTER)?;
+    let version = cluster.get(&b"clusterVersion"[..]);
+    Ok(version.is_some_and(|it| it.starts_with(b"3.4.") || it.starts_with(b"3.5.")))
+}
+
 fn number(bolt: &Reader, value: Option<&Bytes>) -> Result<Option<u64>, Error> {
     let number = value.map(|value| value[..].try_into().map(u64::from_be_bytes));
     let number = number.transpose();
@@ -123,8 +130,13 @@ impl Database {
     pub(crate) fn open(path: &Path, file: File) -> Result<Self, Error> {
         let bolt = Reader::open(path, file)?;
         let meta = bolt.bucket(META)?;
-        let version = meta.get(&b"storageVersion"[..]).filter(|it| !it.is_empty());
+        let version = meta.get(STORAGE_VERSION).filter(|it| !it.is_empty());
         let minor = version.map(|it| supported_minor(path, it)).transpose()?;
+        // etcd 3.4 and 3.5 keep the storage version of a snapshot from Quorate, but do not follow it.
+        let minor = match minor {
+            Some(6) if is_run_by_older_etcd(&bolt)? => None,
+            minor => minor,
+        };
         let mut compacted = 0;
         // etcd resumes an unfinished compaction at startup.
         for name in [FINISHED_COMPACTION, SCHEDULED_COMPACTION] {

@@ -17,10 +17,13 @@ use crate::Error;
 use crate::bolt::{self, Writer};
 use crate::database::{
     ALARMS, AUTH, AUTH_ENABLED, AUTH_REVISION, CLUSTER, Database, FINISHED_COMPACTION, KEYS,
-    LEASES, MEMBERS, META, REMOVED_MEMBERS, ROLES, SCHEDULED_COMPACTION, USERS, open_locked,
+    LEASES, MEMBERS, META, REMOVED_MEMBERS, ROLES, SCHEDULED_COMPACTION, STORAGE_VERSION, USERS,
+    open_locked,
 };
 use crate::proto::{Alarm, Permission, Role, User, UserOptions};
 
+/// The oldest storage version. Later ones have the same schema, and etcd 3.6 refuses to start on them.
+const WRITTEN_VERSION: &str = "3.6.0";
 const HASH_BYTES: u64 = 32;
 /// A database is a multiple of this, so the length of a file shows whether it has a hash.
 const SECTOR_BYTES: u64 = 512;
@@ -93,7 +96,8 @@ impl Snapshot {
         let compaction = [FINISHED_COMPACTION, SCHEDULED_COMPACTION]
             .map(|name| (name.into(), revision_key(view.compacted())));
         let compaction = compaction.into_iter().filter(|_| view.compacted() > 0);
-        // A restore sets the members and the consistent index. Without a storage version, every etcd accepts the file.
+        let meta = compaction.chain([(STORAGE_VERSION.into(), WRITTEN_VERSION.into())]);
+        // A restore sets the members and the consistent index.
         let writer = Writer::new(vec![
             (ALARMS, Records::sorted(alarm)),
             (AUTH, Records::sorted(status)),
@@ -110,7 +114,7 @@ impl Snapshot {
             (LEASES, Records::leases(&view)),
             (MEMBERS, Records::sorted([])),
             (REMOVED_MEMBERS, Records::sorted([])),
-            (META, Records::sorted(compaction)),
+            (META, Records::sorted(meta)),
         ]);
         Self {
             writer,

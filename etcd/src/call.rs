@@ -494,6 +494,7 @@ impl Call {
         let token = header("token")
             .or(header("grpc-metadata-token"))
             .or(header("authorization"))
+            .or(header("grpc-metadata-authorization"))
             .filter(|token| !token.is_empty())
             .map(|token| token.strip_prefix("Bearer ").unwrap_or(token));
         let caller = match (token, &peer.name) {

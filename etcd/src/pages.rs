@@ -14,7 +14,7 @@ use tonic::body::Body;
 use crate::call::Api;
 use crate::gateway::{JSON, response};
 use crate::probes::Checks;
-use crate::{VERSION, probes};
+use crate::{MINOR_VERSION, VERSION, probes};
 
 pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
 /// Probes do not wait for as long as a read may take.
@@ -58,9 +58,10 @@ pub(crate) async fn answer(api: &Api, uri: &Uri) -> Response<Body> {
             .await
             .unwrap_or_else(not_found),
         Some((Page::Version, None)) => {
-            let versions =
-                json!({ "etcdserver": VERSION, "etcdcluster": VERSION, "storage": VERSION });
-            response(StatusCode::OK, JSON, versions.to_string())
+            let versions = format!(
+                r#"{{"etcdserver":"{VERSION}","etcdcluster":"{MINOR_VERSION}","storage":"{MINOR_VERSION}"}}"#
+            );
+            response(StatusCode::OK, JSON, versions)
         }
         Some((Page::Health, None)) => {
             let problem = problem(

@@ -368,3 +368,22 @@ fn membership_changes_that_etcd_rejects_have_no_effect() {
     assert!(members.eq([(1, "moved", false), (4, "four", false)]));
     assert_eq!(member.warnings().len(), 1);
 }
+
+#[test]
+fn a_storage_version_that_an_older_etcd_has_inherited_is_ignored() {
+    for (cluster, minor) in [("3.4.0", None), ("3.5.0", None), ("3.6.0", Some(6))] {
+        let record = |name: &str, value: &str| vec![(Vec::from(name), Vec::from(value))];
+        let buckets = vec![
+            (crate::database::CLUSTER, record("clusterVersion", cluster)),
+            (META, record("storageVersion", "3.6.0")),
+        ];
+        let (mut writer, mut page, mut bytes) = (Writer::new(buckets), Vec::new(), Vec::new());
+        while writer.next_page(&mut page) {
+            bytes.append(&mut page);
+        }
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, bytes).unwrap();
+        let database = crate::database::Database::open(file.path(), file.reopen().unwrap());
+        assert_eq!(database.unwrap().minor, minor, "{cluster}");
+    }
+}

@@ -9,10 +9,10 @@ use quorate_server::consensus::leadership::Leadership;
 use quorate_state::kv::{Note, Request, Store};
 use tonic::{Code, Status};
 
-use crate::VERSION;
 use crate::call::{Call, Streams, member_id};
 use crate::errors::{etcd, refused};
 use crate::wire::*;
+use crate::{MINOR_VERSION, VERSION};
 
 const GET: i32 = 0;
 const ACTIVATE: i32 = 1;
@@ -20,6 +20,8 @@ const DEACTIVATE: i32 = 2;
 const NOSPACE: i32 = 1;
 const CORRUPT: i32 = 2;
 const ALARMED_MEMBERS_MAX: usize = 255;
+/// etcd's hash of a store without keys. A hash of 0 would be missing from JSON.
+const EMPTY_HASH: u32 = 1_084_519_789;
 const SERVING: i32 = 1;
 const SERVICE_UNKNOWN: i32 = 3;
 
@@ -56,7 +58,7 @@ pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse, Statu
         raft_term: server.consensus.term(),
         errors: errors.into_iter().flatten().collect(),
         is_learner: server.consensus.role() == Role::Observer,
-        storage_version: VERSION.to_owned(),
+        storage_version: MINOR_VERSION.to_owned(),
     })
 }
 
@@ -125,7 +127,8 @@ async fn set_alarm(call: &Call, members: &BTreeSet<u64>) -> Result<(), Status> {
 
 /// There is no file that would have holes.
 pub(super) async fn defragment(call: Call, _: Empty) -> Result<Acknowledgement, Status> {
-    as_root(&call)
+    as_root(&call)?;
+    Ok(Acknowledgement::default())
 }
 
 pub(super) async fn hash(call: Call, _: Empty) -> Result<HashResponse, Status> {
@@ -147,10 +150,18 @@ fn hash_up_to(call: &Call, asked: i64) -> Result<HashKvResponse, Status> {
     let (view, revision, compacted) =
         call.look(|store| Ok((store.view(), store.revision(), store.compacted())))?;
     let hash_revision = if asked > 0 { asked } else { revision };
-    let hash = view.hash_up_to(hash_revision).map_err(refused)?;
+    // As in etcd, a request for the compacted revision gets the response from before that compaction.
+    let earlier = (asked > 0 && asked == compacted).then(|| view.hash_before_compaction());
+    let (hash, compacted) = match earlier.flatten() {
+        Some(earlier) => earlier,
+        None => (view.hash_up_to(hash_revision).map_err(refused)?, compacted),
+    };
     Ok(HashKvResponse {
         header: call.header(revision),
-        hash: u32::try_from(hash >> 32).unwrap_or_default(),
+        hash: match hash {
+            0 => EMPTY_HASH,
+            _ => u32::try_from(hash >> 32).unwrap_or_default(),
+        },
         compact_revision: if compacted > 0 { compacted } else { -1 },
         hash_revision,
     })
@@ -160,7 +171,7 @@ pub(super) async fn move_leader(
     call: Call,
     request: MoveLeaderRequest,
 ) -> Result<Acknowledgement, Status> {
-    let done = as_root(&call)?;
+    as_root(&call)?;
     if !matches!(call.leadership(), Leadership::Mine { .. }) {
         return Err(etcd(Code::FailedPrecondition, "not leader"));
     }
@@ -171,7 +182,7 @@ pub(super) async fn move_leader(
         .find(|member| member_id(member.server) == request.target_id)
         .ok_or_else(bad)?;
     match consensus.hand_over(Some(to.server)).await {
-        Ok(_) => Ok(done),
+        Ok(_) => Ok(Acknowledgement::default()),
         Err(HandOverError::NoVoter { .. }) => Err(bad()),
         Err(error) => Err(Status::unavailable(format!("quorate: {error}"))),
     }
@@ -207,14 +218,6 @@ fn own_id(call: &Call) -> u64 {
     member_id(call.server().config.server_id.into())
 }
 
-fn as_root(call: &Call) -> Result<Acknowledgement, Status> {
-    let revision = call.look(|store| {
-        store
-            .auth()
-            .check_root(&call.caller)
-            .map(|()| store.revision())
-    })?;
-    Ok(Acknowledgement {
-        header: call.header(revision),
-    })
+fn as_root(call: &Call) -> Result<(), Status> {
+    call.look(|store| store.auth().check_root(&call.caller))
 }

@@ -111,7 +111,13 @@ pub(crate) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
 
 /// The response to any other call.
 pub(crate) fn unimplemented(path: &str) -> Status {
-    Status::unimplemented(format!("quorate: {path} is not implemented"))
+    let advice = match path.ends_with("/Downgrade") || path.ends_with("/maintenance/downgrade") {
+        true => {
+            ": Downgrade migrates etcd's own files; to move to an etcd release, restore a file from `etcdctl snapshot save`"
+        }
+        false => "",
+    };
+    Status::unimplemented(format!("quorate: {path} is not implemented{advice}"))
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
-use crate::VERSION;
+use crate::MINOR_VERSION;
 use crate::call::{Call, Streams};
 use crate::wire::{Empty, SnapshotResponse};
 
@@ -48,7 +48,7 @@ pub(super) async fn snapshot(
     let permit = permit.map_err(|_| {
         Status::unavailable("quorate: this server is already sending two snapshots: retry later")
     })?;
-    let (view, revision) = call.look(|store| Ok((store.view(), store.revision())))?;
+    let view = call.look(|store| Ok(store.view()))?;
     // In a task, because this call does not run while its client does not read.
     let (sender, mut chunks) = mpsc::channel(1);
     let producer = AbortOnDropHandle::new(tasks::spawn(async move {
@@ -56,8 +56,7 @@ pub(super) async fn snapshot(
         produce(view, sender).await
     }));
     while let Some(chunk) = chunks.recv().await {
-        let header = call.header(revision);
-        streams.send(SnapshotResponse { header, ..chunk }).await?;
+        streams.send(chunk).await?;
     }
     let produced = producer.await.map_err(io::Error::other).flatten();
     produced
@@ -87,7 +86,7 @@ async fn produce(view: View, chunks: mpsc::Sender<SnapshotResponse>) -> io::Resu
             header: None,
             remaining_bytes,
             blob: blob.into(),
-            version: VERSION.to_owned(),
+            version: MINOR_VERSION.to_owned(),
         };
         let sent = chunks.send_timeout(chunk, STALL_TIMEOUT).await;
         sent.map_err(|_| io::Error::other("the client has stopped reading"))?;

@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
+use super::Format;
 use super::json::{Fields, Json};
 use super::pieces::{Key, Step};
-use super::shape::{Field, Shape};
+use super::shape::{Field, Shape, defer_field, write_json_field};
 
 macro_rules! messages {
     ($($(#[doc = $doc:literal])* $name:ident { $($fields:tt)* })*) => {
@@ -44,9 +45,16 @@ macro_rules! message {
         }
 
         impl Shape for $name {
-            fn defer_fields(&mut self) -> Vec<Step> {
-                let steps: Vec<Option<Step>> = vec![$(self.$field.defer(Key { tag: $tag, name: $json })),*];
+            fn defer_fields(&mut self, _format: Format) -> Vec<Step> {
+                let steps: Vec<Option<Step>> =
+                    vec![$(defer_field(Key { tag: $tag, name: $json }, &mut self.$field, &$names, _format)),*];
                 steps.into_iter().flatten().collect()
+            }
+
+            fn write_json(&self, out: &mut Vec<u8>) {
+                out.push(b'{');
+                $(write_json_field($json, &self.$field, &$names, out);)*
+                out.push(b'}');
             }
 
             fn list_bytes(&self) -> usize {

@@ -1,7 +1,7 @@
 //! Encodes a message piece by piece, so that a large response is never in memory, or encoded, all at once.
 //!
 //! An encoding is a stack of steps. A step writes a few kilobytes at most, and pushes steps for whatever is left. A large
-//! message writes its small fields first and then each of the others; both formats allow fields in any order.
+//! message in Protocol Buffers writes its small fields first and then each of the others. JSON keeps the order of the fields.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -127,6 +127,13 @@ pub(super) fn field(key: Key, item: impl Item) -> Step {
     })
 }
 
+pub(super) fn json_field(key: Key, value: Vec<u8>) -> Step {
+    Box::new(move |writer| {
+        writer.json_name(key);
+        writer.out.extend(value);
+    })
+}
+
 pub(super) fn list(key: Key, items: Vec<impl Item>) -> Step {
     Box::new(move |writer| {
         writer.json_name(key);
@@ -153,22 +160,19 @@ impl<M: Shape> Item for M {
 
     fn write(mut self, length: usize, writer: &mut Writer<'_>) {
         let fields = match length > STEP_BYTES {
-            true => self.defer_fields(),
+            true => self.defer_fields(writer.format),
             false => Vec::new(),
         };
         match writer.format {
             Format::Protobuf => self.encode(writer.out).expect("a vector grows"),
-            Format::Json => writer.out.extend_from_slice(&Format::Json.encode(&self)),
+            Format::Json => self.write_json(writer.out),
         }
         if fields.is_empty() {
             return;
         }
         if writer.format == Format::Json {
-            // Reopens the object.
+            // Reopens the object, which is empty.
             writer.out.pop();
-            if writer.out.last() != Some(&b'{') {
-                writer.json(",");
-            }
         }
         let mut following = "}";
         for field in fields.into_iter().rev() {
@@ -196,6 +200,11 @@ mod tests {
                 all.append(&mut piece);
             }
             assert_eq!(all.len(), format.encode(message).len());
+            if format == Format::Json {
+                let mut whole = Vec::new();
+                message.write_json(&mut whole);
+                assert!(all == whole, "the order of the fields differs");
+            }
             let decoded: M = format.decode(all.into()).unwrap();
             assert_eq!(decoded.encode_to_vec(), message.encode_to_vec());
         }

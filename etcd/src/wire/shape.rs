@@ -3,12 +3,15 @@
 use bytes::Bytes;
 
 use super::pieces::{self, Key, Step};
-use super::{Message, measure};
+use super::{Format, Json, Message, measure};
 
 /// A message of the etcd API.
 pub(crate) trait Shape: Message {
-    /// Takes out the fields that may be large, and returns the steps that write them.
-    fn defer_fields(&mut self) -> Vec<Step>;
+    /// Takes out the fields that may be large, or all for JSON, and returns the steps that write them.
+    fn defer_fields(&mut self, format: Format) -> Vec<Step>;
+
+    /// Appends it as a JSON object, with the fields in the order of their numbers as in etcd.
+    fn write_json(&self, out: &mut Vec<u8>);
 
     /// The memory of its lists. Keys and values are not counted: a response shares them with the store.
     fn list_bytes(&self) -> usize;
@@ -18,7 +21,13 @@ pub(crate) trait Shape: Message {
 }
 
 /// The type of a field. The defaults are those of a number.
-pub(crate) trait Field {
+pub(crate) trait Field: Json + Default + Send + 'static {
+    /// Appends its value. Returns false, and appends nothing, if the field is left out.
+    fn write_json_value(&self, names: &[&str], out: &mut Vec<u8>) -> bool {
+        let value = self.to_json(names);
+        value.is_some_and(|value| serde_json::to_writer(out, &value).is_ok())
+    }
+
     fn defer(&mut self, _key: Key) -> Option<Step> {
         None
     }
@@ -31,6 +40,33 @@ pub(crate) trait Field {
     fn decoded_bytes(_payload: &[u8], _depth: usize) -> Option<usize> {
         Some(0)
     }
+}
+
+/// Appends `"name":value` to an open JSON object, unless the field is left out.
+pub(super) fn write_json_field(name: &str, field: &impl Field, names: &[&str], out: &mut Vec<u8>) {
+    let start = out.len();
+    let separator = if out.ends_with(b"{") { "\"" } else { ",\"" };
+    for text in [separator, name, "\":"] {
+        out.extend_from_slice(text.as_bytes());
+    }
+    if !field.write_json_value(names, out) {
+        out.truncate(start);
+    }
+}
+
+/// Takes out a field that may be large. In JSON it takes out any field, so that the fields keep their order.
+pub(super) fn defer_field(
+    key: Key,
+    field: &mut impl Field,
+    names: &[&str],
+    format: Format,
+) -> Option<Step> {
+    field.defer(key).or_else(|| {
+        let mut text = Vec::new();
+        let is_written =
+            format == Format::Json && std::mem::take(field).write_json_value(names, &mut text);
+        is_written.then(|| pieces::json_field(key, text))
+    })
 }
 
 impl Field for bool {}
@@ -84,6 +120,12 @@ impl Field for Vec<Bytes> {
 }
 
 impl<M: Shape> Field for Option<M> {
+    fn write_json_value(&self, _: &[&str], out: &mut Vec<u8>) -> bool {
+        self.as_ref()
+            .map(|message| message.write_json(out))
+            .is_some()
+    }
+
     fn defer(&mut self, key: Key) -> Option<Step> {
         Some(pieces::field(key, self.take()?))
     }
@@ -98,6 +140,15 @@ impl<M: Shape> Field for Option<M> {
 }
 
 impl<M: Shape> Field for Vec<M> {
+    fn write_json_value(&self, _: &[&str], out: &mut Vec<u8>) -> bool {
+        for (index, message) in self.iter().enumerate() {
+            out.push(if index == 0 { b'[' } else { b',' });
+            message.write_json(out);
+        }
+        out.extend(self.last().map(|_| b']'));
+        !self.is_empty()
+    }
+
     fn defer(&mut self, key: Key) -> Option<Step> {
         (!self.is_empty()).then(|| pieces::list(key, std::mem::take(self)))
     }

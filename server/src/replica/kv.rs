@@ -4,6 +4,8 @@
 //! no lease ends sooner than its client was told, whoever comes to lead.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
 use quorate_protocol::Zxid;
@@ -27,6 +29,8 @@ pub(super) struct Kv {
     deadlines: Mutex<Deadlines>,
     /// The store's; 0 until it is open.
     revision: watch::Sender<i64>,
+    puts: AtomicU64,
+    deletes: AtomicU64,
 }
 
 /// Waits for the outcome of a command.
@@ -57,6 +61,8 @@ impl Kv {
             waiters: Mutex::default(),
             deadlines: Mutex::default(),
             revision: watch::Sender::new(0),
+            puts: AtomicU64::new(0),
+            deletes: AtomicU64::new(0),
         };
         kv.restart(state, now_ms);
         kv
@@ -89,7 +95,8 @@ impl Kv {
             Ok(Done::Renewed { id, lease }) => self.deadlines.lock().renew(*id, *lease, now_ms),
             Ok(Done::Revoked { id }) => self.deadlines.lock().set(*id, None),
             Ok(Done::Imported) => self.restart_leases(state, now_ms),
-            _ => {}
+            Ok(done) => self.count(done),
+            Err(_) => {}
         }
         if let Some(waiter) = sequence.and_then(|sequence| self.waiters.lock().remove(&sequence)) {
             waiter.send(outcome).ok();
@@ -98,6 +105,16 @@ impl Kv {
 
     pub(super) fn postpone_leases(&self, ms: u64, now_ms: u64) {
         self.deadlines.lock().postpone(ms, now_ms);
+    }
+
+    fn count(&self, done: &Done) {
+        let counter = match done {
+            Done::Put { .. } => &self.puts,
+            Done::Delete { .. } => &self.deletes,
+            Done::Txn { answers, .. } => return answers.iter().for_each(|it| self.count(&it.done)),
+            _ => return,
+        };
+        counter.fetch_add(1, Relaxed);
     }
 
     pub(super) fn publish(&self, state: &State) {
@@ -197,6 +214,11 @@ impl Replica {
     /// The commands of etcd clients that this server has proposed and not applied yet.
     pub(crate) fn pending_kv_commands(&self) -> usize {
         self.kv.waiters.lock().len()
+    }
+
+    /// The numbers of put and of delete operations that this process has applied.
+    pub(crate) fn kv_operation_counts(&self) -> [&AtomicU64; 2] {
+        [&self.kv.puts, &self.kv.deletes]
     }
 
     /// For a command that is about to be proposed.

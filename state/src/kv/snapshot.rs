@@ -10,7 +10,7 @@ use rmp_serde::decode::ReadReader;
 use serde::{Deserialize, Serialize};
 
 use super::partial::Prefix;
-use super::versions::{Counters, Version};
+use super::versions::{BeforeCompaction, Counters, Version};
 use super::{Auth, Error, History, Keys, Lease, Pair, Settings, Store, sizes};
 use crate::pages::Pages;
 use crate::partial::Allowance;
@@ -21,6 +21,7 @@ use crate::snapshot::SnapshotError;
 pub struct View {
     header: Header,
     slots: Pages<Option<Version>>,
+    before_compaction: Option<BeforeCompaction>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -45,6 +46,7 @@ impl Store {
                 written_at: self.written_at,
             },
             slots: self.versions.slots.clone(),
+            before_compaction: self.versions.before_compaction,
         }
     }
 
@@ -172,7 +174,20 @@ impl View {
         if revision < counters.compacted {
             return Err(Error::Compacted);
         }
-        let is_old = |version: &&Version| version.mod_revision <= counters.compacted;
+        Ok(self.hash_between(counters.compacted, revision))
+    }
+
+    /// Returns what [`Self::hash_up_to`] the compacted revision was before the last compaction, and the compacted revision
+    /// of that time. `None` if the store was loaded after that compaction.
+    #[doc(hidden)]
+    pub fn hash_before_compaction(&self) -> Option<(u64, i64)> {
+        let BeforeCompaction { compacted, freed } = self.before_compaction?;
+        let kept = self.hash_between(compacted, self.header.counters.compacted);
+        Some((kept.wrapping_add(freed), compacted))
+    }
+
+    fn hash_between(&self, compacted: i64, revision: i64) -> u64 {
+        let is_old = |version: &&Version| version.mod_revision <= compacted;
         let old = self.slots.iter().flatten().filter(is_old);
         let replaced: BTreeSet<u32> = old.filter_map(|version| version.previous).collect();
         let readable = self.slots.iter().zip(0..).filter_map(|(version, slot)| {
@@ -180,6 +195,6 @@ impl View {
             let is_gone = replaced.contains(&slot) || is_old(&version) && !version.is_live();
             (version.mod_revision <= revision && !is_gone).then(|| version.fingerprint())
         });
-        Ok(readable.fold(0, u64::wrapping_add))
+        readable.fold(0, u64::wrapping_add)
     }
 }

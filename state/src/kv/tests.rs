@@ -239,6 +239,7 @@ proptest! {
         // The second is never reloaded, and the third never swept.
         let (mut state, mut steady, mut unswept) = (open(), open(), open());
         let mut model = Model { revisions: vec![BTreeMap::new(); 2], leases: BTreeSet::new(), compacted: 0 };
+        let mut hash_before = None;
         for act in acts {
             if matches!(act, Act::Reload) {
                 state = reloaded(&state);
@@ -247,6 +248,10 @@ proptest! {
             let (frozen, all) = (store(&state).freeze(), get(keys("\0", "\0"), model.compacted));
             let before = store(&state).read(&Caller::Server, &all);
             let (request, succeeds) = model.take(&act);
+            if let (Request::Compact { revision }, true) = (&request, succeeds) {
+                let hash = store(&state).view().hash_up_to(*revision).unwrap();
+                hash_before = Some((hash, store(&state).compacted()));
+            }
             let outcome = run(&mut state, request.clone());
             prop_assert_eq!(outcome.is_ok(), succeeds);
             prop_assert_eq!(frozen.read(&Caller::Server, &all), before);
@@ -280,6 +285,9 @@ proptest! {
                 prop_assert_eq!(event.previous(), model.at(event.revision() - 1).get(event.key()).cloned());
             }
             prop_assert_eq!(store(&state).view().hash_up_to(last), store(&unswept).view().hash_up_to(last));
+            for never_reloaded in [&steady, &unswept] {
+                prop_assert_eq!(store(never_reloaded).view().hash_before_compaction(), hash_before);
+            }
         }
     }
 

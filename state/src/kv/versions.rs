@@ -80,6 +80,15 @@ pub(super) struct Counters {
     swept: usize,
 }
 
+/// What the hash from before the last compaction needs. It is not replicated: a store that was loaded since has none.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BeforeCompaction {
+    /// The previous compacted revision.
+    pub(super) compacted: i64,
+    /// The sum of the hashes of the versions that were readable then, and have been freed.
+    pub(super) freed: u64,
+}
+
 #[derive(Debug)]
 pub(super) struct Versions {
     pub(super) slots: Pages<Option<Version>>,
@@ -93,6 +102,7 @@ pub(super) struct Versions {
     bytes: u64,
     /// The sum of the versions' hashes.
     digest: u64,
+    pub(super) before_compaction: Option<BeforeCompaction>,
 }
 
 /// A put or a deletion.
@@ -203,6 +213,7 @@ impl Versions {
             live: 0,
             bytes: 0,
             digest: 0,
+            before_compaction: None,
         }
     }
 
@@ -552,6 +563,10 @@ impl Versions {
         if revision > self.counters.revision {
             return Err(Error::FutureRevision);
         }
+        self.before_compaction = Some(BeforeCompaction {
+            compacted: self.counters.compacted,
+            freed: 0,
+        });
         self.counters.compacted = revision;
         self.counters.swept = 0;
         Ok(())
@@ -583,7 +598,8 @@ impl Versions {
                 if version.may_share_key() {
                     version.data = Bytes::copy_from_slice(&version.data);
                 }
-                self.free(previous);
+                let replaced_at = version.mod_revision;
+                self.free(previous, replaced_at);
             }
             let version = self.slot(slot);
             let (revision, is_live) = (version.mod_revision, version.is_live());
@@ -597,7 +613,7 @@ impl Versions {
                 && newest.slot == slot
             {
                 self.index.remove(place);
-                self.free(slot);
+                self.free(slot, revision);
             }
             self.history.pop_front();
             self.counters.forgotten = revision;
@@ -612,12 +628,26 @@ impl Versions {
         self.counters.forgotten = self.counters.forgotten.max(self.counters.compacted - 1);
     }
 
-    fn free(&mut self, slot: u32) {
+    /// `replaced_at` is the revision of the next version of the key, if this one is not a deletion.
+    fn free(&mut self, slot: u32, replaced_at: i64) {
         let version = self.slots.take(slot);
         let version = version.expect("a version is freed once");
         self.indexes.give_back(slot);
         self.bytes -= version.bytes();
-        self.digest = self.digest.wrapping_sub(version.fingerprint());
+        let fingerprint = version.fingerprint();
+        self.digest = self.digest.wrapping_sub(fingerprint);
+        let unreadable_from = if version.is_live() {
+            replaced_at
+        } else {
+            version.mod_revision
+        };
+        if let Some(before) = self
+            .before_compaction
+            .as_mut()
+            .filter(|it| unreadable_from > it.compacted)
+        {
+            before.freed = before.freed.wrapping_add(fingerprint);
+        }
     }
 }
 

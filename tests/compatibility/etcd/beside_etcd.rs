@@ -323,7 +323,7 @@ fn etcdctl_prints_the_same() {
     assert!(both.quorate.get("app/x").is_some(), "bob was let in");
     for (words, expected) in [
         ("endpoint health --cluster", "is healthy"),
-        ("endpoint status", "3.7.0"),
+        ("endpoint status", "3.7.4"),
         ("endpoint hashkv", ":2379, "),
         ("member list", "1, started, server.1, "),
         ("defrag", "Finished"),

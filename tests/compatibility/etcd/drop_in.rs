@@ -116,7 +116,11 @@ fn a_running_or_restarted_etcd_in_the_directory_stops_the_start() {
         checked.success && checked.stdout.contains(" MiB"),
         "{checked:?}"
     );
-    assert_eq!(a.refusal(Quorate, "--check --discovery-srv=example.invalid").code, Some(2));
+    assert_eq!(
+        a.refusal(Quorate, "--check --discovery-srv=example.invalid")
+            .code,
+        Some(2)
+    );
     let data = a.path("data");
     let check = || {
         Command::new(quorate_binary().unwrap())
@@ -155,7 +159,8 @@ fn a_snapshot_restores_into_etcd_and_a_restored_directory_into_quorate() {
     assert!(!a.etcdctl(&format!("snapshot save {file}")).success);
     let saved = a.etcdctl(&format!("--user=root:secret snapshot save {file}"));
     assert!(saved.success, "{saved:?}");
-    assert!(tool("etcdutl", &format!("snapshot status {file}")).success);
+    let status = tool("etcdutl", &format!("snapshot status {file}"));
+    assert_has(&status.stdout, "3.6.0");
     for kind in [Etcd, Quorate] {
         let mut restored = Member::new("restored");
         let (flags, data, peer) = (

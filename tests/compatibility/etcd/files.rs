@@ -163,8 +163,14 @@ fn assert_survives_a_kill(from: &Release, to: &Release) {
     let state = open().unwrap().load().unwrap();
     let mut file = File::create(dir.path().join("exported.db")).unwrap();
     io::copy(&mut Snapshot::new(state.kv().unwrap().view()), &mut file).unwrap();
-    let restored = to.start(dir.path(), "restored", Some("exported.db"));
+    let mut restored = to.start(dir.path(), "restored", Some("exported.db"));
     assert_eq!(contents(&as_root(&restored.gateway)), expected);
+
+    // A site that has rolled back can migrate again.
+    let last = as_root(&restored.gateway).put("after", "rollback");
+    restored.process.kill();
+    let again = StoppedMember::open(&dir.path().join("restored")).unwrap();
+    assert_eq!(again.load().unwrap().kv().unwrap().revision(), last);
 }
 
 #[test]

@@ -6,4 +6,5 @@ mod drop_in;
 mod files;
 mod live_import;
 mod members;
+mod responses;
 mod tls;

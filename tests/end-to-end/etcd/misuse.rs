@@ -223,7 +223,7 @@ fn what_is_too_large_malformed_or_half_said_gets_its_answer_and_changes_nothing(
     assert_eq!(one.put("a", "1"), 2);
     assert_has(
         &http::get(one.address, "/version").unwrap().body,
-        "\"etcdserver\":\"3.7.0\"",
+        "\"etcdserver\":\"3.7.4\"",
     );
     let metrics = http::get(one.address, "/metrics").unwrap().body;
     assert_has(&metrics, "\netcd_server_has_leader 1");

@@ -10,6 +10,7 @@ use crate::consensus::Role;
 use crate::consensus::leadership::Leadership;
 use crate::peers::traffic::PeerTraffic;
 use crate::serving::services::Services;
+use crate::system::build::ETCD_VERSION;
 
 const COMMON_METHODS: [&str; 5] = [
     "KV/Range",
@@ -90,7 +91,36 @@ pub(super) fn add(server: &Services, sheet: &mut Sheet) {
     ] {
         sheet.add(name, help, Samples::Gauges(alone(value)));
     }
+    let minor_version = ETCD_VERSION.rsplit_once('.').unwrap_or_default().0;
+    for (name, help, label, version) in [
+        (
+            "etcd_server_version",
+            "Always 1. The label is the etcd version that this server reports.",
+            "server_version",
+            ETCD_VERSION,
+        ),
+        (
+            "etcd_cluster_version",
+            "Always 1. The label is that version without its patch number.",
+            "cluster_version",
+            minor_version,
+        ),
+    ] {
+        let sample = (vec![(label, version.to_owned())], Number::from(1_u64));
+        sheet.add(name, help, Samples::Gauges(vec![sample]));
+    }
+    let [puts, deletes] = server.replica.kv_operation_counts();
     for (name, help, value) in [
+        (
+            "etcd_mvcc_put_total",
+            "Put operations applied since startup.",
+            puts,
+        ),
+        (
+            "etcd_mvcc_delete_total",
+            "DeleteRange operations applied since startup.",
+            deletes,
+        ),
         (
             "etcd_server_leader_changes_seen_total",
             "Leader changes seen by this server.",
