@@ -24,7 +24,8 @@ use quorate_server::clients::socket;
 use quorate_server::config::{Config, EtcdOptions, ExtraConfig};
 use quorate_server::consensus::Role;
 use quorate_server::network::tls::PlainClients;
-use quorate_server::network::{Listener, Network, ReadHalf, Stream};
+use quorate_server::network::unix::Acceptor;
+use quorate_server::network::{Network, ReadHalf, Stream};
 use quorate_server::outbox::Disconnect;
 use quorate_server::services::Services;
 use quorate_server::serving::kv_client::KvClient;
@@ -76,7 +77,7 @@ impl EtcdPort {
     ///
     /// # Errors
     ///
-    /// As [`EtcdPort::open`].
+    /// As [`EtcdPort::open`]. For a Unix socket the address has port 0, and the error names the path.
     pub fn open_with(
         network: &dyn Network,
         config: &Config,
@@ -91,25 +92,22 @@ impl EtcdPort {
                 task: None,
             });
         };
-        let bind = |address, tls, scope| {
+        let bind = |address, tls, scope: Scope| {
             let listener = socket::listen(network, config, address);
             let bound = listener.and_then(|listener| Ok((listener.local_addr()?, listener)));
             let (address, listener) = bound.map_err(|error| (address, error))?;
-            match scope {
-                Scope::Calls => tracing::info!(%address, "serving the etcd API"),
-                Scope::Pages | Scope::Recovery => {
-                    tracing::info!(%address, "serving etcd's probes and metrics");
-                }
-            }
-            let port = address.port();
+            scope.report(&address);
             Ok(Socket {
-                listener,
-                port,
+                listener: Acceptor::Network(listener),
+                port: address.port(),
                 tls,
                 scope,
             })
         };
-        let mut sockets = vec![bind(address, config.etcd.tls, Scope::Calls)?];
+        let mut sockets = Vec::new();
+        if !options.is_without_port {
+            sockets.push(bind(address, config.etcd.tls, Scope::Calls)?);
+        }
         for (listeners, scope) in [
             (&options.listeners, Scope::Calls),
             (&options.metrics_listeners, Scope::Pages),
@@ -117,6 +115,24 @@ impl EtcdPort {
             for listener in listeners {
                 sockets.push(bind(listener.address, listener.tls, scope)?);
             }
+        }
+        for socket in &options.sockets {
+            let path = socket.path.display();
+            let listener = Acceptor::unix(&socket.path).map_err(|error| {
+                let error = io::Error::new(error.kind(), format!("{path}: {error}"));
+                (SocketAddr::new(address.ip(), 0), error)
+            })?;
+            let scope = match socket.is_for_metrics {
+                true => Scope::Pages,
+                false => Scope::Calls,
+            };
+            scope.report(&path);
+            sockets.push(Socket {
+                listener,
+                port: 0,
+                tls: socket.tls,
+                scope,
+            });
         }
         let task = Some(tasks::spawn(serve(sockets, servers, is_ready.clone())));
         Ok(Self {
@@ -154,7 +170,7 @@ impl EtcdPort {
 
 /// One of the addresses, and what is served there.
 struct Socket {
-    listener: Listener,
+    listener: Acceptor,
     port: u16,
     tls: bool,
     scope: Scope,
@@ -215,7 +231,7 @@ async fn serve(
     connections.wait().await;
 }
 
-async fn accept(listener: &Listener) -> (Stream, SocketAddr) {
+async fn accept(listener: &Acceptor) -> (Stream, SocketAddr) {
     loop {
         match listener.accept().await {
             Ok(accepted) => return accepted,
@@ -298,6 +314,15 @@ const RECOVERY_CALLS: [&str; 4] = [
 const RECOVERY_DELAY: Duration = Duration::from_millis(750);
 
 impl Scope {
+    fn report(self, address: &dyn std::fmt::Display) {
+        match self {
+            Self::Calls => tracing::info!(%address, "serving the etcd API"),
+            Self::Pages | Self::Recovery => {
+                tracing::info!(%address, "serving etcd's probes and metrics");
+            }
+        }
+    }
+
     fn permits(self, request: &Request<Body>) -> bool {
         let path = request.uri().path();
         let is_call = is_grpc(request.headers()) || gateway::call_of(path).is_some();

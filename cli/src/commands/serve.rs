@@ -98,6 +98,9 @@ async fn serve(full: FullConfig, given: &Serve) -> Result<Exit, Failure> {
         Duration::from_millis(u64::from(config.tick_ms) * u64::from(config.init_limit_ticks));
     let waits_for_others = config.is_ensemble() && !DataDir::is_used(&config.data_dir);
     let etcd = EtcdPort::open_with(&SystemNetwork, &config, &full.extra.etcd).map_err(|(address, error)| {
+        if address.port() == 0 {
+            return failure!(Bind: "cannot listen for etcd clients ({error}): check the address, and that no other process uses it");
+        }
         failure!(Bind: "cannot bind the etcd port {address} ({error}): stop the process that is using it, or choose \
             another port with etcdPort or --etcd-port")
     })?;
@@ -256,7 +259,7 @@ async fn end(server: Server, stop: &mut Signals) -> Result<Exit, Failure> {
     Ok(Exit::Graceful)
 }
 
-fn refuse_to_start(error: StartError) -> Failure {
+pub(super) fn refuse_to_start(error: StartError) -> Failure {
     let exit = match &error {
         StartError::Bind { .. } | StartError::BindPeers { .. } => Exit::Bind,
         // They name files that cannot be used.

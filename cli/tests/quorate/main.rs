@@ -8,6 +8,7 @@ mod container;
 mod dev;
 mod ending;
 mod ensemble_of_one_machine;
+mod etcd;
 mod lines;
 mod log_entries;
 mod log_file;

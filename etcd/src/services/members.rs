@@ -1,6 +1,7 @@
 //! The service Cluster: the list of members, and changes to it.
 
 use http::Uri;
+use quorate_server::network::unix::PEER_PREFIX;
 use quorate_server::serving::kv_members::{KvMember, MemberChange, MemberError};
 use tonic::{Code, Status};
 
@@ -97,12 +98,16 @@ fn peer_address(call: &Call, urls: &[String]) -> Result<(String, u16), Status> {
             ));
         }
     };
-    let (Some(scheme @ ("http" | "https")), Some(host), Some(port @ 1..), "" | "/") =
-        (url.scheme_str(), url.host(), url.port_u16(), url.path())
+    let (
+        Some(scheme @ ("http" | "https" | "unix" | "unixs")),
+        Some(host),
+        Some(port @ 1..),
+        "" | "/",
+    ) = (url.scheme_str(), url.host(), url.port_u16(), url.path())
     else {
         return Err(invalid());
     };
-    match (scheme == "https", call.server().config.tls.quorum) {
+    match (scheme.ends_with('s'), call.server().config.tls.quorum) {
         (true, false) => {
             return Err(Status::invalid_argument(
                 "quorate: the peers of this ensemble do not use TLS: use the scheme of the other members' peer URLs",
@@ -115,7 +120,10 @@ fn peer_address(call: &Call, urls: &[String]) -> Result<(String, u16), Status> {
         ),
         _ => {}
     }
-    Ok((host.trim_matches(['[', ']']).to_owned(), port))
+    Ok(match scheme.starts_with("unix") {
+        true => (format!("{PEER_PREFIX}{host}"), port),
+        false => (host.trim_matches(['[', ']']).to_owned(), port),
+    })
 }
 
 /// With etcd's texts where it has one: kubeadm and the Go client compare them.

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::discovery::NO_SERVER;
@@ -109,6 +110,7 @@ pub struct PeerAdmission {
     founding: RwLock<Option<Founding>>,
     /// The last server with data that has connected, and when.
     last_connected: Mutex<Option<(u64, Instant)>>,
+    other_ensemble: Notify,
     view: OnceLock<Weak<dyn EnsembleView>>,
 }
 
@@ -131,6 +133,7 @@ impl PeerAdmission {
             identity: RwLock::new(None),
             founding: RwLock::new(None),
             last_connected: Mutex::new(None),
+            other_ensemble: Notify::new(),
             view: OnceLock::new(),
         }
     }
@@ -194,6 +197,11 @@ impl PeerAdmission {
         let called = *self.last_connected.lock();
         let (server, _) = called.filter(|(_, at)| at.elapsed() < span)?;
         Some(server)
+    }
+
+    /// Resolves when a server with the data of another ensemble has connected. Cancel safe.
+    pub(crate) async fn contacted_by_other_ensemble(&self) {
+        self.other_ensemble.notified().await;
     }
 
     fn note_connection(&self, server: u64, cluster: u64) {
@@ -301,6 +309,9 @@ impl PeerPolicy for PeerAdmission {
     }
 
     fn on_contact(&self, server: u64, cluster: u64) {
+        if cluster != 0 && cluster != self.data_cluster() {
+            self.other_ensemble.notify_one();
+        }
         // A server without data may have the wrong ID and peers, because its member list was lost with the data.
         if cluster != 0 && self.data_cluster() == 0 {
             *self.last_connected.lock() = Some((server, Instant::now()));

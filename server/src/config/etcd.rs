@@ -1,6 +1,8 @@
 //! The port for etcd's clients: `etcdPort`, `etcd.*`.
 
-use std::net::{IpAddr, SocketAddr};
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::Config;
@@ -9,14 +11,17 @@ use super::kind::{Checked, Value};
 use super::properties::Entry;
 use super::settings::Settings;
 use super::value::list;
+use crate::system::network::unix::PEER_PREFIX;
 
 /// The highest value of `etcd.requestBytesMax`: a quarter of the largest log entry.
 pub(super) const REQUEST_BYTES_LIMIT: i64 = 64 << 20;
+const METRICS_URLS: &str = "etcd.metricsUrls";
 
 /// Where etcd's clients are answered, and what they may store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdConfig {
-    /// `etcdPortAddress` and `etcdPort`. `None` without the latter.
+    /// `etcdPortAddress` and `etcdPort`. `None` without the latter, except that it has port 0 if a Unix socket in
+    /// `etcd.listenUrls` enables the API.
     pub address: Option<SocketAddr>,
     /// `etcd.tls`: with the files and rules of `ssl.*`.
     pub tls: bool,
@@ -42,7 +47,7 @@ impl EtcdConfig {
             (None, Some(host)) => {
                 return Err(host.place.invalid("this address has no port: set etcdPort"));
             }
-            (None, None) => None,
+            (None, None) => first_socket(set).map(|_| (Ipv4Addr::LOCALHOST, 0).into()),
         };
         let is_taken = |port: &u16| {
             *port != 0
@@ -59,10 +64,11 @@ impl EtcdConfig {
                 "port {port} is already the ZooKeeper client port: choose another, such as 2379"
             )));
         }
+        let socket = first_socket(set).filter(|_| set.last("etcdPort").is_none());
         Ok(Self {
             address,
             tls: set.is("etcd.tls"),
-            url: set.set_text("etcd.url").map(str::to_owned),
+            url: set.set_text("etcd.url").map(str::to_owned).or(socket),
             quota_bytes: set.number("etcd.quotaBytes"),
             revisions_kept: set.bound("etcd.revisionsKept"),
             progress_interval_ms: set.number("etcd.progressIntervalMs"),
@@ -94,6 +100,42 @@ pub struct EtcdOptions {
     pub token_ttl: Duration,
     /// `etcd.quotaLikeEtcd`.
     pub quota_like_etcd: bool,
+    /// The Unix sockets in `etcd.listenUrls` and `etcd.metricsUrls`.
+    #[doc(hidden)]
+    pub sockets: Vec<EtcdSocket>,
+    /// Whether a Unix socket enables the API in place of `etcdPort`, so that [`EtcdConfig::address`] is not bound.
+    #[doc(hidden)]
+    pub is_without_port: bool,
+    /// `etcd.peerListenUrls`.
+    pub(crate) peer_listeners: Vec<ListenAddress>,
+    /// `etcd.listenBeforeBootstrap`.
+    pub(crate) listens_before_bootstrap: bool,
+}
+
+/// A Unix socket that the etcd API listens on.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EtcdSocket {
+    pub path: PathBuf,
+    pub tls: bool,
+    pub is_for_metrics: bool,
+}
+
+/// What a URL says to listen on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ListenAddress {
+    Tcp(SocketAddr),
+    Unix(PathBuf),
+}
+
+impl fmt::Display for ListenAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Tcp(address) => write!(f, "{address}"),
+            Self::Unix(path) => write!(f, "{}", path.display()),
+        }
+    }
 }
 
 /// An address that the etcd API listens on.
@@ -112,42 +154,84 @@ impl EtcdOptions {
             return Err(set.place(RECONFIG).invalid("requires reconfigEnabled=true"));
         }
         let name = set.set_text("etcd.name").filter(|name| !name.is_empty());
+        let mut sockets = Vec::new();
+        let peer_listeners = addresses(set, "etcd.peerListenUrls")?.into_iter();
         Ok(Self {
             name: name.map(str::to_owned),
             reconfig_enabled: set.is(RECONFIG),
-            listeners: listeners(set, "etcd.listenUrls")?,
-            metrics_listeners: listeners(set, "etcd.metricsUrls")?,
+            listeners: listeners(set, "etcd.listenUrls", &mut sockets)?,
+            metrics_listeners: listeners(set, METRICS_URLS, &mut sockets)?,
             cors_origins: list(set.set_text("etcd.corsOrigins").unwrap_or_default()).collect(),
             retention: set.bound("etcd.retentionMs").map(Duration::from_millis),
             txn_ops_max: set.number("etcd.txnOpsMax"),
             request_bytes_max: set.number("etcd.requestBytesMax"),
             token_ttl: Duration::from_millis(set.number("etcd.tokenTtlMs")),
             quota_like_etcd: set.is("etcd.quotaLikeEtcd"),
+            sockets,
+            is_without_port: set.last("etcdPort").is_none() && first_socket(set).is_some(),
+            peer_listeners: peer_listeners.map(|(address, _)| address).collect(),
+            listens_before_bootstrap: set.is("etcd.listenBeforeBootstrap"),
         })
+    }
+
+    /// Returns true if the system picks every peer port, so that this server is not at the address in its line.
+    pub(crate) fn has_random_peer_ports(&self) -> bool {
+        let is_random = |it: &ListenAddress| matches!(it, ListenAddress::Tcp(at) if at.port() == 0);
+        !self.peer_listeners.is_empty() && self.peer_listeners.iter().all(is_random)
     }
 }
 
-fn listeners(set: &Settings, key: &'static str) -> Result<Vec<EtcdListener>, ConfigError> {
-    let listener = |url: String| {
-        let invalid = |why: &str| set.place(key).invalid(format!("{url} {why}"));
-        let (tls, authority) = split_url(&url).ok_or_else(|| invalid("is not a valid URL"))?;
-        if set.last("etcdPort").is_none() {
+/// Returns the TCP addresses for clients in `key`, and adds its Unix sockets to `sockets`.
+fn listeners(
+    set: &Settings,
+    key: &'static str,
+    sockets: &mut Vec<EtcdSocket>,
+) -> Result<Vec<EtcdListener>, ConfigError> {
+    let mut listeners = Vec::new();
+    for (address, tls) in addresses(set, key)? {
+        let invalid = |why: &str| set.place(key).invalid(format!("{address} {why}"));
+        if set.last("etcdPort").is_none() && first_socket(set).is_none() {
             return Err(invalid("requires etcdPort"));
         }
         if tls && !set.is("etcd.tls") {
-            return Err(invalid("requires etcd.tls=true"));
+            return Err(invalid("uses TLS, which requires etcd.tls=true"));
         }
+        match address {
+            ListenAddress::Tcp(address) => listeners.push(EtcdListener { address, tls }),
+            ListenAddress::Unix(path) => sockets.push(EtcdSocket {
+                path,
+                tls,
+                is_for_metrics: key == METRICS_URLS,
+            }),
+        }
+    }
+    Ok(listeners)
+}
+
+/// Resolves the URLs in `key`, and returns with each whether it uses TLS.
+fn addresses(set: &Settings, key: &'static str) -> Result<Vec<(ListenAddress, bool)>, ConfigError> {
+    let address = |url: String| {
+        let invalid = |why: &str| set.place(key).invalid(format!("{url} {why}"));
+        if let Some((tls, path)) = split_socket_url(&url) {
+            return Ok((ListenAddress::Unix(path.into()), tls));
+        }
+        let (tls, authority) = split_url(&url).ok_or_else(|| invalid("is not a valid URL"))?;
         let address = authority.parse().ok().or_else(|| {
             let resolved = super::lookup::addresses(authority).ok()?;
             resolved.min_by_key(SocketAddr::is_ipv6)
         });
         let address =
             address.ok_or_else(|| invalid("does not resolve: check the host and the port"))?;
-        Ok(EtcdListener { address, tls })
+        Ok((ListenAddress::Tcp(address), tls))
     };
     list(set.set_text(key).unwrap_or_default())
-        .map(listener)
+        .map(address)
         .collect()
+}
+
+/// Returns the URL of the first Unix socket for clients.
+fn first_socket(set: &Settings) -> Option<String> {
+    list(set.set_text("etcd.listenUrls")?).find(|url| split_socket_url(url).is_some())
 }
 
 /// Returns whether the scheme is `https`, and `host:port`.
@@ -157,11 +241,17 @@ fn split_url(url: &str) -> Option<(bool, &str)> {
     matches!(scheme, "http" | "https").then_some((scheme == "https", authority))
 }
 
+/// Returns whether the scheme is `unixs`, and the path.
+fn split_socket_url(url: &str) -> Option<(bool, &str)> {
+    let (scheme, path) = url.split_once("://")?;
+    (matches!(scheme, "unix" | "unixs") && !path.is_empty()).then_some((scheme == "unixs", path))
+}
+
 pub(super) fn listen_urls(entry: &Entry) -> Checked {
-    match list(&entry.value).find(|url| split_url(url).is_none()) {
+    match list(&entry.value).find(|url| split_url(url).or(split_socket_url(url)).is_none()) {
         None => Ok((Value::Text(entry.value.clone()), None)),
         Some(url) => Err(entry.invalid(format!(
-            "{url:?} is not a URL with a port, such as http://127.0.0.1:2379"
+            "{url:?} is not a URL with a port, such as http://127.0.0.1:2379, or of a socket, such as unix:///run/etcd.sock"
         ))),
     }
 }
@@ -179,6 +269,7 @@ impl Config {
                 .addresses
                 .first()
                 .map(|address| address.host.clone())
+                .filter(|host| !host.starts_with(PEER_PREFIX))
         };
         let host = own.map(|ip| ip.to_string()).or_else(listed);
         let host = host.filter(|host| !host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()));
@@ -196,7 +287,9 @@ impl Config {
 pub(super) fn url(entry: &Entry) -> Checked {
     let url = entry.value.trim_end_matches('/');
     let host = url.strip_prefix("http://").or(url.strip_prefix("https://"));
-    match host.is_some_and(|host| !host.is_empty() && !host.contains([',', '/', ' '])) {
+    let is_socket = split_socket_url(url).is_some_and(|(_, path)| !path.contains(','));
+    match is_socket || host.is_some_and(|host| !host.is_empty() && !host.contains([',', '/', ' ']))
+    {
         true => Ok((Value::Text(url.to_owned()), None)),
         false => Err(entry.invalid(format!(
             "{} is not a single URL, such as http://zk1:2379",

@@ -276,9 +276,16 @@ pub(super) const TABLES: &[&[Key]] = &[
         grant("etcd.reconfigEnabled", Switch, "false",
             "With `true`, etcd clients can [add and remove members](etcd.md#members). Requires `reconfigEnabled=true`."),
         key("etcd.listenUrls", Of(etcd::listen_urls), "",
-            "Further addresses for etcd clients, as comma-separated URLs such as `https://10.0.0.1:2379`."),
+            "Further addresses for etcd clients, as comma-separated URLs such as `https://10.0.0.1:2379` or `unix:///run/etcd.sock`. \
+             A Unix socket enables the API even without `etcdPort`."),
         key("etcd.metricsUrls", Of(etcd::listen_urls), "",
             "URLs that serve only the health probes, `/metrics` and `/version` of the etcd port."),
+        key("etcd.peerListenUrls", Of(etcd::listen_urls), "",
+            "URLs to listen on for peers, in place of the address in this server's `server.N` line. `sslQuorum` decides on TLS, \
+             and `quorumListenOnAllIPs` takes precedence."),
+        key("etcd.listenBeforeBootstrap", Switch, "true",
+            "With `false`, an empty server whose lines name only itself [bootstraps immediately](guides/from-etcd.md#startup-and-readiness), \
+             and listens for former peers while it serves."),
         key("etcd.corsOrigins", Text, "",
             "Comma-separated origins whose web pages may use the JSON gateway, or `*` for any."),
     ],

@@ -49,6 +49,9 @@ use std::path::{Path, PathBuf};
 pub use self::admin::{AdminConfig, DEFAULT_ADMIN_PORT};
 pub use self::authentication::{AuditConfig, AuthenticationConfig, DigestAlgorithm};
 pub use self::error::{ConfigError, ConfigWarning, Note, Place};
+#[doc(hidden)]
+pub use self::etcd::EtcdSocket;
+pub(crate) use self::etcd::ListenAddress;
 pub use self::etcd::{EtcdConfig, EtcdListener, EtcdOptions};
 pub use self::extra::{ExtraConfig, FullConfig};
 pub use self::member::{ClientAddress, Member, PeerAddress, Role};

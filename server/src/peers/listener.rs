@@ -28,6 +28,7 @@ use super::wire::{
 use super::{Links, PeerPolicy, Peers, Service};
 use crate::security::tls::PeerTls;
 use crate::system::log_limit::LogLimit;
+use crate::system::network::unix::Acceptor;
 use crate::system::network::{Listener, ReadHalf, Stream, WriteHalf, tls};
 use crate::system::tasks::on_this_host;
 
@@ -119,6 +120,10 @@ impl<S: Service> PeerPort<S> {
 
     /// Accepts and serves connections until `stop`.
     pub async fn serve(self: Arc<Self>, listener: Listener, stop: CancellationToken) {
+        self.serve_on(Acceptor::Network(listener), stop).await;
+    }
+
+    pub(crate) async fn serve_on(self: Arc<Self>, listener: Acceptor, stop: CancellationToken) {
         let tasks = TaskTracker::new();
         let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         loop {

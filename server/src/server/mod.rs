@@ -181,6 +181,16 @@ impl Server {
         .await
     }
 
+    /// Runs the checks of a start that change nothing, and that need neither the ports nor the data.
+    ///
+    /// # Errors
+    ///
+    /// As [`Server::start`].
+    #[doc(hidden)]
+    pub fn check(config: &FullConfig) -> Result<(), StartError> {
+        start_up::check::check(config)
+    }
+
     /// The body of an `async fn` is compiled by the crate that awaits it, and this one has the whole server in
     /// it. Behind a `dyn` it is compiled here, once for all programs and tests.
     #[inline(never)]
@@ -231,11 +241,11 @@ impl Server {
         let Origin {
             environment,
             config,
+            extra,
             links,
             member_record,
-            ..
         } = origin.clone();
-        let mut start = Start::new(environment, config, member_record, links);
+        let mut start = Start::new(environment, config, extra.etcd, member_record, links);
         let mut step = Step::Open { is_quiet: false };
         loop {
             let found = match step {
@@ -475,7 +485,25 @@ impl Server {
     /// Resolves when this server is not to go on with its data, as those of another count: see
     /// [`Server::begin_anew`]. Cancel safe.
     pub async fn gives_way(&self) {
-        self.services.consensus.superseded().await;
+        let consensus = &self.services.consensus;
+        let objection = async {
+            if self.peer_side.hears_late_objection().await {
+                if !consensus.cluster.usage.was_written() {
+                    return tracing::warn!(
+                        "a member of another ensemble is trying to reach this server: discarding the empty ensemble that it has just bootstrapped"
+                    );
+                }
+                tracing::warn!(
+                    "a member of another ensemble is trying to reach this server, and clients have already written to the one that it has just \
+                     bootstrapped: if it should belong to the other, stop it, move its data away, and list all members"
+                );
+            }
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            () = consensus.superseded() => {}
+            () = objection => {}
+        }
     }
 
     /// Resolves when this server is no longer a member, even if it was down or partitioned during its removal. Cancel safe.
@@ -503,7 +531,8 @@ impl Server {
     ///
     /// As [`Server::start`].
     pub async fn begin_anew(self) -> Result<Self, StartError> {
-        let origin = self.origin.clone();
+        let mut origin = self.origin.clone();
+        origin.extra.etcd.listens_before_bootstrap = true;
         let rolled_back = self.services.consensus.cluster.rolled_back();
         self.shutdown().await?;
         match rolled_back {

@@ -1,6 +1,7 @@
 //! How a server starts: [`Step`] says what comes next, and [`Start`] does it.
 
 pub(crate) mod alone;
+pub(crate) mod check;
 pub(crate) mod data;
 mod error;
 pub(crate) mod founding;
@@ -26,7 +27,7 @@ use crate::cluster::record::MemberRecord;
 use crate::cluster::rules::origin::{Kind, Origin};
 use crate::cluster::rules::ownership::lone_start;
 use crate::cluster::server_lines::is_loopback;
-use crate::config::Config;
+use crate::config::{Config, EtcdOptions};
 use crate::consensus::timings::rollback_notice_within;
 use crate::peers::Links;
 use crate::repair::founding::first_start::check_folders;
@@ -46,6 +47,7 @@ pub(crate) struct Start {
     record: Option<MemberRecord>,
     /// With the [members](members::to_contact) that a server without data also contacts.
     config: Config,
+    options: EtcdOptions,
     links: Links,
     opened: Option<Opened>,
     /// What peers report about the data that were compared last, with their ensemble's id.
@@ -88,6 +90,7 @@ impl Start {
     pub(crate) fn new(
         environment: Environment,
         config: Config,
+        options: EtcdOptions,
         record: Option<MemberRecord>,
         links: Links,
     ) -> Self {
@@ -97,6 +100,7 @@ impl Start {
             record,
             compared: None,
             config,
+            options,
             links,
             opened: None,
         }
@@ -108,11 +112,13 @@ impl Start {
         let Self {
             environment,
             config,
+            options,
             links,
             opened,
             ..
         } = self;
-        let listeners = peer_port::bind(&*environment.network, config).await?;
+        let listeners =
+            peer_port::bind(&*environment.network, config, &options.peer_listeners).await?;
         let mut dir = open_folders(environment, config)?;
         let (disk, data_dir, _) = dir.places();
         unusable::check(&**disk, data_dir)?;
@@ -139,6 +145,9 @@ impl Start {
             links.clone(),
             environment.clone(),
         );
+        if options.has_random_peer_ports() {
+            peer_side.forget_own_address();
+        }
         let opened = opened.insert(Opened {
             peer_side,
             dir,
@@ -214,7 +223,9 @@ impl Start {
             },
         };
         let ledger = LedgerDir::of(dir);
-        let decided = peer_side.decide(config, (cluster, local), zookeeper, ledger.clone());
+        let listens = self.options.listens_before_bootstrap;
+        let decided =
+            peer_side.decide(config, listens, (cluster, local), zookeeper, ledger.clone());
         let (outcome, now_ms) = (decided.await?, peer_side.now_ms());
         let is_kept = match &outcome {
             Outcome::Install(_) => false,
@@ -306,7 +317,14 @@ impl Start {
 
     /// [`Step::GoOnAlone`](step::Step::GoOnAlone).
     pub(crate) async fn go_on_alone(&mut self) -> Result<Found, StartError> {
-        alone::continue_alone(&self.environment, &self.config, self.links.clone()).await?;
+        let listen_at = &self.options.peer_listeners;
+        alone::continue_alone(
+            &self.environment,
+            &self.config,
+            listen_at,
+            self.links.clone(),
+        )
+        .await?;
         Ok(Found::Renewed)
     }
 

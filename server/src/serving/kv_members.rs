@@ -21,6 +21,7 @@ use crate::cluster::plan::{ReconfigError, ReconfigRequest};
 use crate::config::{Member, PeerAddress, Role};
 use crate::consensus::timings::APPLY_PATIENCE;
 use crate::security::audit::{Outcome, Record};
+use crate::system::network::unix::PEER_PREFIX;
 
 /// Below the five seconds for which `etcdctl` waits.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -179,14 +180,14 @@ impl Services {
 
     /// In the form that etcd's tools expect, which compare peer URLs and take a member without a name for a new one.
     fn describe_members(&self, members: &[Member]) -> Result<Vec<KvMember>, KvError> {
-        let scheme = if self.config.tls.quorum {
-            "https"
-        } else {
-            "http"
-        };
-        let peer_url = |address: &PeerAddress| match address.host.contains(':') {
-            true => format!("{scheme}://[{}]:{}", address.host, address.quorum_port),
-            false => format!("{scheme}://{}:{}", address.host, address.quorum_port),
+        let secure = if self.config.tls.quorum { "s" } else { "" };
+        let peer_url = |address: &PeerAddress| {
+            let (host, port) = (&address.host, address.quorum_port);
+            match host.strip_prefix(PEER_PREFIX) {
+                Some(name) => format!("unix{secure}://{name}:{port}"),
+                None if host.contains(':') => format!("http{secure}://[{host}]:{port}"),
+                None => format!("http{secure}://{host}:{port}"),
+            }
         };
         self.inspect_kv(|store| {
             let describe = |member: &Member| {

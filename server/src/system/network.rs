@@ -6,6 +6,8 @@
 
 #[cfg_attr(not(feature = "tls"), path = "network/without_tls.rs")]
 pub mod tls;
+#[doc(hidden)]
+pub mod unix;
 
 use std::borrow::Cow;
 use std::fmt::{self, Debug};
@@ -94,7 +96,12 @@ impl Network for SystemNetwork {
     }
 
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        Box::pin(async move { Ok(lookup_host(address).await?.collect()) })
+        Box::pin(async move {
+            match address.starts_with(unix::PEER_PREFIX) {
+                true => Ok(Vec::new()),
+                false => Ok(lookup_host(address).await?.collect()),
+            }
+        })
     }
 
     fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Stream>> {
@@ -190,7 +197,10 @@ impl Stream {
         };
         let socket = stream.as_fd();
         rustix::net::sockopt::set_socket_send_buffer_size(socket, SEND_BUFFER_BYTES)?;
-        stream.set_nodelay(true)
+        match stream.set_nodelay(true) {
+            Err(_) if unix::is_unix(socket) => Ok(()),
+            result => result,
+        }
     }
 
     /// Sets the options of a connection between servers.
@@ -211,6 +221,9 @@ impl Stream {
                 return Ok(());
             }
         };
+        if unix::is_unix(stream) {
+            return Ok(());
+        }
         stream.set_nodelay(true)?;
         let socket = stream.as_fd();
         sockopt::set_socket_keepalive(socket, true)?;
@@ -451,6 +464,7 @@ impl Debug for Listener {
 /// Of a `host:port`.
 pub(crate) fn host_of(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let host = host.strip_prefix(unix::PEER_PREFIX).unwrap_or(host);
     host.trim_matches(['[', ']'])
 }
 

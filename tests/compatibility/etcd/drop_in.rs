@@ -320,7 +320,7 @@ fn every_flag_is_used_logged_or_refused() {
         ),
         ("--listen-client-urls=https://127.0.0.1:1", &["--cert-file"]),
         (
-            "--listen-client-urls=unix://socket",
+            "--listen-client-urls=ftp://socket",
             &["--listen-client-urls"],
         ),
     ] {

@@ -27,8 +27,8 @@ fn used_text(ensemble: u64) -> String {
     )
 }
 
-/// Returns true if the flag is given, or has taken effect and the server has not run since.
-pub(super) fn apply(flags: &Flags, data_dir: &Path) -> Result<bool, Failure> {
+/// Returns true if the flag is given, or has taken effect and the server has not run since. A check changes nothing.
+pub(super) fn apply(flags: &Flags, data_dir: &Path, is_check: bool) -> Result<bool, Failure> {
     let used = data_dir.join(USED_FILE);
     let cannot = |what, error| failure!(DataDirectory: "cannot {what} {}: {error}", used.display());
     let has_taken_effect = std::fs::read_to_string(&used).is_ok_and(|text| {
@@ -39,6 +39,7 @@ pub(super) fn apply(flags: &Flags, data_dir: &Path) -> Result<bool, Failure> {
     match (flags.is_on(FLAG)?, has_taken_effect) {
         // The new cluster has not started yet, and would otherwise take its members from `--initial-cluster`.
         (false, true) if has_prepared_data(data_dir, log_dir(flags, data_dir)) => return Ok(true),
+        (is_given, _) if is_check => return Ok(is_given),
         (false, _) => {
             if used.exists() {
                 std::fs::remove_file(&used).map_err(|error| cannot("remove", error))?;

@@ -39,14 +39,18 @@ pub(super) struct Membership {
 }
 
 fn member(id: u8, url: &Url, role: Role) -> Result<Member, String> {
-    let line = format!("{}:{port}:{port}", url.host, port = url.port);
+    let (host, port) = url.peer_address()?;
+    let line = format!("{host}:{port}:{port}");
     Member::parse(id, &line).map(|member| Member { role, ..member })
 }
 
 fn is_at(member: &Member, url: &Url) -> bool {
-    let host = url.host.trim_matches(['[', ']']);
+    let Ok((host, port)) = url.peer_address() else {
+        return false;
+    };
+    let host = host.trim_matches(['[', ']']);
     let mut addresses = member.addresses.iter();
-    addresses.any(|it| it.host.eq_ignore_ascii_case(host) && it.quorum_port == url.port)
+    addresses.any(|it| it.host.eq_ignore_ascii_case(host) && it.quorum_port == port)
 }
 
 /// Numbers the members by their addresses, so that all servers agree.
@@ -54,6 +58,10 @@ fn numbered(mut all: Vec<(Url, Role)>, own: &Url, is_new: bool) -> Result<Member
     all.sort_by(|(one, _), (other, _)| one.cmp(other));
     if let Some(pair) = all.windows(2).find(|pair| pair[0].0 == pair[1].0) {
         return Err(format!("two members have the peer URL {}", pair[0].0));
+    }
+    if let Some((url, _)) = all.iter().find(|(url, _)| url.port == 0 && all.len() > 1) {
+        url.peer_address()?;
+        return Err(format!("its peers cannot connect to {url}: choose a port"));
     }
     if all.len() >= usize::from(u8::MAX) {
         return Err("there are more than 254 members".to_owned());
@@ -66,48 +74,94 @@ fn numbered(mut all: Vec<(Url, Role)>, own: &Url, is_new: bool) -> Result<Member
         .ok_or_else(|| format!("no member has this server's peer URL {own}"))
 }
 
+/// The members according to the flags and the data directory, before anything is changed and before any peer is asked.
+pub(super) struct Assumed {
+    pub(super) membership: Membership,
+    next: Next,
+    /// The saved lines are those of an ensemble that the data replace.
+    forgets_saved: bool,
+}
+
+/// What remains to be done about the assumed members.
+#[derive(Clone, Copy)]
+enum Next {
+    Nothing,
+    Discover,
+    /// Wait until a running ensemble has this server.
+    Join,
+    /// Check the ID that the directory was initialised with.
+    ResumeJoining,
+    /// Read the real ones from etcd's data, which requires that etcd has stopped.
+    Migrate,
+}
+
 /// `is_forced`: `--force-new-cluster` is given, so recovered data ignore `--initial-cluster`.
-pub(super) fn find(
+pub(super) fn assume(
     flags: &Flags,
     data_dir: &Path,
     peer: &PeerUrls,
-    settings: &[Override],
     is_forced: bool,
-) -> Result<Membership, Failure> {
-    let log_dir = log_dir(flags, data_dir);
-    let found = if DataDir::is_used(data_dir) {
-        if has_prepared_data(data_dir, log_dir) {
-            of_prepared(flags, data_dir, peer, settings, is_forced)?
-        } else if is_joining(data_dir) {
-            of_joining(&saved(data_dir, peer)?, settings, (data_dir, log_dir))?
-        } else {
-            saved(data_dir, peer)?
+) -> Result<Assumed, Failure> {
+    let is_prepared = has_prepared_data(data_dir, log_dir(flags, data_dir));
+    let (membership, next) = if is_prepared {
+        of_prepared(flags, data_dir, peer, is_forced)?
+    } else if DataDir::is_used(data_dir) {
+        let saved = saved(data_dir, peer, &lines_files(data_dir))?;
+        match is_joining(data_dir) {
+            true => (saved, Next::ResumeJoining),
+            false => (saved, Next::Nothing),
         }
     } else if let Some(interrupted) = of_interrupted(data_dir) {
-        discover(interrupted, settings, false)?
+        (interrupted, Next::Discover)
     } else if is_data_dir(data_dir) {
-        let of_etcd = of_etcd(data_dir, &find_wal_dir(data_dir, log_dir))?;
-        // The others may have migrated, and changed the members, long ago.
-        discover(of_etcd, settings, false)?
+        let own = peer.own();
+        let alone = numbered(vec![(own.clone(), Role::Participant)], &own, false);
+        let alone = alone.map_err(|why| flags.invalid("initial-advertise-peer-urls", why))?;
+        (alone, Next::Migrate)
     } else {
-        let must_join = match flags.get("initial-cluster-state") {
-            None | Some("new") => false,
-            Some("existing") => true,
+        let listed = of_flags(flags, peer)?;
+        match flags.get("initial-cluster-state") {
+            None | Some("new") => (listed, Next::Discover),
+            Some("existing") if listed.has_peers() => (listed, Next::Join),
+            Some("existing") => {
+                bail!(Usage: "--initial-cluster-state=existing needs the other members in --initial-cluster")
+            }
             Some(_) => {
                 return Err(flags.invalid("initial-cluster-state", "expected new or existing"));
             }
-        };
-        discover(of_flags(flags, peer)?, settings, must_join)?
+        }
     };
-    let own = found.own_member().and_then(|own| own.addresses.first());
-    if let Some(own) = own.filter(|own| own.quorum_port != peer.listened.port) {
-        let why = format!(
-            "must have the port of this member's peer URL, {}",
-            own.quorum_port
-        );
-        return Err(flags.invalid("listen-peer-urls", why));
+    Ok(Assumed {
+        membership,
+        next,
+        forgets_saved: is_prepared,
+    })
+}
+
+impl Assumed {
+    /// Finds the members to start with. May change the data directory, and wait for peers.
+    pub(super) fn confirm(
+        self,
+        flags: &Flags,
+        data_dir: &Path,
+        settings: &[Override],
+    ) -> Result<Membership, Failure> {
+        let log_dir = log_dir(flags, data_dir);
+        if self.forgets_saved {
+            forget_saved(data_dir)?;
+        }
+        match self.next {
+            Next::Nothing => Ok(self.membership),
+            Next::Discover => discover(self.membership, settings, false),
+            Next::Join => discover(self.membership, settings, true),
+            Next::ResumeJoining => of_joining(&self.membership, settings, (data_dir, log_dir)),
+            Next::Migrate => {
+                let of_etcd = of_etcd(data_dir, &find_wal_dir(data_dir, log_dir))?;
+                // The others may have migrated, and changed the members, long ago.
+                discover(of_etcd, settings, false)
+            }
+        }
     }
-    Ok(found)
 }
 
 pub(super) fn log_dir<'a>(flags: &'a Flags, data_dir: &'a Path) -> &'a Path {
@@ -143,24 +197,21 @@ fn of_interrupted(data_dir: &Path) -> Option<Membership> {
     })
 }
 
-/// The saved lines are those of the ensemble that these data replace.
 fn of_prepared(
     flags: &Flags,
     data_dir: &Path,
     peer: &PeerUrls,
-    settings: &[Override],
     is_forced: bool,
-) -> Result<Membership, Failure> {
-    forget_saved(data_dir)?;
+) -> Result<(Membership, Next), Failure> {
     if !is_forced && flags.list("initial-cluster").len() > 1 {
         let listed = of_flags(flags, peer)?;
-        if listed.members.len() > 1 {
+        if listed.has_peers() {
             let is_new = false;
             // With the IDs of a running ensemble, the server can report why it does not join it.
-            return discover(Membership { is_new, ..listed }, settings, false);
+            return Ok((Membership { is_new, ..listed }, Next::Discover));
         }
     }
-    saved(data_dir, peer)
+    Ok((saved(data_dir, peer, &[])?, Next::Nothing))
 }
 
 /// A directory that was initialised under a wrong ID has received nothing, and is set aside.
@@ -207,14 +258,11 @@ fn of_flags(flags: &Flags, peer: &PeerUrls) -> Result<Membership, Failure> {
     }
     let name = settings::name(flags);
     if named.is_empty() {
-        let default = Url::parse(&format!("http://localhost:{}", peer.listened.port));
-        named.push((
-            name,
-            peer.advertised
-                .clone()
-                .map_or(default, Ok)
-                .map_err(invalid)?,
-        ));
+        named.push((name, peer.own()));
+    }
+    if named.len() > 1 && peer.has_random_port() {
+        let why = "the other members cannot connect to port 0: choose a port";
+        return Err(flags.invalid("listen-peer-urls", why));
     }
     let own = named
         .iter()
@@ -256,7 +304,8 @@ fn of_etcd(data_dir: &Path, wal_dir: &Path) -> Result<Membership, Failure> {
     numbered(all, &own, false).map_err(unusable)
 }
 
-fn saved(data_dir: &Path, peer: &PeerUrls) -> Result<Membership, Failure> {
+/// Reads the first of `files` that exists.
+fn saved(data_dir: &Path, peer: &PeerUrls, files: &[PathBuf]) -> Result<Membership, Failure> {
     let unusable = |why: &dyn std::fmt::Display| failure!(DataDirectory: "cannot start in {}: {why}", data_dir.display());
     if is_data_dir(data_dir) && !data_dir.join("proxy").exists() {
         return Err(unusable(
@@ -266,7 +315,6 @@ fn saved(data_dir: &Path, peer: &PeerUrls) -> Result<Membership, Failure> {
     }
     let own = DataDir::owner(data_dir)
         .ok_or_else(|| unusable(&"its identity file is unreadable: run `quorate check` on it"))?;
-    let files = lines_files(data_dir);
     let mut members = match files.iter().find(|file| file.exists()) {
         Some(file) => {
             read_lines(file).map_err(|why| unusable(&format!("{}: {why}", file.display())))?
@@ -278,7 +326,10 @@ fn saved(data_dir: &Path, peer: &PeerUrls) -> Result<Membership, Failure> {
     let role = line.map(|own| own.role);
     // The flag changes after `etcdctl member update`. etcd ignores it after the first start, so it may also be outdated.
     let advertised = peer.advertised.as_ref();
-    let advertised = advertised.filter(|url| line.is_none() || url.port == peer.listened.port);
+    let is_listened = |port| port == peer.listened.port;
+    let is_saved_listened =
+        line.is_some_and(|own| own.addresses.iter().any(|it| is_listened(it.quorum_port)));
+    let advertised = advertised.filter(|url| is_listened(url.port) || !is_saved_listened);
     let url = match (advertised, role) {
         (Some(url), _) => Some(url),
         (None, None) => Some(&peer.listened),
@@ -320,9 +371,6 @@ fn discover(
     let Some(search) = Search::new(&assumed, settings)? else {
         return Ok(assumed);
     };
-    if must_join && assumed.members.len() == 1 {
-        bail!(Usage: "--initial-cluster-state=existing needs the other members in --initial-cluster");
-    }
     let search = async {
         let mut reported: Option<Instant> = None;
         loop {
@@ -452,6 +500,19 @@ impl Membership {
 
     fn own_member(&self) -> Option<&Member> {
         self.members.iter().find(|member| member.id == self.own)
+    }
+
+    /// Returns true if this is a new member without peers, and no other machine can have been its peer before.
+    pub(super) fn is_new_and_local(&self, peer: &PeerUrls) -> bool {
+        let is_local = |member: &Member| {
+            member
+                .addresses
+                .iter()
+                .all(|it| Url::is_local_host(&it.host))
+        };
+        self.is_new
+            && !self.has_peers()
+            && (peer.has_random_port() || self.members.iter().all(is_local))
     }
 
     pub(super) fn overrides(&self) -> Vec<Override> {

@@ -16,10 +16,13 @@ use std::ffi::OsString;
 use std::io::Write as _;
 
 use clap::Args as _;
-use quorate_server::build;
-use quorate_server::config::FullConfig;
+use quorate_server::config::{ConfigWarning, FullConfig, Override};
+use quorate_server::{Server, build};
+use tempfile::TempDir;
 
 use self::flags::Flags;
+use self::members::Membership;
+use self::settings::Translation;
 use super::container::make_data_dir;
 use super::serve;
 use crate::{Exit, Failure, OrFail as _, logging};
@@ -34,8 +37,8 @@ pub(crate) const PROGRAM: &str = "etcd";
     quorate etcd --config-file /etc/etcd/etcd.yaml --set quorate.backupDir=/backups\n\n\
     The server takes etcd's place: if the data directory has the data of a stopped etcd member, the first start migrates it. \
     The same happens when the binary is called etcd, for example through a symbolic link.\n\n\
-    A flag that has no effect is logged. An unknown flag, or one that Quorate cannot honour, is an error. --check only \
-    validates the flags and estimates the memory for etcd's data, so it can run while etcd does. --set KEY=VALUE \
+    A flag that has no effect is logged. An unknown flag, or one that Quorate cannot honour, is an error. --check runs \
+    the checks of a start, changes nothing, and estimates the memory for etcd's data, so it can run while etcd does. --set KEY=VALUE \
     sets any key of zoo.cfg, and can be repeated. The ZooKeeper port is closed unless you set \
     quorate.zookeeperPortEnabled=true. Unless you set admin.enableServer, the admin port serves only local commands, such as \
     'quorate limits --admin DATA_DIR'.\n\n\
@@ -61,35 +64,49 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<Exit, Failure> {
         say!(std: "{}", command.clone().render_help());
         return Ok(Exit::Graceful);
     }
-    let given = log::serve_options(&flags)?;
-    let mut translated = settings::translate(&flags)?;
-    if flags.is_on("check")? {
-        flags.is_on(force::FLAG)?;
-        for note in flags.notes.iter().chain(&translated.notes) {
-            say!(std: "WARNING: {note}");
+    serve_or_check(&flags)
+}
+
+/// `--check` takes the same steps as a start, and ends where that would contact a peer or open the data.
+fn serve_or_check(flags: &Flags) -> Result<Exit, Failure> {
+    let (given, is_check) = (log::serve_options(flags)?, flags.is_on("check")?);
+    // A check keeps its links to certificates out of the data directory.
+    let scratch = is_check.then(tempfile::tempdir).transpose();
+    let scratch = scratch.map_err(
+        |error| failure!(Other: "cannot create a temporary directory: {error}: set TMPDIR"),
+    )?;
+    let mut translated = settings::translate(flags, scratch.as_ref().map(TempDir::path))?;
+    translated.overrides.extend(serve::overrides(&given)?);
+    let _flush = match is_check {
+        true => logging::filter(&given.log).map(|_| None)?,
+        false => Some(logging::start(&given.log)?),
+    };
+    for note in flags.notes.iter().chain(&translated.notes) {
+        match is_check {
+            true => say!(std: "WARNING: {note}"),
+            false => tracing::warn!("{note}"),
         }
-        say!(std: "{}", memory::describe(&translated.data_dir));
+    }
+    make_data_dir(&translated.key_dir).map_err(
+        |error| failure!(DataDirectory: "cannot create {}: {error}: check --data-dir", translated.key_dir.display()),
+    )?;
+    translated.link_keys()?;
+    let (data_dir, overrides) = (&translated.data_dir, &translated.overrides);
+    let is_forced = force::apply(flags, data_dir, is_check)?;
+    let assumed = members::assume(flags, data_dir, &translated.peer, is_forced)?;
+    let (full, warnings) = load(&assumed.membership, &translated)?;
+    Server::check(&full).map_err(serve::refuse_to_start)?;
+    if is_check {
+        for warning in warnings {
+            say!(std: "WARNING: {warning}");
+        }
+        say!(std: "{}", memory::describe(data_dir));
         say!(std: "the flags are valid");
         return Ok(Exit::Graceful);
     }
-    let _flush = logging::start(&given.log)?;
-    for note in flags.notes.iter().chain(&translated.notes) {
-        tracing::warn!("{note}");
-    }
-    let data_dir = &translated.data_dir;
-    make_data_dir(data_dir).map_err(
-        |error| failure!(DataDirectory: "cannot create {}: {error}: check --data-dir", data_dir.display()),
-    )?;
-    translated.link_keys()?;
-    let mut overrides = translated.overrides;
-    overrides.extend(serve::overrides(&given)?);
-    let (data_dir, peer) = (&translated.data_dir, &translated.peer);
-    let is_forced = force::apply(&flags, data_dir)?;
-    let membership = members::find(&flags, data_dir, peer, &overrides, is_forced)?;
-    let renumber = renumber::watch(&membership, &overrides, data_dir)?;
-    // What the operator has set takes precedence.
-    overrides.splice(0..0, membership.overrides());
-    let (mut full, warnings) = FullConfig::load(None, &overrides).or_fail(Exit::Usage)?;
+    let membership = assumed.confirm(flags, data_dir, overrides)?;
+    let renumber = renumber::watch(&membership, overrides, data_dir)?;
+    let (mut full, warnings) = load(&membership, &translated)?;
     full.file = Some(membership.save(data_dir)?);
     let ended = serve::run_with(&given, (full, warnings));
     // The ensemble may have refused this server for a wrong ID before the next check was due.
@@ -97,4 +114,23 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<Exit, Failure> {
         renumber.check();
     }
     ended
+}
+
+fn load(
+    membership: &Membership,
+    translated: &Translation,
+) -> Result<(FullConfig, Vec<ConfigWarning>), Failure> {
+    let mut overrides = membership.overrides();
+    overrides.push(Override {
+        key: "etcd.listenBeforeBootstrap",
+        value: (!membership.is_new_and_local(&translated.peer)).to_string(),
+        name: "quorate etcd".to_owned(),
+    });
+    // What the operator has set takes precedence.
+    overrides.extend(translated.overrides.iter().map(|it| Override {
+        key: it.key,
+        value: it.value.clone(),
+        name: it.name.clone(),
+    }));
+    FullConfig::load(None, &overrides).or_fail(Exit::Usage)
 }

@@ -3,10 +3,12 @@
 use std::fmt::{self, Display};
 use std::fs;
 use std::io;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_server::config::Override;
+use quorate_server::network::unix::PEER_PREFIX;
 
 use super::flags::Flags;
 use super::tls::SelfSigned;
@@ -36,6 +38,7 @@ const PRIVATE_ADMIN_PORT: [(&str, &str); 3] = [
 
 /// The range of `quorate.heartbeatMs`.
 const HEARTBEAT_MS: (i64, i64) = (20, 200);
+const DEFAULT_PEER_PORT: u16 = 2380;
 const QUOTA_UNLIMITED: i64 = 1 << 50;
 const TLS_1_3_SUITES: &str =
     "TLS_AES_128_GCM_SHA256,TLS_AES_256_GCM_SHA384,TLS_CHACHA20_POLY1305_SHA256";
@@ -47,34 +50,71 @@ pub(super) struct Url {
     pub(super) host: String,
     pub(super) port: u16,
     tls: bool,
+    /// The path of a Unix socket. If it has the form `NAME:PORT`, these are the host and the port, which are otherwise
+    /// `localhost` and 0.
+    socket: Option<String>,
 }
 
 impl Url {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let parse = || {
             let (scheme, address) = text.trim_end_matches('/').split_once("://")?;
-            let (host, port) = address.rsplit_once(':')?;
-            let host = if host.is_empty() { "0.0.0.0" } else { host };
-            matches!(scheme, "http" | "https").then_some(Self {
-                host: host.to_ascii_lowercase(),
-                port: port.parse().ok()?,
-                tls: scheme == "https",
+            let parts = address.rsplit_once(':');
+            let parts = parts.and_then(|(host, port)| Some((host, port.parse().ok()?)));
+            let (host, port, socket) = match scheme {
+                "http" | "https" => match parts? {
+                    ("", port) => ("0.0.0.0".to_owned(), port, None),
+                    (host, port) => (host.to_ascii_lowercase(), port, None),
+                },
+                "unix" | "unixs" => {
+                    let is_name = |name: &str| !name.is_empty() && !name.contains(['/', ':']);
+                    let named = parts.filter(|(name, _)| is_name(name));
+                    let (name, port) = named.unwrap_or(("localhost", 0));
+                    (name.to_owned(), port, Some(address.to_owned()))
+                }
+                _ => return None,
+            };
+            let tls = scheme.ends_with('s');
+            Some(Self {
+                host,
+                port,
+                tls,
+                socket,
             })
         };
         parse().ok_or_else(|| {
-            format!("{text} is not a URL of the form http://HOST:PORT or https://HOST:PORT")
+            format!("{text} is not a URL of the form http://HOST:PORT, https://HOST:PORT, unix://PATH or unixs://PATH")
         })
     }
 
-    fn is_wildcard(&self) -> bool {
-        ["0.0.0.0", "[::]"].contains(&self.host.as_str())
+    /// Returns the host and the port for a `server.N` line. Port 0 stands for etcd's default, where no peer will find the member.
+    pub(super) fn peer_address(&self) -> Result<(String, u16), String> {
+        match (&self.socket, self.port) {
+            (None, 0) => Ok((self.host.clone(), DEFAULT_PEER_PORT)),
+            (None, port) => Ok((self.host.clone(), port)),
+            (Some(_), 0) => Err(format!(
+                "{self} is not a peer URL: name a socket in the working directory, as in unix://NAME:2380"
+            )),
+            (Some(_), port) => Ok((format!("{PEER_PREFIX}{}", self.host), port)),
+        }
+    }
+
+    /// Returns true if a peer on another machine cannot connect to the host of a `server.N` line.
+    pub(super) fn is_local_host(host: &str) -> bool {
+        let ip = host.parse::<IpAddr>();
+        host.starts_with(PEER_PREFIX)
+            || host == "localhost"
+            || ip.is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified())
     }
 }
 
 impl Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.tls { "https" } else { "http" };
-        write!(f, "{scheme}://{}:{}", self.host, self.port)
+        let secure = if self.tls { "s" } else { "" };
+        match &self.socket {
+            Some(path) => write!(f, "unix{secure}://{path}"),
+            None => write!(f, "http{secure}://{}:{}", self.host, self.port),
+        }
     }
 }
 
@@ -95,6 +135,7 @@ fn localhost(port: u16) -> Url {
         host: "localhost".to_owned(),
         port,
         tls: false,
+        socket: None,
     }
 }
 
@@ -105,8 +146,26 @@ pub(super) struct PeerUrls {
     pub(super) advertised: Option<Url>,
 }
 
+impl PeerUrls {
+    /// The URL of a new member that `--initial-cluster` does not name.
+    pub(super) fn own(&self) -> Url {
+        match (&self.advertised, &self.listened.socket) {
+            (Some(advertised), _) => advertised.clone(),
+            (None, Some(_)) => self.listened.clone(),
+            (None, None) => localhost(self.listened.port),
+        }
+    }
+
+    /// Returns true if the system picks the port, which peers therefore cannot know.
+    pub(super) fn has_random_port(&self) -> bool {
+        self.listened.socket.is_none() && self.listened.port == 0
+    }
+}
+
 pub(super) struct Translation {
     pub(super) data_dir: PathBuf,
+    /// Where the links to certificates and the self-signed ones go.
+    pub(super) key_dir: PathBuf,
     pub(super) peer: PeerUrls,
     /// All settings except the members.
     pub(super) overrides: Vec<Override>,
@@ -122,14 +181,16 @@ pub(super) fn name(flags: &Flags) -> &str {
     flags.get("name").unwrap_or("default")
 }
 
-pub(super) fn translate(flags: &Flags) -> Result<Translation, Failure> {
+/// `key_dir` replaces the data directory as the place for certificates.
+pub(super) fn translate(flags: &Flags, key_dir: Option<&Path>) -> Result<Translation, Failure> {
     let data_dir = flags.get("data-dir").map(str::to_owned);
     let data_dir = data_dir.unwrap_or_else(|| format!("{}.etcd", name(flags)));
     let listened = urls(flags, "listen-peer-urls")?.into_iter().next();
     let mut translation = Translation {
         data_dir: PathBuf::from(&data_dir),
+        key_dir: key_dir.unwrap_or(Path::new(&data_dir)).to_owned(),
         peer: PeerUrls {
-            listened: listened.unwrap_or_else(|| localhost(2380)),
+            listened: listened.unwrap_or_else(|| localhost(DEFAULT_PEER_PORT)),
             advertised: urls(flags, "initial-advertise-peer-urls")?
                 .into_iter()
                 .next(),
@@ -281,14 +342,14 @@ impl Translation {
         listened.extend(urls(flags, "listen-client-http-urls")?);
         // `etcd.tls` applies to the first address, and the others can use TLS only if that one does.
         listened.sort_by_key(|url| !url.tls);
-        let first = listened.remove(0);
+        let first = listened[0].clone();
         let source = flags.source(LISTEN);
-        self.set(
-            "etcdPortAddress",
-            first.host.trim_matches(['[', ']']),
-            source.clone(),
-        );
-        self.set("etcdPort", first.port, source.clone());
+        if first.socket.is_none() {
+            listened.remove(0);
+            let host = first.host.trim_matches(['[', ']']);
+            self.set("etcdPortAddress", host, source.clone());
+            self.set("etcdPort", first.port, source.clone());
+        }
         self.set("etcd.tls", first.tls, source.clone());
         self.set("etcd.listenUrls", joined(&listened), source);
         let metrics = joined(&urls(flags, "listen-metrics-urls")?);
@@ -340,16 +401,21 @@ impl Translation {
     fn add_peer_urls(&mut self, flags: &Flags) -> Result<(), Failure> {
         const LISTEN: &str = "listen-peer-urls";
         self.first_of(flags, "initial-advertise-peer-urls");
-        let listened = urls(flags, LISTEN)?;
-        if listened.len() > 1 {
+        let tls = self.peer.listened.tls;
+        let urls = urls(flags, LISTEN)?.into_iter();
+        let (listened, unused): (Vec<Url>, Vec<Url>) = urls.partition(|url| url.tls == tls);
+        if !unused.is_empty() {
             self.notes.push(format!(
-                "{}: listening for peers only at the advertised address, or everywhere if one of the URLs says so",
-                flags.source(LISTEN)
+                "{}: ignoring {}, because all peers use TLS or none does, as the first URL says",
+                flags.source(LISTEN),
+                joined(&unused)
             ));
         }
-        let is_everywhere = listened.iter().any(Url::is_wildcard);
-        self.set("quorumListenOnAllIPs", is_everywhere, flags.source(LISTEN));
-        let tls = self.peer.listened.tls;
+        self.set(
+            "etcd.peerListenUrls",
+            joined(&listened),
+            flags.source(LISTEN),
+        );
         if self
             .peer
             .advertised
@@ -425,7 +491,7 @@ impl Translation {
             ),
         };
         if private_key != certificate && private_key != certificate.with_extension("key") {
-            let link = self.data_dir.join(format!("{prefix}tls.crt"));
+            let link = self.key_dir.join(format!("{prefix}tls.crt"));
             self.links.push((link.with_extension("key"), private_key));
             self.links.push((link.clone(), certificate));
             certificate = link;

@@ -108,7 +108,7 @@ impl Translation {
         }
         hosts.sort();
         hosts.dedup();
-        let directory = std::path::absolute(self.data_dir.join("fixtures").join(side));
+        let directory = std::path::absolute(self.key_dir.join("fixtures").join(side));
         let directory = directory.map_err(|error| flags.invalid("data-dir", error))?;
         Ok(Some(SelfSigned {
             certificate: directory.join("cert.pem"),

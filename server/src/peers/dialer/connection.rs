@@ -24,7 +24,7 @@ use crate::peers::wire::{
 };
 use crate::peers::{AddressBook, PeerError, PeerPolicy};
 use crate::security::tls::PeerTls;
-use crate::system::network::{Network, ReadHalf, Stream, WriteHalf};
+use crate::system::network::{Network, ReadHalf, Stream, WriteHalf, unix};
 use crate::system::tasks;
 
 /// How long a name may take to resolve.
@@ -285,7 +285,10 @@ pub(super) async fn connect(target: &Target) -> Result<Connection, PeerError> {
 
 impl Target {
     async fn connect(&self, address: &str) -> io::Result<Stream> {
-        let stream = connect_any(self, address).await?;
+        let stream = match unix::peer_socket(address) {
+            Some(file) => unix::connect(file).await?,
+            None => connect_any(self, address).await?,
+        };
         let Some(tls) = &self.tls else {
             return Ok(stream);
         };

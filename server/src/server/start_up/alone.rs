@@ -8,7 +8,7 @@ use super::peer_port::bind_for_all;
 use super::peer_side::{PeerSide, QUIET_PERIOD};
 use super::{StartError, open_folders};
 use crate::cluster::rules::ownership::Descent;
-use crate::config::Config;
+use crate::config::{Config, ListenAddress};
 use crate::peers::Links;
 use crate::repair::founding::{Legacy, Terms};
 use crate::repair::takeover::ZookeeperData;
@@ -19,9 +19,10 @@ use crate::storage::log::LogOptions;
 pub(crate) async fn continue_alone(
     environment: &Environment,
     config: &Config,
+    listen_at: &[ListenAddress],
     links: Links,
 ) -> Result<(), StartError> {
-    let listeners = bind_for_all(&*environment.network, config).await?;
+    let listeners = bind_for_all(&*environment.network, config, listen_at).await?;
     let mut dir = open_folders(environment, config)?;
     let mut peer_side = PeerSide::new(
         config,

@@ -26,7 +26,7 @@ pub enum StartError {
     },
     #[error(
         "cannot listen on {address} for the other servers ({source}): stop the process that uses \
-         it, or set another port in the server.N line"
+         it, or set another port in the server.N line or in --listen-peer-urls"
     )]
     BindPeers { address: String, source: io::Error },
     #[error(transparent)]

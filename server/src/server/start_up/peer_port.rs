@@ -1,12 +1,13 @@
-//! Where a server listens for the others: at the addresses in its own `server.N` line.
+//! Where a server listens for the others: at the addresses in its own `server.N` line, unless others are configured.
 
 use std::collections::BTreeSet;
 use std::io;
 
 use super::StartError;
 use crate::cluster::server_lines::says_this_machine;
-use crate::config::{Config, Member, PeerAddress};
+use crate::config::{Config, ListenAddress, Member, PeerAddress};
 use crate::peers::listener::BACKLOG;
+use crate::system::network::unix::{Acceptor, peer_socket};
 use crate::system::network::{Listener, Network, listen_everywhere};
 
 /// As [`bind`], but on all addresses if this server's line says "this machine", as others
@@ -14,24 +15,29 @@ use crate::system::network::{Listener, Network, listen_everywhere};
 pub(crate) async fn bind_for_all(
     network: &dyn Network,
     config: &Config,
-) -> Result<Vec<Listener>, StartError> {
+    given: &[ListenAddress],
+) -> Result<Vec<Acceptor>, StartError> {
     let everywhere = Config {
         quorum_listen_on_all_ips: config.quorum_listen_on_all_ips
-            || config.this_member().is_some_and(says_this_machine),
+            || given.is_empty() && config.this_member().is_some_and(says_this_machine),
         ..config.clone()
     };
-    match bind(network, &everywhere).await {
+    match bind(network, &everywhere, given).await {
         Ok(listeners) if !listeners.is_empty() => Ok(listeners),
-        _ => bind(network, config).await,
+        _ => bind(network, config, given).await,
     }
 }
 
-/// Opens the peer port at the addresses in this server's line, as far as they belong to this
-/// machine. No listeners without such a line.
+/// Opens the peer port at the `given` addresses, or else at those in this server's line, as far as they belong to this
+/// machine. No listeners without either.
 pub(crate) async fn bind(
     network: &dyn Network,
     config: &Config,
-) -> Result<Vec<Listener>, StartError> {
+    given: &[ListenAddress],
+) -> Result<Vec<Acceptor>, StartError> {
+    if !given.is_empty() && !config.quorum_listen_on_all_ips {
+        return bind_given(network, given);
+    }
     // If the line says "this machine" and other servers are elsewhere, they still have to reach
     // this one.
     let is_ours = |member: &Member| member.id == config.server_id;
@@ -39,10 +45,17 @@ pub(crate) async fn bind(
     let says_localhost = config.this_member().is_some_and(says_this_machine)
         && others.any(|m| !says_this_machine(m));
     let is_everywhere = config.quorum_listen_on_all_ips || says_localhost;
-    let mut listeners: Vec<Listener> = Vec::new();
+    let mut listeners: Vec<Acceptor> = Vec::new();
     let mut open_ports = BTreeSet::new();
     for address in config.this_member().map_or(&[][..], |own| &own.addresses) {
         let port = address.quorum_port;
+        if let Some(file) = peer_socket(&format!("{}:{port}", address.host)) {
+            listeners.extend(bind_given(
+                network,
+                &[ListenAddress::Unix(file.to_owned())],
+            )?);
+            continue;
+        }
         if open_ports.contains(&port) {
             continue;
         }
@@ -55,7 +68,7 @@ pub(crate) async fn bind(
             listen_everywhere(network, port, BACKLOG)
         });
         match bound {
-            Ok(listener) => listeners.push(listener),
+            Ok(listener) => listeners.push(Acceptor::Network(listener)),
             Err(source) => {
                 let address = format!("{}:{port}", address.host);
                 let error = StartError::BindPeers { address, source };
@@ -67,6 +80,37 @@ pub(crate) async fn bind(
                 tracing::warn!("{error}; until then no peer can join this server");
             }
         }
+    }
+    Ok(listeners)
+}
+
+fn bind_given(network: &dyn Network, given: &[ListenAddress]) -> Result<Vec<Acceptor>, StartError> {
+    // A wildcard covers the other addresses with its port, of both families.
+    let covering = |address: &ListenAddress| {
+        let ListenAddress::Tcp(address) = address else {
+            return None;
+        };
+        given.iter().find(|it| {
+            matches!(it, ListenAddress::Tcp(it) if it.ip().is_unspecified() && it.port() == address.port())
+        })
+    };
+    let (mut bound, mut listeners) = (Vec::new(), Vec::new());
+    for address in given.iter().map(|it| covering(it).unwrap_or(it)) {
+        if bound.contains(&address) {
+            continue;
+        }
+        bound.push(address);
+        let listener = match address {
+            ListenAddress::Tcp(at) if at.ip().is_unspecified() => {
+                listen_everywhere(network, at.port(), BACKLOG).map(Acceptor::Network)
+            }
+            ListenAddress::Tcp(at) => network.listen(*at, BACKLOG).map(Acceptor::Network),
+            ListenAddress::Unix(path) => Acceptor::unix(path),
+        };
+        listeners.push(listener.map_err(|source| StartError::BindPeers {
+            address: address.to_string(),
+            source,
+        })?);
     }
     Ok(listeners)
 }

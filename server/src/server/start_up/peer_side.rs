@@ -1,11 +1,11 @@
 //! A starting server and the others: it answers them from the first moment, and asks them how to begin.
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use quorate_protocol::Zxid;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::StartError;
@@ -33,7 +33,7 @@ use crate::repair::takeover::ZookeeperData;
 use crate::server::environment::Environment;
 use crate::server::random;
 use crate::storage::{DataDir, Identity, Joining};
-use crate::system::network::Listener;
+use crate::system::network::unix::Acceptor;
 use crate::system::tasks;
 
 /// How long the others may take to tell what they know of a server that starts with data.
@@ -60,6 +60,8 @@ pub(crate) struct PeerSide {
     port: Arc<PeerPort<Consensus>>,
     stop: CancellationToken,
     serving: Vec<JoinHandle<()>>,
+    /// Set if this server has bootstrapped without listening for former peers first: until when it listens for them instead.
+    listens_until: OnceLock<Instant>,
     /// Closes the port if the start fails.
     _stop_with_us: DropGuard,
 }
@@ -71,7 +73,7 @@ impl PeerSide {
         run: u32,
         found: &DataDir,
         zookeeper: &ZookeeperData,
-        listeners: Vec<Listener>,
+        listeners: Vec<Acceptor>,
         links: Links,
         environment: Environment,
     ) -> Self {
@@ -94,7 +96,7 @@ impl PeerSide {
         let port = Arc::new(port.with_tls(tls));
         let stop = CancellationToken::new();
         let serving = listeners.into_iter().map(|listener| {
-            let serving = Arc::clone(&port).serve(listener, stop.clone());
+            let serving = Arc::clone(&port).serve_on(listener, stop.clone());
             tasks::spawn(serving)
         });
         Self {
@@ -106,6 +108,7 @@ impl PeerSide {
             run,
             peer_admission,
             port,
+            listens_until: OnceLock::new(),
             _stop_with_us: stop.clone().drop_guard(),
             stop,
         }
@@ -115,6 +118,7 @@ impl PeerSide {
     pub(super) async fn decide(
         &self,
         config: &Config,
+        listens_first: bool,
         (cluster, local): (u64, Local),
         zookeeper: &ZookeeperData,
         ledger: LedgerDir,
@@ -142,7 +146,12 @@ impl PeerSide {
             // The record of the members may be missing, where the configuration is read-only. Peers get a chance to object.
             // etcd's data lists its members itself.
             let is_of_etcd = matches!(zookeeper, ZookeeperData::Etcd(_));
-            if config.reconfig_enabled && self.lines.get(self.server).is_some() && !is_of_etcd {
+            let may_have_had_peers =
+                config.reconfig_enabled && self.lines.get(self.server).is_some() && !is_of_etcd;
+            if may_have_had_peers && !listens_first {
+                self.listens_until
+                    .get_or_init(|| Instant::now() + QUIET_PERIOD);
+            } else if may_have_had_peers {
                 tracing::info!(
                     "the data directory is empty: bootstrapping an ensemble unless a peer connects \
                      within {} s",
@@ -173,6 +182,22 @@ impl PeerSide {
             incarnation: draw_incarnation(clock, randomness),
         };
         found(terms, local, ledger).await
+    }
+
+    /// Returns true as soon as a former peer connects during the wait that the bootstrap has skipped. Cancel safe.
+    pub(crate) async fn hears_late_objection(&self) -> bool {
+        let Some(until) = self.listens_until.get().filter(|at| **at > Instant::now()) else {
+            return false;
+        };
+        let contact = self.peer_admission.contacted_by_other_ensemble();
+        timeout_at(*until, contact).await.is_ok()
+    }
+
+    /// Keeps this server from taking an unrelated one, at the address in its own line, for a copy of itself.
+    pub(super) fn forget_own_address(&self) {
+        let mut addresses = self.lines.addresses();
+        addresses.remove(&self.server);
+        self.peers.book().set_listed(addresses);
     }
 
     /// Reports to undecided peers that this server belongs to the ensemble of `dir`.
