@@ -63,7 +63,8 @@ def slow_disks_failover(ensemble: Ensemble) -> Figures:
 def very_slow_disks(ensemble: Ensemble) -> Figures:
     leader, *followers = ensemble.begin()
     writers = steady_writers(ensemble, followers)
-    ensemble.delay_syncs(ensemble.ids, 1.2)
+    # The leader is last, because it would rightly hand over while it is the only slow server.
+    ensemble.delay_syncs([*followers, leader], 1.2)
     since = time.monotonic()
     # A status request that times out does not count.
     has_lost_leader = wait_until(lambda: not ensemble.leads(leader), 15)

@@ -37,6 +37,8 @@ struct Rounds {
     granted: FirstGrant,
     /// The same for peers with a lower ID, which prevail if two servers request pre-votes at the same time.
     granted_to_lower: FirstGrant,
+    /// The term in which a leader has asked a peer to take over.
+    transferred: FirstGrant,
 }
 
 /// A server that has granted a pre-vote lets that candidate go first, or the two would split the votes. Only the first
@@ -146,6 +148,12 @@ impl ElectionPause {
         }
     }
 
+    /// The leader of `term` has asked a peer to take over, and has stopped its heartbeats.
+    pub(super) fn on_transfer_to_peer(&self, term: u64) {
+        let next = term.saturating_add(1);
+        self.rounds.lock().transferred.note(next, Instant::now());
+    }
+
     /// Returns true while an election in which this server has voted may still finish.
     pub(super) fn is_paused(&self) -> bool {
         let led_at = self.contact.led_at();
@@ -153,13 +161,12 @@ impl ElectionPause {
     }
 
     pub(super) fn may_request_pre_vote(&self, term: u64) -> bool {
-        let span = self.election_time();
-        !self.is_paused()
-            && !self
-                .rounds
-                .lock()
-                .granted
-                .is_within(term, span, Instant::now())
+        let (span, is_paused) = (self.election_time(), self.is_paused());
+        let (rounds, now) = (self.rounds.lock(), Instant::now());
+        // The target of a transfer stores the leader's last entries before its election begins.
+        !is_paused
+            && !rounds.granted.is_within(term, span, now)
+            && !rounds.transferred.is_within(term, 2 * span, now)
     }
 
     /// `took` is the time of the request. It may be the first sample of a link that has become slow.

@@ -162,7 +162,7 @@ impl Consensus {
         if self.progress.probes.lock().last_term == Some(term) {
             return Duration::ZERO;
         }
-        FOLLOW_ROUND_TRIPS * self.members.vitals.last_round_trip(term.leader)
+        FOLLOW_ROUND_TRIPS * self.peers.traffic_with(term.leader).round_trip()
     }
 
     /// Returns true while this server makes no progress although a peer does.
@@ -230,7 +230,7 @@ impl Consensus {
 
     pub(crate) fn longest_round_trip_to_a_voter(&self) -> Duration {
         let voters = self.other_voters().into_iter();
-        let round_trips = voters.map(|voter| self.members.vitals.last_round_trip(voter));
+        let round_trips = voters.map(|voter| self.peers.traffic_with(voter).round_trip());
         round_trips.max().unwrap_or_default()
     }
 

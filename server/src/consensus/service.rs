@@ -165,6 +165,10 @@ impl Service for Consensus {
     }
 
     async fn transfer(&self, transfer: Transfer) -> Result<Transferred, ServiceError> {
+        if transfer.to != self.author.server {
+            self.election_pause
+                .on_transfer_to_peer(transfer.leader.term);
+        }
         // The library waits three heartbeats for the leader's last entries, which is too short for a slow disk.
         let deadline = Instant::now() + self.election_pause.election_time();
         loop {

@@ -85,8 +85,7 @@ impl Members {
             true => self.log.sync_time(),
             false => self.vitals.sync_time(server),
         };
-        let round_trip = self.vitals.last_round_trip(server);
-        5 * sync + 6 * round_trip.max(self.peers.longest_round_trip())
+        5 * sync + 6 * self.peers.longest_round_trip()
     }
 
     /// Returns the delays of a transfer that involves the slowest voter.

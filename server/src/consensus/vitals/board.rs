@@ -36,8 +36,6 @@ struct Inner {
 struct Probe {
     /// The last two round trips, of which the shorter counts: the other may include a stall or a handshake.
     round_trips: Option<[Duration; 2]>,
-    /// The round trip when the peer last responded, even if it no longer does.
-    last_round_trip: Duration,
     since: Instant,
     loses_entries_since: Option<Instant>,
     /// The time of the last test with large packets, and the number of consecutive failures.
@@ -89,29 +87,17 @@ impl Board {
     ) {
         let mut inner = self.inner.lock();
         let last = inner.probes.remove(&server);
-        let last_round_trip = last
-            .as_ref()
-            .map_or(Duration::ZERO, |it| it.last_round_trip);
         // A peer that was down has also lost entries, which says nothing about the link once it is back.
         let last = last.filter(|last| last.round_trips.is_some() == took.is_some());
         let previous = last.as_ref().and_then(|last| Some(last.round_trips?[1]));
         let losing_since = last.as_ref().and_then(|last| last.loses_entries_since);
-        let round_trips = took.map(|took| [previous.unwrap_or(took), took]);
         let probe = Probe {
-            round_trips,
-            last_round_trip: round_trips.map_or(last_round_trip, |[one, other]| one.min(other)),
+            round_trips: took.map(|took| [previous.unwrap_or(took), took]),
             tested: last.as_ref().and_then(|last| last.tested),
             since: last.map_or(now, |last| last.since),
             loses_entries_since: loses_entries.then(|| losing_since.unwrap_or(now)),
         };
         inner.probes.insert(server, probe);
-    }
-
-    /// Returns the round trip to a voter when it last responded; zero if it never has.
-    pub(in crate::consensus) fn last_round_trip(&self, server: u64) -> Duration {
-        let inner = self.inner.lock();
-        let probe = inner.probes.get(&server);
-        probe.map_or(Duration::ZERO, |probe| probe.last_round_trip)
     }
 
     /// Returns the time of a peer's recent syncs, as it last reported them; zero if it never has.

@@ -16,7 +16,7 @@ const LAGGING_SYNC_US: u64 = 500_000;
 /// A link's state counts after this time, by when the reports about a restarted server agree.
 const LINK_SETTLED_MS: u64 = 3_000;
 /// One test with large packets may fail by chance.
-const FAILED_TESTS_MIN: u32 = 2;
+pub(super) const FAILED_TESTS_MIN: u32 = 2;
 /// Syncs and round trips below this are never called slow.
 const SLOW_US: u64 = 50_000;
 

@@ -151,7 +151,8 @@ impl Members {
             sleep(MAINTENANCE_INTERVAL).await;
             let (reports, replicating) = (self.reports(), self.replicating_voters());
             if let Some(to) = preference.decide(&reports, &replicating, Instant::now()) {
-                self.hand_over_to_preferred(to).await;
+                self.hand_over_to_preferred(to, reports.has_to_hand_over())
+                    .await;
             }
         }
     }
@@ -167,15 +168,23 @@ impl Members {
         voters
     }
 
-    async fn hand_over_to_preferred(&self, to: u64) {
+    async fn hand_over_to_preferred(&self, to: u64, has_broken_links: bool) {
         // A drain or a fault of the link may have begun since the last report, and an earlier release sends no reports.
         let status = ask_status(&self.peers, to, self.cluster.status_request());
-        let (status, has_intact_link) = tokio::join!(status, self.test_link(to));
+        let is_better_linked = async { has_broken_links || self.test_link(to).await };
+        let (status, is_better_linked) = tokio::join!(status, is_better_linked);
         let is_available = status.is_ok_and(|status| !status.draining && !status.full);
-        if !is_available || !has_intact_link || !self.raft.leads() {
+        if !is_available || !is_better_linked || !self.raft.leads() {
             return;
         }
-        tracing::info!(to, "a healthy server has a higher quorate.leaderPriority");
+        if has_broken_links {
+            tracing::warn!(
+                to,
+                "this leader's links drop large packets: transferring leadership; check the MTU"
+            );
+        } else {
+            tracing::info!(to, "a healthy server has a higher quorate.leaderPriority");
+        }
         match self.hand_over(Some(to)).await {
             // A distant server may still be taking over.
             Ok(()) | Err(HandOverError::Missed(_)) => {}

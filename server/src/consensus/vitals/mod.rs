@@ -105,10 +105,11 @@ impl Reports {
         self.link(from, to)?.round_trip_us
     }
 
-    /// Returns true if the last test of a link, from either end, has failed.
-    fn drops_large_packets(&self, one: u64, other: u64) -> bool {
+    /// Returns how many consecutive tests of a link with large packets have failed, from either end.
+    fn failed_tests(&self, one: u64, other: u64) -> u32 {
         let ends = [self.link(one, other), self.link(other, one)];
-        ends.iter().flatten().any(|link| link.failed_tests > 0)
+        let counts = ends.into_iter().flatten().map(|link| link.failed_tests);
+        counts.max().unwrap_or(0)
     }
 
     fn zone(&self, server: u64) -> Option<&str> {

@@ -1,7 +1,8 @@
-//! Decides when a leader transfers leadership to a voter with a higher priority.
+//! Decides when a leader transfers leadership to a voter with a higher priority, or with working links.
 //!
 //! Leadership moves only upwards, so equal priorities never cause a transfer and transfers cannot form a cycle. A voter
-//! has to stay fit for a while first, and for longer each time that it fails to take or keep leadership.
+//! has to stay fit for a while first, and for longer each time that it fails to take or keep leadership. The only exception
+//! is a leader whose large packets reach no quorum, which is not fit to lead again until they do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Reports;
-use super::diagnosis::is_much_slower;
+use super::diagnosis::{FAILED_TESTS_MIN, is_much_slower};
 use crate::config::placement::DEFAULT_LEADER_PRIORITY;
 
 /// The priority of a server that leads only until it can hand over.
@@ -25,6 +26,27 @@ const SETBACK_LIFETIME: Duration = Duration::from_secs(900);
 const BEHIND_MAX_MS: u64 = 1_000;
 
 impl Reports {
+    /// Returns true if both small and large packets arrive.
+    fn reaches(&self, from: u64, to: u64) -> bool {
+        from == to || self.round_trip_us(from, to).is_some() && self.failed_tests(from, to) == 0
+    }
+
+    fn is_majority(&self, counts: impl Fn(u64) -> bool) -> bool {
+        2 * self.voters.iter().filter(|id| counts(**id)).count() > self.voters.len()
+    }
+
+    /// Returns true if too many of this server's links drop large packets for it to lead. Its followers cannot forward
+    /// large writes to it, so it may never have an entry that reveals the fault.
+    pub(super) fn has_to_hand_over(&self) -> bool {
+        !self.is_majority(|peer| self.failed_tests(self.own, peer) < FAILED_TESTS_MIN)
+    }
+
+    fn could_lead_a_quorum(&self, server: u64) -> bool {
+        let vitals = self.vitals.get(&server);
+        vitals.is_some_and(|it| !it.is_impaired() && !it.is_draining && !it.abstains)
+            && self.is_majority(|peer| self.reaches(server, peer))
+    }
+
     /// Returns true if `server` would lead as well as this server, judging by the reports.
     pub(super) fn is_fit_to_lead(&self, server: u64) -> bool {
         let link = self.link(self.own, server);
@@ -36,20 +58,16 @@ impl Reports {
             // It responds without a report, so it runs an earlier release.
             return true;
         };
-        let reaches = |from, to| {
-            from == to
-                || self.round_trip_us(from, to).is_some() && !self.drops_large_packets(from, to)
-        };
         let mut reached = self
             .other_voters(server)
-            .filter(|peer| reaches(self.own, *peer));
+            .filter(|peer| self.reaches(self.own, *peer));
         !vitals.is_impaired()
             && !vitals.is_draining
             && !vitals.abstains
             && vitals.behind_ms < BEHIND_MAX_MS
             && !is_much_slower(vitals.disk_us(), own.sync_us)
             && !self.has_degraded_links(server)
-            && reached.all(|peer| reaches(server, peer))
+            && reached.all(|peer| self.reaches(server, peer))
     }
 
     /// Ranks the successors of a leader that has to leave. A high priority counts only while its server is fit.
@@ -84,12 +102,21 @@ impl Preference {
         now: Instant,
     ) -> Option<u64> {
         self.observe_leader(reports, now);
-        let own_priority = reports.leader_priority(reports.own);
+        let has_to_hand_over = reports.has_to_hand_over();
+        let own_priority = match has_to_hand_over {
+            true => TIE_BREAKER,
+            false => reports.leader_priority(reports.own),
+        };
+        let is_better = |server| match has_to_hand_over {
+            true => reports.could_lead_a_quorum(server),
+            false => {
+                reports.leader_priority(server) > own_priority && reports.is_fit_to_lead(server)
+            }
+        };
         let is_candidate = |server: &u64| {
             reports.leader == Some(reports.own)
-                && reports.leader_priority(*server) > own_priority
                 && replicating.contains(server)
-                && reports.is_fit_to_lead(*server)
+                && is_better(*server)
         };
         let candidates = reports.other_voters(reports.own).filter(is_candidate);
         let since = |server| (server, *self.fit_since.get(&server).unwrap_or(&now));

@@ -187,6 +187,8 @@ impl Run {
         const BYTES_PER_SECOND: u32 = 400_000;
         /// Heartbeats and the like.
         const OVERHEAD_PER_SECOND: u64 = 4_000;
+        /// What each peer sends to test its link with large packets.
+        const LINK_TESTS_PER_SECOND: u64 = 2_000;
         let (network, limit) = (self.ensemble.network.clone(), self.plan.recovery_limit());
         self.ensemble.kill(follower);
         let mut raw = within(limit, "a session", session_at(&network, leader)).await?;
@@ -206,7 +208,8 @@ impl Run {
         within(limit, "catching up", self.writes.write_at(follower, 100)).await?;
         let sent = network.sent_bytes(&ways) as u64;
         network.set_faults(&ways, LinkFaults::default());
-        match sent <= data * 6 / 5 + begun.elapsed().as_secs() * OVERHEAD_PER_SECOND {
+        let overhead = OVERHEAD_PER_SECOND + LINK_TESTS_PER_SECOND * (self.plan.servers - 1);
+        match sent <= data * 6 / 5 + begun.elapsed().as_secs() * overhead {
             true => Ok(()),
             false => Err(format!("{sent} bytes were sent for {data} bytes of data")),
         }

@@ -166,7 +166,7 @@ fn a_follower_that_falls_behind_sends_its_clients_away_until_it_has_caught_up() 
         network.set_faults(&way, LinkFaults::default());
         // What is already on the link still arrives slowly.
         sleep(seconds(30)).await;
-        resume(&mut client, follower).await;
+        assert!(admits_clients(&ensemble, follower));
     });
 }
 
@@ -240,6 +240,26 @@ fn a_preferred_server_does_not_lead_while_its_links_drop_large_packets() {
             .await;
         });
     }
+}
+
+#[test]
+fn a_leader_whose_links_drop_large_packets_hands_over_although_its_entries_are_small() {
+    with_servers(3, async |ensemble, leader| {
+        let network = &ensemble.network;
+        let mut client = session_at(network, leader % 3 + 1).await;
+        let small_packets = LinkFaults {
+            segment_bytes_max: Some(1_500),
+            ..LinkFaults::default()
+        };
+        network.set_faults(&ways_of(&ensemble, leader), small_packets);
+        while_writing(&mut client, 1, async {
+            let next = next_leader(&ensemble, Some(leader), seconds(12)).await;
+            assert!(next.is_some());
+            sleep(seconds(1)).await;
+            assert_eq!(next_leader(&ensemble, next, seconds(10)).await, None);
+        })
+        .await;
+    });
 }
 
 #[test]
