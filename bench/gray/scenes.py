@@ -117,7 +117,8 @@ def damaged_packets(count: int, ensemble: Ensemble) -> Figures:
         except FAILURES:
             unusable.add(server)
     return {
-        "Damaged packets: number, until a server exits": ensemble.wires.damaged_packets(),
+        "Damaged packets: number (the scene ends early if a server exits)": ensemble.wires.damaged_packets(),
+        "Damaged packets: acknowledged writes": sum(len(it.acknowledged) for it in writers),
         "Damaged packets: servers that exit or stop serving": len(unusable),
         "Damaged packets: wrong values on the other servers": len(wrong),
     }
