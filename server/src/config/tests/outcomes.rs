@@ -69,6 +69,8 @@ etcd.tokenTtlMs=7000 => token_ttl: 7s
 etcd.name=a => name: Some("a")
 etcd.reconfigEnabled=true => requires reconfigEnabled=true
 etcd.listenUrls=http://127.0.0.2:7, http://localhost:8 => listeners: [EtcdListener { address: 127.0.0.2:7, tls: false }, EtcdListener { address: 127.0.0.1:8
+etcd.peerListenUrls=http://127.0.0.2:7, unix://a:1 => peer_listeners: [Tcp(127.0.0.2:7), Unix("a:1")]
+etcd.listenBeforeBootstrap=false => listens_before_bootstrap: false
 etcd.metricsUrls=https://127.0.0.1:7 => requires etcd.tls=true
 etcd.corsOrigins=https://a, * => cors_origins: ["https://a", "*"]
 etcd.revisionsKept=77 => revisions_kept: Some(77)
