@@ -67,9 +67,15 @@ pub(crate) fn memory_limit_bytes() -> Option<u64> {
     let total = machine.lines().next()?.split_whitespace().nth(1)?;
     let total = total.parse::<u64>().ok()? * 1024;
     let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let allowed =
-        limit_files(&own).filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok());
-    Some(allowed.fold(total, u64::min))
+    Some(lowest_limit(total, &own, |path| {
+        fs::read_to_string(path).ok()
+    }))
+}
+
+/// Returns the lowest of `total` and the limits of `groups`. A file without a number, such as `max`, sets no limit.
+fn lowest_limit(total: u64, groups: &str, read: impl Fn(&Path) -> Option<String>) -> u64 {
+    let allowed = limit_files(groups).filter_map(|path| read(&path)?.trim().parse().ok());
+    allowed.fold(total, u64::min)
 }
 
 /// Returns the files that may hold a memory limit for the groups in `/proc/self/cgroup` and their ancestors. In a
@@ -129,7 +135,7 @@ pub(crate) fn usable_memory_bytes() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Path, Status, limit_files, parse_status};
+    use super::{Path, Status, limit_files, lowest_limit, parse_status};
 
     #[test]
     fn a_memory_limit_is_looked_for_in_the_own_group_and_above_it() {
@@ -145,6 +151,34 @@ mod tests {
         ];
         let files: Vec<_> = limit_files("5:cpu:/x\n4:memory:/a\n0::/b.slice/c\n").collect();
         assert_eq!(files, expected.map(Path::new));
+    }
+
+    #[test]
+    fn the_lowest_limit_of_any_enclosing_group_counts() {
+        let files = [
+            ("pod/app/memory.max", "max\n"),
+            ("pod/app/memory.high", "max\n"),
+            ("pod/throttled/memory.max", "500\n"),
+            ("pod/throttled/memory.high", "400\n"),
+            ("pod/generous/memory.max", "800\n"),
+            ("pod/memory.max", "600\n"),
+            ("memory/old/memory.limit_in_bytes", "300\n"),
+            ("memory/memory.limit_in_bytes", "9223372036854771712\n"),
+        ];
+        let read = |path: &Path| {
+            let is_it = |(name, _): &&(&str, &str)| Path::new("/sys/fs/cgroup").join(name) == path;
+            files.iter().find(is_it).map(|(_, text)| (*text).to_owned())
+        };
+        for (groups, limit) in [
+            ("0::/pod/app\n", 600),
+            ("0::/pod/throttled\n", 400),
+            ("0::/pod/generous\n", 600),
+            ("4:cpu,memory:/old\n0::/\n", 300),
+            ("4:memory:/other\n", 1_000),
+            ("", 1_000),
+        ] {
+            assert_eq!(lowest_limit(1_000, groups, read), limit, "{groups}");
+        }
     }
 
     #[test]
