@@ -6,7 +6,9 @@ use serde_json::json;
 
 use super::*;
 use crate::bolt::Writer;
-use crate::database::{ALARMS, AUTH, KEYS, LEASES, MEMBERS, META, REMOVED_MEMBERS, ROLES, USERS};
+use crate::database::{
+    ALARMS, AUTH, CLUSTER, KEYS, LEASES, MEMBERS, META, REMOVED_MEMBERS, ROLES, USERS,
+};
 use crate::proto::*;
 
 /// A data directory.
@@ -37,6 +39,7 @@ impl Files {
             AUTH,
             ROLES,
             USERS,
+            CLUSTER,
             KEYS,
             LEASES,
             MEMBERS,
@@ -374,7 +377,7 @@ fn a_storage_version_that_an_older_etcd_has_inherited_is_ignored() {
     for (cluster, minor) in [("3.4.0", None), ("3.5.0", None), ("3.6.0", Some(6))] {
         let record = |name: &str, value: &str| vec![(Vec::from(name), Vec::from(value))];
         let buckets = vec![
-            (crate::database::CLUSTER, record("clusterVersion", cluster)),
+            (CLUSTER, record("clusterVersion", cluster)),
             (META, record("storageVersion", "3.6.0")),
         ];
         let (mut writer, mut page, mut bytes) = (Writer::new(buckets), Vec::new(), Vec::new());

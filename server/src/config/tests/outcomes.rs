@@ -113,6 +113,10 @@ ssl.[quorum.]allowUnsafeCertificates=true => takes_unsafe_certificates: true
 ssl.[quorum.]protocol=TLSv1.2 => tls13: false
 ssl.[quorum.]ciphersuites=a,b => cipher_suites: Some(["a", "b"])
 ssl.[quorum.]handshakeDetectionTimeoutMillis=77 => handshake_detection_ms: 77
+ssl.[quorum.]crlFile=/x => crl_file: Some("/x")
+ssl.[quorum.]allowedCommonNames=a, b => allowed_common_names: ["a", "b"]
+ssl.[quorum.]allowedHostnames=a, b => allowed_hosts: ["a", "b"]
+ssl.quorum.allowUnauthenticated=true => contradicts ssl.quorum.allowUnauthenticated
 ssl.[quorum.]crl=true => NotSupported
 ssl.[quorum.]ocsp=true => NotSupported
 ssl.[quorum.]context.supplier.class=a.B => NotSupported
