@@ -53,6 +53,11 @@ impl FirstGrant {
         }
     }
 
+    /// A leader that was heard since has ended that attempt. The next one has the same term, and needs its own tie-break.
+    fn forget_if_led(&mut self, led_at: Option<Instant>) {
+        self.0.take_if(|(_, at)| led_at > Some(*at));
+    }
+
     fn is_within(&self, term: u64, span: Duration, now: Instant) -> bool {
         self.0.is_some_and(|(of, at)| of == term && now < at + span)
     }
@@ -141,7 +146,10 @@ impl ElectionPause {
     }
 
     pub(super) fn on_pre_vote_granted(&self, term: u64, is_to_lower_id: bool) {
+        let led_at = self.contact.led_at();
         let (mut rounds, now) = (self.rounds.lock(), Instant::now());
+        rounds.granted.forget_if_led(led_at);
+        rounds.granted_to_lower.forget_if_led(led_at);
         rounds.granted.note(term, now);
         if is_to_lower_id {
             rounds.granted_to_lower.note(term, now);
