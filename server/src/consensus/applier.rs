@@ -2,7 +2,7 @@
 //!
 //! It decodes entries, gives each its zxid, and hands them to [`Replica::apply`] in chunks. One
 //! critical section applies many entries, but not so many that readers notice, and these have the
-//! thread between two. A chunk that takes long is applied in a [pause](crate::system::pause), so that heartbeats continue.
+//! thread between two. A chunk that takes long is applied in a pause (`system::pause`), so that heartbeats continue.
 
 use std::io;
 use std::ops::RangeInclusive;
