@@ -95,7 +95,9 @@ def reconfigure(lab: Lab, via: ZooServer, *words: object) -> None:
 
 def let_leader_forget(lab: Lab, leader: Server, removed: Server) -> None:
     """A removed server stays in the membership for a moment, which only the log shows."""
-    lab.within(TEMPTATION_S, lambda: re.search(rf"leaving=.*{removed.number}", leader.process.output()))
+    # `quorate serve` logs text, and `quorate etcd` logs JSON.
+    dropped = rf'leaving(=|":).*{removed.number}'
+    lab.within(TEMPTATION_S, lambda: re.search(dropped, leader.process.output()))
 
 
 def kill_second_founder(lab: Lab, servers: Sequence[Server]) -> Server:
