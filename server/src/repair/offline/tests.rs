@@ -8,7 +8,7 @@ use super::check::{Problem, Report, Start, check};
 use super::maker::{BLANK, Maker, data, options, sound};
 use super::merge::{Difference, MergeError, Merged, Source, merge};
 use super::*;
-use crate::storage::log::EntryId;
+use crate::storage::log::{EntryId, RESERVE_FILE};
 use crate::storage::memory::MemoryDisk;
 
 fn folders_on(disk: &MemoryDisk) -> Folders {
@@ -101,6 +101,10 @@ fn damage_is_told_with_file_and_offset_and_the_verdict_is_that_of_a_start() {
     let disk = sound().close();
     let mut refused = 0;
     for (path, contents) in disk.image() {
+        // It only reserves space, and exists only if a background thread has written it by now.
+        if path.ends_with(RESERVE_FILE) {
+            continue;
+        }
         for offset in (0..contents.len()).step_by(397) {
             let damaged = flip(&disk, &path, offset);
             let Ok(folders) = Folders::on(Arc::new(damaged.clone()), data(), data()) else {
