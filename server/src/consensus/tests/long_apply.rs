@@ -8,6 +8,7 @@ use quorate_state::{Command, Configuration};
 use super::*;
 use crate::consensus::read_index::confirm_leadership;
 use crate::replica::Witness;
+use crate::storage::memory::MemoryDisk;
 use crate::system::threads;
 
 const LONG_ENTRY_PATHS: usize = 10_000;
@@ -39,12 +40,15 @@ impl Witness for Holder {
 
 async fn scene() {
     let mut ensemble = Ensemble::of_three();
+    // A leader is rightly replaced if its disk or its process stalls for a second, as they do on a busy test machine. So the
+    // disks are in memory, and the election timeout is long.
     ensemble
         .more
-        .push(("quorate.heartbeatMs", "200".to_owned()));
+        .push(("quorate.heartbeatMs", "1000".to_owned()));
     let holders: [Arc<Holder>; 3] = Default::default();
     let start = |(holder, id): (&Arc<Holder>, usize)| {
         let environment = Environment {
+            disk: Some(Arc::new(MemoryDisk::new())),
             witness: Some(Arc::<Holder>::clone(holder)),
             ..Environment::system()
         };
@@ -71,6 +75,7 @@ async fn scene() {
         leader.propose_own(term, reap, None).await.unwrap();
         index += 1;
         applied(follower, index).await;
+        assert_eq!(follower.term(), term);
     }
     assert!(last_applied(leader) < index);
     let confirmed = confirm_leadership(&leader.raft, &leader.contact).await;
