@@ -40,11 +40,11 @@ impl Witness for Holder {
 
 async fn scene() {
     let mut ensemble = Ensemble::of_three();
-    // A leader is rightly replaced if its disk or its process stalls for a second, as they do on a busy test machine. So the
-    // disks are in memory, and the election timeout is long.
+    // A leader is rightly replaced if its disk or its process stalls, as they do on a busy test machine. So the disks are in
+    // memory, and the election timeout is the longest allowed.
     ensemble
         .more
-        .push(("quorate.heartbeatMs", "1000".to_owned()));
+        .push(("quorate.heartbeatMs", "200".to_owned()));
     let holders: [Arc<Holder>; 3] = Default::default();
     let start = |(holder, id): (&Arc<Holder>, usize)| {
         let environment = Environment {
