@@ -512,6 +512,7 @@ impl Membership {
         };
         self.is_new
             && !self.has_peers()
+            && !peer.listens_for_other_machines()
             && (peer.has_random_port() || self.members.iter().all(is_local))
     }
 
@@ -546,5 +547,39 @@ impl Membership {
         replace(&file, text.as_bytes())
             .map_err(|error| failure!(DataDirectory: "cannot write {}: {error}: check --data-dir", file.display()))?;
         Ok(file)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn bootstraps_immediately(arguments: &str) -> bool {
+        let arguments = arguments.split_whitespace().map(Into::into).collect();
+        let decide = || {
+            let flags = Flags::read(arguments, std::iter::empty())?;
+            let peer = settings::translate(&flags, None)?.peer;
+            Ok::<_, Failure>(of_flags(&flags, &peer)?.is_new_and_local(&peer))
+        };
+        decide().expect("valid flags")
+    }
+
+    #[test]
+    fn an_empty_member_waits_if_it_listens_for_other_machines() {
+        const LOCAL: &str = "--initial-advertise-peer-urls=http://localhost:2380";
+        for (listened, advertised, is_immediate) in [
+            ("", "", true),
+            ("http://127.0.0.1:2380,http://[::1]:2380", "", true),
+            ("unix://host:2380", "", true),
+            ("http://192.0.2.1:0", "", true),
+            ("http://0.0.0.0:2380", LOCAL, true),
+            ("http://0.0.0.0:2380", "", false),
+            ("http://[::]:2380", "", false),
+            ("http://192.0.2.1:2380", "", false),
+            ("http://127.0.0.1:2380,http://192.0.2.1:2380", LOCAL, false),
+        ] {
+            let flags = format!("--listen-peer-urls={listened} {advertised}");
+            assert_eq!(bootstraps_immediately(&flags), is_immediate, "{flags}");
+        }
     }
 }

@@ -144,6 +144,8 @@ pub(super) struct PeerUrls {
     pub(super) listened: Url,
     /// `None` if the flag is missing, which etcd allows once a member has data.
     pub(super) advertised: Option<Url>,
+    /// All listen URLs, of which `listened` is the first.
+    all_listened: Vec<Url>,
 }
 
 impl PeerUrls {
@@ -159,6 +161,22 @@ impl PeerUrls {
     /// Returns true if the system picks the port, which peers therefore cannot know.
     pub(super) fn has_random_port(&self) -> bool {
         self.listened.socket.is_none() && self.listened.port == 0
+    }
+
+    /// Returns true if the listen URLs show that a peer can be on another machine.
+    ///
+    /// `etcdctl member update` can have published such an address, although the flags advertise none. A wildcard does not count
+    /// if the flags name the advertised URL.
+    pub(super) fn listens_for_other_machines(&self) -> bool {
+        self.all_listened.iter().any(|url| {
+            let host = url.host.trim_matches(['[', ']']);
+            let is_wildcard = host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+            let is_remote = match is_wildcard {
+                true => self.advertised.is_none(),
+                false => !Url::is_local_host(host),
+            };
+            is_remote && url.socket.is_none() && url.port != 0
+        })
     }
 }
 
@@ -185,7 +203,8 @@ pub(super) fn name(flags: &Flags) -> &str {
 pub(super) fn translate(flags: &Flags, key_dir: Option<&Path>) -> Result<Translation, Failure> {
     let data_dir = flags.get("data-dir").map(str::to_owned);
     let data_dir = data_dir.unwrap_or_else(|| format!("{}.etcd", name(flags)));
-    let listened = urls(flags, "listen-peer-urls")?.into_iter().next();
+    let all_listened = urls(flags, "listen-peer-urls")?;
+    let listened = all_listened.first().cloned();
     let mut translation = Translation {
         data_dir: PathBuf::from(&data_dir),
         key_dir: key_dir.unwrap_or(Path::new(&data_dir)).to_owned(),
@@ -194,6 +213,7 @@ pub(super) fn translate(flags: &Flags, key_dir: Option<&Path>) -> Result<Transla
             advertised: urls(flags, "initial-advertise-peer-urls")?
                 .into_iter()
                 .next(),
+            all_listened,
         },
         overrides: Vec::new(),
         notes: Vec::new(),
