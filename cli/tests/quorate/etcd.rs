@@ -266,6 +266,20 @@ fn a_check_fails_as_the_start_does_and_changes_nothing() {
 }
 
 #[test]
+fn a_second_start_leaves_the_files_of_a_running_member_alone() {
+    let lab = Lab::new();
+    let member = lab.start("a", &member_flags("a", &["a"]));
+    member.until_writable();
+    let saved = || fs::read_to_string(lab.path("a.etcd/members.cfg")).unwrap();
+    let before = saved();
+    let flags = member_flags("b", &["b"])
+        + " --name=b --data-dir=a.etcd --listen-client-urls=unixs://b.sock --auto-tls";
+    said(&lab.etcd(&flags).output().unwrap(), 3);
+    assert_eq!(saved(), before);
+    assert!(!lab.path("a.etcd/tls.crt").exists());
+}
+
+#[test]
 fn the_proxies_are_refused_by_name() {
     let lab = Lab::new();
     for proxy in ["gateway", "grpc-proxy"] {

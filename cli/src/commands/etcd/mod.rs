@@ -14,9 +14,12 @@ mod tls;
 
 use std::ffi::OsString;
 use std::io::Write as _;
+use std::path::Path;
 
 use clap::Args as _;
 use quorate_server::config::{ConfigWarning, FullConfig, Override};
+use quorate_server::offline::Folders;
+use quorate_server::storage::StorageError;
 use quorate_server::{Server, build};
 use tempfile::TempDir;
 
@@ -87,6 +90,9 @@ fn serve_or_check(flags: &Flags) -> Result<Exit, Failure> {
             false => tracing::warn!("{note}"),
         }
     }
+    if !is_check {
+        refuse_locked(&translated.data_dir)?;
+    }
     make_data_dir(&translated.key_dir).map_err(
         |error| failure!(DataDirectory: "cannot create {}: {error}: check --data-dir", translated.key_dir.display()),
     )?;
@@ -114,6 +120,15 @@ fn serve_or_check(flags: &Flags) -> Result<Exit, Failure> {
         renumber.check();
     }
     ended
+}
+
+/// A running server reloads the links to its certificates and its saved members, so a second start must not change them.
+/// The server reports any other fault of the directory.
+fn refuse_locked(data_dir: &Path) -> Result<(), Failure> {
+    match Folders::lock(data_dir, data_dir) {
+        Err(error @ StorageError::Locked { .. }) => Err(Failure::new(Exit::DataDirectory, error)),
+        _ => Ok(()),
+    }
 }
 
 fn load(
