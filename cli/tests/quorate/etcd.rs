@@ -280,6 +280,19 @@ fn a_second_start_leaves_the_files_of_a_running_member_alone() {
 }
 
 #[test]
+fn a_member_restarts_although_its_saved_members_cannot_be_rewritten() {
+    let (lab, flags) = (Lab::new(), member_flags("a", &["a"]));
+    lab.start("a", &flags).until_writable();
+    // This fails the write, as a full disk does.
+    fs::create_dir(lab.path("a.etcd/members.cfg.tmp")).unwrap();
+    lab.start("a", &flags).until_writable();
+    let moved = member_flags("b", &["b"]).replace(":1", ":2")
+        + " --data-dir=a.etcd --listen-client-urls=unix://a.sock";
+    let output = lab.etcd(&moved).output().unwrap();
+    assert_names(&said(&output, 3), &["members.cfg"]);
+}
+
+#[test]
 fn the_proxies_are_refused_by_name() {
     let lab = Lab::new();
     for proxy in ["gateway", "grpc-proxy"] {

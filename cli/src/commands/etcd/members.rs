@@ -533,7 +533,7 @@ impl Membership {
         lines.chain(own).collect()
     }
 
-    /// Returns the file that it has written.
+    /// Returns the file that has the lines.
     pub(super) fn save(&self, data_dir: &Path) -> Result<PathBuf, Failure> {
         let file = data_dir.join(LINES_FILE);
         let lines: String = self.members.iter().map(|it| format!("{it}\n")).collect();
@@ -544,8 +544,15 @@ impl Membership {
         if std::fs::read_to_string(&file).is_ok_and(|saved| saved == text) {
             return Ok(file);
         }
-        replace(&file, text.as_bytes())
-            .map_err(|error| failure!(DataDirectory: "cannot write {}: {error}: check --data-dir", file.display()))?;
+        if let Err(error) = replace(&file, text.as_bytes()) {
+            // A member must restart on a full disk. Its log has the other members, so only its own line must be current.
+            let has_own =
+                |saved: Vec<Member>| self.own_member().is_some_and(|it| saved.contains(it));
+            if !DataDir::is_used(data_dir) || !read_lines(&file).is_ok_and(has_own) {
+                bail!(DataDirectory: "cannot write {}: {error}: check --data-dir", file.display());
+            }
+            tracing::warn!(%error, "cannot update {}: keeping the saved members", file.display());
+        }
         Ok(file)
     }
 }
