@@ -116,6 +116,12 @@ pub(crate) async fn problem(
     if server.writes() == Writes::Refused {
         return Some("the log disk is full".to_owned());
     }
+    // Like NOSPACE, this must not fail `/readyz`: the operator needs the server to delete data.
+    if needs_space && server.is_low_on_memory() {
+        return Some(
+            "the server is close to its memory limit, and rejects writes that add data".to_owned(),
+        );
+    }
     match tokio::time::timeout(READ_PATIENCE, server.catch_up_kv()).await {
         Ok(Ok(())) => None,
         Ok(Err(error)) => Some(format!("RANGE ERROR:{error}")),

@@ -109,6 +109,12 @@ impl Services {
         *self.inside.memory_budget.get_or_init(of)
     }
 
+    /// Returns true if this server is so close to its memory limit that it rejects every write that adds data.
+    #[doc(hidden)]
+    pub fn is_low_on_memory(&self) -> bool {
+        self.backstop().rejects_growth()
+    }
+
     pub(crate) fn memory_shortage(&self) -> Option<MemoryShortage> {
         self.memory_budget().shortage(self.stored_bytes())
     }

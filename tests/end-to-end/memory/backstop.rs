@@ -115,6 +115,9 @@ fn new_clients_are_refused_near_the_limit_while_the_server_applies_the_writes_of
 
     assert_has(&scene.ensemble.log(1), "lock contenders");
     assert_has(&scene.ensemble.word(1, "peer").unwrap(), "low-memory");
+    let etcd_port = scene.gateway.address;
+    let probe = |path| http::get(etcd_port, path).unwrap().status;
+    assert_eq!((probe("/health"), probe("/readyz")), (503, 200));
     let address = scene.ensemble.address(1);
     assert!(Connection::open(address, SESSION_MS).is_err());
     let code = first_refusal(1, |_| scene.stream::<WatchResponse>(WATCH, &watch("a")));
@@ -136,6 +139,7 @@ fn new_clients_are_refused_near_the_limit_while_the_server_applies_the_writes_of
 
     drop(watchers);
     until_accepted(|| holder.ask(&create("/a", b"", PERSISTENT)).code());
+    until_accepted(|| i32::from(probe("/health") != 200));
     scene.stream::<WatchResponse>(WATCH, &watch("a")).unwrap();
     scene.ensemble.check_running().unwrap();
 }
