@@ -225,6 +225,10 @@ fn a_check_fails_as_the_start_does_and_changes_nothing() {
         &run("--check --force-new-cluster --listen-client-urls=unixs://a.sock --auto-tls"),
         0,
     );
+    said(
+        &run("--check --data-dir=new --listen-client-urls=unix://new/a.sock,unix://new/a.sock"),
+        0,
+    );
     assert_eq!(fs::read_dir(lab.0.path()).unwrap().count(), 2);
     for (flags, code, fact) in [
         ("--max-request-bytes=104857600", 2, "--max-request-bytes"),
@@ -290,6 +294,62 @@ fn a_member_restarts_although_its_saved_members_cannot_be_rewritten() {
         + " --data-dir=a.etcd --listen-client-urls=unix://a.sock";
     let output = lab.etcd(&moved).output().unwrap();
     assert_names(&said(&output, 3), &["members.cfg"]);
+}
+
+#[test]
+fn a_check_finds_what_is_in_the_way_of_the_sockets_and_certificates() {
+    let lab = Lab::new();
+    for directory in ["damaged/fixtures/client", "taken"] {
+        fs::create_dir_all(lab.path(directory)).unwrap();
+    }
+    for file in [
+        "file:1",
+        "damaged/fixtures/client/cert.pem",
+        "damaged/fixtures/client/key.pem",
+        "taken/tls.crt",
+    ] {
+        fs::write(lab.path(file), "data").unwrap();
+    }
+    symlink("missing", lab.path("dangling")).unwrap();
+    let base = "--listen-client-urls=unixs://a.sock --auto-tls --listen-peer-urls=unix://a:1";
+    let (url, long) = (
+        format!("http://127.0.0.1:{}", reserve_port()),
+        "x".repeat(200),
+    );
+    for (flags, code) in [
+        ("--listen-client-urls=unix://file:1", 3),
+        ("--listen-peer-urls=unix://file:1", 3),
+        ("--listen-metrics-urls=unix://a.sock", 3),
+        (&format!("--listen-client-urls=unix://{long}"), 3),
+        (
+            &format!("--listen-client-urls={url} --listen-metrics-urls={url}"),
+            4,
+        ),
+        (
+            &format!("--listen-client-urls={url} --listen-peer-urls={url}"),
+            4,
+        ),
+        ("--data-dir=damaged", 2),
+        ("--data-dir=taken", 3),
+        ("--data-dir=dangling", 3),
+    ] {
+        for mode in ["--check", ""] {
+            said(
+                &lab.etcd(&format!("{base} {flags} {mode}"))
+                    .output()
+                    .unwrap(),
+                code,
+            );
+        }
+    }
+}
+
+#[test]
+fn a_configuration_file_cannot_turn_a_start_into_a_check() {
+    let lab = Lab::new();
+    let keys = "check: true\nversion: 3\nlisten-client-urls: unix://a.sock\nlisten-peer-urls: unix://a:1\n";
+    fs::write(lab.path("etcd.yaml"), keys).unwrap();
+    lab.start("a", "--config-file=etcd.yaml").until_writable();
 }
 
 #[test]

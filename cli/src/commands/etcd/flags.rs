@@ -257,7 +257,7 @@ impl Flags {
             value => scalar(value),
         };
         let source = format!("{key} in {path}");
-        match find(key) {
+        match find(key).filter(|it| !ACTIONS.contains(&it.name)) {
             Some(known) => self.set(known.name, &text, &source),
             None if text.is_empty() => {}
             None => self

@@ -119,8 +119,15 @@ impl Display for Url {
 }
 
 pub(super) fn urls(flags: &Flags, name: &str) -> Result<Vec<Url>, Failure> {
-    let urls: Result<_, _> = flags.list(name).into_iter().map(Url::parse).collect();
-    urls.map_err(|why| flags.invalid(name, why))
+    let mut urls = Vec::new();
+    for text in flags.list(name) {
+        let url = Url::parse(text).map_err(|why| flags.invalid(name, why))?;
+        // As in etcd, a repeated URL counts once.
+        if !urls.contains(&url) {
+            urls.push(url);
+        }
+    }
+    Ok(urls)
 }
 
 fn joined(urls: &[Url]) -> String {
@@ -562,6 +569,11 @@ impl Translation {
     pub(super) fn link_keys(&mut self) -> Result<(), Failure> {
         self.self_signed.iter().try_for_each(SelfSigned::create)?;
         for (link, target) in self.links.drain(..) {
+            // A check makes its links elsewhere, but fails for a file that is in the way of the real one.
+            let real = self.data_dir.join(link.file_name().unwrap_or_default());
+            if real.exists() && !real.is_symlink() {
+                bail!(DataDirectory: "cannot create the link {}: a file has that name: rename the file", real.display());
+            }
             relink(&link, &target).map_err(
                 |error| failure!(DataDirectory: "cannot create the link {}: {error}: check --data-dir", link.display()),
             )?;
@@ -574,7 +586,6 @@ fn relink(link: &Path, target: &Path) -> io::Result<()> {
     match fs::read_link(link) {
         Ok(found) if found == target => return Ok(()),
         Ok(_) => fs::remove_file(link)?,
-        // A file of that name that is not a link is the operator's, and fails the next step.
         Err(_) => {}
     }
     std::os::unix::fs::symlink(target, link)

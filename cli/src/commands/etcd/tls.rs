@@ -45,6 +45,8 @@ pub(super) struct SelfSigned {
     pub(super) key: PathBuf,
     hosts: Vec<String>,
     days: u32,
+    /// Both files exist, and the certificate has not expired.
+    is_kept: bool,
 }
 
 /// `prefix` is empty for clients, and `peer-` for peers. As in etcd, a given certificate takes precedence.
@@ -108,14 +110,25 @@ impl Translation {
         }
         hosts.sort();
         hosts.dedup();
-        let directory = std::path::absolute(self.key_dir.join("fixtures").join(side));
-        let directory = directory.map_err(|error| flags.invalid("data-dir", error))?;
-        Ok(Some(SelfSigned {
-            certificate: directory.join("cert.pem"),
-            key: directory.join("key.pem"),
-            hosts,
-            days: years.min(VALIDITY_YEARS_MAX) * 365,
-        }))
+        let below = |parent: &Path| {
+            let directory = std::path::absolute(parent.join("fixtures").join(side));
+            let directory = directory.map_err(|error| flags.invalid("data-dir", error))?;
+            Ok::<_, Failure>(SelfSigned {
+                certificate: directory.join("cert.pem"),
+                key: directory.join("key.pem"),
+                hosts: hosts.clone(),
+                days: years.min(VALIDITY_YEARS_MAX) * 365,
+                is_kept: false,
+            })
+        };
+        // A check loads the files that a start would keep.
+        let mut existing = below(&self.data_dir)?;
+        existing.is_kept =
+            existing.key.exists() && existing.certificate.exists() && !existing.has_expired();
+        match existing.is_kept {
+            true => Ok(Some(existing)),
+            false => below(&self.key_dir).map(Some),
+        }
     }
 
     pub(super) fn add_peer_trust(&mut self, flags: &Flags) -> Result<(), Failure> {
@@ -166,7 +179,7 @@ fn system_ca_file() -> Option<PathBuf> {
 impl SelfSigned {
     /// Creates the files, unless both exist and the certificate has not expired. Clients may have a copy of it.
     pub(super) fn create(&self) -> Result<(), Failure> {
-        if self.key.exists() && self.certificate.exists() && !self.has_expired() {
+        if self.is_kept {
             return Ok(());
         }
         let path = self.certificate.display();

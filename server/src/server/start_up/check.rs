@@ -2,6 +2,8 @@
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
+use std::os::unix::fs::FileTypeExt as _;
+use std::os::unix::net::SocketAddr as UnixAddress;
 use std::path::Path;
 
 use rustix::fs::{Access, access};
@@ -11,34 +13,97 @@ use crate::config::{FullConfig, ListenAddress};
 use crate::security::tls::ServerTls;
 use crate::storage::StorageError;
 
-/// Checks that the certificates load, that the addresses belong to this machine, and that the directories are writable.
+/// Checks that the certificates load, that the addresses can be bound together, and that the directories are writable.
 pub(crate) fn check(full: &FullConfig) -> Result<(), StartError> {
     let (config, options) = (&full.config, &full.extra.etcd);
     ServerTls::load(config, &full.extra, &[])?;
     let further = options.listeners.iter().chain(&options.metrics_listeners);
-    for address in further.map(|it| it.address).chain(config.etcd.address) {
-        check_local(address).map_err(|source| StartError::Bind { address, source })?;
+    let plain = Some(config.client_address).filter(|_| !config.tls.secure_clients_only);
+    let zookeeper = plain.into_iter().chain(config.tls.secure_client_address);
+    let zookeeper = zookeeper.filter(|_| full.extra.zookeeper_port_enabled);
+    let mut taken = Vec::new();
+    for address in further
+        .map(|it| it.address)
+        .chain(config.etcd.address)
+        .chain(zookeeper)
+    {
+        check_address(address, &taken).map_err(|source| StartError::Bind { address, source })?;
+        taken.push(address);
     }
+    let mut sockets: Vec<&Path> = options.sockets.iter().map(|it| &*it.path).collect();
+    // The peer port binds addresses that overlap only once, so they are not compared with each other.
     for listener in &options.peer_listeners {
-        let checked = match listener {
-            ListenAddress::Tcp(address) => check_local(*address),
-            ListenAddress::Unix(_) => Ok(()),
-        };
-        checked.map_err(|source| StartError::BindPeers {
-            address: listener.to_string(),
-            source,
-        })?;
+        match listener {
+            ListenAddress::Tcp(address) => {
+                check_address(*address, &taken).map_err(|source| StartError::BindPeers {
+                    address: listener.to_string(),
+                    source,
+                })?;
+            }
+            ListenAddress::Unix(path) => sockets.push(path),
+        }
     }
-    for socket in &options.sockets {
-        let directory = socket.path.parent().unwrap_or(&socket.path);
-        check_writable(directory).map_err(StorageError::during("create", &socket.path))?;
+    for (index, path) in sockets.iter().enumerate() {
+        check_socket(path, &sockets[..index], &config.data_dir)?;
     }
     for directory in [&config.data_dir, &config.log_dir] {
         let mut parents = directory.ancestors();
-        let existing = parents.find(|it| it.exists()).unwrap_or(Path::new(""));
-        check_writable(existing).map_err(StorageError::during("write to", directory))?;
+        // A link without a target counts, because no directory can be created in its place.
+        let existing = parents.find(|it| it.symlink_metadata().is_ok());
+        check_writable(existing.unwrap_or(Path::new("")))
+            .map_err(StorageError::during("write to", directory))?;
     }
     Ok(())
+}
+
+/// `taken` are the other addresses of this server.
+fn check_address(address: SocketAddr, taken: &[SocketAddr]) -> io::Result<()> {
+    // On Linux, a wildcard takes its port on the addresses of both families.
+    let covers = |it: &SocketAddr| cfg!(target_os = "linux") && it.ip().is_unspecified();
+    let overlaps = |other: &&SocketAddr| {
+        other.port() == address.port() && (**other == address || covers(other) || covers(&address))
+    };
+    match taken.iter().find(overlaps).filter(|it| it.port() != 0) {
+        Some(other) => {
+            let reason = format!("this server is also configured to listen on {other}");
+            Err(io::Error::new(io::ErrorKind::AddrInUse, reason))
+        }
+        None => check_local(address),
+    }
+}
+
+/// A socket at `path` is no fault: it may belong to the process that this server replaces.
+fn check_socket(path: &Path, taken: &[&Path], data_dir: &Path) -> Result<(), StorageError> {
+    let refuse = |reason: &str| {
+        Err(StorageError::refused(
+            "listen on",
+            path,
+            &reason,
+            "choose another path for the socket",
+        ))
+    };
+    if UnixAddress::from_pathname(path).is_err() {
+        return refuse("the path is too long for a Unix socket");
+    }
+    if taken.contains(&path) {
+        return refuse("two listen URLs name it");
+    }
+    if path
+        .symlink_metadata()
+        .is_ok_and(|it| !it.file_type().is_socket())
+    {
+        return refuse("it exists, and is not a socket");
+    }
+    let directory = path.parent().unwrap_or(path);
+    match check_writable(directory) {
+        // The start creates the data directory first.
+        Err(error)
+            if error.kind() == io::ErrorKind::NotFound && data_dir.starts_with(directory) =>
+        {
+            Ok(())
+        }
+        checked => checked.map_err(StorageError::during("create", path)),
+    }
 }
 
 /// The port itself is still in use.
