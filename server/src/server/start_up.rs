@@ -237,7 +237,8 @@ impl Start {
         }
         let found = match outcome {
             Outcome::Install(first) => {
-                data::install(dir, &first, config, now_ms)?;
+                let starts_short = !listens && !peer_side.has_others();
+                data::install(dir, &first, config, starts_short, now_ms)?;
                 zookeeper.note_migrated(dir.places().1)?;
                 Found::Founded
             }

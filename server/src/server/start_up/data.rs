@@ -17,6 +17,9 @@ use crate::storage::log::{Log, LogOptions, SavedVote};
 use crate::storage::snapshots::SnapshotStore;
 use crate::storage::{DataDir, Identity, StorageError};
 
+/// Takes a few milliseconds to prepare. Later segments grow to the configured size.
+const SHORT_SEGMENT_BYTES: u64 = 1 << 20;
+
 /// The files of a data directory, opened.
 pub(crate) struct Data {
     pub(crate) identity: Identity,
@@ -184,18 +187,25 @@ fn raise_term(log: &Log, loaded: &Loaded, server: u64) -> Result<(), StorageErro
 }
 
 /// Makes a snapshot the data of a voter. Whatever the directory held is set aside, in one atomic step.
+///
+/// With `starts_short`, the log begins with a short segment, which saves most of the time that a start takes.
 pub(crate) fn install(
     dir: &mut DataDir,
     first: &FirstData,
     config: &Config,
+    starts_short: bool,
     wall_ms: i64,
 ) -> Result<(), StorageError> {
+    let mut options = log_options(config);
+    if starts_short {
+        options.segment_bytes = options.segment_bytes.min(SHORT_SEGMENT_BYTES);
+    }
     let fill = |dir: &mut DataDir| {
         dir.joining().set(false)?;
         dir.set_continued(first.continued);
         dir.set_origin(first.origin.map(Origin::to_stored));
         let covered = first.snapshot.info().last.unwrap_or_default();
-        dir.initialize_after(first.identity, &log_options(config), covered, |snapshots| {
+        dir.initialize_after(first.identity, &options, covered, |snapshots| {
             snapshots.copy(&first.snapshot).map(drop)
         })
     };

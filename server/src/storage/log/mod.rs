@@ -245,6 +245,8 @@ struct Inner {
     lacks_room: bool,
     /// Other files that have to stay where they are, with their paths.
     watched: Vec<(PathBuf, Arc<dyn File>)>,
+    /// Written bytes in the current segment.
+    used: u64,
     /// Free bytes in the current segment.
     remaining: u64,
     stats: LogStats,

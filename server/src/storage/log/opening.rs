@@ -123,6 +123,7 @@ impl Log {
             view,
             files,
             reserve,
+            used: position.used(),
             remaining: position.remaining(),
             ..Inner::default()
         };

@@ -46,7 +46,9 @@ impl Shared {
                 if inner.stop.is_some() || inner.failed.is_some() {
                     return None;
                 }
-                self.options.segment_bytes.saturating_sub(inner.remaining)
+                // In proportion, if the next segment is longer than the current one.
+                let current = (inner.used + inner.remaining).max(1);
+                inner.used.saturating_mul(length.div_ceil(current))
             };
             let target = used.saturating_mul(2).min(length);
             let is_enough = target >= zeroed.saturating_add(PIECE).min(length);

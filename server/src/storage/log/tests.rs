@@ -1328,3 +1328,17 @@ fn what_a_serving_thread_writes_is_durable_and_sealed_like_all_else() {
     let last = id(1, append_until_one_is_written_here(&runtime, &log) - 1);
     assert_eq!(after_a_power_cut(&disk).state().last, Some(last));
 }
+
+#[test]
+fn segments_grow_from_a_short_first_one_to_the_configured_length() {
+    let disk = new_disk(&small());
+    let options = LogOptions {
+        segment_bytes: 48 << 10,
+        ..small()
+    };
+    let log = try_open(&disk, &options).unwrap();
+    append_each(&log, 120, 1 << 10);
+    let kib = [1, 2, 3, 4, 5].map(|n| disk.contents(&segment_path(n)).unwrap().len() >> 10);
+    assert_eq!(kib, [8, 16, 32, 48, 48]);
+    assert_eq!(after_a_power_cut(&disk).state().last, Some(id(1, 119)));
+}

@@ -77,6 +77,10 @@ impl Position {
         (position, view, files)
     }
 
+    pub(crate) fn used(&self) -> u64 {
+        self.offset
+    }
+
     pub(crate) fn remaining(&self) -> u64 {
         free_after(&self.segment, self.offset)
     }
@@ -575,7 +579,7 @@ impl Writer {
                 .add_run(run, limit, self.current.truncations == 0);
         }
         inner.queued_bytes -= self.current.bytes;
-        inner.remaining = self.position.remaining();
+        (inner.used, inner.remaining) = (self.position.used(), self.position.remaining());
         inner
             .view
             .evict(shared.options.cache_bytes_max, &mut evicted);
@@ -661,10 +665,12 @@ impl Writer {
         Ok(())
     }
 
+    /// A log that began with a short segment doubles the length each time, so that the next segment is ready in time.
     fn ask_for_next_segment(&self, inner: &mut Inner) {
+        let doubled = self.position.segment.length.saturating_mul(2);
         let job = Job::Prepare {
             sequence: self.position.segment.sequence + 1,
-            length: self.shared.options.segment_bytes,
+            length: self.shared.options.segment_bytes.min(doubled),
         };
         self.shared.ask(inner, job);
     }
