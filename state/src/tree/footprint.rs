@@ -16,6 +16,8 @@ const ENDING_BYTES: u64 = 112;
 impl DataTree {
     pub(crate) fn footprint(&self) -> Footprint {
         let totals = self.totals;
+        // The allocator rounds each path up to a size class, by as much as a quarter.
+        let path_bytes = totals.ephemeral_path_bytes + totals.ephemeral_path_bytes / 4;
         Footprint {
             stored_bytes: self.heap.bytes()
                 + self.acl_uses.bytes()
@@ -23,7 +25,7 @@ impl DataTree {
                 + self.child_list_ids.in_use() * CHILD_LIST_BYTES
                 + totals.ephemerals * EPHEMERAL_BYTES
                 + self.due.len() as u64 * DUE_BYTES,
-            deletion_bytes: totals.ephemerals * ENDING_BYTES + totals.ephemeral_path_bytes,
+            deletion_bytes: totals.ephemerals * ENDING_BYTES + path_bytes,
         }
     }
 }

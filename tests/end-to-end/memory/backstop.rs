@@ -56,7 +56,8 @@ fn growth_is_refused_near_the_limit_while_sessions_reads_and_releases_continue()
     let count = until_refused(DATA_BYTES, |n| {
         session.ask(&create(&path(n), &data, PERSISTENT)).code()
     });
-    assert!(count * DATA_BYTES > LIMIT_BYTES / 3, "{count}");
+    // The data may always take a third of the limit, so only a write that passes that mark may be refused.
+    assert!((count + 1) * DATA_BYTES > LIMIT_BYTES / 3, "{count}");
     let code = first_refusal(100, |n| scene.write(PUT, &put(n, 8, MIB)));
     assert_eq!(code, Code::ResourceExhausted);
     assert!(scene.metric("quorate_memory_rejected_total") >= 2);

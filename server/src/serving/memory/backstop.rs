@@ -149,8 +149,10 @@ pub(super) async fn measure(server: &Arc<Services>) {
         if let Some(reading) = read(server, limit) {
             let mut headroom = pressure.judge(reading);
             if let Some((used, limit)) = process::data_space_bytes() {
-                let room = address_space.data_headroom(used, limit, reading.footprint);
-                headroom.data = headroom.data.min(room);
+                let stored = reading.footprint.stored_bytes;
+                headroom.data = headroom
+                    .data
+                    .min(address_space.data_headroom(used, limit, stored));
             }
             server.backstop().set(headroom);
             let is_short = (headroom.data < 0, headroom.clients < 0);

@@ -80,25 +80,24 @@ impl Pressure {
 /// Limits the stored data under `ulimit -d`, where an allocation can fail long before that much memory is resident.
 ///
 /// The allocator reuses address space but does not return it. So the data may always grow back to the size that it had when
-/// the address space last grew near its limit. That size includes what deleting the data would take.
+/// the address space last grew near its limit.
 #[derive(Debug, Default)]
 pub(super) struct AddressSpace {
     peak: u64,
-    needed_at_peak: u64,
+    stored_at_peak: u64,
 }
 
 impl AddressSpace {
     /// Returns the bytes by which the data may still grow.
-    pub(super) fn data_headroom(&mut self, used: u64, limit: u64, data: Footprint) -> i64 {
-        let needed = data.stored_bytes.saturating_add(data.deletion_bytes);
+    pub(super) fn data_headroom(&mut self, used: u64, limit: u64, stored: u64) -> i64 {
         if used > self.peak {
-            (self.peak, self.needed_at_peak) = (used, needed);
+            (self.peak, self.stored_at_peak) = (used, stored);
         }
         // A stored byte can take two bytes of address space.
         let unused = (signed(limit - (limit / 5).min(RESERVE_BYTES_MAX)) - signed(used)) / 2;
         // A peak that large requests caused must not keep a small store from growing.
-        let reusable = signed(self.needed_at_peak.max(limit / 3)) - signed(needed) - 1;
-        (unused - signed(data.deletion_bytes)).max(reusable)
+        let reusable = signed(self.stored_at_peak.max(limit / 3)) - signed(stored) - 1;
+        unused.max(reusable)
     }
 }
 
@@ -117,32 +116,19 @@ mod tests {
             (810, 450),
             (830, 400),
         ];
-        let grows = readings
-            .map(|(used, stored)| space.data_headroom(used, 1_000, footprint(stored, 0)) >= 0);
+        let grows = readings.map(|(used, stored)| space.data_headroom(used, 1_000, stored) >= 0);
         assert_eq!(grows, [true, false, true, true, false, false]);
-        assert!(space.data_headroom(900, 1_000, footprint(10, 0)) > 300);
-    }
-
-    #[test]
-    fn growth_stops_while_the_address_space_can_still_hold_a_delete_of_all_data() {
-        let mut space = AddressSpace::default();
-        let grows = [0, 300, 340]
-            .map(|deletion| space.data_headroom(500, 1_000, footprint(10, deletion)) >= 0);
-        assert_eq!(grows, [true, true, false]);
-    }
-
-    fn footprint(stored: u64, deletion: u64) -> Footprint {
-        let mut footprint = Footprint::default();
-        (footprint.stored_bytes, footprint.deletion_bytes) = (stored, deletion);
-        footprint
+        assert!(space.data_headroom(900, 1_000, 10) > 300);
     }
 
     /// With a limit of 1,000, which makes a reserve of 200.
     fn judge(pressure: &mut Pressure, used: u64, stored: u64, deletion: u64) -> Headroom {
+        let mut footprint = Footprint::default();
+        (footprint.stored_bytes, footprint.deletion_bytes) = (stored, deletion);
         pressure.judge(Reading {
             limit: 1_000,
             used,
-            footprint: footprint(stored, deletion),
+            footprint,
         })
     }
 
