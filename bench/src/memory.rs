@@ -4,7 +4,7 @@
 //! an election. Small keys are the worst case, because each needs a tombstone when it is deleted.
 
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use crate::etcd::message::{
 };
 use crate::etcd::{self, COMPACT, DELETE_RANGE, PUT, RANGE, TXN, TXN_OPERATIONS_MAX, WATCH};
 use crate::servers::{Programs, Servers, System};
-use crate::session::Session;
+use crate::session::{SILENCE_MAX, Session};
 use crate::table::markdown;
 use crate::workload::{create, set_data};
 use crate::{machine, report_progress};
@@ -68,6 +68,15 @@ enum Step {
     Compact,
     LargePuts,
     Revoke,
+}
+
+impl Step {
+    fn creates_znodes(self) -> bool {
+        matches!(
+            self,
+            Self::LargeZnodeWrites | Self::RecursiveDelete | Self::SessionClose
+        )
+    }
 }
 
 const STEPS: [(&str, Step); 18] = [
@@ -120,6 +129,9 @@ pub(crate) async fn memory(args: &MemoryArgs) -> Result<String> {
     let (mut term, mut rows) = (scene.term().await?, Vec::new());
     let mut elections = Vec::new();
     for (name, step) in STEPS {
+        if step.creates_znodes() {
+            scene.wait_for_headroom().await.context(name)?;
+        }
         scene
             .servers
             .pids()
@@ -209,11 +221,30 @@ impl Scene {
     /// Waits until all servers have applied everything, and returns the term.
     async fn term(&mut self) -> Result<u64> {
         for index in 0..3 {
-            let (address, patience) = (self.etcd_address(index), crate::session::SILENCE_MAX);
+            let (address, patience) = (self.etcd_address(index), SILENCE_MAX);
             let check = || self.servers.check_running();
             crate::servers::wait(address, true, Instant::now(), patience, check).await?;
         }
         etcd::term(self.etcd_address(0)).await
+    }
+
+    /// Waits until the leader has released the memory of the previous step, and accepts a large znode.
+    async fn wait_for_headroom(&mut self) -> Result<()> {
+        let leader = self.servers.leader().await?;
+        let mut session = Session::open(self.servers.addresses[leader]).await?;
+        let probe = Request::Create(Create {
+            flags: EPHEMERAL,
+            ..create("/probe".to_owned(), &vec![1; DATA_BYTES_MAX])
+        });
+        let since = Instant::now();
+        while session.call(&probe).await?.0 != 0 {
+            ensure!(
+                since.elapsed() < SILENCE_MAX,
+                "the leader still refuses writes"
+            );
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+        session.close().await
     }
 
     async fn play(&mut self, step: Step) -> Result<String> {
