@@ -95,6 +95,12 @@ impl State {
         self.incarnations.get(&server).copied()
     }
 
+    /// The incarnations of all admitted servers.
+    #[doc(hidden)]
+    pub fn incarnations(&self) -> &BTreeMap<u64, u64> {
+        &self.incarnations
+    }
+
     /// The key-value store, once it is open.
     pub fn kv(&self) -> Option<&Store> {
         self.kv.as_deref()

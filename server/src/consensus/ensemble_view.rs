@@ -82,7 +82,7 @@ impl EnsembleView for Consensus {
     }
 
     fn has_kv(&self) -> bool {
-        self.replica.inspect(|state| state.kv().is_some())
+        self.replica.handshake_facts().has_kv()
     }
 
     fn is_full(&self) -> bool {

@@ -379,7 +379,7 @@ impl Consensus {
 
     /// The incarnation of `server`'s data that the ensemble has agreed on.
     fn known_incarnation(&self, server: u64) -> Option<u64> {
-        self.replica.inspect(|state| state.incarnation_of(server))
+        self.replica.handshake_facts().incarnation_of(server)
     }
 
     /// Resolves when another ensemble replaces this server's, so that the server has to restart. Cancel safe.

@@ -13,6 +13,7 @@ pub mod budget;
 pub mod checkpoints;
 mod events;
 pub(crate) mod extensions;
+mod handshake_facts;
 mod kv;
 mod listing;
 mod long_work;
@@ -53,6 +54,7 @@ use crate::system::pause::Pause;
 use checkpoints::{Checkpoints, Digests};
 use events::{EVENTS_AT_ONCE, Watches};
 use extensions::Extensions;
+use handshake_facts::HandshakeFacts;
 use kv::Kv;
 use responder::Responder;
 
@@ -129,6 +131,7 @@ pub struct Replica {
     skip_acl: bool,
     state: RwLock<State>,
     pause: Arc<Pause>,
+    handshake_facts: HandshakeFacts,
     watches: Mutex<Watches>,
     /// Whether events are pending for anybody, for those who have no other need of the watches. Becomes true
     /// under the state's lock only.
@@ -176,6 +179,7 @@ impl Replica {
             server,
             skip_acl,
             pause,
+            handshake_facts: HandshakeFacts::of(&state),
             kv: Kv::new(&state, clock.monotonic_ms()),
             kv_connection: 0,
             locks: Arc::new(locks),
@@ -221,6 +225,10 @@ impl Replica {
         &self.extensions
     }
 
+    pub(crate) fn handshake_facts(&self) -> &HandshakeFacts {
+        &self.handshake_facts
+    }
+
     pub(crate) fn locks(&self) -> &Arc<Locks> {
         &self.locks
     }
@@ -250,6 +258,7 @@ impl Replica {
             self.checkpoints.lock().clear();
             self.metrics.lock_directories.clear();
             *current = state;
+            self.handshake_facts.update(&current);
             current.keep_history(self.extensions.history_bytes);
             if let Some(witness) = &self.witness {
                 witness.on_replace(&current);
@@ -620,6 +629,7 @@ impl Replica {
                 &mut tally,
             );
         }
+        self.handshake_facts.update(&state);
         self.kv.publish(&state);
         let exceeding = state.soft_quota_exceeded_count() - soft_quotas_exceeded;
         if self.deliver(&mut watches, EVENTS_AT_ONCE) {

@@ -6,6 +6,7 @@ use quorate_protocol::Zxid;
 use quorate_state::{Command, Configuration};
 
 use super::*;
+use crate::consensus::peer_admission::EnsembleView;
 use crate::consensus::read_index::confirm_leadership;
 use crate::replica::Witness;
 use crate::storage::memory::MemoryDisk;
@@ -78,6 +79,9 @@ async fn scene() {
         assert_eq!(follower.term(), term);
     }
     assert!(last_applied(leader) < index);
+    // A peer handshake needs these. If it had to wait, the leader's links would look broken, and it would hand over.
+    assert!(EnsembleView::incarnation_of(leader, follower.author.server).is_some());
+    assert!(!EnsembleView::has_kv(leader));
     let confirmed = confirm_leadership(&leader.raft, &leader.contact).await;
     assert!(confirmed >= Some(index));
 
