@@ -279,14 +279,7 @@ impl Scene {
                 }
             }
             Step::Restart => self.servers.restart().await?,
-            Step::Compact => {
-                let (action, alarm, physical) = (2, 1, true);
-                let revision = etcd::revision(address).await?;
-                channel
-                    .discard(COMPACT, &PhysicalCompact { revision, physical })
-                    .await?;
-                channel.discard(ALARM, &Alarm { action, alarm }).await?;
-            }
+            Step::Compact => compact(&channel, address).await?,
             Step::LargePuts => {
                 let value = Bytes::from(vec![1; VALUE_BYTES_MAX]);
                 let put = async |number| {
@@ -331,6 +324,25 @@ async fn fill(channel: &Channel, lease: i64) -> Result<String> {
         "the quota does not fit: {outcome}"
     );
     Ok(outcome)
+}
+
+/// Frees the quota. As in etcd, a compaction keeps the tombstones of its own revision, so this writes and compacts again.
+async fn compact(channel: &Channel, address: SocketAddr) -> Result<()> {
+    let compact = async || {
+        let (revision, physical) = (etcd::revision(address).await?, true);
+        let request = PhysicalCompact { revision, physical };
+        channel.discard(COMPACT, &request).await
+    };
+    compact().await?;
+    let (action, alarm) = (2, 1);
+    channel.discard(ALARM, &Alarm { action, alarm }).await?;
+    let put = Put {
+        key: "/compacted".into(),
+        value: Bytes::new(),
+        lease: 0,
+    };
+    channel.discard(PUT, &put).await?;
+    compact().await
 }
 
 async fn watch_streams(channel: &Channel) -> Result<String> {

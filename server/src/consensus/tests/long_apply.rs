@@ -80,8 +80,8 @@ async fn scene() {
     }
     assert!(last_applied(leader) < index);
     // A peer handshake needs these. If it had to wait, the leader's links would look broken, and it would hand over.
-    assert!(EnsembleView::incarnation_of(leader, follower.author.server).is_some());
-    assert!(!EnsembleView::has_kv(leader));
+    assert!(EnsembleView::incarnation_of(&**leader, follower.author.server).is_some());
+    assert!(!EnsembleView::has_kv(&**leader));
     let confirmed = confirm_leadership(&leader.raft, &leader.contact).await;
     assert!(confirmed >= Some(index));
 
