@@ -135,6 +135,8 @@ impl State {
 
     /// Containers and TTL znodes that may be deleted at `now_ms`, `max` at most: for a
     /// [`crate::Action::Reap`]. With `never_used_ms` 0, containers that never had a child are spared.
+    ///
+    /// The list ends early once its paths take 512 bytes for each of `max`, but at least 1 MiB and at most 16 MiB.
     pub fn reapable(&self, now_ms: i64, never_used_ms: i64, max: usize) -> Vec<String> {
         self.tree.reapable(now_ms, never_used_ms, max)
     }

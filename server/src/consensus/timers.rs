@@ -20,7 +20,7 @@ use crate::replica::outbox::Disconnect;
 use crate::replica::session_tracker::{Overdue, SessionHeartbeat, SessionTracker};
 use crate::system::clock::Clock;
 
-/// Paths in one clean-up entry. Even long ones stay far below the limit of a log entry.
+/// Paths in one clean-up entry. `State::reapable` bounds their bytes.
 const REAPED_PER_ENTRY: usize = 1000;
 
 /// The heartbeat is told if the proposed expiry of its session is rejected.

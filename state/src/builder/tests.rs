@@ -215,6 +215,25 @@ fn containers_go_once_they_had_a_child() {
 }
 
 #[test]
+fn one_clean_up_lists_a_bounded_number_of_long_paths() {
+    let expired = StoredZnode {
+        kind: Kind::Ttl(1),
+        ..znode(1)
+    };
+    for (parent_bytes, listed) in [(10, 20), (300_000, 4), (2 << 20, 1)] {
+        let parent = format!("/{}", "p".repeat(parent_bytes));
+        let mut builder = StateBuilder::new();
+        builder.add(&parent, &znode(1)).unwrap();
+        for number in 0..20 {
+            builder
+                .add(&format!("{parent}/{number}"), &expired)
+                .unwrap();
+        }
+        assert_eq!(builder.finish(Zxid(1)).reapable(9, 0, 100).len(), listed);
+    }
+}
+
+#[test]
 fn quotas_are_counted_when_all_is_there() {
     let mut builder = StateBuilder::new();
     builder.add("/zookeeper/quota/q", &znode(1)).unwrap();

@@ -268,11 +268,15 @@ impl DataTree {
 
     /// Containers and TTL znodes whose time has come, `max` at most.
     pub(crate) fn reapable(&self, now_ms: i64, never_used_ms: i64, max: usize) -> Vec<String> {
-        self.due
-            .over(now_ms, never_used_ms)
-            .take(max)
-            .map(|id| self.nodes.path(id))
-            .collect()
+        // The tree stores a long parent once, so the paths can be far larger than the state.
+        let mut room = max.saturating_mul(512).clamp(1 << 20, 16 << 20);
+        let due = self.due.over(now_ms, never_used_ms).take(max);
+        due.map_while(|id| {
+            let path = (room > 0).then(|| self.nodes.path(id))?;
+            room = room.saturating_sub(path.len());
+            Some(path)
+        })
+        .collect()
     }
 
     /// Deletes the znode if its time has come, whatever its ACL.
