@@ -14,10 +14,11 @@ const SESSION_BYTES: u64 = 80;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Footprint {
-    /// What the znodes, sessions, keys and leases take now.
+    /// What the znodes, sessions, keys, leases, users and roles take now.
     pub stored_bytes: u64,
     /// What it takes in addition to delete every key and to end every session. A deleted key leaves a tombstone until it is
-    /// compacted, and the end of a session lists the paths of its ephemeral znodes.
+    /// compacted, and the end of a session lists the paths of its ephemeral znodes. Any change of a user or role encodes
+    /// all of them for the digest, and copies them if a snapshot is being written.
     pub deletion_bytes: u64,
 }
 

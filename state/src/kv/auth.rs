@@ -297,6 +297,29 @@ impl Auth {
         Ok(())
     }
 
+    /// Estimates the memory of all users and roles. It is never less than their size in a snapshot, and visits all of them.
+    pub(super) fn bytes(&self) -> u64 {
+        /// An entry in a map or set, apart from its name or keys.
+        const ENTRY_BYTES: usize = 128;
+        /// The first node of a user's roles, and of a role's permissions.
+        const ROLE_LIST_BYTES: usize = 288;
+        const PERMISSION_LIST_BYTES: usize = 768;
+        let of_name = |name: &String| ENTRY_BYTES + name.len();
+        let of_keys = |keys: &Keys| ENTRY_BYTES + keys.key.len() + keys.end.len();
+        let users = self.users.iter().map(|(name, user)| {
+            of_name(name)
+                + user.hash.as_ref().map_or(0, |hash| hash.0.len())
+                + usize::from(!user.roles.is_empty()) * ROLE_LIST_BYTES
+                + user.roles.iter().map(of_name).sum::<usize>()
+        });
+        let roles = self.roles.iter().map(|(name, permissions)| {
+            of_name(name)
+                + usize::from(!permissions.is_empty()) * PERMISSION_LIST_BYTES
+                + permissions.keys().map(of_keys).sum::<usize>()
+        });
+        users.chain(roles).sum::<usize>() as u64
+    }
+
     pub(super) fn restore_user(
         &mut self,
         name: String,

@@ -173,6 +173,7 @@ impl Builder {
             }
         }
         store.settings_digest = store.settings.fingerprint();
+        store.auth_bytes = store.auth().bytes();
         let mut state = State::new();
         state.kv = Some(Box::new(store));
         state

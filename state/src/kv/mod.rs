@@ -71,6 +71,8 @@ pub struct Store {
     leases_digest: u64,
     settings: Arc<Settings>,
     settings_digest: u64,
+    /// [`Auth::bytes`] of those settings.
+    auth_bytes: u64,
     /// The last command of a client that was not refused.
     written_at: Zxid,
 }
@@ -139,6 +141,7 @@ impl Store {
             leased_bytes: 0,
             leases_digest: 0,
             settings_digest: settings.fingerprint(),
+            auth_bytes: settings.auth.bytes(),
             settings: Arc::new(settings),
             written_at: Zxid::ZERO,
         }
@@ -399,6 +402,7 @@ impl Store {
     fn change_settings<T>(&mut self, change: impl FnOnce(&mut Settings) -> T) -> T {
         let result = change(Arc::make_mut(&mut self.settings));
         self.settings_digest = self.settings.fingerprint();
+        self.auth_bytes = self.auth().bytes();
         result
     }
 
@@ -475,7 +479,11 @@ impl Store {
 
 impl Settings {
     fn fingerprint(&self) -> u64 {
-        let stored = rmp_serde::to_vec(self).expect("maps, texts and numbers can be encoded");
+        // A buffer that grows would take up to three times as much.
+        let mut stored =
+            Vec::with_capacity(usize::try_from(self.auth.bytes()).unwrap_or(0) + 4_096);
+        rmp_serde::encode::write(&mut stored, self)
+            .expect("maps, texts and numbers can be encoded");
         Fingerprint::of(Fact::Store, 0).bytes(&stored).finish()
     }
 }

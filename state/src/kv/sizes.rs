@@ -32,8 +32,8 @@ impl Store {
     pub(crate) fn footprint(&self) -> Footprint {
         let key_lists = self.lease_keys.len() as u64 * KEY_LIST_BYTES;
         Footprint {
-            stored_bytes: self.bytes() + key_lists + self.leased_bytes,
-            deletion_bytes: self.key_count() * TOMBSTONE_BYTES,
+            stored_bytes: self.bytes() + key_lists + self.leased_bytes + self.auth_bytes,
+            deletion_bytes: self.key_count() * TOMBSTONE_BYTES + 2 * self.auth_bytes,
         }
     }
 }

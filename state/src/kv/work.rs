@@ -24,13 +24,14 @@ impl Store {
             Request::Sweep => Some(SWEPT_AT_ONCE),
             // A step may replace the whole store.
             Request::Import(_) => None,
+            // These hash all users and roles.
+            Request::Auth(_) | Request::Alarm { .. } | Request::Announce { .. } => {
+                usize::try_from(self.auth_bytes >> 10).ok()
+            }
             Request::Renew { .. }
             | Request::Grant { .. }
             | Request::Compact { .. }
-            | Request::Auth(_)
-            | Request::Alarm { .. }
-            | Request::Open { .. }
-            | Request::Announce { .. } => Some(0),
+            | Request::Open { .. } => Some(0),
         }
     }
 }

@@ -162,3 +162,52 @@ fn a_session_gets_no_more_ephemeral_znodes_than_its_end_can_delete() {
     let reply = scene.session().ask(&exists(&parent, false));
     assert_eq!(reply.stat().unwrap().num_children, 0);
 }
+
+#[test]
+fn roles_are_refused_while_they_can_still_be_deleted() {
+    let scene = Scene::new(limited(servers(1)));
+    let name = |n: usize| Name {
+        name: format!("{n}{}", "r".repeat(MIB)),
+    };
+    let add = |n| scene.write("/etcdserverpb.Auth/RoleAdd", &name(n));
+    assert_eq!(
+        first_refusal(LIMIT_BYTES / MIB, add),
+        Code::ResourceExhausted
+    );
+    assert!(scene.metric("quorate_stored_bytes") > 10 * MIB);
+    let scene = scene.restarted();
+    scene
+        .write("/etcdserverpb.Auth/RoleDelete", &name(0))
+        .unwrap();
+}
+
+#[test]
+fn imported_leases_are_refused_near_the_limit() {
+    let scene = Scene::new(limited(servers(1)));
+    let (mut session, data) = (scene.session(), vec![1; 900_000]);
+    until_refused(data.len(), |n| {
+        session
+            .ask(&create(&format!("/{n}"), &data, PERSISTENT))
+            .code()
+    });
+    let step = |request| scene.write("/quorate.Import/Step", &request);
+    step(ImportRequest {
+        id: 1,
+        begin: 5,
+        ..ImportRequest::default()
+    })
+    .unwrap();
+    let leases = |n: usize| {
+        let first = i64::try_from(n).unwrap() * 50_000;
+        let lease = |id| LeaseGrantRequest {
+            ttl: LEASE_SECONDS,
+            id: first + id,
+        };
+        step(ImportRequest {
+            id: 1,
+            leases: (1..=50_000).map(lease).collect(),
+            ..ImportRequest::default()
+        })
+    };
+    assert_eq!(first_refusal(10, leases), Code::ResourceExhausted);
+}

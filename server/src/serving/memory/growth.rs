@@ -3,7 +3,7 @@
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::{Id, SessionId};
-use quorate_state::kv::{AuthChange, Request};
+use quorate_state::kv::{AuthChange, Import, Request, Step};
 use quorate_state::{State, Write};
 
 use crate::traffic::{limits, targets};
@@ -16,11 +16,20 @@ const RELEASE_BYTES_MAX: usize = 16 << 10;
 
 pub(crate) fn of_kv_request(request: &Request) -> u64 {
     use AuthChange::{AddRole, AddUser, GrantPermission, GrantRole};
+    // With the two copies that `Footprint::deletion_bytes` keeps free.
+    let of_auth = |bytes: usize| 3 * (OPERATION_BYTES + bytes as u64);
     match request {
-        Request::Grant { .. }
-        | Request::Auth(
-            AddUser { .. } | AddRole { .. } | GrantRole { .. } | GrantPermission { .. },
-        ) => OPERATION_BYTES,
+        Request::Grant { .. } => OPERATION_BYTES,
+        Request::Import(Import {
+            step: Step::Leases(leases),
+            ..
+        }) => leases.len() as u64 * OPERATION_BYTES,
+        Request::Auth(
+            AddUser { user: name, .. } | AddRole { role: name } | GrantRole { role: name, .. },
+        ) => of_auth(name.len()),
+        Request::Auth(GrantPermission { permission, .. }) => {
+            of_auth(permission.keys.key.len() + permission.keys.end.len())
+        }
         request => request.bytes_put(),
     }
 }
