@@ -35,6 +35,8 @@ use crate::storage::snapshots::SnapshotStore;
 
 /// Entries applied under one lock, about half a millisecond of work.
 const CHUNK_ENTRIES: usize = 256;
+/// A chunk's commands are in memory together, decoded. A server that catches up has any number of large ones to apply.
+const CHUNK_BYTES: u64 = 1 << 20;
 
 /// What others follow of the entries that are applied. Clones share it.
 #[derive(Clone)]
@@ -191,7 +193,7 @@ struct Chunk {
 
 impl Chunk {
     fn is_full(&self) -> bool {
-        self.entries.len() >= CHUNK_ENTRIES
+        self.entries.len() >= CHUNK_ENTRIES || self.bytes >= CHUNK_BYTES
     }
 
     fn on_command(&mut self, bytes: u64) {
@@ -374,5 +376,19 @@ impl RaftSnapshotBuilder<TypeConfig> for NewestSnapshot {
             .ok_or_else(|| {
                 io::Error::new(io::ErrorKind::NotFound, "no snapshot has been taken yet")
             })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Chunk;
+
+    #[test]
+    fn a_chunk_holds_few_large_commands() {
+        let mut chunk = Chunk::default();
+        chunk.on_command(600_000);
+        assert!(!chunk.is_full());
+        chunk.on_command(600_000);
+        assert!(chunk.is_full());
     }
 }
