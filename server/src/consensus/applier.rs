@@ -28,10 +28,11 @@ use super::{Parts, ServerRun, snapshot_io};
 use crate::cluster::configuration;
 use crate::cluster::roster::Roster;
 use crate::cluster::usage::{self, Usage};
-use crate::metrics::{Metrics, Sizes};
+use crate::metrics::{Metrics, Sizes, process};
 use crate::replica::outbox::Disconnect;
 use crate::replica::{Committed, Outcome, Replica};
 use crate::storage::snapshots::SnapshotStore;
+use crate::system::tasks;
 
 /// Entries applied under one lock, about half a millisecond of work.
 const CHUNK_ENTRIES: usize = 256;
@@ -102,22 +103,27 @@ impl RaftStateMachine<TypeConfig> for Applier {
         if let Some(last) = meta.last_log_id {
             self.check_follows(last, 0..=u64::MAX)?;
         }
-        let state = snapshot_io::load(snapshot).await?;
-        let index = meta.last_log_id.map_or(0, |id| id.index);
-        self.shared.zxids.rebase(ZxidBase::after(&state, index));
+        let loaded = match self.has_room_for_both(&snapshot) {
+            true => Ok(snapshot_io::load(snapshot).await?),
+            false => Err(snapshot),
+        };
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        let (last, members) = (
-            meta.last_log_id.map(|id| id.index),
-            self.membership.membership(),
-        );
-        self.shared.roster.on_snapshot(&state, last, members);
-        self.shared.usage.note(index > 0);
-        let proposals = Arc::clone(&self.shared.proposals);
+        let last = meta.last_log_id.map(|id| id.index);
+        let (shared, membership) = (self.shared.clone(), self.membership.clone());
         let replace = move |replica: &Replica| {
-            // In this order, because `replace` disconnects the clients whose proposals are dropped.
-            proposals.clear();
-            replica.replace(state);
+            // In this order, because `replace_with` disconnects the clients whose proposals are dropped.
+            shared.proposals.clear();
+            replica.replace_with(|old| {
+                let state = loaded.unwrap_or_else(|file| snapshot_io::load_instead_of(old, &file));
+                let index = last.unwrap_or(0);
+                shared.zxids.rebase(ZxidBase::after(&state, index));
+                shared
+                    .roster
+                    .on_snapshot(&state, last, membership.membership());
+                shared.usage.note(index > 0);
+                state
+            });
         };
         self.replica.in_pause(replace).await
     }
@@ -125,6 +131,14 @@ impl RaftStateMachine<TypeConfig> for Applier {
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         snapshot_io::newest_up_to(&self.snapshots, u64::MAX).await
     }
+}
+
+/// Returns true if a process that has `used` bytes of its `limit`, with a state of `stored` bytes, can load a snapshot beside it.
+fn may_keep_old_state(limit: u64, used: u64, stored: u64, snapshot_bytes: u64) -> bool {
+    // Small keys and znodes take up to four times their size in a snapshot.
+    let needed = snapshot_bytes.saturating_mul(4).max(used);
+    // Freeing a small state gains too little for a pause of the whole load.
+    stored < limit / 20 || used.saturating_add(needed) <= limit / 5 * 4
 }
 
 /// An entry with its command decoded.
@@ -239,6 +253,18 @@ impl Applier {
                 "entry {next} would be applied after entry {last}: {ADVICE}"
             ))),
         }
+    }
+
+    /// Returns false if the old state must be freed before `snapshot` is loaded.
+    fn has_room_for_both(&self, snapshot: &SnapshotData) -> bool {
+        if tasks::is_simulated() {
+            return true;
+        }
+        let Some((limit, status)) = process::resident_limit_bytes().zip(process::status()) else {
+            return true;
+        };
+        let stored = self.replica.inspect(State::footprint).stored_bytes;
+        may_keep_old_state(limit, status.anonymous_bytes, stored, snapshot.length())
     }
 
     /// The present state, to write a snapshot of.
@@ -381,7 +407,16 @@ impl RaftSnapshotBuilder<TypeConfig> for NewestSnapshot {
 
 #[cfg(test)]
 mod tests {
-    use super::Chunk;
+    use super::{Chunk, may_keep_old_state};
+
+    #[test]
+    fn a_large_state_is_freed_before_a_snapshot_that_may_not_fit() {
+        assert!(!may_keep_old_state(512, 280, 250, 250));
+        assert!(!may_keep_old_state(512, 280, 250, 20), "leased keys");
+        assert!(!may_keep_old_state(512, 100, 70, 100), "small znodes");
+        assert!(may_keep_old_state(4_096, 280, 250, 250));
+        assert!(may_keep_old_state(512, 30, 1, 250), "a new server");
+    }
 
     #[test]
     fn a_chunk_holds_few_large_commands() {

@@ -108,6 +108,21 @@ pub async fn load(file: SnapshotData) -> Result<State, io::Error> {
         .and_then(|read| read.map_err(Into::into))
 }
 
+/// Frees `old`, and then loads the state of a snapshot. The caller holds the lock of `old`.
+///
+/// A failure aborts the process: peers must never see an empty state, which they would take for that of an unused server.
+/// Startup reads the same file, and reports the error in the usual way.
+pub(super) fn load_instead_of(old: &mut State, file: &SnapshotFile) -> State {
+    tracing::warn!(
+        "too little memory for two states: pausing to replace this server's state with the leader's snapshot"
+    );
+    *old = State::new();
+    read_state(file).unwrap_or_else(|error| {
+        tracing::error!(%error, "cannot load the leader's snapshot after freeing the old state; aborting");
+        std::process::abort()
+    })
+}
+
 /// The newest undamaged snapshot, for the Raft library. A damaged one was reported when the server
 /// started from an older one, and must not come back as the newest.
 ///

@@ -250,9 +250,15 @@ impl Replica {
     /// what happened between the two states was not seen here: clients come back, and their watches
     /// are compared with the new state then.
     pub fn replace(&self, state: State) {
-        let now_ms = self.clock.monotonic_ms();
+        self.replace_with(|_| state);
+    }
+
+    /// Like [`Replica::replace`]. `load` may empty the old state, which no reader sees again.
+    pub(crate) fn replace_with(&self, load: impl FnOnce(&mut State) -> State) {
         {
             let mut current = self.state.write();
+            let state = load(&mut current);
+            let now_ms = self.clock.monotonic_ms();
             self.locks.rebuild(&state);
             self.sessions.clear();
             self.checkpoints.lock().clear();
