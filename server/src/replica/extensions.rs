@@ -1,6 +1,6 @@
 //! Which operations beyond ZooKeeper's this server offers, and the znodes by which ClickHouse finds that out.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use quorate_protocol::multi::MultiResult;
 use quorate_protocol::{Response, Stat};
@@ -49,8 +49,10 @@ const FLAGS: [(&str, Needs); 16] = [
 #[derive(Debug)]
 pub(crate) struct Extensions {
     pub(super) history_bytes: usize,
-    pub(super) answer_bytes_max: usize,
-    /// Of the lines about answers beyond that.
+    answer_bytes_max: usize,
+    /// The largest response that the free memory allows.
+    affordable_bytes: AtomicUsize,
+    /// Of the lines about answers beyond those.
     too_large: LogLimit,
     frame_bytes_max: u32,
     has_ttl: bool,
@@ -67,6 +69,7 @@ impl Default for Extensions {
         Self {
             history_bytes: 0,
             answer_bytes_max: usize::MAX,
+            affordable_bytes: usize::MAX.into(),
             too_large: LogLimit::default(),
             frame_bytes_max: u32::MAX,
             has_ttl: true,
@@ -92,6 +95,16 @@ impl Extensions {
             skips_acls: config.skip_acl,
             ..Self::default()
         }
+    }
+
+    /// The size of the largest list response, by the configuration and by the free memory.
+    pub(super) fn answer_bytes_max(&self) -> usize {
+        self.answer_bytes_max
+            .min(self.affordable_bytes.load(Relaxed))
+    }
+
+    pub(crate) fn set_affordable_answer(&self, bytes: usize) {
+        self.affordable_bytes.store(bytes, Relaxed);
     }
 
     /// Returns true if [advances](quorate_state::Action::enable_advances) may go into the log.
@@ -132,7 +145,7 @@ impl Extensions {
         reader: &Reader<'_>,
     ) -> Result<Response<'a>, OpError> {
         match (
-            state.read_within(query, reader, self.answer_bytes_max),
+            state.read_within(query, reader, self.answer_bytes_max()),
             query,
         ) {
             (Err(OpError::NoNode), Query::GetData { path }) => {
@@ -154,9 +167,10 @@ impl Extensions {
                     tracing::warn!(
                         session = %reader.session,
                         path,
+                        bytes_max = self.answer_bytes_max(),
                         left_out,
                         "rejected a request whose response would be too large: list in pages, read less per \
-                         request, or raise quorate.answerBytesMax"
+                         request, or raise quorate.answerBytesMax; if bytes_max is below that setting, add memory"
                     );
                 }
                 Err(OpError::AnswerTooLarge)

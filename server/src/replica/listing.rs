@@ -52,11 +52,21 @@ impl Listing {
         self.of == (parent.czxid, parent.pzxid)
     }
 
-    /// Adds at most so many names of the children of `parent`, and returns whether these were the last.
-    pub(super) fn add(&mut self, state: &State, parent: &str, max: usize) -> bool {
+    /// Adds at most so many names of the children of `parent`, and returns whether these were the last. Returns `None` if the
+    /// list would exceed `bytes_max`.
+    pub(super) fn add(
+        &mut self,
+        state: &State,
+        parent: &str,
+        max: usize,
+        bytes_max: usize,
+    ) -> Option<bool> {
         let names: Vec<&str> = state.names_after(parent, &self.last).take(max).collect();
         self.left = self.left.saturating_sub(names.len());
         let begun = self.encoded.len();
+        if begun + names.iter().map(|name| 4 + name.len()).sum::<usize>() > bytes_max {
+            return None;
+        }
         for name in &names {
             // A name has come in a frame, so it fits one.
             self.encoded
@@ -64,19 +74,16 @@ impl Listing {
             self.encoded.extend_from_slice(name.as_bytes());
         }
         let Some(last) = names.last().filter(|_| self.left > 0) else {
-            return true;
+            return Some(true);
         };
         if self.last.is_empty() {
             // The others are about as long, and to grow would copy it again and again.
             let each = (self.encoded.len() - begun) / names.len();
-            self.encoded.reserve(self.left * each.min(64));
+            self.encoded
+                .reserve(bytes_max.min(self.left * each.min(64)));
         }
         (*last).clone_into(&mut self.last);
-        false
-    }
-
-    pub(super) fn bytes(&self) -> usize {
-        self.encoded.len()
+        Some(false)
     }
 
     /// Writes the body of the reply, which has the parent's stat if that is given.

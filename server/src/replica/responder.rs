@@ -113,7 +113,9 @@ impl Responder<'_> {
                 Box::new(Listing::new(&parent, room.ok()?))
             }
         };
-        if listing.add(self.state, path, max) {
+        // A list that is too large is left to the read in one turn, which rejects it without copying the names.
+        let bytes_max = self.replica.extensions.answer_bytes_max();
+        if listing.add(self.state, path, max, bytes_max)? {
             return Some((listing, parent));
         }
         self.inner.listing = Some(listing);
@@ -135,7 +137,7 @@ impl Responder<'_> {
         else {
             return 0;
         };
-        let bytes_max = self.replica.extensions.answer_bytes_max;
+        let bytes_max = self.replica.extensions.answer_bytes_max();
         let answer = self.state.read_within(query, &reader, bytes_max);
         answer.map_or(0, |answer| answer_bytes(&answer, 4))
     }
@@ -152,7 +154,6 @@ impl Responder<'_> {
             return;
         }
         let extensions = &self.replica.extensions;
-        let listed = listed.filter(|(listing, _)| listing.bytes() <= extensions.answer_bytes_max);
         let zxid = self.state.last_zxid();
         let xid = match local.op {
             Some(OpCode::Ping) => Xid::PING,

@@ -3,8 +3,8 @@
 use quorate_etcd::client::Code;
 use quorate_protocol::ErrorCode;
 use quorate_tests::client::{
-    EPHEMERAL, PERSISTENT, create, create_record, delete, delete_record, exists, get_data,
-    set_data, set_record,
+    EPHEMERAL, PERSISTENT, create, create_record, delete, delete_record, exists, get_children,
+    get_data, set_data, set_record,
 };
 use quorate_tests::this_test::{assert_has, until};
 
@@ -210,4 +210,32 @@ fn imported_leases_are_refused_near_the_limit() {
         })
     };
     assert_eq!(first_refusal(10, leases), Code::ResourceExhausted);
+}
+
+#[test]
+fn a_list_that_does_not_fit_the_free_memory_is_refused() {
+    const NAME_BYTES: usize = 400_000;
+    let scene = Scene::new(limited(servers(1)));
+    let (mut session, name) = (scene.session(), "n".repeat(NAME_BYTES));
+    for (parent, count) in [("/short", 2), ("/long", 150)] {
+        session.ask(&create(parent, b"", PERSISTENT));
+        for n in 0..count {
+            let child = create(&format!("{parent}/{n}{name}"), b"", PERSISTENT);
+            assert_eq!(session.ask(&child).code(), 0);
+        }
+    }
+    until_refused(NAME_BYTES, |n| {
+        session
+            .ask(&create(&format!("/{n}"), name.as_bytes(), PERSISTENT))
+            .code()
+    });
+    assert_eq!(session.ask(&get_children("/long", false)).code(), -1);
+    assert_eq!(
+        session
+            .ask(&get_children("/short", false))
+            .children()
+            .unwrap()
+            .len(),
+        2
+    );
 }

@@ -32,6 +32,10 @@ const LOCK_INDEX_INTERVAL: Duration = Duration::from_secs(30);
 const CONTENDERS_KEPT: usize = 1_000;
 /// Smaller operations are never refused.
 const SMALL_OPERATION_BYTES: u64 = 256 << 10;
+/// ZooKeeper lists up to this size are never refused for lack of memory.
+const SMALL_LIST_BYTES: i64 = 4 << 20;
+/// A list takes up to three times its size while it is built, and the next one may begin before it is measured.
+const LIST_COST: i64 = 6;
 
 /// What a request needs memory for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,6 +159,9 @@ pub(super) async fn measure(server: &Arc<Services>) {
                     .min(address_space.data_headroom(used, limit, stored));
             }
             server.backstop().set(headroom);
+            let list_bytes = SMALL_LIST_BYTES.max(headroom.operations / LIST_COST);
+            let extensions = server.replica.extensions();
+            extensions.set_affordable_answer(super::in_memory(list_bytes.unsigned_abs()));
             let is_short = (headroom.data < 0, headroom.clients < 0);
             if std::mem::replace(&mut was_short, is_short) != is_short {
                 report(reading, is_short);
