@@ -7,11 +7,16 @@
 //!
 //! Room is given in the order in which connections have asked for it, to each for a few commands. So a client with one
 //! write does not wait for the thousands that others have ready.
+//!
+//! While memory is short, each byte of a command counts several times. The bound itself stays, so no waiter can ask for more
+//! than there will be.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::Asked;
@@ -26,6 +31,10 @@ pub struct ProposalBudget {
     units_max: usize,
     unit_bytes: usize,
     commands: AtomicUsize,
+    /// How many times each byte of a new command counts.
+    weight: AtomicUsize,
+    /// The additional units that commands in flight have taken for their weight, by their size.
+    surcharges: Mutex<BTreeMap<usize, Vec<usize>>>,
 }
 
 /// A connection's place in the line, or its turn.
@@ -43,7 +52,26 @@ impl ProposalBudget {
             units_max,
             unit_bytes: (bytes_max / units_max.max(1)).max(1),
             commands: AtomicUsize::new(0),
+            weight: AtomicUsize::new(1),
+            surcharges: Mutex::default(),
         }
+    }
+
+    /// Lowers the bound on bytes for new commands, or restores it. The bound on the number of small commands stays.
+    pub(crate) fn set_affordable_bytes(&self, bytes: usize) {
+        let bytes_max = self.unit_bytes.saturating_mul(self.units_max);
+        self.weight
+            .store(bytes_max.div_ceil(bytes.max(1)).max(1), Relaxed);
+    }
+
+    /// The units that a command of `bytes` has taken, which is being released.
+    fn taken_units(&self, bytes: usize) -> usize {
+        let mut surcharges = self.surcharges.lock();
+        let surcharge = surcharges.get_mut(&bytes).and_then(Vec::pop);
+        if surcharges.get(&bytes).is_some_and(Vec::is_empty) {
+            surcharges.remove(&bytes);
+        }
+        self.units(bytes) + surcharge.unwrap_or(0)
     }
 
     /// What a command of so many bytes takes up. One larger than the bound takes all, so it passes when it is alone.
@@ -63,9 +91,11 @@ impl ProposalBudget {
 
     /// Gives back the room of applied commands, of so many bytes each.
     pub fn release(&self, commands: impl IntoIterator<Item = usize>) {
-        let mut count = 0;
-        let units = commands.into_iter().inspect(|_| count += 1);
-        let units: usize = units.map(|bytes| self.units(bytes)).sum();
+        let (mut count, mut units) = (0, 0);
+        for bytes in commands {
+            count += 1;
+            units += self.taken_units(bytes);
+        }
         self.commands.fetch_sub(count, Relaxed);
         self.units.add_permits(units);
     }
@@ -82,8 +112,17 @@ impl Admission {
         if self.asked.is_some() {
             return false;
         }
-        let units = budget.units(bytes);
+        let units = budget.units(bytes.saturating_mul(budget.weight.load(Relaxed)));
         if self.take_of_turn(units) || budget.try_take(units) {
+            let surcharge = units - budget.units(bytes);
+            if surcharge > 0 {
+                budget
+                    .surcharges
+                    .lock()
+                    .entry(bytes)
+                    .or_default()
+                    .push(surcharge);
+            }
             budget.commands.fetch_add(1, Relaxed);
             return true;
         }
@@ -159,6 +198,29 @@ mod tests {
         }
         assert!(!admission.take(&budget, 0), "commands");
         assert_eq!(budget.outstanding(), 4);
+    }
+
+    #[test]
+    fn short_memory_admits_fewer_bytes_and_loses_no_room() {
+        let budget = ProposalBudget::new(100, 100_000);
+        let admitted = |bytes| {
+            let mut admission = Admission::default();
+            (0..1_000)
+                .take_while(|_| admission.take(&budget, bytes))
+                .count()
+        };
+        assert!(Admission::default().take(&budget, 5_000));
+        budget.set_affordable_bytes(10_000);
+        assert_eq!(admitted(5_000), 1);
+        budget.release([5_000; 2]);
+        for (bytes, count) in [(50, 100), (1_000, 10), (5_000, 2), (50_000, 1)] {
+            assert_eq!(admitted(bytes), count);
+            budget.release(vec![bytes; count]);
+        }
+        assert_eq!(admitted(5_000), 2);
+        budget.set_affordable_bytes(usize::MAX);
+        budget.release([5_000; 2]);
+        assert_eq!(admitted(5_000), 20);
     }
 
     #[test]

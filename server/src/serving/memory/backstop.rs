@@ -36,6 +36,10 @@ const SMALL_OPERATION_BYTES: u64 = 256 << 10;
 const SMALL_LIST_BYTES: i64 = 4 << 20;
 /// A list takes up to three times its size while it is built, and the next one may begin before it is measured.
 const LIST_COST: i64 = 6;
+/// Writes of this total size may always be in flight.
+const IN_FLIGHT_BYTES_MIN: i64 = 2 << 20;
+/// A leader holds the writes of all servers, each in several copies, and the log's cache and the history fill up beside them.
+const IN_FLIGHT_COST: i64 = 32;
 
 /// What a request needs memory for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -159,9 +163,7 @@ pub(super) async fn measure(server: &Arc<Services>) {
                     .min(address_space.data_headroom(used, limit, stored));
             }
             server.backstop().set(headroom);
-            let list_bytes = SMALL_LIST_BYTES.max(headroom.operations / LIST_COST);
-            let extensions = server.replica.extensions();
-            extensions.set_affordable_answer(super::in_memory(list_bytes.unsigned_abs()));
+            limit_transient_memory(server, headroom.operations);
             let is_short = (headroom.data < 0, headroom.clients < 0);
             if std::mem::replace(&mut was_short, is_short) != is_short {
                 report(reading, is_short);
@@ -176,6 +178,15 @@ pub(super) async fn measure(server: &Arc<Services>) {
         adjust_lock_index(server, index_room, &index_attempts).await;
         sleep(pause).await;
     }
+}
+
+/// Fits what is never refused for growth into `room_bytes`: ZooKeeper lists, and writes in flight.
+fn limit_transient_memory(server: &Services, room_bytes: i64) {
+    let share = |cost: i64, min: i64| super::in_memory(min.max(room_bytes / cost).unsigned_abs());
+    let extensions = server.replica.extensions();
+    extensions.set_affordable_answer(share(LIST_COST, SMALL_LIST_BYTES));
+    let in_flight = share(IN_FLIGHT_COST, IN_FLIGHT_BYTES_MIN);
+    server.proposal_budget.set_affordable_bytes(in_flight);
 }
 
 async fn adjust_lock_index(server: &Services, room_bytes: i64, attempts: &LogLimit) {
