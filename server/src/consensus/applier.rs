@@ -105,7 +105,10 @@ impl RaftStateMachine<TypeConfig> for Applier {
         }
         let loaded = match self.has_room_for_both(&snapshot) {
             true => Ok(snapshot_io::load(snapshot).await?),
-            false => Err(snapshot),
+            false => {
+                self.shared.progress.until_none_is_written().await;
+                Err(snapshot)
+            }
         };
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();

@@ -62,6 +62,8 @@ pub struct Progress {
     bytes: AtomicU64,
     is_requested: AtomicBool,
     due: Notify,
+    /// Has a receiver while a snapshot is being written.
+    writing: watch::Sender<()>,
 }
 
 impl Progress {
@@ -73,6 +75,7 @@ impl Progress {
             bytes: AtomicU64::new(0),
             is_requested: AtomicBool::new(false),
             due: Notify::new(),
+            writing: watch::Sender::new(()),
         }
     }
 
@@ -88,6 +91,11 @@ impl Progress {
     pub(crate) fn request(&self) {
         self.is_requested.store(true, Relaxed);
         self.due.notify_one();
+    }
+
+    /// Resolves when no snapshot is being written. Such a snapshot keeps the memory of its state, even after that is replaced.
+    pub(super) async fn until_none_is_written(&self) {
+        self.writing.closed().await;
     }
 
     /// Whether to write a snapshot of a state of `state_bytes` now.
@@ -262,11 +270,13 @@ impl Compaction {
 
     /// Takes one snapshot and deletes older snapshots and entries that it replaces.
     async fn compact(&self) -> Result<(), CompactError> {
-        let source = self
+        let (source, writing) = self
             .raft
             .with_state_machine(|applier: &mut Applier| {
                 let source = applier.snapshot_source();
-                Box::pin(async move { source })
+                // Not earlier: the applier may be waiting for the end of this receiver.
+                let writing = applier.shared.progress.writing.subscribe();
+                Box::pin(async move { (source, writing) })
             })
             .await?;
         let covered = source.last_applied;
@@ -276,6 +286,7 @@ impl Compaction {
             .inspect_err(|_| {
                 self.metrics.snapshot_errors.fetch_add(1, Relaxed);
             })?;
+        drop(writing);
         self.metrics.snapshot_times.record_span(started.elapsed());
 
         // The Raft library only cuts what it knows to be in a snapshot.
