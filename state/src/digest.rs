@@ -64,6 +64,55 @@ impl Fingerprint {
     }
 }
 
+/// Computes [`Fingerprint::bytes`] of everything that is written to it, without keeping the bytes.
+pub(crate) struct Streamed {
+    state: u64,
+    pair: [u8; 16],
+    length: usize,
+}
+
+impl Streamed {
+    pub(crate) fn after(start: Fingerprint) -> Self {
+        Self {
+            state: start.0,
+            pair: [0; 16],
+            length: 0,
+        }
+    }
+
+    pub(crate) fn end(mut self) -> Fingerprint {
+        let filled = self.length % 16;
+        if filled > 0 {
+            self.pair[filled..].fill(0);
+            self.state = fold_pair(self.state, &self.pair);
+        }
+        Fingerprint(self.state).word(self.length as u64)
+    }
+}
+
+impl std::io::Write for Streamed {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        let filled = self.length % 16;
+        let (pairs, _) = bytes.as_chunks::<16>();
+        if filled == 0 && !pairs.is_empty() {
+            self.state = pairs.iter().fold(self.state, fold_pair);
+            self.length += pairs.len() * 16;
+            return Ok(pairs.len() * 16);
+        }
+        let taken = bytes.len().min(16 - filled);
+        self.pair[filled..filled + taken].copy_from_slice(&bytes[..taken]);
+        self.length += taken;
+        if filled + taken == 16 {
+            self.state = fold_pair(self.state, &self.pair);
+        }
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
 /// The hash of a path from that of its parent.
 pub(crate) fn step(parent: u64, name: &[u8]) -> u64 {
     Fingerprint(parent).bytes(name).0
@@ -96,4 +145,22 @@ fn fold_pair(state: u64, pair: &[u8; 16]) -> u64 {
 pub(crate) fn fold(a: u64, b: u64) -> u64 {
     let product = u128::from(a) * u128::from(b);
     (product as u64) ^ ((product >> 64) as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_streamed_hash_equals_that_of_the_whole() {
+        use std::io::Write as _;
+
+        use super::{Fact, Fingerprint, Streamed};
+        let (start, bytes) = (Fingerprint::of(Fact::Store, 0), Vec::from_iter(1..=70_u8));
+        for (length, piece) in (0..=70).flat_map(|length| [1, 7, 16, 40].map(|it| (length, it))) {
+            let mut streamed = Streamed::after(start);
+            for part in bytes[..length].chunks(piece) {
+                streamed.write_all(part).unwrap();
+            }
+            assert_eq!(streamed.end().0, start.bytes(&bytes[..length]).0);
+        }
+    }
 }

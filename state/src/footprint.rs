@@ -17,8 +17,8 @@ pub struct Footprint {
     /// What the znodes, sessions, keys, leases, users and roles take now.
     pub stored_bytes: u64,
     /// What it takes in addition to delete every key and to end every session. A deleted key leaves a tombstone until it is
-    /// compacted, and the end of a session lists the paths of its ephemeral znodes. Any change of a user or role encodes
-    /// all of them for the digest, and copies them if a snapshot is being written.
+    /// compacted, and the end of a session lists the paths of its ephemeral znodes. A list of users or roles copies
+    /// their names, and a change copies all of them if a snapshot is being written.
     pub deletion_bytes: u64,
 }
 

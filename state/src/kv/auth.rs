@@ -297,7 +297,7 @@ impl Auth {
         Ok(())
     }
 
-    /// Estimates the memory of all users and roles. It is never less than their size in a snapshot, and visits all of them.
+    /// Estimates the memory of all users and roles. It visits all of them.
     pub(super) fn bytes(&self) -> u64 {
         /// An entry in a map or set, apart from its name or keys.
         const ENTRY_BYTES: usize = 128;

@@ -479,11 +479,8 @@ impl Store {
 
 impl Settings {
     fn fingerprint(&self) -> u64 {
-        // A buffer that grows would take up to three times as much.
-        let mut stored =
-            Vec::with_capacity(usize::try_from(self.auth.bytes()).unwrap_or(0) + 4_096);
-        rmp_serde::encode::write(&mut stored, self)
-            .expect("maps, texts and numbers can be encoded");
-        Fingerprint::of(Fact::Store, 0).bytes(&stored).finish()
+        let mut hash = digest::Streamed::after(Fingerprint::of(Fact::Store, 0));
+        rmp_serde::encode::write(&mut hash, self).expect("maps, texts and numbers can be encoded");
+        hash.end().finish()
     }
 }
