@@ -122,13 +122,15 @@ impl Service for Consensus {
         self.backstop.check_append(&append)?;
         let entries = append.entries.len() as u64;
         let request = translate::append_request(append)?;
+        // The response waits for the disk. An election may begin meanwhile, and this leader must not seem to have won it.
+        let received_at = Instant::now();
         let response = match entries {
             0 => self.hear_leader(request).await?,
             _ => self.raft.append_entries(request).await.map_err(failed)?,
         };
         let appended = translate::appended(&response);
         if !matches!(appended, Appended::Outvoted(_)) {
-            self.contact.on_leader(Instant::now());
+            self.contact.on_leader(received_at);
             let metrics = &self.metrics;
             metrics.entries_from_leader.fetch_add(entries, Relaxed);
         }

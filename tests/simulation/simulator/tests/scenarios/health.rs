@@ -263,6 +263,33 @@ fn a_leader_whose_links_drop_large_packets_hands_over_although_its_entries_are_s
 }
 
 #[test]
+fn a_transfer_on_slow_disks_takes_one_election_while_all_servers_write() {
+    with_servers(3, async |ensemble, mut leader| {
+        let ids = ensemble.ids();
+        let mut clients = join_all(ids.iter().map(|id| session_at(&ensemble.network, *id))).await;
+        for id in ids {
+            ensemble.disk(id).set_sync_ms(1_200);
+        }
+        let transfers = async {
+            for round in 0..6 {
+                sleep(seconds(8) + Duration::from_millis(200) * round).await;
+                let (server, to) = (ensemble.server(leader).unwrap(), leader % 3 + 1);
+                let consensus = &server.services().consensus;
+                let term = consensus.term();
+                assert_eq!(consensus.hand_over(Some(to)).await, Ok(to));
+                assert_eq!(consensus.term(), term + 1, "round {round}");
+                leader = to;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = transfers => {}
+            _ = join_all(clients.iter_mut().map(|it| keep_writing(it, 1))) => {}
+        }
+    });
+}
+
+#[test]
 fn a_transfer_succeeds_on_slow_disks_whichever_server_requests_it() {
     for sync_ms in [200, 1_200] {
         with_servers(3, async |ensemble, mut leader| {
