@@ -225,6 +225,7 @@ impl Service for Consensus {
     }
 
     fn open_forwarded(self: &Arc<Self>, from: u64, term: u64) -> ForwardedWrites {
+        self.members.vitals.on_write_stream(from, term);
         ForwardedWrites {
             consensus: Arc::clone(self),
             from,

@@ -5,8 +5,10 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::diagnosis::FAILED_TESTS_MIN;
 use super::large_packets::RETEST_AFTER;
 use super::{Link, Reports, Vitals};
 use crate::config::placement::Placement;
@@ -21,6 +23,8 @@ const TARGETS_MAX: usize = 64;
 pub(in crate::consensus) struct Board {
     pub(super) placement: Placement,
     pub(super) is_settled: AtomicBool,
+    /// Notified when a follower opens another stream of writes in the same term.
+    pub(super) stream_replaced: Notify,
     inner: Mutex<Inner>,
 }
 
@@ -28,6 +32,8 @@ pub(in crate::consensus) struct Board {
 struct Inner {
     reports: BTreeMap<u64, (Vitals, Instant)>,
     probes: BTreeMap<u64, Probe>,
+    /// The term of each peer's last stream of writes to this server.
+    streams: BTreeMap<u64, u64>,
     /// Indexes that peers have applied, in rising order, each with the time of its first report.
     targets: VecDeque<(u64, Instant)>,
 }
@@ -57,6 +63,7 @@ impl Board {
         Self {
             placement,
             is_settled: AtomicBool::new(false),
+            stream_replaced: Notify::new(),
             inner: Mutex::default(),
         }
     }
@@ -133,10 +140,27 @@ impl Board {
         }
     }
 
+    /// `server` has opened a stream of writes to this server, as the leader of `term`.
+    pub(in crate::consensus) fn on_write_stream(&self, server: u64, term: u64) {
+        if self.inner.lock().streams.insert(server, term) == Some(term) {
+            self.stream_replaced.notify_one();
+        }
+    }
+
+    /// Makes a link's last test count without a repetition, if it has failed.
+    pub(super) fn confirm_failed_test(&self, server: u64) {
+        let mut inner = self.inner.lock();
+        let tested = inner.probes.get_mut(&server).map(|probe| &mut probe.tested);
+        if let Some(Some((_, failures @ 1..))) = tested {
+            *failures = FAILED_TESTS_MIN.max(*failures);
+        }
+    }
+
     /// Forgets the reports of former members, and the links that are no longer measured.
     pub(super) fn retain(&self, members: &BTreeSet<u64>, probed: &BTreeSet<u64>) {
         let mut inner = self.inner.lock();
         inner.reports.retain(|server, _| members.contains(server));
+        inner.streams.retain(|server, _| members.contains(server));
         inner.probes.retain(|server, _| probed.contains(server));
     }
 

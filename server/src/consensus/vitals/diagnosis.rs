@@ -14,7 +14,7 @@ const LAGGING_MS: u64 = 5_000;
 /// Lag is blamed on a disk that takes this long for a sync.
 const LAGGING_SYNC_US: u64 = 500_000;
 /// A link's state counts after this time, by when the reports about a restarted server agree.
-const LINK_SETTLED_MS: u64 = 3_000;
+pub(super) const LINK_SETTLED_MS: u64 = 3_000;
 /// One test with large packets may fail by chance.
 pub(super) const FAILED_TESTS_MIN: u32 = 2;
 /// Syncs and round trips below this are never called slow.
@@ -185,12 +185,10 @@ impl Reports {
         Some(finding(Culprit::Link, &Vec::from_iter(ends), true, text))
     }
 
-    /// Returns true if some server has been getting responses from `server`, which therefore is running.
+    /// Returns true if `server` has been responding to a peer or getting responses from one, and therefore is running.
     fn is_running(&self, server: u64) -> bool {
-        let mut links = self
-            .vitals
-            .keys()
-            .filter_map(|from| self.link(*from, server));
+        let ends = |peer: &u64| [self.link(*peer, server), self.link(server, *peer)];
+        let mut links = self.vitals.keys().flat_map(ends).flatten();
         links.any(|link| link.round_trip_us.is_some() && link.unchanged_ms >= LINK_SETTLED_MS)
     }
 

@@ -56,7 +56,11 @@ impl Consensus {
     pub(in crate::consensus) async fn exchange_vitals(self: Arc<Self>) {
         self.settled().await;
         self.members.vitals.is_settled.store(true, Relaxed);
-        tokio::join!(self.probe_voters(), self.test_links());
+        tokio::join!(
+            self.probe_voters(),
+            self.test_links(),
+            self.test_suspect_links()
+        );
     }
 
     async fn probe_voters(&self) {
@@ -180,7 +184,8 @@ impl Members {
         if has_broken_links {
             tracing::warn!(
                 to,
-                "this leader's links drop large packets: transferring leadership; check the MTU"
+                "this leader's followers cannot connect to it, or its links drop large packets: transferring leadership; \
+                 check the firewall and the MTU"
             );
         } else {
             tracing::info!(to, "a healthy server has a higher quorate.leaderPriority");

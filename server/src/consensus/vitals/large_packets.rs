@@ -46,6 +46,24 @@ impl Consensus {
             }
         }
     }
+
+    /// Tests a leader's links whenever a follower's stream of writes has broken. A large write that is lost on its way to
+    /// the leader leaves no other trace there. Runs until it is dropped.
+    pub(super) async fn test_suspect_links(&self) {
+        let members = &self.members;
+        let test = |peer| async move {
+            members.test_link(peer).await;
+            // The broken stream was the first failure.
+            members.vitals.confirm_failed_test(peer);
+        };
+        loop {
+            members.vitals.stream_replaced.notified().await;
+            if self.raft.leads() {
+                join_all(self.other_voters().into_iter().map(test)).await;
+                sleep(INTERVAL).await;
+            }
+        }
+    }
 }
 
 impl Members {

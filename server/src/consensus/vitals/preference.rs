@@ -2,7 +2,7 @@
 //!
 //! Leadership moves only upwards, so equal priorities never cause a transfer and transfers cannot form a cycle. A voter
 //! has to stay fit for a while first, and for longer each time that it fails to take or keep leadership. The only exception
-//! is a leader whose large packets reach no quorum, which is not fit to lead again until they do.
+//! is a leader to which no quorum can forward its writes, which is not fit to lead again until its links work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Reports;
-use super::diagnosis::{FAILED_TESTS_MIN, is_much_slower};
+use super::diagnosis::{FAILED_TESTS_MIN, LINK_SETTLED_MS, is_much_slower};
 use crate::config::placement::DEFAULT_LEADER_PRIORITY;
 
 /// The priority of a server that leads only until it can hand over.
@@ -24,6 +24,9 @@ const STABLE_TENURE: Duration = Duration::from_secs(60);
 const SETBACK_LIFETIME: Duration = Duration::from_secs(900);
 /// A voter that is further behind would delay writes during the transfer.
 const BEHIND_MAX_MS: u64 = 1_000;
+/// How long a leader waits before it hands over because of one-way links. After a pause of the leader, its peers' reports
+/// show such links until the next exchange.
+const ONE_WAY_PROBATION: Duration = Duration::from_millis(1_500);
 
 impl Reports {
     /// Returns true if both small and large packets arrive.
@@ -35,16 +38,30 @@ impl Reports {
         2 * self.voters.iter().filter(|id| counts(**id)).count() > self.voters.len()
     }
 
-    /// Returns true if too many of this server's links drop large packets for it to lead. Its followers cannot forward
-    /// large writes to it, so it may never have an entry that reveals the fault.
+    /// Returns true if `peer` responds to `server` but cannot connect to it, as when a firewall blocks the port of `server`.
+    fn is_one_way(&self, server: u64, peer: u64) -> bool {
+        let (outbound, inbound) = (self.link(server, peer), self.link(peer, server));
+        outbound.is_some_and(|it| it.round_trip_us.is_some() && it.unchanged_ms >= LINK_SETTLED_MS)
+            && inbound.is_some_and(|it| it.round_trip_us.is_none())
+    }
+
+    /// Returns true if the links of `server` keep a quorum from forwarding writes to it. As a leader it would not notice,
+    /// because its heartbeats and its own small entries still arrive.
+    fn misses_writes(&self, server: u64) -> bool {
+        !self.is_majority(|peer| {
+            self.failed_tests(server, peer) < FAILED_TESTS_MIN && !self.is_one_way(server, peer)
+        })
+    }
+
     pub(super) fn has_to_hand_over(&self) -> bool {
-        !self.is_majority(|peer| self.failed_tests(self.own, peer) < FAILED_TESTS_MIN)
+        self.misses_writes(self.own)
     }
 
     fn could_lead_a_quorum(&self, server: u64) -> bool {
         let vitals = self.vitals.get(&server);
         vitals.is_some_and(|it| !it.is_impaired() && !it.is_draining && !it.abstains)
             && self.is_majority(|peer| self.reaches(server, peer))
+            && !self.misses_writes(server)
     }
 
     /// Returns true if `server` would lead as well as this server, judging by the reports.
@@ -67,6 +84,7 @@ impl Reports {
             && vitals.behind_ms < BEHIND_MAX_MS
             && !is_much_slower(vitals.disk_us(), own.sync_us)
             && !self.has_degraded_links(server)
+            && !self.misses_writes(server)
             && reached.all(|peer| self.reaches(server, peer))
     }
 
@@ -121,8 +139,14 @@ impl Preference {
         let candidates = reports.other_voters(reports.own).filter(is_candidate);
         let since = |server| (server, *self.fit_since.get(&server).unwrap_or(&now));
         self.fit_since = candidates.map(since).collect();
+        let passes_tests = |peer| reports.failed_tests(reports.own, peer) < FAILED_TESTS_MIN;
+        let probation_min = match has_to_hand_over && reports.is_majority(passes_tests) {
+            true => ONE_WAY_PROBATION,
+            false => Duration::ZERO,
+        };
         let is_ready = |(server, since): &(&u64, &Instant)| {
-            now.saturating_duration_since(**since) >= self.probation(**server, own_priority)
+            let probation = self.probation(**server, own_priority).max(probation_min);
+            now.saturating_duration_since(**since) >= probation
         };
         let ready = self.fit_since.iter().filter(is_ready);
         let best = ready.map(|(server, _)| *server).max_by_key(|server| {

@@ -66,6 +66,12 @@ impl Reports {
         self.of(from).links.get_mut(&to).unwrap().failed_tests = count;
     }
 
+    fn block_port(&mut self, server: u64, from: &[u64]) {
+        for peer in from {
+            self.of(*peer).links.get_mut(&server).unwrap().round_trip_us = None;
+        }
+    }
+
     fn set_zones(&mut self, zones: &str) {
         for ((zone, _), name) in self.placements.values_mut().zip(zones.chars()) {
             *zone = Some(name.to_string());
@@ -125,6 +131,10 @@ fn the_followers_are_not_blamed_for_the_links_of_the_leader() {
     assert_eq!(reports.blamed(), [(Culprit::Link, vec![1], true)]);
 
     let mut reports = ensemble(&[1; 3]);
+    reports.block_port(1, &[2, 3]);
+    assert_eq!(reports.blamed(), [(Culprit::Link, vec![1], true)]);
+
+    let mut reports = ensemble(&[1; 3]);
     reports.connect_all(1, Some(140));
     assert_eq!(reports.blamed(), [(Culprit::Link, vec![1], false)]);
 }
@@ -137,7 +147,9 @@ fn a_link_is_blamed_only_if_both_of_its_ends_work() {
     assert_eq!(reports.diagnosis().members[&3].broken_links, [2].into());
 
     // Server 3 has just restarted, and the report of server 2 is from before that.
-    reports.of(1).links.get_mut(&3).unwrap().unchanged_ms = 500;
+    for (from, to) in [(1, 3), (3, 1)] {
+        reports.of(from).links.get_mut(&to).unwrap().unchanged_ms = 500;
+    }
     assert_eq!(reports.blamed(), []);
 
     reports.connect_all(3, None);
@@ -287,6 +299,26 @@ fn leadership_never_moves_to_an_unfit_server() {
     let mut timeline = Timeline::new(&[1, 3, 2]);
     timeline.replicating.remove(&2);
     assert_eq!(timeline.transfer_within(60), Some((3, 3)));
+}
+
+#[test]
+fn only_a_server_that_a_quorum_can_connect_to_leads() {
+    let mut timeline = Timeline::new(&[1; 3]);
+    timeline.reports.block_port(1, &[2]);
+    assert_eq!(timeline.transfer_within(60), None);
+    timeline.reports.block_port(1, &[3]);
+    assert_eq!(timeline.transfer_within(1), None);
+    assert!(timeline.transfer_within(1).is_some());
+
+    // A partition has just healed, and the followers' reports are from before that.
+    for link in timeline.reports.of(1).links.values_mut() {
+        link.unchanged_ms = 500;
+    }
+    assert_eq!(timeline.transfer_within(60), None);
+
+    let mut timeline = Timeline::new(&[1, 2, 1, 1, 1]);
+    timeline.reports.block_port(2, &[3, 4, 5]);
+    assert_eq!(timeline.transfer_within(60), None);
 }
 
 #[test]

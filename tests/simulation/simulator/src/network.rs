@@ -89,6 +89,8 @@ struct Wires {
     blocked: BTreeSet<Way>,
     /// Ways on which connections are refused.
     refused: BTreeSet<Way>,
+    /// Ways on which connection requests get no response.
+    filtered: BTreeSet<Way>,
     /// Ways that are slow, with what that adds.
     slow: BTreeMap<Way, Duration>,
     links: BTreeMap<Way, Link>,
@@ -190,6 +192,7 @@ impl SimNetwork {
             weather,
             blocked: BTreeSet::new(),
             refused: BTreeSet::new(),
+            filtered: BTreeSet::new(),
             slow: BTreeMap::new(),
             links: BTreeMap::new(),
             listeners: BTreeMap::new(),
@@ -241,6 +244,20 @@ impl SimNetwork {
     pub fn refuse(&self, from: Node, to: Node) {
         self.0.lock().refused.insert((from, to));
         self.reset(from, to);
+    }
+
+    /// Tears the connections that `from` has opened to `to`, and leaves its new ones without a response. Connections that
+    /// `to` opens are unaffected.
+    pub fn filter(&self, from: Node, to: Node) {
+        let mut wires = self.0.lock();
+        wires.filtered.insert((from, to));
+        for Connection { sides, .. } in wires.connections.values_mut() {
+            if (sides[0].node, sides[1].node) == (from, to) {
+                for side in sides {
+                    side.break_with(io::ErrorKind::ConnectionReset);
+                }
+            }
+        }
     }
 
     /// Adds to the latency of these ways; nothing, if `None`.
@@ -475,7 +492,9 @@ impl Wires {
             return;
         };
         let (from, to) = (connection.sides[0].node, connection.sides[1].node);
-        let is_blocked = self.blocked.contains(&(from, to)) || self.blocked.contains(&(to, from));
+        let is_blocked = self.blocked.contains(&(from, to))
+            || self.blocked.contains(&(to, from))
+            || self.filtered.contains(&(from, to));
         let has_arrived = |(at, _): &mut (Instant, _)| *at <= Instant::now() && !is_blocked;
         let Some((_, address)) = connection.requested.take_if(has_arrived) else {
             return;

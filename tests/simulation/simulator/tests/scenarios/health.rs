@@ -263,6 +263,44 @@ fn a_leader_whose_links_drop_large_packets_hands_over_although_its_entries_are_s
 }
 
 #[test]
+fn a_large_write_at_a_follower_completes_when_the_leaders_links_drop_large_packets() {
+    with_servers(3, async |ensemble, leader| {
+        let network = &ensemble.network;
+        let mut client = session_at(network, leader % 3 + 1).await;
+        sleep(seconds(5)).await;
+        let small_packets = LinkFaults {
+            segment_bytes_max: Some(1_500),
+            ..LinkFaults::default()
+        };
+        network.set_faults(&ways_of(&ensemble, leader), small_packets);
+        // The write fails if the follower sends its clients away before the leader hands over.
+        assert!(write(&mut client, 2_000).await);
+    });
+}
+
+#[test]
+fn a_leader_that_its_followers_cannot_connect_to_hands_over() {
+    for servers in [3, 5] {
+        with_servers(servers, async |ensemble, leader| {
+            let network = &ensemble.network;
+            let mut client = session_at(network, leader % servers + 1).await;
+            sleep(seconds(5)).await;
+            for id in ensemble.ids().into_iter().filter(|id| *id != leader) {
+                network.filter(node(id), node(leader));
+            }
+            let begun = Instant::now();
+            // Heartbeats still arrive, so no follower begins an election.
+            assert_eq!(next_leader(&ensemble, Some(leader), seconds(1)).await, None);
+            assert!(write(&mut client, 1).await && begun.elapsed() < seconds(5));
+            while_writing(&mut client, 1, sleep(seconds(15))).await;
+            for id in ensemble.ids() {
+                assert_eq!(admits_clients(&ensemble, id), id != leader, "server {id}");
+            }
+        });
+    }
+}
+
+#[test]
 fn a_transfer_on_slow_disks_takes_one_election_while_all_servers_write() {
     with_servers(3, async |ensemble, mut leader| {
         let ids = ensemble.ids();
