@@ -329,6 +329,12 @@ fn a_check_finds_what_is_in_the_way_of_the_sockets_and_certificates() {
             &format!("--listen-client-urls={url} --listen-peer-urls={url}"),
             4,
         ),
+        (
+            &format!(
+                "--listen-client-urls={url} --listen-peer-urls= --initial-advertise-peer-urls={url}"
+            ),
+            4,
+        ),
         ("--data-dir=damaged", 2),
         ("--data-dir=taken", 3),
         ("--data-dir=dangling", 3),
@@ -342,6 +348,27 @@ fn a_check_finds_what_is_in_the_way_of_the_sockets_and_certificates() {
             );
         }
     }
+}
+
+#[test]
+fn clients_may_use_port_2181_while_the_zookeeper_port_is_closed() {
+    let lab = Lab::new();
+    for (is_open, code) in [(false, 0), (true, 2)] {
+        let flags = format!(
+            "--check --listen-client-urls=http://127.0.0.1:2181 --set quorate.zookeeperPortEnabled={is_open}"
+        );
+        said(&lab.etcd(&flags).output().unwrap(), code);
+    }
+}
+
+#[test]
+fn an_unknown_cipher_suite_is_reported() {
+    let lab = Lab::new();
+    let flags = "--check --listen-client-urls=unixs://a.sock --auto-tls \
+                 --cipher-suites=TLS_MISSPELT,TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305";
+    let warnings = said(&lab.etcd(flags).output().unwrap(), 0);
+    assert_names(&warnings, &["TLS_MISSPELT"]);
+    assert!(!warnings.contains("CHACHA20"), "{warnings}");
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::Config;
 use super::error::ConfigError;
+use super::exposure::ZOOKEEPER_PORT_ENABLED;
 use super::kind::{Checked, Value};
 use super::properties::Entry;
 use super::settings::Settings;
@@ -51,6 +52,7 @@ impl EtcdConfig {
         };
         let is_taken = |port: &u16| {
             *port != 0
+                && set.is(ZOOKEEPER_PORT_ENABLED)
                 && [Some(clients.0), clients.1]
                     .iter()
                     .flatten()

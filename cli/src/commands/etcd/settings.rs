@@ -43,6 +43,14 @@ const QUOTA_UNLIMITED: i64 = 1 << 50;
 const TLS_1_3_SUITES: &str =
     "TLS_AES_128_GCM_SHA256,TLS_AES_256_GCM_SHA384,TLS_CHACHA20_POLY1305_SHA256";
 
+fn is_supported_suite(name: &str) -> bool {
+    let prefixes = ["TLS_ECDHE_ECDSA_WITH_", "TLS_ECDHE_RSA_WITH_", "TLS_"];
+    let cipher = prefixes.iter().find_map(|it| name.strip_prefix(it));
+    // TLS 1.2 has the same three ciphers.
+    let mut supported = TLS_1_3_SUITES.split(',');
+    cipher.is_some_and(|cipher| supported.any(|it| it.strip_prefix("TLS_") == Some(cipher)))
+}
+
 /// A URL of etcd's flags.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Url {
@@ -558,6 +566,13 @@ impl Translation {
             .into_iter()
             .map(standard)
             .collect();
+        for name in named.iter().filter(|name| !is_supported_suite(name)) {
+            let source = flags.source("cipher-suites");
+            let note = format!("{source}: ignoring {name}, which is unknown or not supported");
+            if !self.notes.contains(&note) {
+                self.notes.push(note);
+            }
+        }
         if !named.is_empty() {
             let all = format!("{},{TLS_1_3_SUITES}", named.join(","));
             self.set(suites, all, flags.source("cipher-suites"));

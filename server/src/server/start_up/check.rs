@@ -1,7 +1,7 @@
 //! The checks of a start that change nothing, and that can run beside the process that the server is to replace.
 
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::net::SocketAddr as UnixAddress;
 use std::path::Path;
@@ -9,9 +9,10 @@ use std::path::Path;
 use rustix::fs::{Access, access};
 
 use super::StartError;
-use crate::config::{FullConfig, ListenAddress};
+use crate::config::{FullConfig, ListenAddress, PeerAddress};
 use crate::security::tls::ServerTls;
 use crate::storage::StorageError;
+use crate::system::network::unix::PEER_PREFIX;
 
 /// Checks that the certificates load, that the addresses can be bound together, and that the directories are writable.
 pub(crate) fn check(full: &FullConfig) -> Result<(), StartError> {
@@ -43,6 +44,15 @@ pub(crate) fn check(full: &FullConfig) -> Result<(), StartError> {
             ListenAddress::Unix(path) => sockets.push(path),
         }
     }
+    let binds_own_line = options.peer_listeners.is_empty() && config.is_ensemble();
+    if let Some(own) = config.this_member().filter(|_| binds_own_line) {
+        for address in &own.addresses {
+            check_advertised(address, &taken).map_err(|source| StartError::BindPeers {
+                address: format!("{}:{}", address.host, address.quorum_port),
+                source,
+            })?;
+        }
+    }
     for (index, path) in sockets.iter().enumerate() {
         check_socket(path, &sockets[..index], &config.data_dir)?;
     }
@@ -70,6 +80,19 @@ fn check_address(address: SocketAddr, taken: &[SocketAddr]) -> io::Result<()> {
         }
         None => check_local(address),
     }
+}
+
+/// The start binds the first free address of the host, or a wildcard if the host is not local.
+fn check_advertised(address: &PeerAddress, taken: &[SocketAddr]) -> io::Result<()> {
+    let (host, port) = (&*address.host, address.quorum_port);
+    // A lookup can be slow, so only a possible conflict causes one.
+    if host.starts_with(PEER_PREFIX) || taken.iter().all(|it| it.port() != port) {
+        return Ok(());
+    }
+    let resolved = (host, port).to_socket_addrs().into_iter().flatten();
+    let local = resolved.filter(|it| check_local(*it).is_ok());
+    let first_free = local.map(|it| check_address(it, taken)).reduce(Result::or);
+    first_free.unwrap_or_else(|| check_address(([0, 0, 0, 0], port).into(), taken))
 }
 
 /// A socket at `path` is no fault: it may belong to the process that this server replaces.
