@@ -203,6 +203,35 @@ fn members_are_ready_only_when_they_can_write_and_exit_when_removed() {
 }
 
 #[test]
+fn a_wiped_first_member_does_not_bootstrap_beside_a_running_leader() {
+    let lab = Lab::new();
+    let flags = member_flags("a", &["a"]);
+    let a = lab.start("a", &flags);
+    a.until_writable();
+    let names = ["a", "b", "c"];
+    let _peers = [1, 2].map(|index| {
+        let name = names[index];
+        let peer = json!({ "peerURLs": [format!("unix://{name}:1")] });
+        a.call("cluster/member/add", &peer);
+        let flags = member_flags(name, &names[..=index]) + " --initial-cluster-state=existing";
+        let member = lab.start(name, &flags);
+        member.until_writable();
+        member
+    });
+    drop(a);
+    let directory = lab.path("a.etcd");
+    // A busy machine can delay the leader. The member then discards its new cluster into a subdirectory.
+    until("a start that does not bootstrap", || {
+        fs::remove_dir_all(&directory).unwrap();
+        let a = lab.start("a", &flags);
+        until("a peer", || a.read("log").contains("trying to reach"));
+        drop(a);
+        let mut files = fs::read_dir(&directory).unwrap().map(Result::unwrap);
+        !files.any(|it| it.path().is_dir() || it.file_name() == "identity")
+    });
+}
+
+#[test]
 fn peers_are_accepted_at_the_listen_url_and_not_at_the_advertised_one() {
     let (lab, ip, port) = (Lab::new(), reserve_address(), reserve_port());
     let flags = format!(

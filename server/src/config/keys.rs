@@ -284,7 +284,7 @@ pub(super) const TABLES: &[&[Key]] = &[
             "URLs to listen on for peers, in place of the address in this server's `server.N` line. `sslQuorum` decides on TLS, \
              and `quorumListenOnAllIPs` takes precedence."),
         key("etcd.listenBeforeBootstrap", Switch, "true",
-            "With `false`, an empty server whose lines name only itself [bootstraps immediately](guides/from-etcd.md#startup-and-readiness), \
+            "With `false`, an empty server whose lines name only itself [skips the 5 s wait](guides/from-etcd.md#startup-and-readiness), \
              and listens for former peers while it serves."),
         key("etcd.corsOrigins", Text, "",
             "Comma-separated origins whose web pages may use the JSON gateway, or `*` for any."),

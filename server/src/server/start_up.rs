@@ -223,9 +223,9 @@ impl Start {
             },
         };
         let ledger = LedgerDir::of(dir);
-        let listens = self.options.listens_before_bootstrap;
+        let options = &self.options;
         let decided =
-            peer_side.decide(config, listens, (cluster, local), zookeeper, ledger.clone());
+            peer_side.decide(config, options, (cluster, local), zookeeper, ledger.clone());
         let (outcome, now_ms) = (decided.await?, peer_side.now_ms());
         let is_kept = match &outcome {
             Outcome::Install(_) => false,
@@ -237,7 +237,7 @@ impl Start {
         }
         let found = match outcome {
             Outcome::Install(first) => {
-                let starts_short = !listens && !peer_side.has_others();
+                let starts_short = !options.listens_before_bootstrap && !peer_side.has_others();
                 data::install(dir, &first, config, starts_short, now_ms)?;
                 zookeeper.note_migrated(dir.places().1)?;
                 Found::Founded

@@ -21,8 +21,9 @@ use crate::cluster::peer_admission::{EnsembleView, PeerAdmission};
 use crate::cluster::rules::origin::Origin;
 use crate::cluster::rules::startup::{Rollback, Successor, after_rollback, is_superseded};
 use crate::cluster::server_lines::ServerLines;
-use crate::config::Config;
+use crate::config::{Config, EtcdOptions};
 use crate::consensus::Consensus;
+use crate::consensus::timings::leader_connects_within;
 use crate::consensus::types::PeerNode;
 use crate::peers::listener::PeerPort;
 use crate::peers::wire::{ServerStatus, Standing, StatusAsked};
@@ -118,7 +119,7 @@ impl PeerSide {
     pub(super) async fn decide(
         &self,
         config: &Config,
-        listens_first: bool,
+        options: &EtcdOptions,
         (cluster, local): (u64, Local),
         zookeeper: &ZookeeperData,
         ledger: LedgerDir,
@@ -148,7 +149,7 @@ impl PeerSide {
             let is_of_etcd = matches!(zookeeper, ZookeeperData::Etcd(_));
             let may_have_had_peers =
                 config.reconfig_enabled && self.lines.get(self.server).is_some() && !is_of_etcd;
-            if may_have_had_peers && !listens_first {
+            if may_have_had_peers && self.may_skip_wait(config, options).await {
                 self.listens_until
                     .get_or_init(|| Instant::now() + QUIET_PERIOD);
             } else if may_have_had_peers {
@@ -182,6 +183,19 @@ impl PeerSide {
             incarnation: draw_incarnation(clock, randomness),
         };
         found(terms, local, ledger).await
+    }
+
+    /// Returns true if the options allow a bootstrap without [`QUIET_PERIOD`], and no running leader has this address.
+    ///
+    /// A bootstrap is faster than a leader's next attempt to connect, and cannot be discarded once a client has written.
+    async fn may_skip_wait(&self, config: &Config, options: &EtcdOptions) -> bool {
+        if options.listens_before_bootstrap {
+            return false;
+        }
+        if !options.has_random_peer_ports() {
+            sleep(leader_connects_within(config.heartbeat_ms)).await;
+        }
+        self.peer_admission.connected_within(QUIET_PERIOD).is_none()
     }
 
     /// Returns true as soon as a former peer connects during the wait that the bootstrap has skipped. Cancel safe.
