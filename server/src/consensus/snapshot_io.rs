@@ -118,7 +118,11 @@ pub(super) fn load_instead_of(old: &mut State, file: &SnapshotFile) -> State {
     );
     *old = State::new();
     read_state(file).unwrap_or_else(|error| {
-        tracing::error!(%error, "cannot load the leader's snapshot after freeing the old state; aborting");
+        // Not through the log, whose writer is another thread.
+        let reason = format!(
+            "cannot load the leader's snapshot after freeing the old state; aborting: {error}\n"
+        );
+        io::Write::write_all(&mut io::stderr(), reason.as_bytes()).ok();
         std::process::abort()
     })
 }
