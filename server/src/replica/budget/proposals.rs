@@ -64,16 +64,6 @@ impl ProposalBudget {
             .store(bytes_max.div_ceil(bytes.max(1)).max(1), Relaxed);
     }
 
-    /// The units that a command of `bytes` has taken, which is being released.
-    fn taken_units(&self, bytes: usize) -> usize {
-        let mut surcharges = self.surcharges.lock();
-        let surcharge = surcharges.get_mut(&bytes).and_then(Vec::pop);
-        if surcharges.get(&bytes).is_some_and(Vec::is_empty) {
-            surcharges.remove(&bytes);
-        }
-        self.units(bytes) + surcharge.unwrap_or(0)
-    }
-
     /// What a command of so many bytes takes up. One larger than the bound takes all, so it passes when it is alone.
     fn units(&self, bytes: usize) -> usize {
         match bytes <= self.unit_bytes {
@@ -92,10 +82,18 @@ impl ProposalBudget {
     /// Gives back the room of applied commands, of so many bytes each.
     pub fn release(&self, commands: impl IntoIterator<Item = usize>) {
         let (mut count, mut units) = (0, 0);
+        let mut surcharges = self.surcharges.lock();
         for bytes in commands {
             count += 1;
-            units += self.taken_units(bytes);
+            units += self.units(bytes);
+            if let Some(of_size) = surcharges.get_mut(&bytes) {
+                units += of_size.pop().unwrap_or(0);
+                if of_size.is_empty() {
+                    surcharges.remove(&bytes);
+                }
+            }
         }
+        drop(surcharges);
         self.commands.fetch_sub(count, Relaxed);
         self.units.add_permits(units);
     }
