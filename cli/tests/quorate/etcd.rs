@@ -219,7 +219,8 @@ fn a_wiped_first_member_does_not_bootstrap_beside_a_running_leader() {
         member
     });
     drop(a);
-    let directory = lab.path("a.etcd");
+    // The member listens for two of its heartbeats, and the leader dials at each of its own.
+    let (directory, flags) = (lab.path("a.etcd"), flags + " --heartbeat-interval=200");
     // A busy machine can delay the leader. The member then discards its new cluster into a subdirectory.
     until("a start that does not bootstrap", || {
         fs::remove_dir_all(&directory).unwrap();
