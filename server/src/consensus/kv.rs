@@ -68,11 +68,12 @@ impl Consensus {
             .map_err(|_| Stopped)?;
         // The term in which keep-alives could get through at the last look.
         let mut served = None;
-        let (mut pause, mut looked_ms) = (LOOK, self.clock.monotonic_ms());
+        let (mut pause, mut looked_ms) = (LOOK, self.replica.unpaused_ms());
         loop {
             sleep(std::mem::replace(&mut pause, LOOK)).await;
             let now_ms = self.clock.monotonic_ms();
-            let stood_still = now_ms - std::mem::replace(&mut looked_ms, now_ms) > PAUSE_MS;
+            let before_ms = std::mem::replace(&mut looked_ms, self.replica.unpaused_ms());
+            let stood_still = looked_ms.saturating_sub(before_ms) > PAUSE_MS;
             // On every server, so that a new leader continues on schedule.
             let revision = *revisions.borrow();
             let expired = ages.as_mut().map(|ages| ages.expired(now_ms, revision));

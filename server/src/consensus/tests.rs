@@ -1,6 +1,7 @@
 //! Three servers in one process: they find each other, agree, and survive the loss of one.
 
 mod long_apply;
+mod repeated_pauses;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -43,7 +43,7 @@ pub(crate) async fn expire_sessions(
     let tick_ms = u64::try_from(tick.as_millis()).unwrap_or(u64::MAX);
     // The term in which this server leads, and the last one in which it has.
     let (mut led, mut last_led) = (None, None);
-    let mut looked_ms = clock.monotonic_ms();
+    let (mut looked_ms, mut unpaused_ms) = (clock.monotonic_ms(), replica.unpaused_ms());
     let mut due_ms = None;
     loop {
         let until_due = due_ms
@@ -57,12 +57,15 @@ pub(crate) async fn expire_sessions(
         let now_ms = clock.monotonic_ms();
         let blind_ms = now_ms.saturating_sub(looked_ms).saturating_sub(pause_ms);
         looked_ms = now_ms;
+        let before_ms = std::mem::replace(&mut unpaused_ms, replica.unpaused_ms());
+        if unpaused_ms.saturating_sub(before_ms + pause_ms) > tick_ms {
+            sessions.grant_grace(now_ms);
+        }
         if blind_ms > tick_ms {
             tracing::warn!(
                 blind_ms,
                 "this server was paused; the pause does not count towards session timeouts"
             );
-            sessions.grant_grace(now_ms);
             metrics.pauses.record(blind_ms * 1000);
         }
         let Leadership::Mine { term } = consensus.leadership() else {

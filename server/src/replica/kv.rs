@@ -14,6 +14,7 @@ use quorate_state::kv::{Answer, Done, Error, Lease, Store};
 use tokio::sync::{oneshot, watch};
 
 use super::Replica;
+use super::long_work::POSTPONED_MS_MAX;
 
 /// After a time in which no keep-alive could get through, a lease lasts for its time to live, or for this. So one of
 /// an hour does not begin anew at each election.
@@ -53,6 +54,8 @@ struct Timer {
     lease: Lease,
     ends_ms: u64,
     look_ms: u64,
+    /// The length of the pauses since the last keep-alive or grace period.
+    paused_ms: u64,
 }
 
 impl Kv {
@@ -152,6 +155,7 @@ impl Deadlines {
                 lease,
                 ends_ms,
                 look_ms: ends_ms,
+                paused_ms: 0,
             }),
         );
     }
@@ -167,17 +171,27 @@ impl Deadlines {
     }
 
     fn grant_grace(&mut self, now_ms: u64) {
-        self.extend(|timer| now_ms + ms_of(timer.lease).min(GRACE_MAX_MS));
+        self.extend(|timer| {
+            timer.paused_ms = 0;
+            now_ms + ms_of(timer.lease).min(GRACE_MAX_MS)
+        });
     }
 
     /// Moves every deadline by `ms`, to at most a full time to live from now.
     fn postpone(&mut self, ms: u64, now_ms: u64) {
-        self.extend(|timer| (timer.ends_ms + ms).min(now_ms + ms_of(timer.lease)));
+        self.extend(|timer| {
+            let is_postponed = timer.paused_ms < POSTPONED_MS_MAX;
+            timer.paused_ms += ms;
+            match is_postponed {
+                true => (timer.ends_ms + ms).min(now_ms + ms_of(timer.lease)),
+                false => timer.ends_ms,
+            }
+        });
     }
 
-    fn extend(&mut self, until_ms: impl Fn(&Timer) -> u64) {
+    fn extend(&mut self, until_ms: impl Fn(&mut Timer) -> u64) {
         for timer in self.timers.values_mut() {
-            timer.ends_ms = timer.ends_ms.max(until_ms(timer));
+            timer.ends_ms = until_ms(timer).max(timer.ends_ms);
             timer.look_ms = timer.ends_ms;
         }
         self.queue = self
@@ -279,6 +293,17 @@ mod tests {
         assert_eq!(deadlines.overdue(6_500, 9), []);
         assert_eq!(deadlines.overdue(6_501, 9), [(1, Zxid(1))]);
         assert_eq!(deadlines.overdue(7_100, 9), [(2, Zxid(2))]);
+    }
+
+    #[test]
+    fn repeated_pauses_keep_postponing_only_a_lease_that_is_renewed_between_them() {
+        let mut deadlines = Deadlines::default();
+        deadlines.renew(1, lease(2, 1), 0);
+        for now_ms in [20_000, 40_000, 60_000] {
+            deadlines.renew(2, lease(2, 2), now_ms - 20_000);
+            deadlines.postpone(20_000, now_ms);
+        }
+        assert_eq!(deadlines.overdue(60_000, 9), [(1, Zxid(1))]);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 
 use parking_lot::{MutexGuard, RwLockReadGuard};
 use quorate_state::State;
@@ -17,10 +18,20 @@ const STEPS_ON_WORKER_MAX: usize = if cfg!(debug_assertions) { 500 } else { 5_00
 const BYTES_PER_STEP: u64 = 1 << 10;
 /// A shorter pause is not worth a visit of all sessions and leases.
 const POSTPONING_MS_MIN: u64 = 50;
+/// Once pauses have postponed a silent session or lease by this much, further ones count toward its timeout. Otherwise a
+/// client that repeats long commands would keep a dead holder's lock from being released.
+pub(super) const POSTPONED_MS_MAX: u64 = 30_000;
 
 impl Replica {
     pub(crate) fn pause(&self) -> &Arc<Pause> {
         &self.pause
+    }
+
+    /// The monotonic time without the pauses that [`Self::in_pause`] has compensated. A task that detects stalls by this time
+    /// does not grant a grace period on top of that, which would restart all timeouts at every pause.
+    pub(crate) fn unpaused_ms(&self) -> u64 {
+        let compensated_ms = self.pause.compensated_ms.load(SeqCst);
+        self.clock.monotonic_ms().saturating_sub(compensated_ms)
     }
 
     pub(super) fn read_state(&self) -> RwLockReadGuard<'_, State> {
@@ -67,6 +78,7 @@ impl Replica {
             if took_ms >= POSTPONING_MS_MIN {
                 replica.sessions.postpone(took_ms, now_ms);
                 replica.kv.postpone_leases(took_ms, now_ms);
+                replica.pause.compensated_ms.fetch_add(took_ms, SeqCst);
             }
             result
         };

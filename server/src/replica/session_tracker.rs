@@ -18,6 +18,8 @@ use parking_lot::Mutex;
 use quorate_protocol::{SessionId, Zxid};
 use quorate_state::{ExpiryQueue, SessionEvent};
 
+use super::long_work::POSTPONED_MS_MAX;
+
 /// When a session was last active, and whether its expiry is proposed.
 ///
 /// A touch stores `last_ms` and then reads `is_ending`. An expiry stores `is_ending` and then reads
@@ -34,6 +36,8 @@ pub struct SessionHeartbeat {
     is_ending: AtomicBool,
     /// A client that is silent for longer than this is close to losing its session.
     near_expiry_ms: AtomicU64,
+    /// The length of the pauses since the timeout last restarted.
+    paused_ms: AtomicU64,
 }
 
 impl SessionHeartbeat {
@@ -44,6 +48,7 @@ impl SessionHeartbeat {
             reported_ms: AtomicU64::new(0),
             is_ending: AtomicBool::new(false),
             near_expiry_ms: AtomicU64::new(u64::MAX),
+            paused_ms: AtomicU64::new(0),
         }
     }
 
@@ -55,6 +60,7 @@ impl SessionHeartbeat {
 
     /// Restarts the timeout without a sign of life.
     fn extend(&self, now_ms: u64) -> bool {
+        self.paused_ms.store(0, Relaxed);
         let last_ms = self.last_ms.fetch_max(now_ms, SeqCst);
         now_ms.saturating_sub(last_ms) > self.near_expiry_ms.load(Relaxed)
     }
@@ -121,7 +127,10 @@ impl SessionTracker {
     pub(super) fn postpone(&self, ms: u64, now_ms: u64) {
         for timer in &self.timers {
             let heartbeat = &timer.heartbeat;
-            heartbeat.extend(now_ms.min(heartbeat.last_ms() + ms));
+            if heartbeat.paused_ms.fetch_add(ms, Relaxed) < POSTPONED_MS_MAX {
+                let last_ms = now_ms.min(heartbeat.last_ms() + ms);
+                heartbeat.last_ms.fetch_max(last_ms, SeqCst);
+            }
         }
     }
 
@@ -357,6 +366,19 @@ mod tests {
         assert_eq!(tracker.deadlines(), [(5500, id(1)), (6100, id(2))]);
         assert_eq!(tracker.overdue(5499), []);
         assert_eq!(tracker.overdue(5500 + TICK_MS).len(), 1);
+    }
+
+    #[test]
+    fn repeated_pauses_keep_postponing_only_a_session_that_is_heard_between_them() {
+        let tracker = SessionTracker::new(TICK_MS);
+        for session in [1, 2] {
+            tracker.on_event(&attached(id(session), 1000, session), 0);
+        }
+        for now_ms in [20_000, 40_000, 60_000] {
+            tracker.touch(&[id(2)], now_ms - 20_000);
+            tracker.postpone(20_000, now_ms);
+        }
+        assert_eq!(tracker.deadlines(), [(41_000, id(1)), (61_000, id(2))]);
     }
 
     #[test]

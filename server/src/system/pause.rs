@@ -12,7 +12,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -28,6 +28,8 @@ const RECHECK: Duration = Duration::from_millis(1);
 pub(crate) struct Pause {
     running: AtomicUsize,
     ended: Notify,
+    /// The total length of the pauses for which sessions and leases were postponed.
+    pub(crate) compensated_ms: AtomicU64,
 }
 
 struct Running(Arc<Pause>);
