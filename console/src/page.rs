@@ -34,6 +34,8 @@ const TIME_MAX_MS: i64 = 253_402_300_799_999;
 
 /// Of a name or an identity.
 const SHOWN_CHARS_MAX: usize = 300;
+/// The admin port reads no longer request, so a link with a longer value could not be followed.
+pub(crate) const LINK_BYTES_MAX: usize = 32 << 10;
 
 pub(crate) fn no_head(_: &Visit) -> Markup {
     html! {}
@@ -117,8 +119,11 @@ pub(crate) fn trouble(failure: &Failure) -> Markup {
     }
 }
 
-/// The address of a view, without the values that are empty.
+/// The address of a view, without the values that are empty. It leads nowhere if a value is too long.
 pub(crate) fn link(view: &str, values: &[(&str, &str)]) -> String {
+    if values.iter().any(|(_, value)| value.len() > LINK_BYTES_MAX) {
+        return "#".to_owned();
+    }
     let mut query = form_urlencoded::Serializer::new(String::new());
     query.extend_pairs(values.iter().filter(|(_, value)| !value.is_empty()));
     format!("{view}?{}", query.finish().replace("%2F", "/"))
@@ -282,5 +287,11 @@ mod tests {
             link("tree", &[("path", "/a b&c%2F#"), ("after", "")]),
             "tree?path=/a+b%26c%252F%23"
         );
+    }
+
+    #[test]
+    fn a_link_to_a_very_long_path_is_small() {
+        let path = "/p".repeat(500_000);
+        assert!(znode_link(&path, &path).into_string().len() < LINK_BYTES_MAX);
     }
 }

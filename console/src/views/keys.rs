@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use quorate_state::kv::{Keys, Pair};
 
 use crate::data;
-use crate::page::{Shown, bytes, count, foreign, link, maybe, said, table};
+use crate::page::{LINK_BYTES_MAX, Shown, bytes, count, foreign, link, maybe, said, table};
 use crate::visit::Visit;
 
 const KEYS_SHOWN: usize = 100;
@@ -19,6 +19,11 @@ pub(crate) fn head(visit: &Visit) -> Markup {
 /// Links carry keys in hexadecimal, because a key may be any bytes.
 fn key_in(visit: &Visit, name: &str) -> Result<Vec<u8>, crate::failure::Failure> {
     data::typed(visit.text(name), true)
+}
+
+/// Encodes no more of a key than it takes for [`link`] to find it too long.
+fn key_for_link(pair: &Pair) -> String {
+    data::hex(&pair.key[..pair.key.len().min(LINK_BYTES_MAX / 2)])
 }
 
 fn read(visit: &Visit, keys: &Keys, count: usize) -> Result<Vec<Pair>, crate::failure::Failure> {
@@ -37,7 +42,7 @@ pub(crate) async fn all(visit: &Visit) -> Shown {
     let next = pairs.split_off(pairs.len().min(KEYS_SHOWN)).pop();
     let rows = pairs.iter().map(|pair| {
         [
-            html! { a.path href=(link("key", &[("hex", &data::hex(&pair.key))])) { (name(pair)) } },
+            html! { a.path href=(link("key", &[("hex", &key_for_link(pair))])) { (name(pair)) } },
             said(bytes(pair.value.len() as u64)),
             said(count(pair.version)),
             said(pair.mod_revision),
@@ -47,7 +52,7 @@ pub(crate) async fn all(visit: &Visit) -> Shown {
     Ok(html! {
         (table(["Key", "Size", "Version", "Revision", "Lease"], rows, "No keys have this prefix."))
         @if let Some(next) = next {
-            p { a.button href=(link("keys", &[("prefix", prefix), ("from", &data::hex(&next.key))])) { "Next " (KEYS_SHOWN) } }
+            p { a.button href=(link("keys", &[("prefix", prefix), ("from", &key_for_link(&next))])) { "Next " (KEYS_SHOWN) } }
         }
     })
 }

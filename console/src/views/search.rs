@@ -12,6 +12,8 @@ use crate::page::{count, said, table, znode_link};
 use crate::visit::Visit;
 
 const FOUND_MAX: usize = 200;
+/// The most that a search holds in paths. The tree stores a long parent once, so they can be far larger than the data.
+const PATH_BYTES_MAX: usize = 4 << 20;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Children that are listed at a time.
 const STEP: i32 = 200;
@@ -41,10 +43,13 @@ pub(crate) async fn found(visit: &Visit) -> Shown {
     let (begun, mut turn) = (Instant::now(), Instant::now());
     // Lists that are to be read: a parent, and the child after which to go on.
     let mut lists = vec![(top.to_owned(), String::new())];
+    let mut path_bytes = top.len();
     while found.len() < FOUND_MAX
+        && path_bytes <= PATH_BYTES_MAX
         && begun.elapsed() < PATIENCE
         && let Some((parent, after)) = lists.pop()
     {
+        path_bytes -= parent.len();
         let page = match server
             .replica
             .inspect(|state| tree::children(visit, &server, state, (&parent, &after), STEP))
@@ -56,13 +61,14 @@ pub(crate) async fn found(visit: &Visit) -> Shown {
                 continue;
             }
         };
-        lists.extend(
-            page.names
-                .last()
-                .filter(|_| page.more)
-                .map(|last| (parent.clone(), last.clone())),
-        );
+        if let Some(last) = page.names.last().filter(|_| page.more) {
+            path_bytes += parent.len();
+            lists.push((parent.clone(), last.clone()));
+        }
         for name in &page.names {
+            if path_bytes > PATH_BYTES_MAX {
+                break;
+            }
             let path = below(&parent, name);
             let (has_children, data) = server.replica.inspect(|state| {
                 let data = looks_at_data.then(|| tree::contents(visit, &server, state, &path).ok());
@@ -71,11 +77,13 @@ pub(crate) async fn found(visit: &Visit) -> Shown {
                     data.flatten(),
                 )
             });
+            let found_before = found.len();
             if wanted.is_match(name.as_bytes()) {
                 found.push((path.clone(), "name"));
             } else if data.is_some_and(|(data, _)| wanted.is_match(&data)) {
                 found.push((path.clone(), "data"));
             }
+            path_bytes += path.len() * (found.len() - found_before + usize::from(has_children));
             lists.extend(has_children.then(|| (path, String::new())));
             seen += 1;
             if turn.elapsed() > TURN {
@@ -84,7 +92,7 @@ pub(crate) async fn found(visit: &Visit) -> Shown {
             }
         }
     }
-    let is_all = lists.is_empty() && found.len() <= FOUND_MAX;
+    let is_all = lists.is_empty() && found.len() <= FOUND_MAX && path_bytes <= PATH_BYTES_MAX;
     found.sort();
     found.truncate(FOUND_MAX);
     let rows = found
