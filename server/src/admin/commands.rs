@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::answers::{self, Data};
 use super::json::Json;
+use super::listings::Listed;
 use super::metrics::prometheus::decoded;
 use super::{limits, sessions};
 use crate::serving::services::Services;
@@ -35,6 +36,8 @@ pub(super) enum Act {
     Look(fn(&Services) -> Data),
     /// The same, or why not.
     Ask(fn(&Services, &Query) -> Result<Data, String>),
+    /// Like `Look`, for a response whose size depends on clients.
+    List(Listed, fn(&Services) -> Data),
     Backup,
     History,
     Snapshot,
@@ -60,6 +63,14 @@ pub(super) struct Command {
 
 const fn look(names: &'static [&'static str], look: fn(&Services) -> Data) -> Command {
     open(names, Act::Look(look))
+}
+
+const fn list(
+    names: &'static [&'static str],
+    listed: Listed,
+    rows: fn(&Services) -> Data,
+) -> Command {
+    open(names, Act::List(listed, rows))
 }
 
 const fn reset(names: &'static [&'static str], reset: fn(&Services) -> Data) -> Command {
@@ -99,10 +110,14 @@ pub(super) static COMMANDS: &[Command] = &[
     on_all_data(Method::Get, &["backup"], Act::Backup),
     look(&["configuration", "conf", "config"], answers::configuration),
     reset(&["connection_stat_reset", "crst"], reset_connections),
-    look(&["connections", "cons"], answers::connections),
+    list(
+        &["connections", "cons"],
+        Listed::Connections,
+        answers::connections,
+    ),
     look(&["dirs"], answers::dirs),
     act(Method::Post, &["drain"], Act::Drain),
-    look(&["dump"], answers::dump),
+    list(&["dump"], Listed::Ephemerals, answers::dump),
     act(Method::Post, &["end_session"], Act::EndSession),
     act(
         Method::Post,
@@ -151,7 +166,7 @@ pub(super) static COMMANDS: &[Command] = &[
     act(Method::Post, &["restore", "rest"], Act::Restore),
     look(&["ruok"], |_| Data::new()),
     look(&["server_stats", "srvr"], answers::server_stats),
-    look(&["sessions"], sessions::list),
+    list(&["sessions"], Listed::Sessions, sessions::list),
     act(
         Method::Post,
         &["set_limits"],
@@ -163,7 +178,7 @@ pub(super) static COMMANDS: &[Command] = &[
     },
     act(Method::Get, &["snapshot", "snap"], Act::Snapshot),
     reset(&["stat_reset", "srst"], reset_figures),
-    look(&["stats", "stat"], answers::stats),
+    list(&["stats", "stat"], Listed::Connections, answers::stats),
     open(
         &["system_properties", "sysp"],
         Act::OfTheProcess(answers::system_properties),
@@ -175,8 +190,12 @@ pub(super) static COMMANDS: &[Command] = &[
     },
     look(&["voting_view"], answers::voting_view),
     look(&["watch_summary", "wchs"], answers::watch_summary),
-    look(&["watches", "wchc"], answers::watches),
-    look(&["watches_by_path", "wchp"], answers::watches_by_path),
+    list(&["watches", "wchc"], Listed::Watches, answers::watches),
+    list(
+        &["watches_by_path", "wchp"],
+        Listed::Watches,
+        answers::watches_by_path,
+    ),
     look(&["zabstate"], answers::zab_state),
 ];
 

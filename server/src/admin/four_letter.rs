@@ -10,6 +10,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
+use super::listings::Listed;
 use super::{keeper, listings, monitor, peers, status};
 use crate::config::FourLetterWords;
 use crate::serving::services::Services;
@@ -106,6 +107,14 @@ pub fn answer(server: &Services, word: Word, number: Option<i64>) -> Option<Stri
         && let Some(excuse) = excuse(word, &why)
     {
         return Some(excuse);
+    }
+    let listed = match word {
+        Word::Dump => Some(Listed::Ephemerals),
+        Word::Wchc | Word::Wchp => Some(Listed::Watches),
+        _ => None,
+    };
+    if let Some(Err(error)) = listed.map(|it| it.claim_memory(server)) {
+        return Some(format!("{} is not executed: {error}\n", word.row().0));
     }
     Some(match word {
         Word::Ruok | Word::Envi | Word::Gtmk | Word::Stmk => {

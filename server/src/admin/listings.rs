@@ -10,7 +10,52 @@ use quorate_protocol::SessionId;
 
 use crate::consensus::Role;
 use crate::replica::outbox::Outbox;
+use crate::serving::memory::{LowMemory, MemoryClaim};
 use crate::serving::services::Services;
+
+/// A path is copied from the state, and again into a text that grows by doubling.
+const PATH_COPIES: u64 = 5;
+/// What a listing takes for each path apart from its bytes, for each session, and for each connection.
+const ROW_BYTES: u64 = 160;
+const SESSION_BYTES: u64 = 1_500;
+const CONNECTION_BYTES: u64 = 3_000;
+
+/// What a command lists. Clients decide how much of it there is.
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(feature = "http"), expect(dead_code))]
+pub(super) enum Listed {
+    Connections,
+    Ephemerals,
+    Sessions,
+    Watches,
+}
+
+impl Listed {
+    /// Checks that the free memory can hold this listing while it is built.
+    pub(super) fn claim_memory(self, server: &Services) -> Result<(), LowMemory> {
+        let replica = &server.replica;
+        let bytes = match self {
+            Self::Connections => replica.connection_count() as u64 * CONNECTION_BYTES,
+            Self::Sessions => server.sessions.session_count() as u64 * SESSION_BYTES,
+            Self::Ephemerals => replica.inspect(|state| {
+                let paths = state.sessions().flat_map(|(id, _)| state.ephemerals(id));
+                let path_bytes: u64 = paths.map(|path| path.len() as u64).sum();
+                let rows = state.session_count() + state.ephemeral_count();
+                rows * ROW_BYTES + path_bytes * PATH_COPIES
+            }),
+            Self::Watches => {
+                let connections = replica.connections();
+                replica.inspect_watches(|watches| {
+                    let numbers = connections.keys();
+                    let path_bytes: usize = numbers.map(|it| watches.path_bytes_of(*it)).sum();
+                    let rows = watches.data_watch_summary().total as u64;
+                    rows * ROW_BYTES + path_bytes as u64 * PATH_COPIES
+                })
+            }
+        };
+        server.backstop().claim(MemoryClaim::Operation(bytes))
+    }
+}
 
 pub(super) fn dump(server: &Services) -> String {
     let mut text = if server.consensus.role() == Role::Leader {

@@ -66,6 +66,8 @@ pub(super) struct Shared {
     pub(super) backup: Arc<tokio::sync::Mutex<()>>,
     /// Held while the history is read and sent.
     pub(super) history: Arc<tokio::sync::Mutex<()>>,
+    /// Held while a listing is built, so that the next one is checked against the memory that this one has left.
+    pub(super) listing: Arc<tokio::sync::Mutex<()>>,
     pub(super) refusals: LogLimit,
     hosts: AllowedHosts,
     is_key_only: bool,
@@ -102,6 +104,7 @@ impl AdminPort {
             snapshot: tokio::sync::Mutex::default(),
             backup: Arc::default(),
             history: Arc::default(),
+            listing: Arc::default(),
             refusals: LogLimit::default(),
             hosts: AllowedHosts::new(full),
             is_key_only: full.extra.admin_key_only,

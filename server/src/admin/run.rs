@@ -20,6 +20,7 @@ use super::commands::{self, Access, Act, Command, Method, Query};
 use super::history;
 use super::json::Json;
 use super::limits;
+use super::listings::Listed;
 use super::locks;
 use super::port::Shared;
 use super::sessions;
@@ -193,6 +194,7 @@ pub(super) async fn run(
             Ok(data) => Outcome::Said(data),
             Err(error) => Outcome::Failed(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         },
+        Act::List(listed, rows) => build_listing(shared, server, listed, rows).await,
         Act::Ask(ask) => ask(&server, &query).map_or_else(Outcome::error, Outcome::Said),
         Act::Backup | Act::History if !shared.config.snapshot_enabled => disabled("admin.snapshot.enabled=false"),
         Act::Backup => backup::prepare(shared, &server, &query).await,
@@ -217,6 +219,24 @@ pub(super) async fn run(
             .await
             .map_or_else(Outcome::error, Outcome::Said),
         Act::Usage => Outcome::Said(limits::usage(&server).await),
+    }
+}
+
+async fn build_listing(
+    shared: &Shared,
+    server: Arc<Services>,
+    listed: Listed,
+    rows: fn(&Services) -> Data,
+) -> Outcome {
+    let turn = Arc::clone(&shared.listing).lock_owned().await;
+    let build = move || {
+        let _turn = turn;
+        listed.claim_memory(&server).map(|()| rows(&server))
+    };
+    match tasks::blocking(build).await {
+        Ok(Ok(data)) => Outcome::Said(data),
+        Ok(Err(error)) => Outcome::Failed(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
+        Err(error) => Outcome::Failed(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
 }
 

@@ -239,3 +239,26 @@ fn a_list_that_does_not_fit_the_free_memory_is_refused() {
         2
     );
 }
+
+#[test]
+fn admin_listings_that_do_not_fit_the_free_memory_are_refused() {
+    const PATH_BYTES: usize = 200_000;
+    let mut ensemble = limited(servers(1).with("admin.enableServer", "true"));
+    let admin = std::net::SocketAddr::new(ensemble.address(1).ip(), 8080);
+    ensemble.set("admin.serverAddress", &admin.ip().to_string());
+    let scene = Scene::new(ensemble);
+    let (mut session, parent) = (scene.session(), format!("/{}", "p".repeat(PATH_BYTES)));
+    let get = |path| http::get(admin, path).unwrap();
+    session.ask(&create(&parent, b"", PERSISTENT));
+    for n in 0..250 {
+        let child = create(&format!("{parent}/{n}"), b"", EPHEMERAL);
+        assert_eq!(session.ask(&child).code(), 0);
+        if n == 0 {
+            assert_has(&get("/commands/dump").body, "p/0");
+        }
+    }
+    assert_eq!(get("/commands/dump").status, 503);
+    assert_has(&scene.ensemble.word(1, "dump").unwrap(), "memory limit");
+    assert_eq!(get("/commands/sessions").status, 200);
+    assert_has(&get("/console/search?text=7").body, "incomplete");
+}
