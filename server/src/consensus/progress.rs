@@ -107,7 +107,7 @@ impl Progress {
         });
     }
 
-    /// A leader calls this without having begun a probe.
+    /// A confirmed leader calls this without having begun a probe.
     pub(super) fn on_finished(&self) {
         let mut probes = self.probes.lock();
         probes.last_took = Duration::ZERO;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::Consensus;
+use super::leadership::Leadership;
 use super::read_index::ReadIndex;
 use super::timings::{READ_INDEXES_PER_LIMIT, RETRY};
 
@@ -83,8 +84,9 @@ impl Consensus {
         let interval = self.progress.interval;
         loop {
             let begun = Instant::now();
-            // A leader has contact to its followers anyway.
-            let leads = self.is_settled() && self.raft.leads();
+            // A leader needs no probe while a quorum confirms it. The Raft library's view is not enough: a leader that its
+            // successor cannot connect to never learns that it was replaced.
+            let leads = self.is_settled() && matches!(self.leadership(), Leadership::Mine { .. });
             let confirmed = match leads {
                 true => None,
                 false => {

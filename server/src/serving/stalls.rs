@@ -3,7 +3,7 @@
 //! Without this, clients would wait until the quorum-loss timeout, and lose their sessions or leases first. There are two cases:
 //!
 //! - **A stall:** this follower's probe does not finish, and a peer's does. The cause may be a broken link to the leader, a link
-//!   that is too thin or drops large packets, or a disk that hangs.
+//!   that is too thin or drops large packets, or a disk that hangs. A leader that no quorum confirms counts as a follower.
 //! - **A partition:** this server has no quorum, and the voters whose hosts it cannot reach could form one without it.
 //!
 //! Neither applies during an election, when a quorum of servers has exited or is paused, or when all servers are equally slow. No

@@ -301,6 +301,26 @@ fn a_leader_that_its_followers_cannot_connect_to_hands_over() {
 }
 
 #[test]
+fn a_replaced_leader_that_no_peer_can_connect_to_sends_its_clients_away() {
+    for servers in [3, 5] {
+        with_servers(servers, async |ensemble, leader| {
+            let network = &ensemble.network;
+            let mut client = session_at(network, leader).await;
+            sleep(seconds(5)).await;
+            let mut peers = ensemble.ids();
+            peers.retain(|id| *id != leader);
+            for id in &peers {
+                network.filter(node(*id), node(leader));
+            }
+            let next = next_leader(&ensemble, Some(leader), seconds(10)).await;
+            assert!(next.is_some());
+            assert!(!stays_connected(&mut client, LEASE_LEFT).await);
+            assert!(!admits_clients(&ensemble, leader));
+        });
+    }
+}
+
+#[test]
 fn a_transfer_on_slow_disks_takes_one_election_while_all_servers_write() {
     with_servers(3, async |ensemble, mut leader| {
         let ids = ensemble.ids();
