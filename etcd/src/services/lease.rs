@@ -12,6 +12,8 @@ use crate::wire::*;
 
 /// Of one stream, which a client for Go has for all its leases.
 const KEEP_ALIVES_AT_ONCE: usize = 256;
+/// What a list of a lease's keys takes for each: its slot, and the header that makes the key shareable.
+const LISTED_KEY_BYTES: usize = 64;
 
 pub(super) async fn grant(call: Call, request: LeaseGrantRequest) -> Result<LeaseResponse, Status> {
     let answer = call
@@ -80,17 +82,22 @@ pub(super) async fn time_to_live(
     let id = request.id;
     call.begin_read(None).await?;
     call.catch_up().await?;
-    let (revision, granted, keys) = call.look(|store| {
+    let count = call.look(|store| {
         store.check_served()?;
         store.auth().check_user(&call.caller)?;
         if request.keys {
             store.check_lease(&call.caller, id, Access::Read)?;
         }
-        let keys = store
-            .keys_of(id)
-            .take_while(|_| request.keys)
-            .cloned()
-            .collect();
+        Ok(store.keys_of(id).take_while(|_| request.keys).count())
+    })?;
+    // Before the list is built, so that a refused call costs no memory.
+    let _charge = call.charge(count * LISTED_KEY_BYTES)?;
+    let (revision, granted, keys) = call.look(|store| {
+        let mut keys = Vec::with_capacity(count);
+        if request.keys {
+            store.check_lease(&call.caller, id, Access::Read)?;
+            keys.extend(store.keys_of(id).cloned());
+        }
         Ok((
             store.revision(),
             store.leases().get(&id).map(|lease| lease.ttl_s),

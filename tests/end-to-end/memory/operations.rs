@@ -112,3 +112,25 @@ fn a_quota_like_etcds_holds_more_small_keys_than_etcd_on_replicas_with_any_setti
     assert_eq!(refusal.unwrap().code(), Code::ResourceExhausted);
     assert!(scene.metric("etcd_mvcc_db_total_size_in_bytes") <= QUOTA_BYTES);
 }
+
+/// The response would fit the budget, but the list that it is built from does not.
+#[test]
+fn the_list_of_a_leases_keys_is_charged_before_it_is_built() {
+    let scene = Scene::new(servers(1).with("quorate.memoryBudgetBytes", "8388608"));
+    for (lease, numbers) in [(7, 0..70_000), (8, 70_000..70_002)] {
+        scene.grant(lease).unwrap();
+        scene.put_all(numbers, |n| PutRequest {
+            lease,
+            ..put(n, 6, 0)
+        });
+    }
+    let count = |id, keys| {
+        let path = "/etcdserverpb.Lease/LeaseTimeToLive";
+        scene
+            .call::<LeaseTimeToLiveResponse>(path, &LeaseTimeToLiveRequest { id, keys })
+            .map(|response| response.keys.len())
+            .map_err(|status| status.code())
+    };
+    assert_eq!(count(7, true), Err(Code::ResourceExhausted));
+    assert_eq!([count(7, false), count(8, true)], [Ok(0), Ok(2)]);
+}
