@@ -13,6 +13,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -36,6 +37,9 @@ pub struct ProposalBudget {
     /// The additional units that commands in flight have taken for their weight, by their size.
     surcharges: Mutex<BTreeMap<usize, Vec<usize>>>,
 }
+
+// Released code may rely on this trait. Nothing that holds the mutex can panic between two related updates.
+impl RefUnwindSafe for ProposalBudget {}
 
 /// A connection's place in the line, or its turn.
 #[derive(Default)]
