@@ -170,7 +170,9 @@ fn owners(visit: &Visit, top: &str) -> Shown {
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
     let ephemerals = server.replica.inspect(|state| {
-        let all = state.sessions().flat_map(|(id, _)| state.ephemerals(id));
+        let all = state
+            .sessions()
+            .flat_map(|(id, _)| state.unsorted_ephemerals(id));
         (state.ephemeral_count() <= EPHEMERALS_INSPECTED_MAX)
             .then(|| all.filter(|path| is_inside(path)).count())
     });

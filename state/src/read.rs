@@ -153,13 +153,9 @@ impl State {
             }
             Query::GetEphemerals { prefix } => {
                 let prefix = prefix.as_deref().filter(|prefix| !prefix.trim().is_empty());
-                let paths = self.tree.ephemerals_of(reader.session).into_iter();
-                Ok(Response::Strings(
-                    paths
-                        .filter(|path| prefix.is_none_or(|prefix| path.starts_with(prefix)))
-                        .map(Cow::Owned)
-                        .collect(),
-                ))
+                let paths = self.tree.unsorted_ephemerals_of(reader.session);
+                let paths = paths.filter(|path| prefix.is_none_or(|it| path.starts_with(it)));
+                sorted_within(paths, bytes_max).map(Response::Strings)
             }
             Query::MultiRead(ops) => {
                 self.read_all(ops, reader, bytes_max.min(MULTI_READ_BYTES_MAX))
@@ -260,6 +256,21 @@ impl State {
     }
 }
 
+/// Collects and sorts paths. Stops at the first path that makes the response larger than `bytes_max`.
+fn sorted_within<'a>(
+    paths: impl Iterator<Item = String>,
+    mut bytes_max: usize,
+) -> Result<Vec<Cow<'a, str>>, OpError> {
+    let mut sorted = Vec::new();
+    for path in paths {
+        let left = bytes_max.checked_sub(4 + path.len());
+        bytes_max = left.ok_or(OpError::AnswerTooLarge)?;
+        sorted.push(Cow::Owned(path));
+    }
+    sorted.sort_unstable();
+    Ok(sorted)
+}
+
 /// About how many bytes an answer has beside a stat, if a name takes so many beside its own.
 pub fn answer_bytes(answer: &Response<'_>, per_name: usize) -> usize {
     let of_names = |names: &[String]| -> usize { names.iter().map(|it| per_name + it.len()).sum() };
@@ -286,5 +297,20 @@ pub fn answer_bytes(answer: &Response<'_>, per_name: usize) -> usize {
             answer.changes.iter().map(of_change).sum()
         }
         _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_paths_is_sorted_and_built_only_up_to_its_limit() {
+        let paths = ["/b", "/a/b", "/a-b"].map(str::to_owned);
+        let sorted = sorted_within(paths.into_iter(), 22).unwrap();
+        assert_eq!(sorted, ["/a-b", "/a/b", "/b"]);
+        let mut paths = (0..10).map(|number| format!("/{number}"));
+        assert_eq!(sorted_within(&mut paths, 17), Err(OpError::AnswerTooLarge));
+        assert_eq!(paths.count(), 7);
     }
 }

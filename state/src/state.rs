@@ -123,9 +123,18 @@ impl State {
         self.sessions.iter().map(|session| (session.id(), session))
     }
 
-    /// The paths of a session's ephemerals, sorted.
+    /// The paths of a session's ephemerals, sorted. All of them are in memory at the same time.
     pub fn ephemerals(&self, session: SessionId) -> impl Iterator<Item = String> + use<> {
         self.tree.ephemerals_of(session).into_iter()
+    }
+
+    /// Like [`State::ephemerals`], but builds one path at a time, in an order that differs between replicas.
+    #[doc(hidden)]
+    pub fn unsorted_ephemerals(
+        &self,
+        session: SessionId,
+    ) -> impl Iterator<Item = String> + use<'_> {
+        self.tree.unsorted_ephemerals_of(session)
     }
 
     /// How many ephemerals a session has.

@@ -1,6 +1,6 @@
 //! The sessions of the whole ensemble, each as its server and the leader know it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 use quorate_client::SessionId;
@@ -20,6 +20,8 @@ use crate::text::escaped;
 use crate::visit::Visit;
 
 const EPHEMERALS_SHOWN: usize = 100;
+/// Longer paths are not listed, which bounds the memory of a page.
+const PATH_BYTES_MAX: usize = 16 << 10;
 /// To list more would hold up writes.
 const EPHEMERALS_LISTED_MAX: usize = 20_000;
 
@@ -137,6 +139,18 @@ pub(crate) async fn all(visit: &Visit) -> Shown {
     })
 }
 
+/// Selects the paths to list, without holding the others.
+fn first_paths(paths: impl Iterator<Item = String>) -> BTreeSet<String> {
+    let mut first = BTreeSet::new();
+    for path in paths.filter(|path| path.len() <= PATH_BYTES_MAX) {
+        first.insert(path);
+        if first.len() > EPHEMERALS_SHOWN {
+            first.pop_last();
+        }
+    }
+    first
+}
+
 pub(crate) async fn one(visit: &Visit) -> Shown {
     let (server, id) = (visit.server()?, id_of(visit.text("id"))?);
     let owned = server
@@ -153,11 +167,8 @@ pub(crate) async fn one(visit: &Visit) -> Shown {
                     Ok(Response::Stat(_))
                 )
             };
-            state
-                .ephemerals(id)
-                .take(EPHEMERALS_SHOWN)
-                .filter(may_see)
-                .collect()
+            let first = first_paths(state.unsorted_ephemerals(id));
+            first.into_iter().filter(may_see).collect()
         }),
         false => Vec::new(),
     };
@@ -174,7 +185,20 @@ pub(crate) async fn one(visit: &Visit) -> Shown {
         p.actions { (action("end_session", "End this session", &[("session", &id.to_string())])) }
         h2 { "Ephemerals (" (count(owned)) ")" }
         (table(["Znode", "Lock or election"], rows, ""))
-        @if paths.len() < owned { p.none { (count(owned - paths.len())) " are not shown: there are too many, or you do \
-            not have permission to read them." } }
+        @if paths.len() < owned { p.none { (count(owned - paths.len())) " are not shown: there are too many, their paths \
+            are too long, or you do not have permission to read them." } }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_holds_only_the_first_paths_and_no_very_long_one() {
+        let path = |number: usize| format!("/b{number:04}");
+        let paths = (0..3 * EPHEMERALS_SHOWN).rev().map(path);
+        let first = first_paths(paths.chain(["/a".repeat(PATH_BYTES_MAX)]));
+        assert!(first.into_iter().eq((0..EPHEMERALS_SHOWN).map(path)));
+    }
 }

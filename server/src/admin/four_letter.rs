@@ -109,6 +109,7 @@ pub fn answer(server: &Services, word: Word, number: Option<i64>) -> Option<Stri
         return Some(excuse);
     }
     let listed = match word {
+        Word::Cons | Word::Stat => Some(Listed::Connections),
         Word::Dump => Some(Listed::Ephemerals),
         Word::Wchc | Word::Wchp => Some(Listed::Watches),
         _ => None,

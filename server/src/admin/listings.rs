@@ -38,7 +38,9 @@ impl Listed {
             Self::Connections => replica.connection_count() as u64 * CONNECTION_BYTES,
             Self::Sessions => server.sessions.session_count() as u64 * SESSION_BYTES,
             Self::Ephemerals => replica.inspect(|state| {
-                let paths = state.sessions().flat_map(|(id, _)| state.ephemerals(id));
+                let paths = state
+                    .sessions()
+                    .flat_map(|(id, _)| state.unsorted_ephemerals(id));
                 let path_bytes: u64 = paths.map(|path| path.len() as u64).sum();
                 let rows = state.session_count() + state.ephemeral_count();
                 rows * ROW_BYTES + path_bytes * PATH_COPIES

@@ -227,7 +227,8 @@ impl Step {
     /// more than `capacity`.
     pub(crate) fn of_state(state: &State, capacity: usize) -> Self {
         let (mut facts, mut records) = (Vec::new(), BTreeSet::new());
-        for path in state.sessions().flat_map(|(id, _)| state.ephemerals(id)) {
+        let sessions = state.sessions();
+        for path in sessions.flat_map(|(id, _)| state.unsorted_ephemerals(id)) {
             if facts.len() > capacity {
                 break;
             }

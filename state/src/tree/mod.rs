@@ -256,10 +256,18 @@ impl DataTree {
 
     /// The ephemerals of a session, by path.
     pub(crate) fn ephemerals_of(&self, session: SessionId) -> Vec<String> {
-        let ids = self.ephemerals.get(&session).into_iter().flatten();
-        let mut paths: Vec<String> = ids.map(|id| self.nodes.path(*id)).collect();
+        let mut paths: Vec<String> = self.unsorted_ephemerals_of(session).collect();
         paths.sort_unstable();
         paths
+    }
+
+    /// Builds one path at a time. The tree stores a long parent once, so all paths together can be far larger than the state.
+    pub(crate) fn unsorted_ephemerals_of(
+        &self,
+        session: SessionId,
+    ) -> impl Iterator<Item = String> + use<'_> {
+        let ids = self.ephemerals.get(&session).into_iter().flatten();
+        ids.map(|id| self.nodes.path(*id))
     }
 
     pub(crate) fn ephemeral_count_of(&self, session: SessionId) -> usize {
