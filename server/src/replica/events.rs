@@ -3,6 +3,7 @@
 //! Of many events most wait ([`super::pending_events`]) and are given out in turns, with others served in between.
 
 use std::slice;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Release;
 
 use parking_lot::MutexGuard;
@@ -109,7 +110,7 @@ impl Replica {
         while room > 0
             && let Some(number) = pending.next()
         {
-            let Some(outbox) = self.outboxes.get(&number) else {
+            let Some(outbox) = self.outboxes.get(&number).map(|it| Arc::clone(&it)) else {
                 pending.forget(number);
                 continue;
             };
@@ -118,6 +119,8 @@ impl Replica {
                 self.may_hear_of(acl, inner)
             });
             outbox.signal(&mut inner);
+            drop(inner);
+            self.limit_overflow(&outbox);
         }
         let has_more = pending.count() > 0;
         self.has_pending_events.store(has_more, Release);

@@ -18,6 +18,7 @@ mod kv;
 mod listing;
 mod long_work;
 pub mod outbox;
+mod overflow;
 mod pending_events;
 mod responder;
 pub mod session_tracker;
@@ -27,8 +28,8 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use dashmap::DashMap;
@@ -139,6 +140,8 @@ pub struct Replica {
     /// Wakes who gives them out.
     events_pending: Notify,
     outboxes: DashMap<u64, Arc<Outbox>>,
+    /// The limit for the overflow of all outboxes together.
+    overflow_bytes_max: AtomicUsize,
     /// Room for lists of children that are made in turns.
     listings: Arc<Semaphore>,
     /// Locked under the state's lock only.
@@ -189,6 +192,7 @@ impl Replica {
             has_pending_events: AtomicBool::new(false),
             events_pending: Notify::new(),
             outboxes: DashMap::new(),
+            overflow_bytes_max: usize::MAX.into(),
             listings: Arc::new(Semaphore::new(listing::LISTINGS_MAX)),
             checkpoints: Mutex::default(),
             sessions,
@@ -383,7 +387,9 @@ impl Replica {
 
     /// Forgets a connection that has ended, and its watches.
     pub fn unregister(&self, number: u64) {
-        self.outboxes.remove(&number);
+        if let Some((_, outbox)) = self.outboxes.remove(&number) {
+            outbox.lock().discard();
+        }
         // Nobody hears of those that are left between two turns: the outbox is gone.
         loop {
             let mut watches = self.lock_watches();
@@ -451,6 +457,7 @@ impl Replica {
             }
         }
         drop(responder);
+        self.limit_overflow(outbox);
         drop(watches);
         drop(state);
         self.metrics.add(&tally);
@@ -485,6 +492,7 @@ impl Replica {
         responder.give_ready_replies();
         outbox.signal(&mut responder.inner);
         drop(responder);
+        self.limit_overflow(outbox);
         drop(watches);
         drop(state);
         self.metrics.add(&tally);
@@ -664,6 +672,8 @@ impl Replica {
         let mut inner = outbox.lock();
         self.give_events(&mut watches.pending, outbox.number(), &mut inner);
         inner.set_identities(identities);
+        drop(inner);
+        self.limit_overflow(outbox);
     }
 
     /// Has one connection's answers given, once it has its pending events. Without `watches`
@@ -725,6 +735,8 @@ impl Replica {
         responder.give_reply(zxid, applied.reply);
         responder.give_ready_replies();
         outbox.signal(&mut responder.inner);
+        drop(responder);
+        self.limit_overflow(&outbox);
     }
 
     fn on_session_event(&self, event: SessionEvent, origin: Connection) {

@@ -17,7 +17,7 @@ use super::extensions::{as_keeper_answers, asks_for_flags};
 use super::listing::{Listing, names_per_turn};
 use crate::metrics::Tally;
 use crate::replica::outbox::{
-    Disconnect, End, Inner, LocalReply, LocalRequest, OpenSession, PendingReply,
+    Disconnect, End, Inner, LocalReply, LocalRequest, OpenSession, PendingReply, SMALL_REPLY_BYTES,
 };
 use crate::traffic::targets::paths_of_query;
 
@@ -65,7 +65,7 @@ impl Responder<'_> {
     /// Gives the answers behind the one that was just given, up to one that has to wait.
     pub(super) fn give_ready_replies(&mut self) {
         while let Some(local) = self.inner.pop_ready_or_park() {
-            if !self.give(local) {
+            if !self.give_or_put_back(local, |inner| !inner.pending.has_writes()) {
                 return;
             }
         }
@@ -73,18 +73,31 @@ impl Responder<'_> {
 
     /// Gives one answer whose turn has come, or puts it back if there is no room for it, or if it takes
     /// another turn. Returns whether it was given.
+    ///
+    /// The answer must be new or parked. A write behind such an answer has not been proposed, so the answer can wait.
     pub(super) fn give(&mut self, local: LocalReply) -> bool {
+        self.give_or_put_back(local, |_| true)
+    }
+
+    fn give_or_put_back(&mut self, local: LocalReply, can_wait: fn(&Inner) -> bool) -> bool {
         let mut listed = None;
+        // Read once, so that no large answer that can wait becomes overflow.
+        let is_short = self.inner.is_short();
         let waits = local.request.may_be_large()
-            && (self.inner.has_no_room_for(|| self.bytes_of(&local)) || {
-                listed = self.list_some(&local);
-                self.inner.listing.is_some()
-            });
-        match waits {
-            true => self.inner.pending.put_back(local),
-            false => self.give_now(local, listed),
+            && (is_short && can_wait(&self.inner) && self.bytes_of(&local) > SMALL_REPLY_BYTES
+                || {
+                    listed = self.list_some(&local);
+                    self.inner.listing.is_some()
+                });
+        if waits {
+            self.inner.pending.put_back(local);
+            return false;
         }
-        !waits
+        let bytes = self.give_now(local, listed);
+        if !is_short {
+            self.inner.count_as_budgeted(bytes);
+        }
+        true
     }
 
     /// Takes a turn at a long list of children, if this asks for one. Returns it once it is whole, with its parent's
@@ -139,11 +152,11 @@ impl Responder<'_> {
         };
         let bytes_max = self.replica.extensions.answer_bytes_max();
         let answer = self.state.read_within(query, &reader, bytes_max);
-        answer.map_or(0, |answer| answer_bytes(&answer, 4))
+        answer.map_or(0, |answer| response_bytes(&answer))
     }
 
-    /// Gives one answer whose turn has come, however long it is.
-    fn give_now(&mut self, local: LocalReply, listed: Option<(Box<Listing>, Stat)>) {
+    /// Gives one answer whose turn has come, however long it is, and returns its length.
+    fn give_now(&mut self, local: LocalReply, listed: Option<(Box<Listing>, Stat)>) -> usize {
         let inner = &mut *self.inner;
         if local.request.touches_watches()
             && let Some(watches) = &self.watches
@@ -151,7 +164,7 @@ impl Responder<'_> {
                 || watches.path_bytes_of(self.number) >= WATCHED_BYTES_PER_CONNECTION_MAX)
         {
             inner.end_with(End::AtOnce(Disconnect::TooManyWatches));
-            return;
+            return 0;
         }
         let extensions = &self.replica.extensions;
         let zxid = self.state.last_zxid();
@@ -203,7 +216,7 @@ impl Responder<'_> {
             }
             LocalRequest::Read { query, watch } => {
                 let Some(session) = inner.session() else {
-                    return;
+                    return 0;
                 };
                 let reader = Reader {
                     identities: &local.identities,
@@ -238,7 +251,7 @@ impl Responder<'_> {
             }
             LocalRequest::SetWatchesPart(request) => {
                 self.rearm(&request);
-                return;
+                return 0;
             }
             request => {
                 let bytes = self.change_watches(xid, request);
@@ -247,6 +260,7 @@ impl Responder<'_> {
         };
         let latency_us = self.inner.count_answered(local.since_us, self.now_us);
         self.tally.on_read(local.op, latency_us, bytes);
+        bytes
     }
 
     fn change_watches(&mut self, xid: Xid, request: LocalRequest) -> usize {
@@ -302,6 +316,26 @@ impl Responder<'_> {
                 }
             },
         );
+    }
+}
+
+/// Estimates the encoded size of the response to a read.
+fn response_bytes(response: &Response<'_>) -> usize {
+    let of_result = |result: &MultiResult<'_>| match result {
+        MultiResult::GetData { data, .. } => data.as_deref().map_or(0, <[u8]>::len),
+        MultiResult::GetChildren { children } => children.iter().map(|it| 4 + it.len()).sum(),
+        MultiResult::Extended(_, response) => answer_bytes(response, 4),
+        _ => 0,
+    };
+    match response {
+        Response::Multi(results) => {
+            results.len() * Stat::JUTE_BYTES + results.iter().map(of_result).sum::<usize>()
+        }
+        Response::Acl { acl, .. } => {
+            let texts = acl.iter().flat_map(|it| [&it.scheme, &it.id]).flatten();
+            12 * acl.len() + texts.map(String::len).sum::<usize>()
+        }
+        response => answer_bytes(response, 4),
     }
 }
 

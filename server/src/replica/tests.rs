@@ -1,15 +1,15 @@
-//! Long lists of children and what happens between their turns, and commands that take long.
+//! Long lists of children and what happens between their turns, commands that take long, and clients that do not read.
 
 use std::sync::Arc;
 
 use bytes::{Buf as _, BytesMut};
 use quorate_protocol::extension::{ExtendedWrite, Subtree};
-use quorate_protocol::multi::MultiOp;
-use quorate_protocol::request::{Create, Delete, SetAcl};
+use quorate_protocol::multi::{MultiOp, ReadOp};
+use quorate_protocol::request::{Create, Delete, SetAcl, Watched};
 use quorate_protocol::{
     AclEntry, ErrorCode, OpCode, Password, Perms, ReplyHeader, Response, SessionId, Xid, Zxid, jute,
 };
-use quorate_state::{Action, Command, Connection, Origin, Query, Rules, State, Write};
+use quorate_state::{Action, Command, Connection, Origin, Query, Rules, State, WatchKind, Write};
 
 use super::budget::SendBudget;
 use super::listing::LISTINGS_MAX;
@@ -101,15 +101,13 @@ impl Scene {
         });
     }
 
-    /// A new connection asks for the children with a watch, and has its first turn.
-    fn ask(&self) -> Arc<Outbox> {
+    fn connect(&self, budget: &Arc<SendBudget>) -> Arc<Outbox> {
         let number = self.replica.connection_count() as u64 + 1;
-        let budget = Arc::new(SendBudget::new(usize::MAX));
         let outbox = Arc::new(Outbox::new(
             number,
             ([127, 0, 0, 1], 1).into(),
             usize::MAX,
-            budget,
+            Arc::clone(budget),
             0,
         ));
         outbox.lock().set_session(OpenSession {
@@ -117,18 +115,16 @@ impl Scene {
             timeout_ms: 10_000,
         });
         self.replica.register(Arc::clone(&outbox));
+        outbox
+    }
+
+    /// A new connection asks for the children with a watch, and has its first turn.
+    fn ask(&self) -> Arc<Outbox> {
+        let outbox = self.connect(&Arc::new(SendBudget::new(usize::MAX)));
         let query = Query::GetChildren2 {
             path: "/p".to_owned(),
         };
-        let request = LocalReply {
-            xid: Xid(1),
-            op: Some(OpCode::GetChildren2),
-            since_us: 0,
-            bytes: 0,
-            is_heavy: false,
-            identities: Arc::from([]),
-            request: LocalRequest::Read { query, watch: true },
-        };
+        let request = local(LocalRequest::Read { query, watch: true });
         self.replica.answer(&outbox, &mut vec![request]);
         outbox
     }
@@ -156,6 +152,26 @@ impl Scene {
     fn watches(&self) -> usize {
         self.replica
             .inspect_watches(quorate_state::WatchTable::watch_count)
+    }
+}
+
+fn local(request: LocalRequest) -> LocalReply {
+    LocalReply {
+        xid: Xid(1),
+        op: Some(OpCode::GetChildren2),
+        since_us: 0,
+        bytes: 0,
+        is_heavy: request.is_heavy(),
+        identities: Arc::from([]),
+        request,
+    }
+}
+
+fn pending_write() -> PendingReply {
+    PendingReply::Write {
+        xid: Xid(2),
+        op: OpCode::Create,
+        since_us: 0,
     }
 }
 
@@ -208,12 +224,7 @@ fn a_long_list_is_refused_if_the_right_to_read_it_has_gone_between_its_turns() {
 fn a_write_behind_a_long_list_waits_for_one_more_turn_at_most() {
     let scene = Scene::new();
     let outbox = scene.ask();
-    let write = PendingReply::Write {
-        xid: Xid(2),
-        op: OpCode::Create,
-        since_us: 0,
-    };
-    outbox.lock().pending.push(write);
+    outbox.lock().pending.push(pending_write());
     assert!(
         outbox.lock().pending.holds_writes(),
         "the list would show it"
@@ -273,4 +284,85 @@ fn commands_that_visit_a_large_subtree_or_session_take_long() {
         scene.write(Write::Create(Create { flags: 1, ..it }));
     }
     assert!(takes_long(&scene, Action::CloseSession { session }));
+}
+
+fn read_children() -> LocalReply {
+    let (path, watch) = ("/p".to_owned(), false);
+    let query = Query::MultiRead(vec![ReadOp::GetChildren(Watched { path, watch })]);
+    local(LocalRequest::Read { query, watch })
+}
+
+#[test]
+fn a_large_multi_read_before_a_write_waits_for_the_budget_and_is_no_overflow() {
+    let scene = Scene::new();
+    scene.replica.set_overflow_bytes_max(0);
+    let budget = Arc::new(SendBudget::new(1));
+    let (first, second) = (scene.connect(&budget), scene.connect(&budget));
+    for outbox in [&first, &second] {
+        let read = PendingReply::Local(read_children());
+        outbox.lock().pending.push(read);
+        outbox.lock().pending.push(pending_write());
+        scene.replica.answer(outbox, &mut Vec::new());
+    }
+    assert!(!first.lock().pending.holds_writes());
+    assert!(second.lock().pending.holds_writes());
+    first.lock().on_sent(usize::MAX);
+    scene.replica.answer(&second, &mut Vec::new());
+    assert!(!second.lock().pending.holds_writes());
+    assert_eq!((first.cut_for(), second.cut_for()), (None, None));
+}
+
+#[test]
+fn unread_events_disconnect_the_largest_backlogs_and_no_reader() {
+    const LIMIT: usize = 500_000;
+    let mut scene = Scene::new();
+    scene.replica.set_overflow_bytes_max(LIMIT);
+    let budget = Arc::new(SendBudget::new(1));
+    let watch = |path: &str| {
+        let outbox = scene.connect(&budget);
+        let (path, kind) = (path.to_owned(), WatchKind::PersistentRecursive);
+        let request = local(LocalRequest::AddWatch { path, kind });
+        scene.replica.answer(&outbox, &mut vec![request]);
+        outbox
+    };
+    let (reader, quiet, stalled) = (watch("/"), watch("/other"), [(); 5].map(|()| watch("/")));
+    for number in 0..30 {
+        scene.write(create(format!("/{number}{}", "n".repeat(30_000))));
+        scene
+            .replica
+            .deliver(&mut scene.replica.lock_watches(), usize::MAX);
+        assert!(budget.overflow() <= LIMIT);
+        reader.take(&mut BytesMut::new());
+    }
+    assert_eq!((reader.cut_for(), quiet.cut_for()), (None, None));
+    for outbox in stalled {
+        let mut unsent = BytesMut::new();
+        assert!(outbox.take(&mut unsent).is_some() && unsent.is_empty());
+    }
+}
+
+#[test]
+fn reads_between_writes_in_flight_count_as_overflow() {
+    let scene = Scene::new();
+    scene.replica.set_overflow_bytes_max(200_000);
+    let budget = Arc::new(SendBudget::new(1));
+    let pipeline = |reads: usize| {
+        let outbox = scene.connect(&budget);
+        // Like a write, this holds back the reads until another task releases them.
+        let first = outbox.defer(local(LocalRequest::Known(Response::Empty)));
+        for _ in 0..reads {
+            let (path, watch) = ("/p".to_owned(), false);
+            let query = Query::GetChildren { path };
+            let read = local(LocalRequest::Read { query, watch });
+            outbox.lock().pending.push(PendingReply::Local(read));
+        }
+        outbox.lock().pending.push(pending_write());
+        scene.replica.confirm(&first);
+        outbox
+    };
+    let outboxes = [2, 1, 1].map(pipeline);
+    assert_eq!(
+        outboxes.map(|it| it.cut_for().is_some()),
+        [true, false, false]
+    );
 }

@@ -38,6 +38,8 @@ pub(crate) struct MemoryBudget {
     pub(crate) requests: u64,
     /// Unsent responses and events of ZooKeeper clients.
     pub(crate) responses: u64,
+    /// The most that events and responses which cannot wait may take beyond their pool, if that much memory is free.
+    pub(crate) overflow: u64,
     /// Calls, requests, watches and unsent responses of etcd clients.
     pub(crate) etcd: u64,
 }
@@ -69,6 +71,7 @@ impl MemoryBudget {
             proposals,
             requests: (proposals / 4).max(2 * u64::from(config.frame_bytes_max)),
             responses: responses.min(total / 8).max(1),
+            overflow: total / 4,
             etcd: config.etcd.address.map_or(0, |_| (total / 2).max(1)),
         }
     }

@@ -28,6 +28,8 @@ const DELAYS_PER_TIMEOUT: u64 = 8;
 const RELEASES_PER_SECOND: usize = 100;
 const RELEASE_ATTEMPTS: usize = 2;
 const RELEASE_BYTES_MAX: usize = 16 << 10;
+/// Roughly what a watch takes beside its path.
+const WATCH_BYTES: usize = 300;
 
 #[derive(Debug)]
 pub(super) struct Gate {
@@ -133,6 +135,9 @@ impl Gate {
         may_wait: bool,
     ) -> Result<Duration, ErrorCode> {
         if let Route::Local(LocalRequest::SetWatches(request)) = route {
+            if !has_memory_for_restored(server, number, request) {
+                return Err(ErrorCode::QuotaExceeded);
+            }
             let admitted = self.admit_restored(server, session.id, identities, request);
             return admitted
                 .map(|()| Duration::ZERO)
@@ -192,14 +197,7 @@ impl Gate {
         {
             return Ok(());
         }
-        let lists = [
-            &request.data,
-            &request.exist,
-            &request.child,
-            &request.persistent,
-            &request.persistent_recursive,
-        ];
-        let paths: BTreeSet<&String> = lists.into_iter().flatten().collect();
+        let paths: BTreeSet<&String> = restored_paths(request).collect();
         if paths.is_empty() {
             return Ok(());
         }
@@ -234,6 +232,30 @@ impl Gate {
                 .admit_release(per_second, server.clock.monotonic_us())
         })
     }
+}
+
+fn restored_paths(request: &SetWatches2) -> impl Iterator<Item = &String> {
+    let lists = [
+        &request.data,
+        &request.exist,
+        &request.child,
+        &request.persistent,
+        &request.persistent_recursive,
+    ];
+    lists.into_iter().flatten()
+}
+
+/// Returns true if the server can afford the watches that the connection with this number restores.
+fn has_memory_for_restored(server: &Services, number: u64, request: &SetWatches2) -> bool {
+    let held = server.replica.inspect_watches(|table| {
+        table.count_of(number) * WATCH_BYTES + table.path_bytes_of(number)
+    });
+    let more: usize = restored_paths(request)
+        .map(|path| WATCH_BYTES + path.len())
+        .sum();
+    server
+        .backstop()
+        .admits_restored_watches(held as u64, more as u64)
 }
 
 fn is_delete(write: &Write) -> bool {

@@ -11,7 +11,6 @@ use tokio::time::{sleep, timeout};
 use crate::clients::shared::Shared;
 use crate::replica::outbox::{Disconnect, OpenSession};
 use crate::serving::admission::Service;
-use crate::serving::memory::MemoryClaim;
 use crate::serving::room::Writes;
 
 /// The shortest time that a handshake waits for this replica to catch up with the leader, however short a tick is.
@@ -48,11 +47,13 @@ pub(super) async fn open(
         server.metrics.connections_rejected.fetch_add(1, Relaxed);
         return Err(Disconnect::Throttled);
     }
-    if is_new && !is_own && server.replica.connection_count() > CONNECTIONS_ALWAYS_ADMITTED {
-        server.backstop().claim(MemoryClaim::Client).map_err(|_| {
-            server.metrics.connections_rejected.fetch_add(1, Relaxed);
-            Disconnect::Throttled
-        })?;
+    if is_new
+        && !is_own
+        && server.replica.connection_count() > CONNECTIONS_ALWAYS_ADMITTED
+        && !server.backstop().admits_session()
+    {
+        server.metrics.connections_rejected.fetch_add(1, Relaxed);
+        return Err(Disconnect::Throttled);
     }
     let patience = shared.settings.behind_patience;
     let replica = &server.replica;

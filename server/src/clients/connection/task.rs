@@ -28,7 +28,7 @@ use super::patience::Patience;
 use crate::clients::shared::Shared;
 use crate::clients::socket::linger;
 use crate::replica::budget::{Admission, Reservation};
-use crate::replica::outbox::{Disconnect, End, Outbox};
+use crate::replica::outbox::{BUFFER_KEPT_BYTES, Disconnect, End, Outbox};
 use crate::replica::session_tracker::SessionHeartbeat;
 use crate::system::network::{ReadHalf, WriteHalf, tls};
 use crate::traffic::Protocol;
@@ -58,6 +58,8 @@ pub(in crate::clients) struct Connection {
     /// Room for the long request that is being read, or has been and waits.
     reservation: Reservation,
     output: BytesMut,
+    /// The bytes that were sent from `output`, and still take memory in it.
+    sent_bytes: usize,
     patience: Patience,
     /// How many commands this connection has proposed.
     sequence: u64,
@@ -105,6 +107,7 @@ impl Connection {
             read_bytes: READ_BYTES_MIN,
             reservation: Reservation::default(),
             output: BytesMut::new(),
+            sent_bytes: 0,
             sequence: 0,
             reads: 0,
             held: None,
@@ -321,6 +324,11 @@ impl Connection {
     /// So much of the output has gone.
     fn on_sent(&mut self, bytes: usize) {
         let is_all = self.output.is_empty();
+        self.sent_bytes = if is_all { 0 } else { self.sent_bytes + bytes };
+        if self.sent_bytes > self.output.len().max(BUFFER_KEPT_BYTES) {
+            // The budget counts only the rest, so a client that stops reading must not hold the whole buffer.
+            (self.output, self.sent_bytes) = (BytesMut::from(&self.output[..]), 0);
+        }
         match is_all {
             true => self.patience.on_all_taken(),
             false => self.patience.on_taken(bytes),

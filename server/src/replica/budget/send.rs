@@ -2,7 +2,8 @@
 //!
 //! Each connection has a bound of its own, but a thousand clients that ask for megabytes and do not read
 //! them would still take gigabytes. Beyond the bound on all of them large answers wait until others have
-//! taken theirs, and who takes hardly anything meanwhile is disconnected.
+//! taken theirs, and who takes hardly anything meanwhile is disconnected. What cannot wait is *overflow*, which has a limit
+//! of its own (`replica/overflow.rs`).
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -14,6 +15,8 @@ use tokio::sync::futures::Notified;
 pub struct SendBudget {
     bytes: AtomicUsize,
     bytes_max: usize,
+    /// The sum of all connections' overflow.
+    overflow: AtomicUsize,
     freed: Notify,
 }
 
@@ -22,6 +25,7 @@ impl SendBudget {
         Self {
             bytes: AtomicUsize::new(0),
             bytes_max,
+            overflow: AtomicUsize::new(0),
             freed: Notify::new(),
         }
     }
@@ -35,6 +39,18 @@ impl SendBudget {
     /// there is, or what happens in between goes unnoticed.
     pub fn room(&self) -> Notified<'_> {
         self.freed.notified()
+    }
+
+    pub(crate) fn overflow(&self) -> usize {
+        self.overflow.load(Relaxed)
+    }
+
+    /// Records that one connection's overflow has changed.
+    pub(crate) fn change_overflow(&self, before: usize, after: usize) {
+        if before != after {
+            // The addition wraps, so it subtracts if the overflow has shrunk.
+            self.overflow.fetch_add(after.wrapping_sub(before), Relaxed);
+        }
     }
 
     pub fn add(&self, bytes: usize) {

@@ -8,7 +8,8 @@
 //! It is bounded: a client that does not read is disconnected at `bytes_max`. Reading requests and
 //! giving replies that can wait pause well before that ([`Inner::is_congested`]), so that a client
 //! which merely asks for more than it reads is slowed and not cut off. The rest is for what cannot
-//! wait: events, the replies to writes, and to reads that have a write under way behind them.
+//! wait: events, the replies to writes, and to reads that have a write under way behind them. These also count
+//! as overflow, which is limited for all connections together.
 
 mod pending;
 mod request;
@@ -37,18 +38,33 @@ pub use self::request::LocalRequest;
 pub use crate::metrics::{Disconnect, OutOfService};
 
 /// A buffer that a large answer made bigger than this is not kept for the next ones.
-const BUFFER_KEPT_BYTES: usize = 256 * 1024;
+pub(crate) const BUFFER_KEPT_BYTES: usize = 64 * 1024;
 
 /// Reading pauses while this share of the bound is waiting to be sent.
 const CONGESTED_SHARE: usize = 4;
 
 /// An answer up to here is given however little room there is: it costs no more than the connection
 /// itself.
-const SMALL_REPLY_BYTES: usize = 16 * 1024;
+pub(super) const SMALL_REPLY_BYTES: usize = 16 * 1024;
 
 /// What an answer with data is longer than those: the length of the frame, its header, the length of the
 /// data and the stat.
 const BESIDE_DATA_BYTES: usize = 4 + 16 + 4 + 68;
+
+/// The bytes in a connection's buffers that were queued without regard to the [`SendBudget`].
+#[derive(Clone, Copy, Debug, Default)]
+struct Unbudgeted {
+    queued: usize,
+    /// In the buffer that is being sent, which keeps its memory until the next one is taken.
+    taken: usize,
+}
+
+impl Unbudgeted {
+    /// A small backlog is no overflow, so it never costs a client its connection.
+    fn overflow(self) -> usize {
+        (self.queued + self.taken).saturating_sub(SMALL_REPLY_BYTES)
+    }
+}
 
 /// One connection's side of the server that others may touch.
 #[derive(Debug)]
@@ -58,6 +74,7 @@ pub struct Outbox {
     peer: SocketAddr,
     established_ms: i64,
     inner: Mutex<Inner>,
+    send_budget: Arc<SendBudget>,
     ready: Notify,
 }
 
@@ -87,6 +104,7 @@ pub struct Inner {
     bytes_max: usize,
     /// What of all connections' unsent bytes is this one's: queued here, or taken and not yet sent.
     unsent: usize,
+    unbudgeted: Unbudgeted,
     send_budget: Arc<SendBudget>,
     /// When the oldest write came in whose answer is queued here, and of those that were taken last.
     queued_since_us: Option<u64>,
@@ -148,6 +166,7 @@ impl Outbox {
             peer,
             established_ms,
             ready: Notify::new(),
+            send_budget: Arc::clone(&send_budget),
             inner: Mutex::new(Inner {
                 frames: BytesMut::new(),
                 pending: PendingReplies::default(),
@@ -164,6 +183,7 @@ impl Outbox {
                 stats: ConnectionStats::default(),
                 bytes_max,
                 unsent: 0,
+                unbudgeted: Unbudgeted::default(),
                 send_budget,
                 queued_since_us: None,
                 taken_since_us: None,
@@ -185,6 +205,11 @@ impl Outbox {
 
     pub fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock()
+    }
+
+    /// The budget that this connection shares with all others.
+    pub(super) fn send_budget(&self) -> &SendBudget {
+        &self.send_budget
     }
 
     /// Has a reply wait for what is found out elsewhere.
@@ -221,12 +246,15 @@ impl Outbox {
     /// connection is to end.
     pub fn take(&self, out: &mut BytesMut) -> Option<End> {
         debug_assert!(out.is_empty(), "frames already taken go out first");
-        if out.capacity() > BUFFER_KEPT_BYTES {
+        // `capacity` would leave out the part that was sent.
+        if out.try_reclaim(BUFFER_KEPT_BYTES + 1) {
             *out = BytesMut::new();
         }
         let mut inner = self.lock();
         inner.signalled = false;
         std::mem::swap(&mut inner.frames, out);
+        let taken = inner.unbudgeted.queued;
+        inner.set_unbudgeted(Unbudgeted { queued: 0, taken });
         inner.taken_since_us = inner.queued_since_us.take();
         inner.end
     }
@@ -288,7 +316,38 @@ impl Inner {
     /// Whether a reply of so many bytes has to wait for room: not if a write is under way behind it,
     /// which it must not show.
     pub fn has_no_room_for(&self, bytes: impl FnOnce() -> usize) -> bool {
-        self.send_budget.is_short() && !self.pending.has_writes() && bytes() > SMALL_REPLY_BYTES
+        self.is_short() && !self.pending.has_writes() && bytes() > SMALL_REPLY_BYTES
+    }
+
+    /// Returns true if the budget of all connections is used up.
+    pub(super) fn is_short(&self) -> bool {
+        self.send_budget.is_short()
+    }
+
+    /// This connection's part of [`SendBudget::overflow`].
+    pub(super) fn overflow(&self) -> usize {
+        self.unbudgeted.overflow()
+    }
+
+    /// Records that the budget had capacity for the reply of this size that was just queued.
+    pub(super) fn count_as_budgeted(&mut self, bytes: usize) {
+        self.set_unbudgeted(Unbudgeted {
+            queued: self.unbudgeted.queued.saturating_sub(bytes),
+            ..self.unbudgeted
+        });
+    }
+
+    fn set_unbudgeted(&mut self, after: Unbudgeted) {
+        let before = std::mem::replace(&mut self.unbudgeted, after);
+        self.send_budget
+            .change_overflow(before.overflow(), after.overflow());
+    }
+
+    /// Frees what will never be sent. This cannot be left to the connection's task, which does not run during a long entry.
+    pub(super) fn discard(&mut self) {
+        let queued = std::mem::take(&mut self.frames).len();
+        self.on_sent(queued);
+        self.set_unbudgeted(Unbudgeted::default());
     }
 
     /// So much of what was taken has been sent.
@@ -356,6 +415,9 @@ impl Inner {
         };
         if is_more_urgent {
             self.end = Some(end);
+            if matches!(end, End::AtOnce(_)) {
+                self.discard();
+            }
         }
     }
 
@@ -451,13 +513,17 @@ impl Inner {
             return 0;
         }
         self.stats.sent += 1;
+        let bytes = self.frames.len() - before;
+        self.unsent += bytes;
+        self.send_budget.add(bytes);
+        self.set_unbudgeted(Unbudgeted {
+            queued: self.unbudgeted.queued + bytes,
+            ..self.unbudgeted
+        });
         // The frame that crosses the bound is still allowed in: it may be the first and only one.
         if before > self.bytes_max {
             self.end_with(End::AtOnce(Disconnect::SlowReader));
         }
-        let bytes = self.frames.len() - before;
-        self.unsent += bytes;
-        self.send_budget.add(bytes);
         bytes
     }
 }
@@ -465,6 +531,7 @@ impl Inner {
 impl Drop for Inner {
     fn drop(&mut self) {
         self.send_budget.remove(self.unsent);
+        self.set_unbudgeted(Unbudgeted::default());
     }
 }
 

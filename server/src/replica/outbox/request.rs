@@ -67,8 +67,11 @@ impl LocalRequest {
             self,
             Self::Read {
                 query: Query::GetData { .. }
+                    | Query::GetAcl { .. }
                     | Query::GetChildren { .. }
                     | Query::GetChildren2 { .. }
+                    | Query::GetEphemerals { .. }
+                    | Query::MultiRead(_)
                     | Query::Extended(_),
                 ..
             }

@@ -232,3 +232,18 @@ fn a_client_that_is_sent_away_still_gets_the_answers_to_what_it_has_asked() {
     assert_eq!(end, Some(End::AfterAnswers(Disconnect::Draining)));
     assert_eq!((bytes, sent.len()), (20, 20));
 }
+
+#[test]
+fn the_buffer_of_a_large_response_is_freed_once_it_is_sent() {
+    let (outbox, mut out) = (outbox(), BytesMut::new());
+    let response = Response::Data {
+        data: Some(vec![7; 1_000_000].into()),
+        stat: quorate_protocol::Stat::default(),
+    };
+    let bytes = outbox.lock().push_reply(Xid(1), Zxid(1), Ok(&response));
+    outbox.take(&mut out);
+    bytes::Buf::advance(&mut out, bytes);
+    outbox.take(&mut out);
+    assert!(!out.try_reclaim(bytes) && !outbox.lock().frames.try_reclaim(bytes));
+    assert_eq!(outbox.send_budget().overflow(), 0);
+}

@@ -40,6 +40,10 @@ const LIST_COST: i64 = 6;
 const IN_FLIGHT_BYTES_MIN: i64 = 2 << 20;
 /// A leader holds the writes of all servers, each in several copies, and the log's cache and the history fill up beside them.
 const IN_FLIGHT_COST: i64 = 32;
+/// Events and responses that cannot wait may always take this much.
+const OVERFLOW_BYTES_MIN: u64 = 8 << 20;
+/// Their buffers grow by doubling, and a disconnected client's task frees its buffer later.
+const OVERFLOW_COST: i64 = 4;
 
 /// What a request needs memory for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +71,8 @@ pub struct LowMemory(MemoryClaim);
 pub(crate) struct Backstop {
     data: AtomicI64,
     clients: AtomicI64,
+    sessions: AtomicI64,
+    urgent: AtomicI64,
     operations: AtomicI64,
     pub(crate) rejected: AtomicU64,
 }
@@ -76,6 +82,8 @@ impl Default for Backstop {
         Self {
             data: i64::MAX.into(),
             clients: i64::MAX.into(),
+            sessions: i64::MAX.into(),
+            urgent: i64::MAX.into(),
             operations: i64::MAX.into(),
             rejected: 0.into(),
         }
@@ -84,10 +92,6 @@ impl Default for Backstop {
 
 impl Backstop {
     pub(crate) fn claim(&self, claim: MemoryClaim) -> Result<(), LowMemory> {
-        let take = |room: &AtomicI64, bytes: u64| {
-            let less = |room: i64| room.checked_sub_unsigned(bytes).filter(|left| *left >= 0);
-            room.fetch_update(Relaxed, Relaxed, less).is_ok()
-        };
         let fits = match claim {
             MemoryClaim::Data(bytes) => bytes == 0 || take(&self.data, bytes),
             MemoryClaim::Client => !self.rejects_clients(),
@@ -95,10 +99,25 @@ impl Backstop {
                 bytes <= SMALL_OPERATION_BYTES || take(&self.operations, bytes)
             }
         };
+        self.count(fits).then_some(()).ok_or(LowMemory(claim))
+    }
+
+    /// Returns true if a new ZooKeeper session may open.
+    pub(crate) fn admits_session(&self) -> bool {
+        self.count(self.sessions.load(Relaxed) >= 0)
+    }
+
+    /// Returns true if a connection whose watches take `held` bytes may restore watches that take `more`.
+    pub(crate) fn admits_restored_watches(&self, held: u64, more: u64) -> bool {
+        self.count(held + more <= SMALL_OPERATION_BYTES || take(&self.urgent, more))
+    }
+
+    /// Counts a rejection unless the request `fits`, and returns `fits`.
+    fn count(&self, fits: bool) -> bool {
         if !fits {
             self.rejected.fetch_add(1, Relaxed);
         }
-        fits.then_some(()).ok_or(LowMemory(claim))
+        fits
     }
 
     pub(crate) fn rejects_clients(&self) -> bool {
@@ -123,8 +142,16 @@ impl Backstop {
     fn set(&self, headroom: Headroom) {
         self.data.store(headroom.data, Relaxed);
         self.clients.store(headroom.clients, Relaxed);
+        self.sessions.store(headroom.sessions, Relaxed);
+        self.urgent.store(headroom.urgent, Relaxed);
         self.operations.store(headroom.operations, Relaxed);
     }
+}
+
+/// Subtracts `bytes` from `room` if they fit.
+fn take(room: &AtomicI64, bytes: u64) -> bool {
+    let less = |room: i64| room.checked_sub_unsigned(bytes).filter(|left| *left >= 0);
+    room.fetch_update(Relaxed, Relaxed, less).is_ok()
 }
 
 impl Services {
@@ -149,6 +176,7 @@ pub(super) async fn measure(server: &Arc<Services>) {
     let (mut pressure, mut was_short) = (Pressure::default(), (false, false));
     let mut address_space = AddressSpace::default();
     let index_attempts = LogLimit::new(1, LOCK_INDEX_INTERVAL);
+    limit_overflow(server, i64::MAX);
     loop {
         if limit_read.elapsed() >= LIMIT_INTERVAL {
             (limit, limit_read) = (read_limit().flatten().or(limit), Instant::now());
@@ -164,6 +192,7 @@ pub(super) async fn measure(server: &Arc<Services>) {
             }
             server.backstop().set(headroom);
             limit_transient_memory(server, headroom.operations);
+            limit_overflow(server, headroom.urgent);
             let is_short = (headroom.data < 0, headroom.clients < 0);
             if std::mem::replace(&mut was_short, is_short) != is_short {
                 report(reading, is_short);
@@ -187,6 +216,14 @@ fn limit_transient_memory(server: &Services, room_bytes: i64) {
     extensions.set_affordable_answer(share(LIST_COST, SMALL_LIST_BYTES));
     let in_flight = share(IN_FLIGHT_COST, IN_FLIGHT_BYTES_MIN);
     server.proposal_budget.set_affordable_bytes(in_flight);
+}
+
+/// Fits the events and responses that cannot wait into `room_bytes`, and into their share of the budget.
+fn limit_overflow(server: &Services, room_bytes: i64) {
+    let affordable = u64::try_from(room_bytes / OVERFLOW_COST).unwrap_or(0);
+    let bytes = affordable.min(server.memory_budget().overflow);
+    let bytes = super::in_memory(bytes.max(OVERFLOW_BYTES_MIN));
+    server.replica.set_overflow_bytes_max(bytes);
 }
 
 async fn adjust_lock_index(server: &Services, room_bytes: i64, attempts: &LogLimit) {
@@ -234,6 +271,8 @@ mod tests {
         backstop.set(Headroom {
             data: 1_000,
             clients: 0,
+            sessions: 0,
+            urgent: 1_000,
             operations: -1,
             lock_index: 0,
         });
@@ -242,5 +281,7 @@ mod tests {
         assert_eq!(writes, [true, false, true, false, true]);
         assert!(fits(MemoryClaim::Operation(SMALL_OPERATION_BYTES)));
         assert!(!fits(MemoryClaim::Operation(SMALL_OPERATION_BYTES + 1)));
+        let restores = |held| backstop.admits_restored_watches(held, 600);
+        assert_eq!([1 << 20, 1 << 20, 0].map(restores), [true, false, true]);
     }
 }

@@ -7,10 +7,11 @@
 //! | --- | --- |
 //! | 5/4 of the reserve, plus what deleting the data would take | A large lock index is dropped. |
 //! | The reserve, plus what deleting the data would take | Growth of the data is refused. |
-//! | Half of the reserve | New sessions, streams and watches are refused. |
+//! | Half of the reserve, plus what deleting the data would take | New streams and watches are refused. |
+//! | Half of the reserve | New sessions are refused. |
 //! | A quarter of the reserve | Large responses are refused. |
 //!
-//! Sessions outlast growth, because an operator needs one to delete data.
+//! Sessions outlast growth and watches, because an operator needs one to delete data.
 
 use quorate_state::Footprint;
 
@@ -29,7 +30,11 @@ pub(super) struct Reading {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Headroom {
     pub(super) data: i64,
+    /// New watches and streams.
     pub(super) clients: i64,
+    pub(super) sessions: i64,
+    /// What cannot wait and may last: restored watches, and unsent events.
+    pub(super) urgent: i64,
     pub(super) operations: i64,
     pub(super) lock_index: i64,
 }
@@ -52,7 +57,8 @@ impl Pressure {
         let reserve = signed((reading.limit / 5).min(RESERVE_BYTES_MAX));
         let free = signed(reading.limit) - signed(reading.used);
         let stored = signed(reading.footprint.stored_bytes);
-        let data = free - signed(reading.footprint.deletion_bytes) - reserve;
+        let free_after_deletes = free - signed(reading.footprint.deletion_bytes);
+        let data = free_after_deletes - reserve;
         if data < reserve / 8 {
             self.stored_at_shortage = self.stored_at_shortage.max(Some(stored));
         } else if data > reserve / 2 {
@@ -69,7 +75,9 @@ impl Pressure {
         };
         let headroom = Headroom {
             data: steady(data + reusable, |it| it.data),
-            clients: steady(free - reserve / 2, |it| it.clients),
+            clients: steady(free_after_deletes - reserve / 2, |it| it.clients),
+            sessions: steady(free - reserve / 2, |it| it.sessions),
+            urgent: free_after_deletes - reserve / 4,
             operations: free - reserve / 4,
             lock_index: data - reserve / 4,
         };
@@ -147,6 +155,14 @@ mod tests {
         let headroom = judge(&mut Pressure::default(), 500, 400, 350);
         assert!(headroom.data < 0 && headroom.clients > 0);
         assert!(headroom.operations > 350);
+    }
+
+    #[test]
+    fn watches_leave_the_memory_for_deletes_and_sessions_still_open() {
+        let headroom = judge(&mut Pressure::default(), 560, 400, 350);
+        assert!(headroom.clients < 0 && headroom.urgent > 0);
+        let headroom = judge(&mut Pressure::default(), 610, 400, 350);
+        assert!(headroom.urgent < 0 && headroom.sessions > 0);
     }
 
     #[test]

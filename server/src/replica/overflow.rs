@@ -1,0 +1,44 @@
+//! Limits the output that cannot wait for the send budget, for all connections together.
+//!
+//! Watch events, responses to writes, and responses to reads between two writes in flight are queued even if the budget is
+//! used up. What a connection holds of them beyond a small allowance is its *overflow*. The replica checks the total each time
+//! it has added to an outbox, so the total exceeds its limit by at most one outbox per thread.
+
+use std::cmp::Reverse;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::Replica;
+use super::outbox::{Disconnect, Outbox};
+
+impl Replica {
+    pub(crate) fn set_overflow_bytes_max(&self, bytes: usize) {
+        self.overflow_bytes_max.store(bytes, Relaxed);
+    }
+
+    /// If the total is beyond its limit, disconnects the clients with the most overflow. Their sessions stay open.
+    ///
+    /// `grown` is the outbox that was just added to. The caller must hold neither an outbox's lock nor an entry of `outboxes`.
+    pub(super) fn limit_overflow(&self, grown: &Outbox) {
+        let bytes_max = self.overflow_bytes_max.load(Relaxed);
+        if grown.send_budget().overflow() <= bytes_max {
+            return;
+        }
+        let connections = self.connections();
+        let outboxes = connections.values();
+        let mut largest: Vec<_> = outboxes.map(|it| (it.lock().overflow(), it)).collect();
+        // The budget's total briefly includes a response that another thread is about to count as budgeted.
+        let mut total: usize = largest.iter().map(|(bytes, _)| bytes).sum();
+        if total <= bytes_max {
+            return;
+        }
+        largest.sort_by_key(|(bytes, _)| Reverse(*bytes));
+        for (bytes, outbox) in largest {
+            // With a margin, so that not every further event visits all connections.
+            if total <= bytes_max - bytes_max / 4 {
+                return;
+            }
+            outbox.cut(Disconnect::SlowReader);
+            total -= bytes;
+        }
+    }
+}
