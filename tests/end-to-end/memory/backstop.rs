@@ -1,7 +1,8 @@
 //! A server under `ulimit -d`, with clients that want more memory than it has.
 
 use quorate_etcd::client::Code;
-use quorate_protocol::ErrorCode;
+use quorate_protocol::request::SetWatches;
+use quorate_protocol::{ErrorCode, Zxid};
 use quorate_tests::client::{
     EPHEMERAL, PERSISTENT, create, create_record, delete, delete_record, exists, get_children,
     get_data, set_data, set_record,
@@ -120,7 +121,20 @@ fn new_clients_are_refused_near_the_limit_while_the_server_applies_the_writes_of
     let probe = |path| http::get(etcd_port, path).unwrap().status;
     assert_eq!((probe("/health"), probe("/readyz")), (503, 200));
     let address = scene.ensemble.address(1);
-    assert!(Connection::open(address, SESSION_MS).is_err());
+    // Sessions outlast new watches, and restored watches may take the memory in between.
+    let mut restored = 0;
+    until(|| {
+        restored += 1;
+        let request = Request::SetWatches(SetWatches {
+            relative_zxid: Zxid::ZERO,
+            data: Vec::new(),
+            exist: vec![format!("/{restored}{}", "r".repeat(PATH_BYTES))],
+            child: Vec::new(),
+        });
+        assert_eq!(watchers[restored % 70].ask(&request).code(), 0);
+        let opened = Connection::open(address, SESSION_MS);
+        opened.err().ok_or("a new session is accepted")
+    });
     let code = first_refusal(1, |_| scene.stream::<WatchResponse>(WATCH, &watch("a")));
     assert_eq!(code, Code::Unavailable);
     assert_eq!(
