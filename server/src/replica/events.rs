@@ -106,7 +106,7 @@ impl Replica {
             // Who is told of a change reads next.
             threads::on_reader();
         }
-        let mut room = max;
+        let (mut room, bytes_max) = (max, self.overflow_bytes_max());
         while room > 0
             && let Some(number) = pending.next()
         {
@@ -115,7 +115,7 @@ impl Replica {
                 continue;
             };
             let mut inner = outbox.lock();
-            room -= pending.give(number, &mut inner, room, |acl, inner| {
+            room -= pending.give(number, &mut inner, room, bytes_max, |acl, inner| {
                 self.may_hear_of(acl, inner)
             });
             outbox.signal(&mut inner);
@@ -150,7 +150,8 @@ impl Replica {
 
     /// Gives a connection all its pending events.
     pub(super) fn give_events(&self, pending: &mut PendingEvents, number: u64, inner: &mut Inner) {
-        pending.give(number, inner, usize::MAX, |acl, inner| {
+        let bytes_max = self.overflow_bytes_max();
+        pending.give(number, inner, usize::MAX, bytes_max, |acl, inner| {
             self.may_hear_of(acl, inner)
         });
     }

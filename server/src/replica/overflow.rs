@@ -11,6 +11,10 @@ use super::Replica;
 use super::outbox::{Disconnect, Outbox};
 
 impl Replica {
+    pub(super) fn overflow_bytes_max(&self) -> usize {
+        self.overflow_bytes_max.load(Relaxed)
+    }
+
     pub(crate) fn set_overflow_bytes_max(&self, bytes: usize) {
         self.overflow_bytes_max.store(bytes, Relaxed);
     }
@@ -19,7 +23,7 @@ impl Replica {
     ///
     /// `grown` is the outbox that was just added to. The caller must hold neither an outbox's lock nor an entry of `outboxes`.
     pub(super) fn limit_overflow(&self, grown: &Outbox) {
-        let bytes_max = self.overflow_bytes_max.load(Relaxed);
+        let bytes_max = self.overflow_bytes_max();
         if grown.send_budget().overflow() <= bytes_max {
             return;
         }

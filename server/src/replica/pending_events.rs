@@ -13,7 +13,7 @@ use bytes::BytesMut;
 use quorate_protocol::{Acl, Zxid};
 use quorate_state::{ConnectionMap, Event};
 
-use crate::replica::outbox::{Inner, encode_event};
+use crate::replica::outbox::{Disconnect, End, Inner, encode_event};
 
 /// The events of each connection.
 #[derive(Debug, Default)]
@@ -89,12 +89,14 @@ impl PendingEvents {
     }
 
     /// Gives a connection the oldest `max` of its events, but for those that it `may_hear` nothing of.
-    /// Returns how many that were.
+    /// Returns how many that were. Ends a connection whose overflow alone exceeds `overflow_bytes_max`, before its buffer
+    /// grows further.
     pub(super) fn give(
         &mut self,
         connection: u64,
         inner: &mut Inner,
         max: usize,
+        overflow_bytes_max: usize,
         may_hear: impl Fn(&[Acl], &Inner) -> bool,
     ) -> usize {
         let Some(events) = self.connections.get_mut(&connection) else {
@@ -104,6 +106,9 @@ impl PendingEvents {
         for event in events.drain(..given) {
             if may_hear(&event.acl, inner) {
                 self.bytes_given += inner.push_encoded_event(&event.encoded) as u64;
+            }
+            if inner.overflow() > overflow_bytes_max {
+                inner.end_with(End::AtOnce(Disconnect::SlowReader));
             }
         }
         if events.is_empty() {
@@ -170,7 +175,7 @@ mod tests {
         let mut pending = pending(5, &[ME, YOU]);
         let mut given = Vec::new();
         while pending.count() > 5 {
-            given.push(pending.give(YOU, &mut parts.lock(), 2, |_, _| true));
+            given.push(pending.give(YOU, &mut parts.lock(), 2, 0, |_, _| true));
         }
         assert_eq!(given, [2, 2, 1]);
         assert_eq!(sent(&parts), sent(&whole));
@@ -180,14 +185,22 @@ mod tests {
     }
 
     #[test]
+    fn a_burst_stops_growing_an_outbox_at_the_overflow_limit() {
+        let (outbox, mut pending) = (outbox(ME), pending(2_000, &[ME]));
+        pending.give(ME, &mut outbox.lock(), usize::MAX, 1_000, |_, _| true);
+        assert_eq!(outbox.cut_for(), Some(Disconnect::SlowReader));
+        assert!(pending.bytes_given() < 20_000 && pending.count() == 0);
+    }
+
+    #[test]
     fn who_comes_first_is_served_first_and_once() {
         let mut pending = pending(3, &[ME, YOU]);
         assert_eq!(pending.next(), Some(ME));
-        pending.give(ME, &mut outbox(ME).lock(), usize::MAX, |_, _| true);
+        pending.give(ME, &mut outbox(ME).lock(), usize::MAX, 0, |_, _| true);
         assert_eq!(pending.next(), Some(YOU));
-        pending.give(YOU, &mut outbox(YOU).lock(), 1, |_, _| true);
+        pending.give(YOU, &mut outbox(YOU).lock(), 1, 0, |_, _| true);
         assert_eq!(pending.next(), Some(YOU), "some are left");
-        pending.give(YOU, &mut outbox(YOU).lock(), 2, |_, _| true);
+        pending.give(YOU, &mut outbox(YOU).lock(), 2, 0, |_, _| true);
         assert_eq!(pending.next(), None);
         assert!(pending.connections.is_empty() && pending.line.is_empty());
     }
@@ -196,7 +209,7 @@ mod tests {
     fn an_event_that_may_not_be_heard_of_is_used_up_in_silence() {
         let outbox = outbox(ME);
         let mut pending = pending(3, &[ME]);
-        assert_eq!(pending.give(ME, &mut outbox.lock(), 3, |_, _| false), 3);
+        assert_eq!(pending.give(ME, &mut outbox.lock(), 3, 0, |_, _| false), 3);
         assert!(sent(&outbox).is_empty());
         assert_eq!(pending.count(), 0);
     }

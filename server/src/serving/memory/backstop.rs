@@ -41,9 +41,9 @@ const IN_FLIGHT_BYTES_MIN: i64 = 2 << 20;
 /// A leader holds the writes of all servers, each in several copies, and the log's cache and the history fill up beside them.
 const IN_FLIGHT_COST: i64 = 32;
 /// Events and responses that cannot wait may always take this much.
-const OVERFLOW_BYTES_MIN: u64 = 8 << 20;
-/// Their buffers grow by doubling, and a disconnected client's task frees its buffer later.
-const OVERFLOW_COST: i64 = 4;
+const OVERFLOW_BYTES_MIN: u64 = 4 << 20;
+/// Their buffers grow by doubling, the allocator returns the old ones late, and a disconnected client's task frees its buffer later.
+const OVERFLOW_COST: i64 = 8;
 
 /// What a request needs memory for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,6 +110,11 @@ impl Backstop {
     /// Returns true if a connection whose watches take `held` bytes may restore watches that take `more`.
     pub(crate) fn admits_restored_watches(&self, held: u64, more: u64) -> bool {
         self.count(held + more <= SMALL_OPERATION_BYTES || take(&self.urgent, more))
+    }
+
+    /// Returns true if the free memory can hold this much output that cannot wait. It claims nothing.
+    pub(crate) fn affords_overflow(&self, bytes: usize) -> bool {
+        usize::try_from(self.urgent.load(Relaxed) / OVERFLOW_COST).is_ok_and(|room| room >= bytes)
     }
 
     /// Counts a rejection unless the request `fits`, and returns `fits`.
@@ -281,6 +286,7 @@ mod tests {
         assert_eq!(writes, [true, false, true, false, true]);
         assert!(fits(MemoryClaim::Operation(SMALL_OPERATION_BYTES)));
         assert!(!fits(MemoryClaim::Operation(SMALL_OPERATION_BYTES + 1)));
+        assert!(backstop.affords_overflow(100) && !backstop.affords_overflow(500));
         let restores = |held| backstop.admits_restored_watches(held, 600);
         assert_eq!([1 << 20, 1 << 20, 0].map(restores), [true, false, true]);
     }

@@ -177,8 +177,12 @@ impl Connection {
     }
 
     fn next_step(&mut self, room: &mut Room) -> Result<Next, Disconnect> {
-        room.is_short = self.shared.send_budget.is_short();
         let server = &self.shared.server;
+        // Reads between two writes in flight cannot wait, and can fill an outbox. Without the memory for that, a write waits for
+        // the reads before it.
+        let outbox_bytes = self.shared.settings.outbox_bytes_max;
+        room.is_short =
+            self.shared.send_budget.is_short() || !server.backstop().affords_overflow(outbox_bytes);
         self.core.has_limits =
             server.traffic().limits.has_rules() || server.backstop().rejects_clients();
         match self
