@@ -47,7 +47,8 @@ pub(super) enum Framing {
     Plain,
     /// In the call number, before a version is agreed. Earlier releases send 0 there, and ignore it.
     Opening,
-    /// In four more bytes at the end of the frame.
+    /// In four more bytes at the end of the frame. The length is followed by a checksum of its own, because a reader that
+    /// trusted a damaged length would wait for bytes that may never come.
     Checked,
 }
 
@@ -59,7 +60,16 @@ impl Framing {
         }
     }
 
-    /// Adds the checksum to the plain frame that fills `out` from `start` on.
+    /// Begins a frame, to which the caller appends its plain form. Returns its start.
+    fn begin(self, out: &mut BytesMut) -> usize {
+        let start = out.len();
+        if self == Self::Checked {
+            out.put_u32(0);
+        }
+        start
+    }
+
+    /// Adds the checksums to the frame that was begun at `start` and fills the rest of `out`.
     fn seal(self, out: &mut BytesMut, start: usize) {
         let frame = &mut out[start..];
         match self {
@@ -69,16 +79,17 @@ impl Framing {
                 frame[5..4 + HEAD_BYTES].copy_from_slice(&call.to_be_bytes());
             }
             Self::Checked => {
-                // The checksum is as long as the length, which does not count itself.
+                // The last checksum is as long as the length, which does not count itself.
                 let length = u32::try_from(frame.len()).expect("the frame is within its limit");
                 frame[..4].copy_from_slice(&length.to_be_bytes());
-                let checksum = crc32c::crc32c(&frame[4..]);
+                frame[4..8].copy_from_slice(&length_checksum(length));
+                let checksum = crc32c::crc32c(&frame[8..]);
                 out.put_u32(checksum);
             }
         }
     }
 
-    /// Verifies and removes the checksum of a frame without its length. Returns false if the frame is damaged.
+    /// Verifies and removes the checksum of a frame that begins with its kind. Returns false if the frame is damaged.
     fn open(self, frame: &mut BytesMut) -> bool {
         match self {
             Self::Plain => true,
@@ -98,6 +109,10 @@ impl Framing {
             }
         }
     }
+}
+
+fn length_checksum(length: u32) -> [u8; CHECKSUM_BYTES] {
+    crc32c::crc32c(&length.to_be_bytes()).to_be_bytes()
 }
 
 /// Never 0.
@@ -368,35 +383,40 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    fn announced(&self) -> Option<usize> {
-        let head = self.buffer.first_chunk::<4>()?;
-        Some(u32::from_be_bytes(*head) as usize)
+    fn announced(&self) -> Option<u32> {
+        self.buffer.first_chunk().copied().map(u32::from_be_bytes)
     }
 
     fn missing(&self) -> usize {
-        self.announced()
-            .map_or(0, |length| (4 + length).saturating_sub(self.buffer.len()))
+        self.announced().map_or(0, |length| {
+            (length as usize).saturating_sub(self.buffer.len() - 4)
+        })
     }
 
     fn take(&mut self) -> io::Result<Option<Frame>> {
         let Some(length) = self.announced() else {
             return Ok(None);
         };
-        let limit = match self.framing {
-            Framing::Checked => self.limit + CHECKSUM_BYTES,
-            Framing::Plain | Framing::Opening => self.limit,
+        let checksum_bytes = match self.framing {
+            Framing::Checked => match self.buffer.get(4..8) {
+                None => return Ok(None),
+                Some(checksum) if checksum == length_checksum(length) => CHECKSUM_BYTES,
+                Some(_) => return Err(damaged()),
+            },
+            Framing::Plain | Framing::Opening => 0,
         };
+        let (length, limit) = (length as usize, self.limit + 2 * checksum_bytes);
         if length > limit {
             return Err(WireError::TooLong { length, limit }.into());
         }
-        if length < HEAD_BYTES {
+        if length < HEAD_BYTES + 2 * checksum_bytes {
             return Err(WireError::TooShort.into());
         }
         if self.buffer.len() < 4 + length {
             return Ok(None);
         }
-        self.buffer.advance(4);
-        let mut body = self.buffer.split_to(length);
+        self.buffer.advance(4 + checksum_bytes);
+        let mut body = self.buffer.split_to(length - checksum_bytes);
         if !self.framing.open(&mut body) {
             return Err(damaged());
         }
@@ -460,8 +480,9 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         call: u64,
         message: &T,
     ) -> Result<(), WireError> {
-        let start = self.buffer.len();
-        encode(&mut self.buffer, kind, call, message)?;
+        let start = self.framing.begin(&mut self.buffer);
+        encode(&mut self.buffer, kind, call, message)
+            .inspect_err(|_| self.buffer.truncate(start))?;
         self.framing.seal(&mut self.buffer, start);
         Ok(())
     }
@@ -480,9 +501,9 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         if length > FRAME_BYTES_MAX {
             return Err(too_long);
         }
-        let start = self.buffer.len();
-        self.buffer
-            .put_u32(u32::try_from(length).map_err(|_| too_long)?);
+        let length = u32::try_from(length).map_err(|_| too_long)?;
+        let start = self.framing.begin(&mut self.buffer);
+        self.buffer.put_u32(length);
         self.buffer.put_u8(kind as u8);
         self.buffer.put_u64(call);
         self.buffer.put_slice(body);
@@ -497,7 +518,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
 
     /// Queues one frame from [`encode`].
     pub(super) fn queue_frame(&mut self, frame: &[u8]) {
-        let start = self.buffer.len();
+        let start = self.framing.begin(&mut self.buffer);
         self.buffer.put_slice(frame);
         self.framing.seal(&mut self.buffer, start);
     }
@@ -620,6 +641,21 @@ mod tests {
     }
 
     #[test]
+    fn a_damaged_length_is_refused_without_waiting_for_more_bytes() {
+        for bit in 0..32 {
+            let mut bytes = written(Framing::Checked, 7);
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            let (mut peer, connection) = tokio::io::duplex(bytes.len());
+            peer.write_all(&bytes).now_or_never().unwrap().unwrap();
+            let mut reader = FrameReader::new(connection);
+            reader.set_framing(Framing::Checked);
+            reader.handshake_done();
+            let read = reader.next().now_or_never();
+            assert!(matches!(read, Some(Err(_))), "bit {bit}: {read:?}");
+        }
+    }
+
+    #[test]
     fn opening_frames_are_exchanged_with_releases_that_have_no_checksums() {
         let (old, new) = (written(Framing::Plain, 0), written(Framing::Opening, 0));
         let (kind, _, body) = read(Framing::Plain, &new).unwrap().unwrap();
@@ -629,7 +665,8 @@ mod tests {
     /// The stored sample of version 3 of the peer protocol.
     #[test]
     fn a_frame_of_version_3_is_read() {
-        let sample = b"\0\0\0\x16\x40\0\0\0\0\0\0\0\x07\xa8pay=0019\xd7\xd6\xb7\x4a";
+        let sample =
+            b"\0\0\0\x1a\x33\xdb\xa4\x90\x40\0\0\0\0\0\0\0\x07\xa8pay=0019\xd7\xd6\xb7\x4a";
         assert_eq!(written(Framing::of_version(3), 7), sample);
         let frame = read(Framing::of_version(3), sample).unwrap().unwrap();
         assert_eq!(frame, (Kind::Forward, 7, b"\xa8pay=0019"[..].into()));

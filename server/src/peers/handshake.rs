@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The oldest and the newest protocol version of this program. In the second, entries and snapshots may hold the
-/// key-value store. In the third, frames end with a checksum.
+/// key-value store. In the third, frames have checksums.
 pub const VERSIONS: (u16, u16) = (1, 3);
 
 /// The purpose of a connection. Each lane has its own TCP connection, so that none waits for
