@@ -130,7 +130,12 @@ impl ElectionPause {
     }
 
     pub(super) fn election_time(&self) -> Duration {
-        election_time(self.log.sync_time(), self.peers.longest_round_trip())
+        self.election_time_with(self.log.sync_time())
+    }
+
+    /// Returns the time of an election among servers whose syncs take `sync`.
+    pub(super) fn election_time_with(&self, sync: Duration) -> Duration {
+        election_time(sync, self.peers.longest_round_trip())
     }
 
     /// This server's vote in `term` is on disk.

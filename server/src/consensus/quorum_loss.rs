@@ -16,8 +16,11 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::election_pause::ElectionPause;
+use super::membership::Members;
 use super::raft::{Raft, View};
-use super::timings::{LEASE_HEARTBEATS, SILENCE_HEARTBEATS, UNDELIVERED_HEARTBEATS};
+use super::timings::{
+    LEASE_HEARTBEATS, SHORTER_LOG_HEARTBEATS, SILENCE_HEARTBEATS, UNDELIVERED_HEARTBEATS,
+};
 use crate::peers::{PeerError, Peers};
 
 /// Whether this server, as the leader, sends nothing to its followers. Clones share it.
@@ -47,6 +50,7 @@ pub(super) struct QuorumLoss {
     pub(super) heartbeat: Duration,
     pub(super) silenced: Silenced,
     pub(super) peers: Peers,
+    pub(super) members: Arc<Members>,
     pub(super) election_pause: Arc<ElectionPause>,
 }
 
@@ -88,15 +92,23 @@ impl QuorumLoss {
                 (unanswered, undelivered) = (0, 0);
                 self.silenced.0.store(true, Relaxed);
                 let replaced = self.raft.leadership_after(now.leadership);
+                let silence = match cannot_commit {
+                    true => self.silence_with_the_longest_log(),
+                    false => self.heartbeat * SILENCE_HEARTBEATS + election_time,
+                };
                 // Either is a reason to speak again.
-                let _ = timeout(
-                    self.heartbeat * SILENCE_HEARTBEATS + election_time,
-                    replaced,
-                )
-                .await;
+                let _ = timeout(silence, replaced).await;
                 self.silenced.0.store(false, Relaxed);
             }
         }
+    }
+
+    /// Returns how long any follower may need to replace a leader whose last entries it lacks. If the heartbeats resumed
+    /// during that election, the candidate would only depose this server, whose longer log would then win again.
+    fn silence_with_the_longest_log(&self) -> Duration {
+        let slowest_sync = self.members.longest_sync_time();
+        self.heartbeat * (SILENCE_HEARTBEATS + SHORTER_LOG_HEARTBEATS)
+            + self.election_pause.election_time_with(slowest_sync)
     }
 
     /// Returns true if this server leads, and the voters to which it can deliver entries are not a majority.

@@ -174,6 +174,7 @@ impl Consensus {
             heartbeat,
             silenced,
             peers: parts.peers.clone(),
+            members: Arc::clone(&members),
             election_pause: Arc::clone(&election_pause),
         };
         tasks.spawn(quorum_loss.run());

@@ -30,6 +30,8 @@ pub(crate) const LEASE_HEARTBEATS: u32 = 6;
 /// So long a silence, in heartbeats, has the others elect: their leases end, and they wait for as long again at most.
 /// The measured time of an election is added.
 pub(crate) const SILENCE_HEARTBEATS: u32 = 14;
+/// The Raft library delays an election by N more heartbeats on a server that has seen a longer log than its own.
+pub(crate) const SHORTER_LOG_HEARTBEATS: u32 = 2 * LEASE_HEARTBEATS;
 /// A leader that has heard no majority for so long, or was not heard for so long, is none, and a follower that has not
 /// answered for so long is not there. The others have elected another leader by then, if they can.
 /// A distant follower's response counts for at least two of its round trips.

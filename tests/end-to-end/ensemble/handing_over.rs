@@ -10,7 +10,7 @@ use quorate_tests::scene::{Scene, play};
 use crate::ensemble::scene::{faults, ours, times};
 
 /// What a leader says when nobody has taken over.
-const SILENT: &str = "no server took over leadership";
+const SILENT: &str = "no successor has contacted this server";
 /// Longer than it is silent without anybody having been elected.
 const SILENCE: Duration = Duration::from_millis(2_500);
 /// A leader hands over when a sync takes a second, to those it has heard of within a second. They

@@ -78,14 +78,25 @@ impl Members {
         }
     }
 
+    /// Returns the time of the recent syncs of `server`, as far as this server knows.
+    fn sync_time_of(&self, server: u64) -> Duration {
+        match server == self.server {
+            true => self.log.sync_time(),
+            false => self.vitals.sync_time(server),
+        }
+    }
+
+    /// Returns the sync time of the voter with the slowest disk.
+    pub(in crate::consensus) fn longest_sync_time(&self) -> Duration {
+        let voters = self.raft.view().voters().into_iter();
+        let times = voters.map(|server| self.sync_time_of(server));
+        times.max().unwrap_or_default()
+    }
+
     /// Returns what slow disks and links add to a transfer to `server`. It finishes a sync, and syncs the last entries and its
     /// vote. Its peers sync their votes, perhaps behind another sync, and it connects to them.
     fn transfer_delays(&self, server: u64) -> Duration {
-        let sync = match server == self.server {
-            true => self.log.sync_time(),
-            false => self.vitals.sync_time(server),
-        };
-        5 * sync + 6 * self.peers.longest_round_trip()
+        5 * self.sync_time_of(server) + 6 * self.peers.longest_round_trip()
     }
 
     /// Returns the delays of a transfer that involves the slowest voter.
@@ -158,7 +169,9 @@ impl Members {
 
     /// Stops the heartbeats for a while, so that the others elect a leader.
     async fn suspend_heartbeats(&self) {
-        tracing::warn!("no server took over leadership: pausing heartbeats to trigger an election");
+        tracing::warn!(
+            "no successor has contacted this server: pausing heartbeats, so that its peers elect a leader if they have none"
+        );
         let now = self.raft.leadership();
         self.raft.runtime_config().heartbeat(false);
         let changed = self.raft.leadership_after(now);

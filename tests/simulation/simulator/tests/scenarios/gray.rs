@@ -31,6 +31,26 @@ fn a_slow_ensemble_recovers_from_each_gray_failure_in_time() {
 }
 
 #[test]
+fn a_leader_that_cannot_commit_is_replaced_although_one_server_has_a_slow_disk() {
+    for slow in 1..=3 {
+        let verdict = run_plan(Plan {
+            seed: 63,
+            servers: 3,
+            sync: Delay {
+                ms: 322,
+                server: Some(slow),
+            },
+            round_trip: Delay {
+                ms: 0,
+                server: None,
+            },
+            faults: vec![Fault::None, Fault::LeaderDropsLargePackets],
+        });
+        assert_eq!(verdict.violations, Vec::<String>::new());
+    }
+}
+
+#[test]
 fn concurrent_syncs_wait_for_one_round_trip_to_each_server_on_their_path() {
     for round_trip_ms in [20, 200] {
         let latency_ms = (round_trip_ms / 2, round_trip_ms / 2);
