@@ -129,17 +129,26 @@ impl Watcher<'_> {
         }
     }
 
-    /// Resolves when no peer does better, or when a later probe has finished promptly and the disk responds. Clients that
-    /// returned sooner would be sent away again.
+    /// Resolves when a later probe has finished promptly and the disk responds. Clients that returned sooner would be sent
+    /// away again. If no peer does better, a probe of any duration suffices. It still has to finish: that its peers fail too
+    /// does not show that this server has recovered.
     async fn stall_ends(&self, stalled: Probe) {
         let consensus = self.consensus;
-        while let Some(peer) = consensus.first_serving_peer().await {
+        loop {
+            let awaited = consensus.unfinished_probe();
+            let peer = consensus.first_serving_peer().await;
             for _ in 0..CHECKS_PER_PROBE {
                 sleep(self.step).await;
-                if consensus.unfinished_probe() != Some(stalled)
-                    && consensus.probe_time() < self.allowance(&peer) + peer.took
-                    && consensus.members().writing_for() < Some(consensus.probe_interval())
-                {
+                let unfinished = consensus.unfinished_probe();
+                let has_recovered = match &peer {
+                    Some(peer) => {
+                        unfinished != Some(stalled)
+                            && consensus.probe_time() < self.allowance(peer) + peer.took
+                            && consensus.members().writing_for() < Some(consensus.probe_interval())
+                    }
+                    None => unfinished.is_none() || unfinished != awaited,
+                };
+                if has_recovered {
                     return;
                 }
             }

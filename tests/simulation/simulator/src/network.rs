@@ -234,6 +234,7 @@ impl SimNetwork {
     pub fn unblock(&self, is_free: impl Fn(&Way) -> bool) {
         let mut wires = self.0.lock();
         wires.blocked.retain(|way| !is_free(way));
+        wires.filtered.retain(|way| !is_free(way));
         let held: Vec<u64> = wires.connections.keys().copied().collect();
         for id in held {
             wires.schedule(Instant::now(), id);

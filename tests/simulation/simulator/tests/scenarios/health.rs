@@ -264,18 +264,24 @@ fn a_leader_whose_links_drop_large_packets_hands_over_although_its_entries_are_s
 
 #[test]
 fn a_large_write_at_a_follower_completes_when_the_leaders_links_drop_large_packets() {
-    with_servers(3, async |ensemble, leader| {
-        let network = &ensemble.network;
-        let mut client = session_at(network, leader % 3 + 1).await;
-        sleep(seconds(5)).await;
-        let small_packets = LinkFaults {
-            segment_bytes_max: Some(1_500),
-            ..LinkFaults::default()
-        };
-        network.set_faults(&ways_of(&ensemble, leader), small_packets);
-        // The write fails if the follower sends its clients away before the leader hands over.
-        assert!(write(&mut client, 2_000).await);
-    });
+    // The fault begins at different points between two periodic tests of the links.
+    for delay in 0..5 {
+        with_servers(3, async |ensemble, leader| {
+            let network = &ensemble.network;
+            let mut client = session_at(network, leader % 3 + 1).await;
+            sleep(seconds(5 + delay)).await;
+            let small_packets = LinkFaults {
+                segment_bytes_max: Some(1_500),
+                ..LinkFaults::default()
+            };
+            network.set_faults(&ways_of(&ensemble, leader), small_packets);
+            let begun = Instant::now();
+            // The write fails if the follower sends its clients away before the leader hands over.
+            assert!(write(&mut client, 2_000).await, "after {delay} s");
+            let took = begun.elapsed();
+            assert!(took < seconds(4), "{took:?} after {delay} s");
+        });
+    }
 }
 
 #[test]
@@ -316,6 +322,34 @@ fn a_replaced_leader_that_no_peer_can_connect_to_sends_its_clients_away() {
             assert!(next.is_some());
             assert!(!stays_connected(&mut client, LEASE_LEFT).await);
             assert!(!admits_clients(&ensemble, leader));
+        });
+    }
+}
+
+#[test]
+fn a_stalled_server_stays_out_of_service_when_its_peers_fail_too() {
+    for servers in [3, 5] {
+        with_servers(servers, async |ensemble, leader| {
+            let network = &ensemble.network;
+            let mut client = session_at(network, leader).await;
+            sleep(seconds(5)).await;
+            let ids = ensemble.ids();
+            let block_port = |blocked: u64| {
+                for id in ids.iter().filter(|id| **id != blocked) {
+                    network.filter(node(*id), node(blocked));
+                }
+            };
+            block_port(leader);
+            let next = next_leader(&ensemble, Some(leader), seconds(10)).await;
+            assert!(!stays_connected(&mut client, LEASE_LEFT).await);
+            // Now no peer can prove to the replaced leader that it serves.
+            block_port(next.unwrap());
+            for _ in 0..100 {
+                assert!(!admits_clients(&ensemble, leader), "{servers} servers");
+                sleep(Duration::from_millis(100)).await;
+            }
+            network.unblock(|_| true);
+            resume(&mut client, leader).await;
         });
     }
 }
