@@ -84,7 +84,7 @@ async fn serve_forwards<S: Service>(
     let (stop, running) = forwards.replace(from);
     // The old stream ends between two frames, so none of its writes can follow those of the new
     // one.
-    let _running = running.lock().await;
+    let running = running.lock().await;
     let mut forwarded = service.open_forwarded(from, hello.term);
     let reason = loop {
         let frame = tokio::select! {
@@ -104,6 +104,8 @@ async fn serve_forwards<S: Service>(
             break reason;
         }
     };
+    // The next stream must not wait for the end of this connection, which may no longer deliver anything.
+    drop(running);
     writer.queue(Kind::ForwardEnded, 0, &reason)?;
     writer.flush().await?;
     linger(&mut reader).await;
