@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::Consensus;
-use super::extra::NoFields;
 use super::leadership::Leadership;
+use super::messages::{Message, NoFields};
 use super::timings::ANSWER_PATIENCE;
 use crate::peers::{PeerError, PeerRequest, PeerResponse};
 
@@ -21,9 +21,6 @@ use crate::peers::{PeerError, PeerRequest, PeerResponse};
 const LOOK: Duration = Duration::from_millis(500);
 /// After so many looks all are asked again: one may have gone back to an earlier release.
 const LOOKS_PER_ROUND: u32 = 10;
-
-/// The name of the peer request for whether a server can apply version 5 of the command format.
-pub(crate) const ADVANCES: &str = "advances";
 
 /// What is known of each server, this one included.
 #[derive(Debug, Default)]
@@ -59,7 +56,7 @@ impl Consensus {
     pub(crate) async fn follow_extended_writes(self: Arc<Self>, is_enabled: bool) {
         let own = self.author.server;
         let mut refusing = None;
-        // The peers that have confirmed `ADVANCES` to this server.
+        // The peers that have confirmed `Message::Advances` to this server.
         let advancing = Mutex::new(BTreeSet::new());
         for look in (0..LOOKS_PER_ROUND).cycle() {
             let (others, is_member) = {
@@ -96,10 +93,8 @@ impl Consensus {
                     self.knowing.note(*server, answer);
                     conclude();
                     if is_up {
-                        let asked =
-                            self.peers
-                                .ask_extra(*server, ADVANCES, &NoFields {}, ANSWER_PATIENCE);
-                        match asked.await {
+                        let message = Message::Advances(NoFields {});
+                        match message.send(&self.peers, *server, ANSWER_PATIENCE).await {
                             Ok(true) => drop(advancing.lock().insert(*server)),
                             Ok(false) | Err(PeerError::Failed { .. }) => {
                                 advancing.lock().remove(server);

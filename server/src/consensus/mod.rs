@@ -19,8 +19,7 @@ mod election_pause;
 mod embedding;
 mod ensemble_view;
 mod explain;
-pub(crate) mod extended_writes;
-mod extra;
+mod extended_writes;
 pub mod forwarding;
 pub mod hand_over;
 mod health;
@@ -32,6 +31,7 @@ mod log_search;
 pub mod log_store;
 mod member_states;
 pub mod membership;
+pub(crate) mod messages;
 pub mod network;
 pub(crate) mod progress;
 pub mod proposals;
@@ -199,7 +199,7 @@ pub struct Consensus {
     /// One snapshot is received at a time.
     snapshot_room: Arc<Semaphore>,
     knowing: extended_writes::Knowing,
-    extra: std::sync::OnceLock<extra::Handler>,
+    message_handler: std::sync::OnceLock<messages::Handler>,
     /// These three for reports.
     log: Arc<Log>,
     sessions: Arc<SessionTracker>,

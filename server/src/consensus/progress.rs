@@ -18,13 +18,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 use super::Consensus;
-use super::extra::NoFields;
 use super::leadership::Leadership;
+use super::messages::{Message, NoFields};
 use super::timings::RESPONSE_TIMEOUT;
 
-/// The name of the request, which is part of the peer protocol. The response is a [`Term`] if the peer admits clients and
-/// has just finished a probe.
-pub(crate) const CAN_SERVE: &str = "can-serve";
 /// The round trips that a follower may need to follow a new leader. Both sides connect, perhaps with TLS, and the leader finds
 /// the end of the follower's log, sends entries and commits them.
 const FOLLOW_ROUND_TRIPS: u32 = 12;
@@ -187,10 +184,8 @@ impl Consensus {
     /// Returns the first peer that proves that it can serve clients.
     pub(crate) async fn first_serving_peer(&self) -> Option<ServingPeer> {
         let begun = Instant::now();
-        let ask = |server| {
-            self.peers
-                .ask_extra(server, CAN_SERVE, &NoFields {}, RESPONSE_TIMEOUT)
-        };
+        let message = Message::CanServe(NoFields {});
+        let ask = |server| message.send(&self.peers, server, RESPONSE_TIMEOUT);
         let mut responses: FuturesUnordered<_> =
             self.raft.view().others().into_iter().map(ask).collect();
         while let Some(response) = responses.next().await {

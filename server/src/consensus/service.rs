@@ -106,16 +106,7 @@ impl Service for Consensus {
         from: u64,
         request: ExtraRequest,
     ) -> Result<ExtraResponse, ServiceError> {
-        if request.name() == super::vitals::REQUEST {
-            return self.answer_vitals(from, &request);
-        }
-        if request.name() == super::vitals::ECHO {
-            return super::vitals::answer_echo(&request);
-        }
-        match self.extra.get() {
-            Some(handler) => handler(request).await,
-            None => Err(request.unknown()),
-        }
+        self.serve_message(from, request).await
     }
 
     async fn append(&self, _from: u64, append: Append) -> Result<Appended, ServiceError> {

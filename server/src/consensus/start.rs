@@ -197,7 +197,7 @@ impl Consensus {
             snapshots: parts.snapshots,
             snapshot_room: Arc::new(Semaphore::new(1)),
             knowing: Knowing::default(),
-            extra: std::sync::OnceLock::new(),
+            message_handler: std::sync::OnceLock::new(),
             backstop: Backstop::new(Arc::clone(&log)),
             election_pause,
             log,

@@ -1,9 +1,9 @@
 //! Requests between servers that [`PeerRequest`](super::PeerRequest) has no variant for.
 //!
-//! The released message enums are exhaustive, so they gain no variants. A new request is instead a name and two private
-//! structs, one for each direction. Both are encoded with field names, so a later version can add a field with
-//! `#[serde(default)]`. The request travels in an ordinary request frame: a server that does not know it responds with
-//! an error and keeps the connection.
+//! The released message enums are exhaustive, so they gain no variants. A newer request is sent as a name and a body; the
+//! server declares its own in `messages.rs`. Bodies and responses are encoded with field names, so a later version can add a
+//! field with `#[serde(default)]`. The request travels in an ordinary request frame: a server that does not know it responds
+//! with an error and keeps the connection.
 
 use std::fmt;
 use std::time::Duration;
@@ -31,6 +31,12 @@ pub struct ExtraRequest {
 pub struct ExtraResponse(pub(super) Bytes);
 
 impl ExtraRequest {
+    #[cfg(test)]
+    pub(crate) fn new(name: &str, body: &'static [u8]) -> Self {
+        let (name, body) = (name.to_owned(), Bytes::from_static(body));
+        Self { name, body }
+    }
+
     pub(super) fn from_frame(frame: &Frame) -> Option<Self> {
         let Envelope::Extra { name, body } = frame.decode().ok()?;
         Some(Self { name, body })

@@ -15,11 +15,11 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use super::memory::in_memory;
-use super::peer_traffic::EXTENDED_REQUESTS;
 use super::read_indexes::ReadIndexes;
 use super::room::Writes;
 use super::services::Services;
 use crate::consensus::leadership::Leadership;
+use crate::consensus::messages::{Message, NoFields};
 use crate::consensus::timings::ANSWER_PATIENCE;
 use crate::replica::budget::Admission;
 use crate::system::random::Randomness;
@@ -168,7 +168,7 @@ impl Services {
         }
         let peers = self
             .consensus
-            .ask_others_extra(EXTENDED_REQUESTS, ANSWER_PATIENCE);
+            .broadcast(Message::ExtendedKvRequests(NoFields {}), ANSWER_PATIENCE);
         let peers: Vec<(u64, Option<bool>)> = peers.await;
         if let Some((server, _)) = peers.iter().find(|(_, can)| *can != Some(true)) {
             return Err(KvError::NotOpen(format!(

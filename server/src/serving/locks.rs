@@ -11,12 +11,10 @@ use quorate_protocol::SessionId;
 use serde::{Deserialize, Serialize};
 
 use super::services::Services;
+use crate::consensus::messages::Message;
 use crate::locks::{self, HistoryQuery, Lock, Locks, TENURES_LISTED_MAX, Tenure};
-use crate::peers::{ExtraRequest, ExtraResponse, ServiceError};
 use crate::system::tasks;
 
-/// The name of the request, which is part of the peer protocol.
-pub(super) const LOCK_HISTORY: &str = "lock_history";
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of [`Services::lock_history`].
@@ -61,7 +59,7 @@ impl Services {
     pub async fn query_lock_history(&self, query: &HistoryQuery) -> LockHistory {
         let peers = self
             .consensus
-            .ask_others_with::<LockHistory>(LOCK_HISTORY, query, TIMEOUT);
+            .broadcast::<LockHistory>(Message::LockHistory(query.clone()), TIMEOUT);
         let (mut history, peers) = tokio::join!(own_history(self, query.clone()), peers);
         let mut has_gaps = history.is_truncated;
         for (server, theirs) in peers {
@@ -82,7 +80,7 @@ impl Services {
     }
 }
 
-async fn own_history(server: &Services, query: HistoryQuery) -> LockHistory {
+pub(super) async fn own_history(server: &Services, query: HistoryQuery) -> LockHistory {
     let locks = Arc::clone(server.locks());
     let tenures = tasks::blocking(move || locks.history(&query)).await;
     LockHistory {
@@ -90,12 +88,4 @@ async fn own_history(server: &Services, query: HistoryQuery) -> LockHistory {
         is_truncated: server.locks().is_suspended(),
         ..LockHistory::default()
     }
-}
-
-/// Serves a peer's [`LOCK_HISTORY`] request.
-pub(super) async fn answer(
-    server: &Services,
-    request: &ExtraRequest,
-) -> Result<ExtraResponse, ServiceError> {
-    ExtraResponse::new(&own_history(server, request.decode()?).await)
 }

@@ -8,17 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::services::Services;
 use super::{locks, stalls};
-use crate::consensus::extended_writes::ADVANCES;
-use crate::consensus::progress::CAN_SERVE;
-use crate::peers::{ExtraRequest, ExtraResponse, ServiceError};
+use crate::consensus::messages::{Message, NoFields};
+use crate::peers::{ExtraResponse, ServiceError};
 use crate::system::tasks;
 use crate::traffic::Usage;
-
-/// The names of the requests, which are part of the peer protocol.
-const WRITERS: &str = "writers";
-const USAGE: &str = "usage";
-/// Whether a server can apply version 4 of the command format.
-pub(super) const EXTENDED_REQUESTS: &str = "extended-kv-requests";
 
 /// How often a server with bulk writers polls its peers.
 const WRITERS_INTERVAL: Duration = Duration::from_millis(250);
@@ -35,7 +28,7 @@ impl Services {
     pub async fn usage(self: &Arc<Self>) -> Usage {
         let peers = self
             .consensus
-            .ask_others_extra::<Usage>(USAGE, USAGE_TIMEOUT);
+            .broadcast::<Usage>(Message::Usage(NoFields {}), USAGE_TIMEOUT);
         let (own, peers) = tokio::join!(Arc::clone(self).own_usage(), peers);
         let peers = peers.into_iter().map(|(server, usage)| {
             usage.unwrap_or_else(|| Usage {
@@ -60,16 +53,18 @@ impl Services {
 pub(crate) async fn run(server: Arc<Services>) {
     // Weak, because the server owns its consensus.
     let weak = Arc::downgrade(&server);
-    server.consensus.serve_extra(Box::new(move |request| {
-        let server = weak.upgrade();
-        async move { answer(server.ok_or_else(|| request.unknown())?, request).await }.boxed()
-    }));
+    server
+        .consensus
+        .set_message_handler(Box::new(move |message| {
+            let server = weak.upgrade();
+            async move { answer(server.ok_or_else(|| message.unhandled())?, message).await }.boxed()
+        }));
     let fairness = &server.traffic().fairness;
     loop {
         fairness.bulk_write().await;
         let peers = server
             .consensus
-            .ask_others_extra(WRITERS, WRITERS_TIMEOUT)
+            .broadcast(Message::Writers(NoFields {}), WRITERS_TIMEOUT)
             .await;
         let mut writers = peers.into_iter().filter_map(|(_, writers)| writers);
         if writers.any(|writers: Writers| writers.has_interactive) {
@@ -79,20 +74,20 @@ pub(crate) async fn run(server: Arc<Services>) {
     }
 }
 
-async fn answer(
-    server: Arc<Services>,
-    request: ExtraRequest,
-) -> Result<ExtraResponse, ServiceError> {
-    match request.name() {
-        WRITERS => {
+async fn answer(server: Arc<Services>, message: Message) -> Result<ExtraResponse, ServiceError> {
+    match message {
+        Message::Writers(_) => {
             let now_us = server.clock.monotonic_us();
             let has_interactive = server.traffic().fairness.has_interactive(now_us);
             ExtraResponse::new(&Writers { has_interactive })
         }
-        CAN_SERVE => ExtraResponse::new(&stalls::can_serve(&server).await),
-        USAGE => ExtraResponse::new(&server.own_usage().await),
-        EXTENDED_REQUESTS | ADVANCES => ExtraResponse::new(&true),
-        locks::LOCK_HISTORY => locks::answer(&server, &request).await,
-        _ => Err(request.unknown()),
+        Message::CanServe(_) => ExtraResponse::new(&stalls::can_serve(&server).await),
+        Message::Usage(_) => ExtraResponse::new(&server.own_usage().await),
+        Message::ExtendedKvRequests(_) | Message::Advances(_) => ExtraResponse::new(&true),
+        Message::LockHistory(query) => {
+            ExtraResponse::new(&locks::own_history(&server, query).await)
+        }
+        // Consensus serves these itself.
+        Message::Vitals(_) | Message::Echo(_) => Err(message.unhandled()),
     }
 }

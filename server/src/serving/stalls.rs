@@ -205,7 +205,7 @@ impl Watcher<'_> {
     }
 }
 
-/// Responds to [`CAN_SERVE`](crate::consensus::progress::CAN_SERVE).
+/// Responds to a peer's `Message::CanServe`.
 pub(super) async fn can_serve(server: &Services) -> Option<Term> {
     match server.admission() {
         Ok(Service::Full) => server.consensus.probe().await,

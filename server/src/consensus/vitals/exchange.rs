@@ -16,12 +16,11 @@ use crate::consensus::Consensus;
 use crate::consensus::hand_over::HandOverError;
 use crate::consensus::leadership::Leadership;
 use crate::consensus::membership::Members;
+use crate::consensus::messages::Message;
 use crate::consensus::timings::MAINTENANCE_INTERVAL;
-use crate::peers::{ExtraRequest, ExtraResponse, PeerError, ServiceError};
+use crate::peers::PeerError;
 use crate::replica::outbox::OutOfService;
 
-/// The name of the request, which is part of the peer protocol. Request and response each carry their sender's vitals.
-pub(in crate::consensus) const REQUEST: &str = "vitals";
 /// Also the timeout of a request. A connection that takes longer to open is used by the next one.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -39,17 +38,12 @@ impl Consensus {
         links.collect()
     }
 
-    pub(in crate::consensus) fn answer_vitals(
-        &self,
-        from: u64,
-        request: &ExtraRequest,
-    ) -> Result<ExtraResponse, ServiceError> {
+    pub(in crate::consensus) fn answer_vitals(&self, from: u64, vitals: Vitals) -> Vitals {
         let members = &self.members;
         if self.raft.view().members().get_node(&from).is_some() {
-            let vitals = Some(request.decode()?);
-            members.vitals.on_report(from, vitals, Instant::now());
+            members.vitals.on_report(from, Some(vitals), Instant::now());
         }
-        ExtraResponse::new(&members.own_vitals())
+        members.own_vitals()
     }
 
     /// Runs until it is dropped. Until the server has caught up, it only responds: its members may be out of date.
@@ -84,7 +78,8 @@ impl Consensus {
 impl Members {
     pub(super) async fn probe(&self, server: u64, own: &Vitals) {
         let begun = Instant::now();
-        let report = match self.peers.ask_extra(server, REQUEST, own, INTERVAL).await {
+        let message = Message::Vitals(own.clone());
+        let report = match message.send(&self.peers, server, INTERVAL).await {
             Ok(vitals) => Some(Some(vitals)),
             Err(PeerError::Failed { .. }) => Some(None),
             Err(_) => None,

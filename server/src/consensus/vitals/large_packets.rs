@@ -13,25 +13,18 @@ use tokio::time::{Instant, sleep};
 use super::exchange::INTERVAL;
 use crate::consensus::Consensus;
 use crate::consensus::membership::Members;
+use crate::consensus::messages::Message;
 use crate::consensus::timings::RESPONSE_TIMEOUT;
-use crate::peers::{ExtraRequest, ExtraResponse, PeerError, ServiceError};
+use crate::peers::PeerError;
 
-/// The name of the request, which is part of the peer protocol.
-pub(in crate::consensus) const ECHO: &str = "echo";
 /// More than a jumbo frame holds, and less than TCP's initial window.
 static PADDING: [u8; 10_000] = [0; 10_000];
 /// The time between two tests of a link that has passed. It limits the cost to 2 kB/s in each direction.
 pub(super) const RETEST_AFTER: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
-struct Echo {
+pub(crate) struct Echo {
     padding: Bytes,
-}
-
-pub(in crate::consensus) fn answer_echo(
-    request: &ExtraRequest,
-) -> Result<ExtraResponse, ServiceError> {
-    ExtraResponse::new(&request.decode::<Echo>()?)
 }
 
 impl Consensus {
@@ -72,8 +65,8 @@ impl Members {
         let peers = &self.echo_peers;
         peers.set_members(&self.raft.view().others());
         let padding = Bytes::from_static(&PADDING);
-        let request = Echo { padding };
-        let response = peers.ask_extra::<Echo>(server, ECHO, &request, RESPONSE_TIMEOUT);
+        let message = Message::Echo(Echo { padding });
+        let response = message.send::<Echo>(peers, server, RESPONSE_TIMEOUT);
         // An earlier release rejects the request, which it has therefore received.
         let has_passed = matches!(response.await, Ok(_) | Err(PeerError::Failed { .. }));
         if !has_passed {

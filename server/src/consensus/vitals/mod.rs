@@ -19,14 +19,13 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::board::Board;
 pub use self::diagnosis::{Culprit, Diagnosis, Finding, MemberHealth};
-pub(super) use self::exchange::REQUEST;
-pub(super) use self::large_packets::{ECHO, answer_echo};
+pub(super) use self::large_packets::Echo;
 use crate::config::placement::DEFAULT_LEADER_PRIORITY;
 
 /// One server's report about itself. The field names are part of the peer protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct Vitals {
+pub(crate) struct Vitals {
     zone: Option<String>,
     leader_priority: u8,
     /// The index of the last applied entry.
