@@ -12,7 +12,9 @@ pub mod clients;
 mod cluster;
 mod compat;
 pub mod config;
-pub mod consensus;
+#[path = "consensus/mod.rs"]
+mod consensus_layer;
+mod ensemble;
 pub mod locks;
 #[path = "metrics/mod.rs"]
 mod metrics_layer;
@@ -25,6 +27,14 @@ pub mod serving;
 pub mod storage;
 pub mod system;
 mod traffic;
+
+/// Raft replication and cluster membership. [`Consensus`](consensus::Consensus) is a running server's part in its ensemble.
+// Assembled here from three layers. `consensus/` and `cluster/` must not use this module, because it includes `ensemble/`.
+pub mod consensus {
+    pub use crate::cluster::{formation, peer_admission, server_lines};
+    pub use crate::consensus_layer::*;
+    pub use crate::ensemble::*;
+}
 
 /// Counters and histograms of a server.
 // Assembled here, because its deprecated names depend on layers that `metrics/` must not use.

@@ -151,7 +151,10 @@ fn without_tests(source: &str) -> &str {
         .unwrap_or_default()
 }
 
-/// The directories of `server/src`, from the top layer down. A directory may use its own layer and those below it.
+/// The module name of `consensus/`, the Raft adapter.
+const ADAPTER: &str = "consensus_layer";
+
+/// The modules of `server/src`, from the top layer down. A module may use its own layer and those below it.
 const LAYERS: &[&[&str]] = &[
     &["compat"],
     &["server"],
@@ -159,8 +162,10 @@ const LAYERS: &[&[&str]] = &[
     &["admin"],
     &["serving"],
     &["repair"],
-    // One layer, because `consensus` re-exports parts of `cluster` under their released names.
-    &["consensus", "cluster"],
+    // `crate::consensus` is the public module, which includes `ensemble/`.
+    &["ensemble", "consensus"],
+    &["cluster"],
+    &[ADAPTER],
     &["replica"],
     &["traffic"],
     &["peers"],
@@ -173,7 +178,7 @@ const LAYERS: &[&[&str]] = &[
 ];
 
 #[test]
-fn server_directories_do_not_use_higher_layers() {
+fn server_directories_use_only_lower_layers_and_only_the_adapter_names_openraft() {
     let layer = |name: &str| LAYERS.iter().position(|layer| layer.contains(&name));
     let mut uses = 0;
     for (path, text) in &files(".rs").unwrap() {
@@ -189,10 +194,19 @@ fn server_directories_do_not_use_higher_layers() {
         let own = path
             .iter()
             .next()
-            .and_then(|folder| layer(folder.to_str()?));
+            .and_then(|folder| match folder.to_str()? {
+                "consensus" => layer(ADAPTER),
+                folder => layer(folder),
+            });
         let own = own.unwrap_or_else(|| panic!("{} is in no directory of LAYERS", path.display()));
         let code = without_tests(text).lines();
         for line in code.filter(|line| !line.trim_start().starts_with("//")) {
+            let may_name_openraft = Some(own) == layer(ADAPTER);
+            assert!(
+                may_name_openraft || !line.contains("openraft"),
+                "{}: {line}",
+                path.display()
+            );
             for used in line.split("crate::").skip(1) {
                 let end = used.find(|c: char| !c.is_alphanumeric() && c != '_');
                 let used = layer(&used[..end.unwrap_or(used.len())]);

@@ -19,9 +19,9 @@ use super::plan::{Plan, ReconfigError, ReconfigRequest, plan};
 use super::reconciler::{Goal, Progress};
 use super::rules::reconcile::{Age, Desired, Obstacle};
 use super::{Cluster, seats};
-use crate::consensus::leadership::Leadership;
-use crate::consensus::timings::{ANSWER_PATIENCE, ANSWER_SLACK, RETRY, STARTUP_GRACE};
-use crate::consensus::types::{Membership, PeerNode, Stage};
+use crate::consensus_layer::leadership::Leadership;
+use crate::consensus_layer::timings::{ANSWER_PATIENCE, ANSWER_SLACK, RETRY, STARTUP_GRACE};
+use crate::consensus_layer::types::{Membership, PeerNode, Stage};
 use crate::peers::{PeerRequest, PeerResponse};
 
 /// The znode whose ACL says who may change the members.

@@ -9,7 +9,9 @@ use std::time::Duration;
 use super::Cluster;
 use super::change::Requester;
 use super::plan::{ReconfigError, ReconfigRequest};
-use crate::consensus::timings::{APPLY_PATIENCE, RECONFIG_PATIENCE_MAX, RECONFIG_TIMEOUT_SHARE};
+use crate::consensus_layer::timings::{
+    APPLY_PATIENCE, RECONFIG_PATIENCE_MAX, RECONFIG_TIMEOUT_SHARE,
+};
 use crate::replica::outbox::{Disconnect, LocalRequest, ReplyHandle};
 use crate::security::audit::{Outcome, Record};
 

@@ -6,8 +6,8 @@ use quorate_protocol::Zxid;
 
 use super::peer_admission::PeerAdmission;
 use super::server_lines::ServerLines;
-use crate::consensus::timings::STATUS_PATIENCE;
-use crate::consensus::types::Membership;
+use crate::consensus_layer::timings::STATUS_PATIENCE;
+use crate::consensus_layer::types::Membership;
 use crate::peers::wire::{Probe, ServerStatus, StatusAsked, ZookeeperHistory};
 use crate::peers::{PeerError, Peers};
 use crate::storage::Identity;

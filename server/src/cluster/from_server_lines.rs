@@ -17,8 +17,8 @@ use super::rules::is_majority;
 use super::rules::reconcile::Desired;
 use super::server_lines::{ServerLines, says_this_machine};
 use super::{Cluster, seats};
-use crate::consensus::timings::{LINES_INTERVAL, NAMES_INTERVAL};
-use crate::consensus::types::{Membership, PeerNode, Stage};
+use crate::consensus_layer::timings::{LINES_INTERVAL, NAMES_INTERVAL};
+use crate::consensus_layer::types::{Membership, PeerNode, Stage};
 use crate::peers::wire::{self, ServerStatus};
 use crate::system::tasks::on_this_host;
 

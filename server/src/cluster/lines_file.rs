@@ -12,7 +12,7 @@ use super::Cluster;
 use super::formation::ask_status;
 use super::server_lines::ServerLines;
 use crate::config::Config;
-use crate::consensus::timings::LINES_FILE_INTERVAL;
+use crate::consensus_layer::timings::LINES_FILE_INTERVAL;
 use crate::system::tasks;
 
 impl Cluster {

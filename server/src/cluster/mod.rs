@@ -1,8 +1,9 @@
 //! Cluster membership: bootstrap, rejoin, and the reconciliation of the actual members with the desired ones.
 //!
 //! [`rules`] has the decisions, as pure functions. The other modules gather their inputs and execute their outcomes through
-//! the Raft adapter in [`crate::consensus`], which also re-exports the public modules under their released names.
+//! the Raft adapter in `consensus/`. The public modules keep their released paths under [`crate::consensus`].
 
+pub(crate) mod applied;
 pub mod change;
 pub mod client_reconfig;
 pub(crate) mod discovery;
@@ -34,6 +35,7 @@ use quorate_protocol::Zxid;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use self::applied::Applied;
 use self::founding::exchange::Exchange;
 use self::reconciler::Pending;
 use self::record::MemberRecord;
@@ -44,16 +46,18 @@ pub(crate) use self::seats::configuration;
 use self::server_lines::ServerLines;
 use self::usage::Usage;
 use crate::config::Config;
-use crate::consensus::background::Tasks;
-use crate::consensus::quorum_contact::QuorumContact;
-use crate::consensus::raft::Raft;
-use crate::consensus::timings::{LISTED_WITHIN, RETRY};
-use crate::consensus::types::Membership;
-use crate::consensus::zxids::Zxids;
-use crate::consensus::{Author, Parts, applier, compaction};
+use crate::consensus_layer::background::Tasks;
+use crate::consensus_layer::quorum_contact::QuorumContact;
+use crate::consensus_layer::raft::Raft;
+use crate::consensus_layer::start::Resources;
+use crate::consensus_layer::timings::{LISTED_WITHIN, RETRY};
+use crate::consensus_layer::types::Membership;
+use crate::consensus_layer::zxids::Zxids;
+use crate::consensus_layer::{Author, applier, compaction};
 use crate::peers::Peers;
 use crate::peers::wire::StatusAsked;
 use crate::replica::Replica;
+use crate::storage::data_dir::Continued;
 use crate::storage::snapshots::SnapshotStore;
 use crate::system::clock::Clock;
 
@@ -78,6 +82,22 @@ impl MemberRules {
     pub(crate) fn is_by_reconfig(&self, now: &Membership) -> bool {
         self.reconfig_enabled && seats::was_reconfigured(now) && !self.lines.is_empty()
     }
+}
+
+/// What the membership logic starts from. `Parts` documents the fields.
+pub(crate) struct Inputs<'a> {
+    pub(crate) adapter: &'a Resources<'a>,
+    pub(crate) data: u64,
+    pub(crate) cluster: u64,
+    pub(crate) continued: Continued,
+    pub(crate) is_joining: bool,
+    pub(crate) lost_up_to: Option<u64>,
+    pub(crate) member_record: Option<&'a MemberRecord>,
+    pub(crate) member_rules: &'a MemberRules,
+    pub(crate) exchange: &'a Arc<Exchange>,
+    pub(crate) plan: &'a formation::Plan,
+    pub(crate) peers: &'a Peers,
+    pub(crate) clock: &'a Arc<dyn Clock>,
 }
 
 /// A running server's view of the membership, and its part in changing it.
@@ -122,32 +142,33 @@ impl Cluster {
     /// Starts the tasks that follow and reconcile the membership.
     pub(crate) fn start(
         (raft, contact): (&Raft, &Arc<QuorumContact>),
-        applied: &applier::Shared,
+        shared: &applier::Shared,
+        applied: &Applied,
         author: &Author,
         settled: watch::Receiver<bool>,
-        parts: &Parts,
+        parts: &Inputs<'_>,
         tasks: &Tasks,
     ) -> Arc<Self> {
         let rules = parts.member_rules.clone();
-        let is_unlisted = parts.plan == formation::Plan::Join { is_listed: false };
+        let is_unlisted = *parts.plan == formation::Plan::Join { is_listed: false };
         let cluster = Arc::new(Self {
             raft: raft.clone(),
-            server: parts.server,
+            server: parts.adapter.server,
             id: parts.cluster,
             peers: parts.peers.clone(),
-            replica: Arc::clone(&parts.replica),
-            zxids: Arc::clone(&applied.zxids),
-            clock: Arc::clone(&parts.clock),
+            replica: Arc::clone(parts.adapter.replica),
+            zxids: Arc::clone(&shared.zxids),
+            clock: Arc::clone(parts.clock),
             contact: Arc::clone(contact),
             author: author.clone(),
             roster: Arc::clone(&applied.roster),
             usage: Arc::clone(&applied.usage),
             rivals: Rivals::default(),
             rollback: Rollback::default(),
-            exchange: Arc::clone(&parts.exchange),
-            snapshots: parts.snapshots.clone(),
-            compaction: Arc::clone(&applied.progress),
-            started_at: parts.replica.last_zxid(),
+            exchange: Arc::clone(parts.exchange),
+            snapshots: parts.adapter.snapshots.clone(),
+            compaction: Arc::clone(&shared.progress),
+            started_at: parts.adapter.replica.last_zxid(),
             settled,
             lines: watch::Sender::new(rules.lines.clone()),
             rules,
@@ -164,7 +185,7 @@ impl Cluster {
         tasks.spawn(Arc::clone(&cluster).report_membership());
         tasks.spawn(Arc::clone(&cluster).watch_for_rollback());
         parts.exchange.set_cluster(&cluster);
-        if let Some(record) = parts.member_record.clone() {
+        if let Some(record) = parts.member_record.cloned() {
             tasks.spawn(MemberRecord::keep(record, Arc::clone(&cluster)));
         }
         cluster

@@ -11,7 +11,7 @@ use quorate_protocol::{ErrorCode, Id, request};
 use super::change::Requester;
 use super::seats::is_member;
 use crate::config::Member;
-use crate::consensus::types::{Membership, PeerNode};
+use crate::consensus_layer::types::{Membership, PeerNode};
 use crate::peers::wire;
 
 /// ZooKeeper's limit: 255 is taken by the owner ids of TTL znodes.

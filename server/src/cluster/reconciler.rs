@@ -7,9 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::ChangeMembers;
-use openraft::errors::{ClientWriteError, RaftError};
-use openraft::raft::Precondition;
 use quorate_state::Action;
 use tokio::time::{Instant, sleep};
 
@@ -19,14 +16,15 @@ use super::rules::reconcile::{
     Age, Desired, Observation, Obstacle, Peer, Purpose, Step, next_step,
 };
 use super::{Cluster, seats};
-use crate::consensus::leadership::Leadership;
-use crate::consensus::raft::View;
-use crate::consensus::read_index;
-use crate::consensus::timings::{
+use crate::consensus_layer::leadership::Leadership;
+use crate::consensus_layer::member_change::{ChangeError, MemberChange};
+use crate::consensus_layer::raft::View;
+use crate::consensus_layer::read_index;
+use crate::consensus_layer::timings::{
     ABANDONED_AFTER, LEAVING_DELAY, LEAVING_PATIENCE, MAINTENANCE_INTERVAL, OWN_LOG_PATIENCE,
     REPORT_INTERVAL, RETRY, STUCK_AFTER,
 };
-use crate::consensus::types::{LogId, PeerNode, Proposal};
+use crate::consensus_layer::types::{LogId, PeerNode, Proposal};
 
 /// The desired members, and which servers were found running.
 #[derive(Clone, Debug)]
@@ -173,8 +171,9 @@ impl Cluster {
                 }
                 Step::LeaveJoint => {
                     tracing::info!("completing a membership change that an earlier leader began");
-                    let nothing = ChangeMembers::AddVoterIds(BTreeSet::new());
-                    self.change_membership(now.set_at(), nothing).await?;
+                    self.raft
+                        .change_members(now.set_at(), MemberChange::LeaveJoint)
+                        .await?;
                 }
                 Step::Name {
                     server,
@@ -182,7 +181,7 @@ impl Cluster {
                 } => self.record_name(server, incarnation).await?,
                 Step::Change(purpose, next) => {
                     let change = seats::change(now.members(), &next, self.server);
-                    self.change_membership(now.set_at(), change).await?;
+                    self.raft.change_members(now.set_at(), change).await?;
                     report(&purpose, &next.voters[0]);
                     if purpose == Purpose::Apply {
                         return Ok(Progress::Applied);
@@ -268,38 +267,6 @@ impl Cluster {
             .map_err(|_| ReconfigError::NotLeader)
     }
 
-    /// Changes the membership that the entry `at` has set. Servers that lose their vote stay as learners.
-    async fn change_membership(
-        &self,
-        at: Option<LogId>,
-        change: ChangeMembers<u64, PeerNode>,
-    ) -> Result<(), ReconfigError> {
-        let precondition = Precondition::LastMembershipLogId {
-            last_membership_log_id: at,
-        };
-        let changed = self.raft.change_membership_if(change, true, [precondition]);
-        Err(match changed.await {
-            Ok(written) => {
-                // The library responds before it publishes the membership, which the next step reads.
-                let mut changes = self.raft.changes();
-                while self.raft.view().committed < Some(written.log_id) && changes.next().await {}
-                return Ok(());
-            }
-            // The joint configuration is in the log, and the next leader may complete it.
-            Err(_) if self.raft.view().set_at() != at => ReconfigError::Unknown,
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
-                ReconfigError::NotLeader
-            }
-            Err(RaftError::APIError(
-                ClientWriteError::ChangeMembershipError(_)
-                | ClientWriteError::PreconditionFailed(_),
-            )) => ReconfigError::InProgress,
-            Err(
-                RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) | RaftError::Fatal(_),
-            ) => ReconfigError::Unknown,
-        })
-    }
-
     pub(super) fn describe(&self, obstacle: Obstacle) -> String {
         match obstacle {
             Obstacle::Learner(server) => {
@@ -362,6 +329,16 @@ impl Cluster {
         let pending = self.pending.lock().clone()?;
         let waited = pending.since.elapsed();
         (waited >= STUCK_AFTER).then_some((waited, pending.reason))
+    }
+}
+
+impl From<ChangeError> for ReconfigError {
+    fn from(error: ChangeError) -> Self {
+        match error {
+            ChangeError::NotLeader => Self::NotLeader,
+            ChangeError::InProgress => Self::InProgress,
+            ChangeError::Unknown => Self::Unknown,
+        }
     }
 }
 

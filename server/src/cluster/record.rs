@@ -16,8 +16,8 @@ use super::founding::exchange::ReportedMembership;
 use super::server_lines::ServerLines;
 use super::{Cluster, seats};
 use crate::config::Config;
-use crate::consensus::timings::{MAINTENANCE_INTERVAL, REPORT_INTERVAL};
-use crate::consensus::types::{Stage, StoredMembership};
+use crate::consensus_layer::timings::{MAINTENANCE_INTERVAL, REPORT_INTERVAL};
+use crate::consensus_layer::types::{Stage, StoredMembership};
 use crate::storage::data_dir::Continued;
 use crate::system::tasks;
 

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use tokio::time::{Instant, sleep};
 
 use super::{Cluster, seats};
-use crate::consensus::timings::{OWN_LOG_PATIENCE, RETRY};
+use crate::consensus_layer::timings::{OWN_LOG_PATIENCE, RETRY};
 use crate::peers::wire::Rejoin;
 use crate::peers::{PeerResponse, check_returning};
 

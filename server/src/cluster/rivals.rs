@@ -23,7 +23,7 @@ use super::etcd_history::{EtcdHistory, cluster_of, origin_query};
 use super::formation::describe_server;
 use super::founding::exchange::{self, Response};
 use super::rules::ownership::{Encounter, Outcome};
-use crate::consensus::timings::RIVAL_INTERVAL;
+use crate::consensus_layer::timings::RIVAL_INTERVAL;
 use crate::peers::wire::{History, ServerStatus, Standing, StatusAsked};
 
 /// Servers of other ensembles, and whether one of those replaces this server's.

@@ -21,10 +21,9 @@ use super::founding::exchange::{self, ReportedMembership, Request};
 use super::rules::origin::Origin;
 use super::rules::startup::{Role, Startup};
 use super::server_lines::ServerLines;
-use super::{Cluster, seats};
-use crate::consensus::Parts;
-use crate::consensus::timings::{FORMATION_PAUSE, START_REPORT};
-use crate::consensus::types::StoredMembership;
+use super::{Cluster, Inputs, seats};
+use crate::consensus_layer::timings::{FORMATION_PAUSE, START_REPORT};
+use crate::consensus_layer::types::StoredMembership;
 use crate::peers::wire::StatusAsked;
 
 /// The lines of a report must fit into a request that is sent without a handshake.
@@ -59,11 +58,11 @@ fn startup(server: u64, membership: &StoredMembership) -> Startup {
 
 /// Decides how a server starts whose log ends at `last`. Never returns [`Role::Unconfirmed`], but waits until that is resolved.
 pub(crate) async fn role_at_startup(
-    parts: &Parts,
+    parts: &Inputs<'_>,
     membership: &StoredMembership,
     last: Zxid,
 ) -> Role {
-    let (server, rules) = (parts.server, &parts.member_rules);
+    let (server, rules) = (parts.adapter.server, parts.member_rules);
     let is_listed_alone = rules.lines.servers().all(|id| id == server);
     let mut facts = Startup {
         is_listed_alone,
@@ -77,7 +76,7 @@ pub(crate) async fn role_at_startup(
     }
     let mut reported_at: Option<Instant> = None;
     loop {
-        let record = parts.member_record.as_ref();
+        let record = parts.member_record;
         let recorded = record.and_then(|it| it.membership(parts.cluster, parts.continued));
         ask_known_peers(parts, recorded.as_ref(), last).await;
         facts.recorded_index = recorded.map(|it| it.index);
@@ -98,8 +97,8 @@ pub(crate) async fn role_at_startup(
 }
 
 /// Asks the listed and the recorded peers, and notes it as a report if one of them is ahead with other voters.
-async fn ask_known_peers(parts: &Parts, recorded: Option<&ReportedMembership>, last: Zxid) {
-    let (server, cluster) = (parts.server, parts.cluster);
+async fn ask_known_peers(parts: &Inputs<'_>, recorded: Option<&ReportedMembership>, last: Zxid) {
+    let (server, cluster) = (parts.adapter.server, parts.cluster);
     let lines = recorded.map(|it| it.lines.clone()).unwrap_or_default();
     let mut addresses = ServerLines::parse(&lines).unwrap_or_default().addresses();
     addresses.extend(parts.member_rules.lines.addresses());

@@ -13,13 +13,13 @@ use parking_lot::Mutex;
 use quorate_state::{Action, CommandDecoder, State};
 use tokio::sync::Notify;
 
+use super::Inputs;
 use super::rules::voting::{self, Credit, Expectation};
 use super::seats;
-use crate::consensus::Parts;
-use crate::consensus::cold_start::ColdStart;
-use crate::consensus::log_store;
-use crate::consensus::timings::ANSWER_PATIENCE;
-use crate::consensus::types::{EntryPayload, Membership};
+use crate::consensus_layer::log_store;
+use crate::consensus_layer::network::{Electorate, Unreadable};
+use crate::consensus_layer::timings::ANSWER_PATIENCE;
+use crate::consensus_layer::types::{EntryPayload, Membership};
 use crate::peers::dialer::HostCheck;
 use crate::peers::wire::{Ballot, Kind, VoteAsked, Voted};
 use crate::peers::{PeerIdentity, Peers, Refusal, RefusalCode};
@@ -89,20 +89,14 @@ pub(crate) struct Roster {
     lost_up_to: AtomicU64,
     /// An index that peers reported as committed at startup.
     committed: u64,
-    pub(crate) cold_start: ColdStart,
 }
 
-/// The log's tail cannot be read now, for instance while a snapshot is installed.
-#[derive(Debug, thiserror::Error)]
-#[error("this server cannot read the end of its log yet")]
-pub(crate) struct Unreadable;
-
 impl Roster {
-    pub(crate) fn new(parts: &Parts) -> Self {
+    pub(super) fn new(parts: &Inputs<'_>) -> Self {
         let roster = Self {
-            server: parts.server,
+            server: parts.adapter.server,
             own: parts.data,
-            log: Arc::clone(parts.log.log()),
+            log: Arc::clone(parts.adapter.log.log()),
             peers: parts.peers.clone(),
             applied: Mutex::default(),
             applied_next: AtomicU64::new(0),
@@ -111,18 +105,21 @@ impl Roster {
             is_joining: AtomicBool::new(parts.is_joining),
             lost_up_to: AtomicU64::new(parts.lost_up_to.unwrap_or(0)),
             committed: parts.exchange.committed(),
-            cold_start: ColdStart::new(parts.log.log().state().last),
         };
-        let (last, members) = (parts.last_applied, parts.membership.membership());
+        let (last, members) = (
+            parts.adapter.last_applied,
+            parts.adapter.membership.membership(),
+        );
         let last = last.map(|last| last.index);
         parts
+            .adapter
             .replica
             .inspect(|state| roster.on_snapshot(state, last, members));
         roster
     }
 
     /// The applied state is now a snapshot up to `last`.
-    pub(crate) fn on_snapshot(&self, state: &State, last: Option<u64>, members: &Membership) {
+    pub(super) fn on_snapshot(&self, state: &State, last: Option<u64>, members: &Membership) {
         let index = last.unwrap_or(0);
         let name = |server| {
             let incarnation = state.incarnation_of(server)?;
@@ -139,19 +136,19 @@ impl Roster {
         self.on_applied(last);
     }
 
-    pub(crate) fn on_command(&self, index: u64, action: &Action) {
+    pub(super) fn on_command(&self, index: u64, action: &Action) {
         if matches!(action, Action::Admit { .. }) {
             self.applied.lock().on_command(index, action);
         }
     }
 
-    pub(crate) fn on_membership(&self, membership: &Membership) {
+    pub(super) fn on_membership(&self, membership: &Membership) {
         self.applied.lock().on_membership(membership);
         self.forget_all_but(membership);
     }
 
     /// All entries up to `last` were reported.
-    pub(crate) fn on_applied(&self, last: Option<u64>) {
+    pub(super) fn on_applied(&self, last: Option<u64>) {
         let next = last.map_or(0, |last| last + 1);
         self.applied_next.store(next, Ordering::Release);
     }
@@ -341,6 +338,12 @@ impl Roster {
 impl HostCheck for Roster {
     fn check(&self, host: PeerIdentity) -> BoxFuture<'_, Result<(), Refusal>> {
         Box::pin(self.check_host(host))
+    }
+}
+
+impl Electorate for Roster {
+    fn expected_incarnation(&self, server: u64) -> BoxFuture<'_, Result<Option<u64>, Unreadable>> {
+        Box::pin(async move { Ok(self.expectation(server).await?.incarnation()) })
     }
 }
 

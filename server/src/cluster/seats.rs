@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use openraft::ChangeMembers;
-
 use super::rules::reconcile::{self, Configuration, Seat};
-use crate::consensus::types::{Membership, PeerNode, Returning, Stage};
+use crate::consensus_layer::member_change::MemberChange;
+use crate::consensus_layer::types::{Membership, PeerNode, Returning, Stage};
 
 /// A node as a seat. Its stage and its notes of returning servers are not part of the seat's address.
 pub(super) fn seat(node: &PeerNode) -> Seat<PeerNode> {
@@ -62,7 +61,7 @@ pub(super) fn change(
     now: &Membership,
     next: &Configuration<PeerNode>,
     leader: u64,
-) -> ChangeMembers<u64, PeerNode> {
+) -> MemberChange {
     let seats = next.seats.iter();
     let mut nodes: BTreeMap<u64, PeerNode> = seats.map(|(id, seat)| (*id, node(seat))).collect();
     if let Some(own) = nodes.get_mut(&leader) {
@@ -74,11 +73,12 @@ pub(super) fn change(
     }
     let removed = now.nodes().map(|(id, _)| *id);
     let removed = removed.filter(|id| !nodes.contains_key(id)).collect();
-    ChangeMembers::Batch(vec![
-        ChangeMembers::SetNodes(nodes),
-        ChangeMembers::RemoveNodes(removed),
-        ChangeMembers::ReplaceAllVoters(next.voters.iter().flatten().copied().collect()),
-    ])
+    let voters = next.voters.iter().flatten().copied().collect();
+    MemberChange::Replace {
+        nodes,
+        removed,
+        voters,
+    }
 }
 
 /// All servers, including those that are out of the membership while their data directory is replaced.

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::config::{Config, Member, Role};
-use crate::consensus::types::{Membership, PeerNode};
+use crate::consensus_layer::types::{Membership, PeerNode};
 use crate::security::tls::host_of;
 
 /// Hosts that mean the machine itself, and so tell the others nothing.

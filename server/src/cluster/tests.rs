@@ -7,7 +7,7 @@ use quorate_protocol::ErrorCode;
 use super::configuration;
 use super::plan::{Plan, ReconfigRequest, plan};
 use crate::config::Member;
-use crate::consensus::types::{Membership, PeerNode, Returning, Stage};
+use crate::consensus_layer::types::{Membership, PeerNode, Returning, Stage};
 
 /// A membership with these voters and `N=line` entries.
 fn membership(voters: &[&[u64]], lines: &[(u8, &str)]) -> Membership {

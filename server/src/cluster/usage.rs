@@ -10,7 +10,7 @@ use quorate_protocol::Zxid;
 use quorate_state::{Action, State, kv};
 
 use super::{Cluster, seats};
-use crate::consensus::types::Membership;
+use crate::consensus_layer::types::Membership;
 use crate::peers::wire::History;
 use crate::storage::data_dir::Continued;
 

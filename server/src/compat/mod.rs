@@ -1,6 +1,6 @@
 //! Deprecated names of release `c3bb978` in [`crate::metrics`], which depend on higher layers.
 //!
-//! The names in `consensus` are in `consensus/compat.rs`. `tests/released_api.rs` uses all of them.
+//! The names in `consensus` are in `consensus/compat.rs` and `ensemble/compat.rs`. `tests/released_api.rs` uses all of them.
 #![expect(deprecated, reason = "the deprecated items refer to each other")]
 
 mod new_server;

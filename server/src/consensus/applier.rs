@@ -12,22 +12,20 @@ use futures_util::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
-use quorate_state::{Action, Command, CommandDecoder, Origin, State};
+use quorate_state::{Action, Command, CommandDecoder, Configuration, Origin, State};
 
-use super::backstop::ADVICE;
+use super::ADVICE;
 use super::compaction::Progress;
 #[expect(deprecated, reason = "a released name")]
 pub use super::compat::Zxids;
 use super::proposals::Proposals;
 use super::snapshot_io::Source;
+use super::start::Resources;
 use super::types::{
     Entry, LogId, Membership, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig,
 };
 use super::zxids::{self, ZxidBase};
-use super::{Parts, ServerRun, snapshot_io};
-use crate::cluster::configuration;
-use crate::cluster::roster::Roster;
-use crate::cluster::usage::{self, Usage};
+use super::{ServerRun, snapshot_io};
 use crate::metrics::{Metrics, Sizes, process};
 use crate::replica::outbox::Disconnect;
 use crate::replica::{Committed, Outcome, Replica};
@@ -39,19 +37,32 @@ const CHUNK_ENTRIES: usize = 256;
 /// A chunk's commands are in memory together, decoded. A server that catches up has any number of large ones to apply.
 const CHUNK_BYTES: u64 = 1 << 20;
 
+/// Follows the entries that are applied, in log order.
+pub(crate) trait Observer: Send + Sync {
+    fn on_command(&self, index: u64, action: &Action);
+
+    /// Returns the configuration that clients read from this entry on, or `None` to keep the previous one.
+    fn on_membership(&self, membership: &Membership) -> Option<Configuration>;
+
+    /// All entries up to `last` were reported.
+    fn on_applied(&self, last: Option<u64>);
+
+    /// The state is replaced by a snapshot up to `last`. It is called under the state's lock.
+    fn on_snapshot(&self, state: &State, last: Option<u64>, membership: &Membership);
+}
+
 /// What others follow of the entries that are applied. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Shared {
-    pub(crate) roster: Arc<Roster>,
-    pub(crate) usage: Arc<Usage>,
-    pub(super) proposals: Arc<Proposals>,
+    observer: Arc<dyn Observer>,
+    pub(crate) proposals: Arc<Proposals>,
     pub(crate) progress: Arc<Progress>,
     pub(crate) zxids: Arc<zxids::Zxids>,
 }
 
 /// The Raft library's state machine.
 pub struct Applier {
-    pub(super) shared: Shared,
+    pub(crate) shared: Shared,
     replica: Arc<Replica>,
     snapshots: SnapshotStore,
     metrics: Arc<Metrics>,
@@ -122,9 +133,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
                 let index = last.unwrap_or(0);
                 shared.zxids.rebase(ZxidBase::after(&state, index));
                 shared
-                    .roster
+                    .observer
                     .on_snapshot(&state, last, membership.membership());
-                shared.usage.note(index > 0);
                 state
             });
         };
@@ -221,22 +231,19 @@ impl Chunk {
 }
 
 impl Applier {
-    pub(super) fn new(parts: &Parts) -> Self {
+    pub(crate) fn new(parts: &Resources<'_>, observer: Arc<dyn Observer>) -> Self {
         let index = parts.last_applied.map_or(0, |last| last.index);
         let base = |state: &State| ZxidBase::after(state, index);
-        let usage = Usage::new(parts.continued);
-        usage.note(index > 0);
         Self {
             shared: Shared {
-                roster: Arc::new(Roster::new(parts)),
-                usage: Arc::new(usage),
-                proposals: Arc::new(Proposals::new(Arc::clone(&parts.proposal_budget))),
+                observer,
+                proposals: Arc::new(Proposals::new(Arc::clone(parts.proposal_budget))),
                 progress: Arc::new(Progress::new(&parts.compaction)),
                 zxids: Arc::new(zxids::Zxids::new(parts.replica.inspect(base))),
             },
-            replica: Arc::clone(&parts.replica),
+            replica: Arc::clone(parts.replica),
             snapshots: parts.snapshots.clone(),
-            metrics: Arc::clone(&parts.metrics),
+            metrics: Arc::clone(parts.metrics),
             run: parts.run,
             decoder: CommandDecoder::default(),
             last_applied: parts.last_applied,
@@ -271,7 +278,7 @@ impl Applier {
     }
 
     /// The present state, to write a snapshot of.
-    pub(super) fn snapshot_source(&self) -> Source {
+    pub(crate) fn snapshot_source(&self) -> Source {
         Source {
             view: self.replica.view(),
             last_applied: self.last_applied,
@@ -299,10 +306,9 @@ impl Applier {
         let command = match entry.payload {
             Payload::Command(command) => {
                 chunk.on_command(entry.bytes);
-                self.shared.roster.on_command(log_id.index, &command.action);
                 self.shared
-                    .usage
-                    .note(usage::is_client_write(&command.action));
+                    .observer
+                    .on_command(log_id.index, &command.action);
                 if let Action::Marker { run, epoch } = command.action
                     && self.run.is_run(command.origin.connection.server, run)
                 {
@@ -311,9 +317,7 @@ impl Applier {
                 Some(command)
             }
             Payload::Membership(membership) => {
-                configured = configuration(&membership);
-                self.shared.roster.on_membership(&membership);
-                self.shared.usage.note(usage::is_client_change(&membership));
+                configured = self.shared.observer.on_membership(&membership);
                 self.membership = StoredMembership::new(Some(log_id), membership);
                 None
             }
@@ -355,7 +359,7 @@ impl Applier {
     /// Returns the number of entries.
     fn before_applying(&self, chunk: &Chunk) -> u64 {
         self.shared
-            .roster
+            .observer
             .on_applied(self.last_applied.map(|last| last.index));
         // Nobody waits for commands of an earlier run.
         let is_ours = |origin: &Origin| self.run.proposed(origin.connection);

@@ -24,15 +24,16 @@ use tokio_util::sync::CancellationToken;
 use super::applier::Applier;
 use super::background::Tasks;
 use super::disk_pressure;
-use super::membership::Members;
 use super::raft::Raft;
 use super::snapshot_io::{self, WriteError};
+use super::start::Resources;
 use super::timings::{LULL, NO_SPACE_PAUSE};
 use super::types::TypeConfig;
 use crate::metrics::Metrics;
 use crate::replica::Replica;
 use crate::replica::outbox::OutOfService;
 use crate::storage::StorageError;
+use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotStore;
 
 /// A start applies a shorter log in well under a second.
@@ -146,13 +147,14 @@ fn snapshot_bytes(state: &State) -> u64 {
 
 /// Takes snapshots and cuts the log.
 pub struct Compaction {
-    raft: Raft,
-    members: Arc<Members>,
-    replica: Arc<Replica>,
+    pub(super) raft: Raft,
+    pub(super) log: Arc<Log>,
+    pub(super) replica: Arc<Replica>,
+    service: watch::Receiver<Option<OutOfService>>,
     progress: Arc<Progress>,
-    snapshots: SnapshotStore,
+    pub(super) snapshots: SnapshotStore,
     rules: CompactionRules,
-    metrics: Arc<Metrics>,
+    pub(super) metrics: Arc<Metrics>,
     /// Why the server has to stop, if it does.
     failed: watch::Sender<Option<String>>,
 }
@@ -172,25 +174,26 @@ enum CompactError {
 
 impl Compaction {
     /// Has a task take snapshots when they are due. What is returned says why the server has to stop, if it does.
-    pub(super) fn start(
-        members: &Arc<Members>,
+    pub(crate) fn start(
+        raft: &Raft,
+        service: watch::Receiver<Option<OutOfService>>,
         progress: Arc<Progress>,
-        snapshots: SnapshotStore,
-        rules: CompactionRules,
+        parts: &Resources<'_>,
         tasks: &Tasks,
     ) -> watch::Receiver<Option<String>> {
         let (failed, why) = watch::channel(None);
         let compaction = Self {
-            raft: members.raft.clone(),
-            replica: Arc::clone(&members.replica),
-            metrics: Arc::clone(&members.metrics),
-            members: Arc::clone(members),
+            raft: raft.clone(),
+            log: Arc::clone(parts.log.log()),
+            replica: Arc::clone(parts.replica),
+            metrics: Arc::clone(parts.metrics),
+            service,
             progress,
-            snapshots,
-            rules,
+            snapshots: parts.snapshots.clone(),
+            rules: parts.compaction,
             failed,
         };
-        let pause = members.replica.pause();
+        let pause = parts.replica.pause();
         tasks.spawn_to_its_end(pause.outside(compaction.run(tasks.stop_signal())));
         why
     }
@@ -200,7 +203,7 @@ impl Compaction {
         let Some(kept) = self.kept_without_history() else {
             return self.take_snapshots(&stop).await;
         };
-        let relieve = disk_pressure::relieve(&self.members, &self.snapshots, kept);
+        let relieve = self.relieve(kept);
         let ended = stop.child_token();
         let take_snapshots = async {
             self.take_snapshots(&stop).await;
@@ -224,11 +227,11 @@ impl Compaction {
                 () = self.progress.until_due(state_bytes) => true,
                 () = after(self.rules.interval) => self.progress.has_begun(),
                 // Cutting the log may be all that it takes.
-                () = self.members.is_short_of_room() => self.rules.kept.is_some() && self.progress.has_begun(),
+                () = self.until_disk_full() => self.rules.kept.is_some() && self.progress.has_begun(),
                 () = stop.cancelled() => false,
             };
             // A snapshot of a wrong state would replace a right one.
-            let is_wrong = self.members.out_of_service() == Some(OutOfService::Differs);
+            let is_wrong = *self.service.borrow() == Some(OutOfService::Differs);
             if stop.is_cancelled() {
                 if self.rules.at_stop
                     && !is_wrong
@@ -248,10 +251,10 @@ impl Compaction {
                 Err(CompactError::Write(error @ WriteError::NoSpace(_))) => {
                     tracing::error!(%error, "cannot compact the log, which keeps growing: free disk space in dataDir");
                     if let Some(kept) = self.kept_without_history() {
-                        let missing = self.members.headroom();
-                        disk_pressure::shrink(&self.members, &self.snapshots, kept, missing).await;
+                        let missing = disk_pressure::headroom(&self.log, &self.replica);
+                        self.shrink(kept, missing).await;
                     }
-                    if !self.members.give_back_room().await {
+                    if !self.release_reserve().await {
                         tokio::select! {
                             () = tokio::time::sleep(NO_SPACE_PAUSE) => {}
                             () = stop.cancelled() => return,

@@ -1,12 +1,9 @@
 //! Deprecated names of release `c3bb978`. The modules that had them re-export them.
 #![expect(deprecated, reason = "the deprecated items refer to each other")]
 
-use std::time::Duration;
-
 use quorate_protocol::Zxid;
 
 use super::runtime::LibraryRuntime;
-use super::{Consensus, ConsensusError};
 
 /// The former name of [`LibraryRuntime`].
 #[deprecated(note = "renamed to `LibraryRuntime`")]
@@ -29,22 +26,5 @@ impl Zxids {
     /// Returns the zxid of the entry at `index`.
     pub fn zxid(&self, index: u64) -> Zxid {
         Zxid(self.base.saturating_add_unsigned(index))
-    }
-}
-
-impl Consensus {
-    /// The former name of [`Consensus::library_silence`].
-    #[deprecated(note = "renamed to `library_silence`")]
-    pub async fn engine_silence(&self, patience: Duration) -> Option<Duration> {
-        self.library_silence(patience).await
-    }
-}
-
-impl ConsensusError {
-    /// Constructs [`ConsensusError::Library`] by its former name. Patterns need the new name.
-    #[deprecated(note = "renamed to `ConsensusError::Library`")]
-    #[expect(non_snake_case, reason = "it replaces a variant")]
-    pub fn Engine(reason: String) -> Self {
-        Self::Library(reason)
     }
 }

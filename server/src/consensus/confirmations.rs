@@ -27,7 +27,7 @@ pub(super) fn overlap_interval(request_time: Duration) -> Duration {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Confirmations {
+pub(crate) struct Confirmations {
     round: watch::Sender<u64>,
     /// The term and the round of each follower's newest response.
     responses: Mutex<BTreeMap<u64, (u64, u64)>>,
@@ -59,7 +59,7 @@ impl Confirmations {
     }
 
     /// Resolves at the next response to a heartbeat. Cancel safe.
-    pub(super) fn response(&self) -> Notified<'_> {
+    pub(crate) fn response(&self) -> Notified<'_> {
         self.new_response.notified()
     }
 

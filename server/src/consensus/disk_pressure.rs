@@ -6,15 +6,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_state::State;
+use quorate_state::kv::Store;
 use tokio::time::Instant;
 
-use super::membership::Members;
+use super::compaction::Compaction;
+use crate::replica::Replica;
+use crate::storage::log::Log;
 use crate::storage::retention;
-use crate::storage::snapshots::SnapshotStore;
 use crate::system::tasks;
 
 /// How long a deletion may take to free its space. File systems free it late, and a backup keeps deleted files open.
 const RELEASE_TIME: Duration = Duration::from_secs(5);
+/// After a full disk, the log resumes only when three segments are free.
+const HEADROOM_SEGMENTS: u64 = 4;
+/// What a znode takes in a snapshot beside its path and data, at most.
+const ZNODE_BYTES: u64 = 100;
 
 /// What was measured when history was last deleted.
 #[derive(Clone, Copy, Debug)]
@@ -41,47 +48,76 @@ fn missing_bytes(free: u64, headroom: u64, is_full: bool, last: Option<Deletion>
     }
 }
 
-/// Runs until it is dropped. The newest `kept` snapshots and their log always stay.
-pub(super) async fn relieve(members: &Members, store: &SnapshotStore, kept: usize) {
-    let mut measured = members.log().space_changes();
-    let mut last = None;
-    while measured.changed().await.is_ok() {
-        let log = Arc::clone(members.log());
-        let free = tasks::blocking(move || log.free_bytes()).await;
-        let free = free.ok().flatten().unwrap_or(u64::MAX);
-        let (headroom, is_full) = (members.headroom(), members.log().is_disk_full());
-        let segment_bytes = members.log().segment_bytes();
-        last.take_if(|last: &mut Deletion| {
-            !is_full && (free >= headroom || last.has_freed_space(free, segment_bytes))
-        });
-        let missing = missing_bytes(free, headroom, is_full, last);
-        if missing > 0 && shrink(members, store, kept, missing).await {
-            let at = Instant::now();
-            last = Some(Deletion { free, at });
-        }
-    }
+/// About the size of a snapshot of `state`, at most.
+pub(crate) fn snapshot_bytes_max(state: &State) -> u64 {
+    state.approximate_data_size()
+        + state.node_count() * ZNODE_BYTES
+        + state.kv().map_or(0, Store::bytes)
 }
 
-/// Deletes about `missing_bytes` of the oldest history. Returns true if there was any.
-pub(super) async fn shrink(
-    members: &Members,
-    store: &SnapshotStore,
-    kept: usize,
-    missing_bytes: u64,
-) -> bool {
-    let (store, log) = (store.clone(), Arc::clone(members.log()));
-    let shrunk = tasks::blocking(move || retention::shrink(&store, &log, kept, missing_bytes));
-    // The next snapshot reports a failure of the disk.
-    let Ok(Ok(Some((upto, left)))) = shrunk.await else {
-        return false;
-    };
-    members.metrics.history.lock().shortened = Some(left);
-    tracing::warn!(
-        "the disk is nearly full: deleted the oldest history, which now reaches back {left}, less than \
-         quorate.historyHours asks for; free some space or enlarge the disk"
-    );
-    members.raft.trigger().purge_log(upto.index).await.ok();
-    true
+/// Returns the disk space that history must leave free, for the next log segments and the next snapshot.
+pub(crate) fn headroom(log: &Log, replica: &Replica) -> u64 {
+    HEADROOM_SEGMENTS * log.segment_bytes() + replica.inspect(snapshot_bytes_max)
+}
+
+impl Compaction {
+    /// Runs until it is dropped. The newest `kept` snapshots and their log always stay.
+    pub(super) async fn relieve(&self, kept: usize) {
+        let mut measured = self.log.space_changes();
+        let mut last = None;
+        while measured.changed().await.is_ok() {
+            let log = Arc::clone(&self.log);
+            let free = tasks::blocking(move || log.free_bytes()).await;
+            let free = free.ok().flatten().unwrap_or(u64::MAX);
+            let (headroom, is_full) = (headroom(&self.log, &self.replica), self.log.is_disk_full());
+            let segment_bytes = self.log.segment_bytes();
+            last.take_if(|last: &mut Deletion| {
+                !is_full && (free >= headroom || last.has_freed_space(free, segment_bytes))
+            });
+            let missing = missing_bytes(free, headroom, is_full, last);
+            if missing > 0 && self.shrink(kept, missing).await {
+                let at = Instant::now();
+                last = Some(Deletion { free, at });
+            }
+        }
+    }
+
+    /// Deletes about `missing_bytes` of the oldest history. Returns true if there was any.
+    pub(super) async fn shrink(&self, kept: usize, missing_bytes: u64) -> bool {
+        let (store, log) = (self.snapshots.clone(), Arc::clone(&self.log));
+        let shrunk = tasks::blocking(move || retention::shrink(&store, &log, kept, missing_bytes));
+        // The next snapshot reports a failure of the disk.
+        let Ok(Ok(Some((upto, left)))) = shrunk.await else {
+            return false;
+        };
+        self.metrics.history.lock().shortened = Some(left);
+        tracing::warn!(
+            "the disk is nearly full: deleted the oldest history, which now reaches back {left}, less than \
+             quorate.historyHours asks for; free some space or enlarge the disk"
+        );
+        self.raft.trigger().purge_log(upto.index).await.ok();
+        true
+    }
+
+    /// Releases the space that is reserved for a snapshot on a full disk. Returns true if there was any.
+    pub(super) async fn release_reserve(&self) -> bool {
+        let log = self.log.clone();
+        tasks::blocking(move || log.give_back())
+            .await
+            .unwrap_or(false)
+    }
+
+    /// Resolves when the log runs out of disk space. Cancel safe.
+    pub(super) async fn until_disk_full(&self) {
+        let mut space = self.log.space();
+        space.mark_unchanged();
+        while space.changed().await.is_ok() {
+            if !*space.borrow_and_update() {
+                return;
+            }
+        }
+        std::future::pending::<()>().await;
+    }
 }
 
 #[cfg(test)]

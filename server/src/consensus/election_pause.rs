@@ -111,7 +111,7 @@ impl Rounds {
 }
 
 #[derive(Debug)]
-pub(super) struct ElectionPause {
+pub(crate) struct ElectionPause {
     peers: Peers,
     log: Arc<Log>,
     contact: Arc<QuorumContact>,
@@ -119,7 +119,7 @@ pub(super) struct ElectionPause {
 }
 
 impl ElectionPause {
-    pub(super) fn new(peers: Peers, log: Arc<Log>, contact: Arc<QuorumContact>) -> Self {
+    pub(crate) fn new(peers: Peers, log: Arc<Log>, contact: Arc<QuorumContact>) -> Self {
         let rounds = Mutex::default();
         Self {
             peers,
@@ -129,7 +129,7 @@ impl ElectionPause {
         }
     }
 
-    pub(super) fn election_time(&self) -> Duration {
+    pub(crate) fn election_time(&self) -> Duration {
         self.election_time_with(self.log.sync_time())
     }
 
@@ -139,7 +139,7 @@ impl ElectionPause {
     }
 
     /// This server's vote in `term` is on disk.
-    pub(super) fn on_vote(&self, term: u64) {
+    pub(crate) fn on_vote(&self, term: u64) {
         let (needed, jitter) = (
             self.election_time(),
             tasks::generator().random_range(1.0..2.0),
@@ -150,7 +150,7 @@ impl ElectionPause {
             .on_vote(term, needed, jitter, led_at, Instant::now());
     }
 
-    pub(super) fn on_pre_vote_granted(&self, term: u64, is_to_lower_id: bool) {
+    pub(crate) fn on_pre_vote_granted(&self, term: u64, is_to_lower_id: bool) {
         let led_at = self.contact.led_at();
         let (mut rounds, now) = (self.rounds.lock(), Instant::now());
         rounds.granted.forget_if_led(led_at);
@@ -162,13 +162,13 @@ impl ElectionPause {
     }
 
     /// The leader of `term` has asked a peer to take over, and has stopped its heartbeats.
-    pub(super) fn on_transfer_to_peer(&self, term: u64) {
+    pub(crate) fn on_transfer_to_peer(&self, term: u64) {
         let next = term.saturating_add(1);
         self.rounds.lock().transferred.note(next, Instant::now());
     }
 
     /// Returns true while an election in which this server has voted may still finish.
-    pub(super) fn is_paused(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         let led_at = self.contact.led_at();
         self.rounds.lock().is_paused(led_at, Instant::now())
     }

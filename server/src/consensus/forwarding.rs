@@ -15,13 +15,12 @@ use tokio::time::Instant;
 
 use super::Author;
 use super::election_pause::ElectionPause;
-use super::leader_gone::LostLeader;
 use super::leadership::Leadership;
-use super::progress::Progress;
 use super::proposals::{Next, Proposals};
 use super::raft::Raft;
 use super::timings::{FORWARD_PAUSE_MAX, FORWARD_PAUSE_MIN, RESPONSE_TIMEOUT, STALL};
 use super::types::{Proposal, TypeConfig};
+use super::undelivered::BrokenStreams;
 use crate::peers::{ForwardStream, Peers};
 
 /// Remembers whether the leader has rejected a write.
@@ -78,7 +77,7 @@ impl<T: OptionalSend + 'static> openraft::raft::responder::Responder<TypeConfig,
 /// # Errors
 ///
 /// The Raft library has ended.
-pub(super) async fn write(
+pub(crate) async fn write(
     raft: &Raft,
     term: u64,
     command: Bytes,
@@ -96,7 +95,7 @@ pub(super) async fn write(
 }
 
 /// Gives a new leader time to hear its majority. A write that it rejected would cost a new stream and a marker.
-pub(super) async fn until_writable(raft: &Raft, election_pause: &ElectionPause) {
+pub(crate) async fn until_writable(raft: &Raft, election_pause: &ElectionPause) {
     raft.until_writable(FORWARD_PAUSE_MAX + election_pause.election_time())
         .await;
 }
@@ -130,16 +129,19 @@ impl<'a> Stall<'a> {
     }
 }
 
+/// A leader to which the stream of writes has ended, until there is another stream.
+pub(crate) type LostLeader = Option<Leadership>;
+
 /// The task that forwards writes.
-pub(super) struct Forwarder {
-    pub(super) raft: Raft,
-    pub(super) author: Author,
-    pub(super) proposals: Arc<Proposals>,
-    pub(super) peers: Peers,
-    pub(super) election_pause: Arc<ElectionPause>,
-    pub(super) progress: Arc<Progress>,
+pub(crate) struct Forwarder {
+    pub(crate) raft: Raft,
+    pub(crate) author: Author,
+    pub(crate) proposals: Arc<Proposals>,
+    pub(crate) peers: Peers,
+    pub(crate) election_pause: Arc<ElectionPause>,
+    pub(crate) broken_streams: Arc<BrokenStreams>,
     /// Is told when the stream to the leader ends, and when there is another.
-    pub(super) lost: watch::Sender<LostLeader>,
+    pub(crate) lost: watch::Sender<LostLeader>,
 }
 
 /// The route to the leader.
@@ -195,7 +197,7 @@ enum SendEnd {
 }
 
 impl Forwarder {
-    pub(super) async fn run(self) {
+    pub(crate) async fn run(self) {
         let mut pause = FORWARD_PAUSE_MIN;
         let mut before = Leadership::Unknown;
         // The oldest write at the last stall, and how many epochs in a row have stalled on it.
@@ -219,7 +221,7 @@ impl Forwarder {
                         if let (Leadership::Other { .. }, Some(write)) =
                             (now, self.proposals.front())
                         {
-                            self.progress.on_stream_broken(now, write);
+                            self.broken_streams.note(now, write);
                         }
                         (None, 0)
                     }

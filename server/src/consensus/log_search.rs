@@ -159,7 +159,7 @@ mod tests {
     use openraft::EntryPayload;
 
     use super::*;
-    use crate::consensus::types::Entry;
+    use crate::consensus_layer::types::Entry;
     use crate::storage::log::EntryId;
 
     fn id(index: u64) -> LogId {

@@ -16,7 +16,7 @@ use openraft::storage::{LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload as Payload, OptionalSend};
 use tokio::sync::oneshot;
 
-use super::backstop::ADVICE;
+use super::ADVICE;
 use super::types::{
     CommittedLeaderId, Entry, IOFlushed, LeaderId, LogId, Membership, Proposal, TypeConfig, Vote,
 };

@@ -6,7 +6,7 @@
 //! outage, entries that still wait for an answer on an older connection are sent again on a new
 //! one.
 //!
-//! Every request goes only to the data directory that the `Roster` expects, so no other's response is counted.
+//! Every request goes only to the data directory that the `Electorate` expects, so no other's response is counted.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use super::cold_start::ColdStart;
 use super::election_pause::ElectionPause;
 use super::heartbeats::Heartbeats;
 use super::log_search::{LogEnds, LogSearch};
@@ -36,8 +37,8 @@ use super::replication::Forwarders;
 use super::timings::{RESPONSE_TIMEOUT, SNAPSHOT_PATIENCE};
 use super::types::{PeerNode, Snapshot, SnapshotData, TypeConfig, Vote};
 use super::{replication, translate};
-use crate::cluster::roster::Roster;
 use crate::metrics::Metrics;
+use crate::peers::dialer::HostCheck;
 use crate::peers::wire::{Kind, SnapshotBegin, SnapshotChunk, SnapshotTaken, Voted};
 use crate::peers::{Lane, PeerError, Peers, RpcLane};
 use crate::storage::StorageError;
@@ -46,25 +47,37 @@ use crate::storage::log::Log;
 /// Bytes of a snapshot file in one frame.
 const CHUNK_BYTES: usize = 512 << 10;
 
+/// Decides whose votes and acknowledgements count. Its host check admits the connections for entries, heartbeats and snapshots.
+pub(crate) trait Electorate: HostCheck {
+    /// Returns the incarnation of the only data directory that may vote as `server`, if one is known.
+    fn expected_incarnation(&self, server: u64) -> BoxFuture<'_, Result<Option<u64>, Unreadable>>;
+}
+
+/// The log's tail cannot be read now, for instance while a snapshot is installed.
+#[derive(Debug, thiserror::Error)]
+#[error("this server cannot read the end of its log yet")]
+pub(crate) struct Unreadable;
+
 /// Makes the library's clients.
 #[derive(Clone, Debug)]
 pub struct Network {
     peers: Peers,
-    roster: Arc<Roster>,
+    electorate: Arc<dyn Electorate>,
+    cold_start: Arc<ColdStart>,
     metrics: Arc<Metrics>,
     silenced: Silenced,
     contact: Arc<QuorumContact>,
     election_pause: Arc<ElectionPause>,
     log: Arc<Log>,
     log_ends: LogEnds,
-    pub(super) forwarders: Forwarders,
+    pub(crate) forwarders: Forwarders,
     outages: Arc<Mutex<BTreeMap<u64, watch::Sender<u64>>>>,
 }
 
 impl Network {
-    pub(super) fn new(
+    pub(crate) fn new(
         peers: Peers,
-        roster: Arc<Roster>,
+        electorate: Arc<dyn Electorate>,
         metrics: Arc<Metrics>,
         silenced: Silenced,
         contact: Arc<QuorumContact>,
@@ -73,7 +86,8 @@ impl Network {
     ) -> Self {
         Self {
             peers,
-            roster,
+            electorate,
+            cold_start: Arc::new(ColdStart::new(log.state().last)),
             metrics,
             silenced,
             contact,
@@ -89,12 +103,13 @@ impl Network {
         let outages = self.outages.lock().entry(server).or_default().clone();
         PeerClient {
             peers: self.peers.clone(),
-            roster: Arc::clone(&self.roster),
+            electorate: Arc::clone(&self.electorate),
+            cold_start: Arc::clone(&self.cold_start),
             metrics: Arc::clone(&self.metrics),
             lane: self
                 .peers
                 .lane(server, lane)
-                .checked_by(Arc::clone(&self.roster) as _),
+                .checked_by(Arc::clone(&self.electorate) as _),
             is_heartbeat: lane == Lane::Heartbeat,
             silenced: self.silenced.clone(),
             contact: Arc::clone(&self.contact),
@@ -127,7 +142,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 #[derive(Debug)]
 pub struct PeerClient {
     peers: Peers,
-    roster: Arc<Roster>,
+    electorate: Arc<dyn Electorate>,
+    cold_start: Arc<ColdStart>,
     metrics: Arc<Metrics>,
     lane: RpcLane,
     is_heartbeat: bool,
@@ -148,12 +164,9 @@ impl PeerClient {
         request: &VoteRequest<TypeConfig>,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let server = self.lane.server();
-        let expectation = self.roster.expectation(server).await;
-        let expectation = expectation.map_err(|error| Unreachable::new(&error))?;
-        let (to, asked) = (
-            (server, expectation.incarnation()),
-            translate::vote_asked(request),
-        );
+        let incarnation = self.electorate.expected_incarnation(server).await;
+        let incarnation = incarnation.map_err(|error| Unreachable::new(&error))?;
+        let (to, asked) = ((server, incarnation), translate::vote_asked(request));
         let election_time = self.election_pause.election_time();
         for lane in [Lane::Replication, Lane::Heartbeat] {
             self.peers.dial_ahead(server, (lane, 0), election_time);
@@ -168,11 +181,7 @@ impl PeerClient {
             self.log_ends
                 .on_vote_response(server, asked.candidate.term, last);
         }
-        if self
-            .roster
-            .cold_start
-            .ignores(&asked, &voted, Instant::now())
-        {
+        if self.cold_start.ignores(&asked, &voted, Instant::now()) {
             let reason = io::Error::other("another server has a more recent log");
             return Err(NetworkError::new(&reason).into());
         }

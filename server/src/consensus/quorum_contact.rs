@@ -34,7 +34,7 @@ pub(crate) struct QuorumContact {
     confirmed_within: Duration,
     /// Each server's newest answer to a heartbeat.
     answered: Mutex<BTreeMap<u64, Answer>>,
-    pub(super) confirmations: Confirmations,
+    pub(crate) confirmations: Confirmations,
     /// What another leader has sent last. Each batch of entries notes it, so without a lock.
     leader: Latest,
     /// The last moment at which a majority followed some leader. It survives a change of role.

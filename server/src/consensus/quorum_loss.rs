@@ -16,7 +16,6 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::election_pause::ElectionPause;
-use super::membership::Members;
 use super::raft::{Raft, View};
 use super::timings::{
     LEASE_HEARTBEATS, SHORTER_LOG_HEARTBEATS, SILENCE_HEARTBEATS, UNDELIVERED_HEARTBEATS,
@@ -25,7 +24,7 @@ use crate::peers::{PeerError, Peers};
 
 /// Whether this server, as the leader, sends nothing to its followers. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Silenced(Arc<AtomicBool>);
+pub(crate) struct Silenced(Arc<AtomicBool>);
 
 impl Silenced {
     /// Asked before anything is sent to `server`.
@@ -45,17 +44,18 @@ impl Silenced {
 }
 
 /// Watches over the contact to a majority while this server leads.
-pub(super) struct QuorumLoss {
-    pub(super) raft: Raft,
-    pub(super) heartbeat: Duration,
-    pub(super) silenced: Silenced,
-    pub(super) peers: Peers,
-    pub(super) members: Arc<Members>,
-    pub(super) election_pause: Arc<ElectionPause>,
+pub(crate) struct QuorumLoss {
+    pub(crate) raft: Raft,
+    pub(crate) heartbeat: Duration,
+    pub(crate) silenced: Silenced,
+    pub(crate) peers: Peers,
+    pub(crate) election_pause: Arc<ElectionPause>,
+    /// Returns the sync time of the voter with the slowest disk.
+    pub(crate) longest_sync_time: Box<dyn Fn() -> Duration + Send + Sync>,
 }
 
 impl QuorumLoss {
-    pub(super) async fn run(self) {
+    pub(crate) async fn run(self) {
         let (mut heard, mut unanswered, mut undelivered) = (None, 0, 0);
         loop {
             sleep(self.heartbeat).await;
@@ -106,7 +106,7 @@ impl QuorumLoss {
     /// Returns how long any follower may need to replace a leader whose last entries it lacks. If the heartbeats resumed
     /// during that election, the candidate would only depose this server, whose longer log would then win again.
     fn silence_with_the_longest_log(&self) -> Duration {
-        let slowest_sync = self.members.longest_sync_time();
+        let slowest_sync = (self.longest_sync_time)();
         self.heartbeat * (SILENCE_HEARTBEATS + SHORTER_LOG_HEARTBEATS)
             + self.election_pause.election_time_with(slowest_sync)
     }

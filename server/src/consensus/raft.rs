@@ -12,8 +12,10 @@ use std::time::Duration;
 use openraft::alias::{InstantOf, WatchReceiverOf};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
+use openraft::raft::TransferLeaderRequest;
 use openraft::{Instant as _, RaftMetrics, ServerState};
 
+use super::Role;
 use super::applier::Applier;
 use super::leadership::Leadership;
 use super::types::{LogId, Membership, StoredMembership, TypeConfig, Vote};
@@ -55,6 +57,17 @@ pub(crate) struct View {
 impl View {
     pub(crate) fn leads(&self) -> bool {
         matches!(self.leadership, Leadership::Mine { .. })
+    }
+
+    /// Returns this server's role, given the leadership that a quorum has `confirmed`.
+    pub(crate) fn role(&self, confirmed: Leadership) -> Role {
+        match (self.state, confirmed) {
+            (ServerState::Shutdown, _) => Role::Stopped,
+            (ServerState::Learner, _) => Role::Observer,
+            (_, Leadership::Mine { .. }) => Role::Leader,
+            (_, Leadership::Other { .. }) => Role::Follower,
+            (_, Leadership::Unknown) => Role::Candidate,
+        }
     }
 
     pub(crate) fn members(&self) -> &Membership {
@@ -206,6 +219,15 @@ impl Raft {
                 std::future::pending::<()>().await;
             }
         }
+    }
+
+    /// Ends the lease of `leader`, elected by `vote`, on this server. Returns false if the library has stopped.
+    ///
+    /// A transfer to another server has no other effect. If the leader is alive after all, this server requests votes after a
+    /// shorter silence until the next election. Its peers still have their leases, and refuse.
+    pub(crate) async fn end_lease(&self, vote: Vote, leader: u64) -> bool {
+        let request = TransferLeaderRequest::new(vote, leader, None);
+        self.handle_transfer_leader(request).await.is_ok()
     }
 
     /// Why the library has stopped, if it has failed.

@@ -29,12 +29,11 @@ use quorate_protocol::SessionId;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, MissedTickBehavior, sleep_until};
 
-pub(super) use self::leader::{ReadIndex, ReadIndexLeader};
+pub(crate) use self::leader::{ReadIndex, ReadIndexLeader};
 
 use super::background::Tasks;
 use super::confirmations::{OVERLAPPING_MAX, overlap_interval};
 use super::leadership::Leadership;
-use super::membership::Members;
 use super::quorum_contact::QuorumContact;
 use super::raft::Raft;
 use super::timings::{READ_INDEX_PATIENCE, READ_INDEX_PAUSE, RESPONSE_TIMEOUT};
@@ -42,7 +41,6 @@ use super::zxids::Zxids;
 use crate::peers::{PeerRequest, PeerResponse, Peers};
 use crate::replica::Replica;
 use crate::replica::outbox::ReplyHandle;
-use crate::replica::session_tracker::SessionTracker;
 
 /// Confirmed read indexes whose entries are not applied yet.
 const UNAPPLIED_MAX: usize = 1024;
@@ -77,9 +75,9 @@ impl ReadIndexQueue {
 
 /// All that a server needs for read indexes, whoever leads. Clones share it.
 #[derive(Clone)]
-pub(super) struct ReadIndexes {
-    pub(super) leader: ReadIndexLeader,
-    pub(super) queue: Arc<ReadIndexQueue>,
+pub(crate) struct ReadIndexes {
+    pub(crate) leader: ReadIndexLeader,
+    pub(crate) queue: Arc<ReadIndexQueue>,
     peers: Peers,
     /// How often to report active sessions to the leader when no client waits.
     flush: Duration,
@@ -97,23 +95,16 @@ struct Round {
 
 impl ReadIndexes {
     /// Has a task request them for the clients that wait.
-    pub(super) fn start(
-        members: &Members,
-        sessions: Arc<SessionTracker>,
+    pub(crate) fn start(
+        leader: ReadIndexLeader,
+        peers: Peers,
         flush: Duration,
         tasks: &Tasks,
     ) -> Self {
         let reads = Self {
-            leader: ReadIndexLeader {
-                raft: members.raft.clone(),
-                contact: Arc::clone(&members.contact),
-                zxids: Arc::clone(&members.zxids),
-                replica: Arc::clone(&members.replica),
-                sessions,
-                clock: Arc::clone(&members.clock),
-            },
+            leader,
             queue: Arc::default(),
-            peers: members.peers.clone(),
+            peers,
             flush,
             request_time: Arc::default(),
         };
@@ -206,14 +197,14 @@ impl ReadIndexes {
         }
     }
 
-    pub(super) fn overlap_interval(&self) -> Duration {
+    pub(crate) fn overlap_interval(&self) -> Duration {
         overlap_interval(*self.request_time.lock())
     }
 
     /// Gets one read index, from whoever leads. `touched` are sessions that were active here.
     ///
     /// Every read index counts as quorum contact, whoever requests it. A leader's own counts through its heartbeats.
-    pub(super) async fn request(&self, touched: Vec<SessionId>) -> Option<ReadIndex> {
+    pub(crate) async fn request(&self, touched: Vec<SessionId>) -> Option<ReadIndex> {
         let begun = Instant::now();
         let index = self.request_from_leader(touched).await?;
         *self.request_time.lock() = begun.elapsed();
@@ -255,7 +246,7 @@ impl ReadIndexes {
     }
 
     /// Counts the read indexes that have been applied by now as quorum contact.
-    pub(super) fn count_applied(&self) {
+    pub(crate) fn count_applied(&self) {
         let ReadIndexLeader { raft, contact, .. } = &self.leader;
         contact.count_applied(|| raft.applied_index());
     }
@@ -314,7 +305,7 @@ async fn answer_when_applied(
 
 /// Waits for `applied`, an index that this server has given as the leader. `false` if it no longer leads as `known`
 /// says: a new leader gives the index of its first entry, which is never committed if it is replaced before.
-pub(super) async fn is_applied(
+pub(crate) async fn is_applied(
     raft: &Raft,
     known: Leadership,
     applied: impl Future<Output = ()>,

@@ -48,10 +48,10 @@ const STREAK_MAX: u32 = STREAK + 16;
 
 /// When each follower has last forwarded a write to this server. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Forwarders(Arc<Mutex<BTreeMap<u64, Instant>>>);
+pub(crate) struct Forwarders(Arc<Mutex<BTreeMap<u64, Instant>>>);
 
 impl Forwarders {
-    pub(super) fn on_write(&self, server: u64) {
+    pub(crate) fn on_write(&self, server: u64) {
         self.0.lock().insert(server, Instant::now());
     }
 
@@ -337,8 +337,8 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::consensus::log_store::to_log_id;
-    use crate::consensus::types::{Entry, Vote};
+    use crate::consensus_layer::log_store::to_log_id;
+    use crate::consensus_layer::types::{Entry, Vote};
     use crate::storage::log::EntryId;
 
     type Request = AppendEntriesRequest<TypeConfig>;

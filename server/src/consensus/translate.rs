@@ -29,7 +29,7 @@ pub(super) fn log_id(place: LogPosition) -> LogId {
     }
 }
 
-pub(super) fn ballot(vote: &Vote) -> Ballot {
+pub(crate) fn ballot(vote: &Vote) -> Ballot {
     Ballot {
         term: vote.leader_id.term,
         server: vote.leader_id.voted_for,
@@ -85,7 +85,7 @@ pub(super) fn append(request: AppendEntriesRequest<TypeConfig>) -> Result<Append
 /// # Errors
 ///
 /// [`ServiceError`]: no leader sends such a request.
-pub(super) fn append_request(
+pub(crate) fn append_request(
     append: Append,
 ) -> Result<AppendEntriesRequest<TypeConfig>, ServiceError> {
     check_commit(append.committed, append.leader)?;
@@ -131,7 +131,7 @@ fn check_commit(committed: Option<LogPosition>, leader: Ballot) -> Result<(), Se
 /// # Errors
 ///
 /// [`ServiceError`]: it is not.
-pub(super) fn leader_vote(leader: Ballot) -> Result<Vote, ServiceError> {
+pub(crate) fn leader_vote(leader: Ballot) -> Result<Vote, ServiceError> {
     if leader.won {
         Ok(vote(leader))
     } else {
@@ -145,7 +145,7 @@ fn impossible(what: &str) -> ServiceError {
     ))
 }
 
-pub(super) fn appended(response: &AppendEntriesResponse<TypeConfig>) -> Appended {
+pub(crate) fn appended(response: &AppendEntriesResponse<TypeConfig>) -> Appended {
     match *response {
         AppendEntriesResponse::Success => Appended::All,
         AppendEntriesResponse::PartialSuccess(last) => Appended::UpTo(last.map(log_position)),
@@ -171,13 +171,13 @@ pub(super) fn vote_asked(request: &VoteRequest<TypeConfig>) -> VoteAsked {
     }
 }
 
-pub(super) fn vote_request(asked: VoteAsked) -> VoteRequest<TypeConfig> {
+pub(crate) fn vote_request(asked: VoteAsked) -> VoteRequest<TypeConfig> {
     let mut request = VoteRequest::new(vote(asked.candidate), asked.last.map(log_id));
     request.leadership_transfer = asked.transfer;
     request
 }
 
-pub(super) fn voted(response: &VoteResponse<TypeConfig>) -> Voted {
+pub(crate) fn voted(response: &VoteResponse<TypeConfig>) -> Voted {
     Voted {
         ballot: ballot(&response.vote),
         granted: response.vote_granted,
@@ -197,7 +197,7 @@ pub(super) fn transfer(request: &TransferLeaderRequest<TypeConfig>) -> Transfer 
     }
 }
 
-pub(super) fn transfer_request(transfer: Transfer) -> TransferLeaderRequest<TypeConfig> {
+pub(crate) fn transfer_request(transfer: Transfer) -> TransferLeaderRequest<TypeConfig> {
     TransferLeaderRequest::new(
         vote(transfer.leader),
         transfer.to,
@@ -205,7 +205,7 @@ pub(super) fn transfer_request(transfer: Transfer) -> TransferLeaderRequest<Type
     )
 }
 
-pub(super) fn transferred(response: &TransferLeaderResponse<TypeConfig>) -> Transferred {
+pub(crate) fn transferred(response: &TransferLeaderResponse<TypeConfig>) -> Transferred {
     match response {
         Ok(()) => Transferred::Accepted,
         Err(TransferLeaderError::VoteChanged { expected, actual }) => Transferred::VoteChanged {

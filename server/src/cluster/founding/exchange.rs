@@ -18,7 +18,7 @@ use crate::cluster::Cluster;
 use crate::cluster::formation::ask_status;
 use crate::cluster::rules::founding::{Seat, Undecided};
 use crate::cluster::rules::origin::{Kind, Origin};
-use crate::consensus::timings::{ANSWER_PATIENCE, STATUS_PATIENCE};
+use crate::consensus_layer::timings::{ANSWER_PATIENCE, STATUS_PATIENCE};
 use crate::peers::extension::{Download, Reply, Responder};
 use crate::peers::wire::{ServerStatus, StatusAsked};
 use crate::peers::{PeerError, Peers};

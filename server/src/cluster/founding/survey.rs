@@ -12,7 +12,7 @@ use crate::cluster::etcd_history::{EtcdHistory, origin_query};
 use crate::cluster::formation::{FormationError, describe_server};
 use crate::cluster::rules::founding::{Member, Peer, Undecided};
 use crate::cluster::server_lines::ServerLines;
-use crate::consensus::timings::REJOIN_PATIENCE;
+use crate::consensus_layer::timings::REJOIN_PATIENCE;
 use crate::peers::wire::{Rejoin, ServerStatus, Standing, StatusAsked, ZookeeperHistory};
 use crate::peers::{PeerError, PeerResponse, Peers};
 use crate::storage::Identity;

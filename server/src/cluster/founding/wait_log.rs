@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 
 use super::survey::Applicant;
-use crate::consensus::timings::START_REPORT;
+use crate::consensus_layer::timings::START_REPORT;
 
 /// Logs each reason for waiting when it changes, and again from time to time.
 pub(crate) struct WaitLog {

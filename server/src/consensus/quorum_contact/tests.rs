@@ -5,7 +5,7 @@ use std::sync::Arc;
 use openraft::ServerState;
 
 use super::*;
-use crate::consensus::types::{LogId, Membership, PeerNode, StoredMembership, Vote};
+use crate::consensus_layer::types::{LogId, Membership, PeerNode, StoredMembership, Vote};
 
 const LIMIT: Duration = Duration::from_secs(10);
 const HEARTBEAT: Duration = Duration::from_millis(50);

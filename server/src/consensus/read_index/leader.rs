@@ -11,39 +11,39 @@ use std::sync::Arc;
 use quorate_protocol::SessionId;
 
 use super::{confirm_leadership, is_applied};
-use crate::consensus::leadership::Leadership;
-use crate::consensus::quorum_contact::QuorumContact;
-use crate::consensus::raft::Raft;
-use crate::consensus::zxids::Zxids;
+use crate::consensus_layer::leadership::Leadership;
+use crate::consensus_layer::quorum_contact::QuorumContact;
+use crate::consensus_layer::raft::Raft;
+use crate::consensus_layer::zxids::Zxids;
 use crate::replica::Replica;
 use crate::replica::session_tracker::SessionTracker;
 use crate::system::clock::Clock;
 
 /// A confirmed read index.
 #[derive(Debug)]
-pub(in crate::consensus) struct ReadIndex {
+pub(crate) struct ReadIndex {
     /// At least everything that was committed when the request arrived.
-    pub(in crate::consensus) index: u64,
+    pub(crate) index: u64,
     /// Active sessions that may have been too late: their expiry is proposed or applied. Their
     /// waiters ask again, until it is known whether the session has ended.
-    pub(in crate::consensus) expiring: BTreeSet<SessionId>,
+    pub(crate) expiring: BTreeSet<SessionId>,
 }
 
 /// Serves read indexes while this server leads.
 #[derive(Clone)]
-pub(in crate::consensus) struct ReadIndexLeader {
-    pub(in crate::consensus) raft: Raft,
-    pub(in crate::consensus) replica: Arc<Replica>,
-    pub(in crate::consensus) sessions: Arc<SessionTracker>,
-    pub(in crate::consensus) zxids: Arc<Zxids>,
-    pub(in crate::consensus) clock: Arc<dyn Clock>,
-    pub(in crate::consensus) contact: Arc<QuorumContact>,
+pub(crate) struct ReadIndexLeader {
+    pub(crate) raft: Raft,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) sessions: Arc<SessionTracker>,
+    pub(crate) zxids: Arc<Zxids>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) contact: Arc<QuorumContact>,
 }
 
 impl ReadIndexLeader {
     /// Has a majority confirm that this server leads, and with it the touches of these sessions,
     /// which have been noted. `None` if the server does not lead or no majority answers.
-    pub(in crate::consensus) async fn confirm(&self, touched: &[SessionId]) -> Option<ReadIndex> {
+    pub(crate) async fn confirm(&self, touched: &[SessionId]) -> Option<ReadIndex> {
         let before = self.raft.leadership();
         if !matches!(before, Leadership::Mine { .. }) {
             return None;

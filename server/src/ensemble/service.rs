@@ -1,0 +1,233 @@
+//! Serves the requests of other servers.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::BytesMut;
+use quorate_state::{Command, CommandDecoder};
+use tokio::time::Instant;
+
+use super::Consensus;
+use crate::consensus_layer::forwarding::{self, Rejections};
+use crate::consensus_layer::inbound::{IncomingSnapshot, failed, hear_leader};
+use crate::consensus_layer::leadership::Leadership;
+use crate::consensus_layer::translate;
+use crate::peers::wire::{
+    Append, Appended, Ballot, LogPosition, Rejoin, SnapshotTaken, Transfer, Transferred, VoteAsked,
+    Voted,
+};
+use crate::peers::{
+    ExtraRequest, ExtraResponse, Forwarded, Lane, PeerRequest, PeerResponse, Service, ServiceError,
+};
+
+impl Consensus {
+    /// Returns false while this server's log may be too short to judge a candidate by.
+    async fn may_vote(&self, asked: &VoteAsked) -> bool {
+        let roster = &self.cluster.roster;
+        // Term 0 is a leader's probe of this directory. It has no log position, and is never granted.
+        let is_probe = asked.candidate.term == 0;
+        let last = asked.last.map(|last| last.index);
+        self.cluster.has_members()
+            && (is_probe || roster.is_long_enough(last))
+            && roster.may_vote().await
+    }
+
+    /// Connects to a candidate that this server supports, to be able to forward writes as soon as it has won.
+    fn expect_leader(&self, candidate: Ballot) {
+        let (lane, election_time) = (
+            (Lane::Forward, candidate.term),
+            self.election_pause.election_time(),
+        );
+        self.peers.dial_ahead(candidate.server, lane, election_time);
+    }
+
+    /// The response of a server that may not vote. A leader recognises it by the missing log position.
+    fn no_vote(&self) -> Voted {
+        Voted {
+            ballot: translate::ballot(&self.raft.view().vote),
+            granted: false,
+            last: None,
+        }
+    }
+}
+
+impl Service for Consensus {
+    type Incoming = IncomingSnapshot;
+    type Forwarded = ForwardedWrites;
+
+    fn time_ms(&self) -> i64 {
+        self.clock.wall_ms()
+    }
+
+    async fn answer_extra(
+        &self,
+        from: u64,
+        request: ExtraRequest,
+    ) -> Result<ExtraResponse, ServiceError> {
+        self.serve_message(from, request).await
+    }
+
+    async fn append(&self, _from: u64, append: Append) -> Result<Appended, ServiceError> {
+        self.backstop.check_append(&append)?;
+        let entries = append.entries.len() as u64;
+        let request = translate::append_request(append)?;
+        // The response waits for the disk. An election may begin meanwhile, and this leader must not seem to have won it.
+        let received_at = Instant::now();
+        let response = match entries {
+            0 => hear_leader(&self.raft, &self.log, request).await?,
+            _ => self.raft.append_entries(request).await.map_err(failed)?,
+        };
+        let appended = translate::appended(&response);
+        if !matches!(appended, Appended::Outvoted(_)) {
+            self.contact.on_leader(received_at);
+            let metrics = &self.metrics;
+            metrics.entries_from_leader.fetch_add(entries, Relaxed);
+        }
+        Ok(appended)
+    }
+
+    async fn vote(&self, asked: VoteAsked) -> Result<Voted, ServiceError> {
+        if !self.may_vote(&asked).await {
+            return Ok(self.no_vote());
+        }
+        let response = self.raft.vote(translate::vote_request(asked)).await;
+        let voted = translate::voted(&response.map_err(failed)?);
+        if voted.granted {
+            self.election_pause.on_vote(asked.candidate.term);
+            self.expect_leader(asked.candidate);
+        }
+        Ok(voted)
+    }
+
+    async fn pre_vote(&self, asked: VoteAsked) -> Result<Voted, ServiceError> {
+        let Ballot { term, server, .. } = asked.candidate;
+        if !self.may_vote(&asked).await {
+            return Ok(self.no_vote());
+        }
+        let response = self.raft.pre_vote(translate::vote_request(asked)).await;
+        let mut voted = translate::voted(&response.map_err(failed)?);
+        voted.granted &= !self.election_pause.is_paused();
+        if voted.granted {
+            self.election_pause
+                .on_pre_vote_granted(term, server < self.author.server);
+            self.expect_leader(asked.candidate);
+        }
+        Ok(voted)
+    }
+
+    async fn transfer(&self, transfer: Transfer) -> Result<Transferred, ServiceError> {
+        if transfer.to != self.author.server {
+            self.election_pause
+                .on_transfer_to_peer(transfer.leader.term);
+        }
+        // The library waits three heartbeats for the leader's last entries, which is too short for a slow disk.
+        let deadline = Instant::now() + self.election_pause.election_time();
+        loop {
+            let request = translate::transfer_request(transfer);
+            let response = self.raft.handle_transfer_leader(request).await;
+            let response = translate::transferred(&response.map_err(failed)?);
+            if !matches!(response, Transferred::NotFlushed { .. }) || Instant::now() >= deadline {
+                return Ok(response);
+            }
+        }
+    }
+
+    async fn begin_snapshot(
+        &self,
+        leader: Ballot,
+        last: Option<LogPosition>,
+    ) -> Result<Result<IncomingSnapshot, SnapshotTaken>, ServiceError> {
+        let vote = translate::leader_vote(leader)?;
+        // A snapshot that its leader cannot have would make the Raft library abort.
+        let Some(last) = last.filter(|last| last.term <= leader.term) else {
+            return Err(ServiceError(
+                "the snapshot is newer than its leader".to_owned(),
+            ));
+        };
+        self.backstop.check_snapshot(leader, last)?;
+        let ours = self.raft.view().vote;
+        if ours > vote {
+            let ballot = translate::ballot(&ours);
+            return Ok(Err(SnapshotTaken { ballot }));
+        }
+        let permit = Arc::clone(&self.snapshot_room)
+            .acquire_owned()
+            .await
+            .map_err(failed)?;
+        let receiver = self.snapshots.receive().map_err(failed)?;
+        Ok(Ok(IncomingSnapshot {
+            raft: self.raft.clone(),
+            leader: vote,
+            last,
+            receiver,
+            permit,
+        }))
+    }
+
+    async fn answer(&self, _from: u64, request: PeerRequest) -> PeerResponse {
+        // The inherent method of the same name.
+        Self::answer(self, request).await
+    }
+
+    async fn rejoin(&self, rejoin: Rejoin, address: SocketAddr) -> PeerResponse {
+        self.cluster.rejoin(rejoin, address).await
+    }
+
+    fn open_forwarded(self: &Arc<Self>, from: u64, term: u64) -> ForwardedWrites {
+        self.members.vitals.on_write_stream(from, term);
+        ForwardedWrites {
+            consensus: Arc::clone(self),
+            from,
+            term,
+            rejections: Arc::default(),
+            decoder: CommandDecoder::default(),
+            is_new: true,
+        }
+    }
+}
+
+/// Writes that another server forwards to this one as the leader of `term`.
+pub struct ForwardedWrites {
+    consensus: Arc<Consensus>,
+    from: u64,
+    term: u64,
+    rejections: Arc<Rejections>,
+    decoder: CommandDecoder,
+    /// No write has arrived yet.
+    is_new: bool,
+}
+
+impl Forwarded for ForwardedWrites {
+    async fn take(&mut self, commands: Vec<BytesMut>) -> Result<(), String> {
+        let term = self.term;
+        if std::mem::take(&mut self.is_new) {
+            forwarding::until_writable(&self.consensus.raft, &self.consensus.election_pause).await;
+        }
+        if self.consensus.raft.leadership() != (Leadership::Mine { term }) {
+            return Err(format!("this server is not the leader of term {term}"));
+        }
+        self.consensus.forwarders.on_write(self.from);
+        let time_ms = self.consensus.clock.wall_ms();
+        let last = commands.len().saturating_sub(1);
+        for (index, mut command) in commands.into_iter().enumerate() {
+            Command::set_time(&mut command, time_ms).map_err(|error| error.to_string())?;
+            // Every server would stop at a committed entry that it cannot decode, and again after each restart.
+            let command = command.freeze();
+            if let Err(error) = self.decoder.decode(&command) {
+                tracing::warn!(server = self.from, %error, "refused a damaged write from a peer, which will resend it");
+                return Err(error.to_string());
+            }
+            // One notification is enough: see [`forwarding`].
+            let on_rejection = (index == last).then(|| Arc::clone(&self.rejections) as _);
+            forwarding::write(&self.consensus.raft, term, command, on_rejection)
+                .await
+                .map_err(|stopped| stopped.to_string())?;
+        }
+        Ok(())
+    }
+
+    async fn refused(&self) {
+        self.rejections.first().await;
+    }
+}

@@ -1,0 +1,299 @@
+//! Starts consensus: the Raft library with what it writes, applies and sends by, then the tasks around it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_protocol::Zxid;
+use quorate_state::Rules;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
+
+use super::backstop::Backstop;
+use super::extended_writes::Knowing;
+use super::health::Silence;
+use super::leader_gone::LeaderGone;
+use super::membership::{MemberRules, Members};
+use super::progress::Progress;
+use super::{Consensus, ConsensusError};
+use crate::cluster::applied::Applied;
+use crate::cluster::formation::{Misfit, Plan};
+use crate::cluster::founding::exchange::Exchange;
+use crate::cluster::record::MemberRecord;
+use crate::cluster::rollback::role_at_startup;
+use crate::cluster::rules::startup::Role;
+use crate::cluster::{Cluster, Inputs};
+use crate::config::placement::Placement;
+use crate::consensus_layer::applier::Applier;
+use crate::consensus_layer::background::Tasks;
+use crate::consensus_layer::compaction::{Compaction, CompactionRules};
+use crate::consensus_layer::election_pause::ElectionPause;
+use crate::consensus_layer::forwarding::Forwarder;
+use crate::consensus_layer::log_store::LogStore;
+use crate::consensus_layer::network::Network;
+use crate::consensus_layer::quorum_contact::QuorumContact;
+use crate::consensus_layer::quorum_loss::{QuorumLoss, Silenced};
+use crate::consensus_layer::raft::Raft;
+use crate::consensus_layer::read_index::{ReadIndexLeader, ReadIndexes};
+use crate::consensus_layer::start::{Resources, effective_membership, lead_alone, start_library};
+use crate::consensus_layer::timings::{
+    PROBE_HEARTBEATS, PROBES_PER_LIMIT_MAX, READ_INDEXES_PER_LIMIT,
+};
+use crate::consensus_layer::types::{LogId, StoredMembership};
+use crate::consensus_layer::{Author, ServerRun};
+use crate::metrics::Metrics;
+use crate::metrics::recent::Recent;
+use crate::peers::Peers;
+use crate::replica::Replica;
+use crate::replica::budget::ProposalBudget;
+use crate::replica::session_tracker::SessionTracker;
+use crate::storage::data_dir::Continued;
+use crate::storage::snapshots::SnapshotStore;
+use crate::system::clock::Clock;
+
+/// Everything that [`Consensus::start`] needs.
+pub struct Parts {
+    pub server: u64,
+    pub run: ServerRun,
+    /// The incarnation of this server's data, as in its [`Identity`](crate::storage::Identity).
+    pub data: u64,
+    pub cluster: u64,
+    /// Older ensembles that these data come from.
+    pub(crate) continued: Continued,
+    /// Whether ZooKeeper got these data, and may serve clients now.
+    pub(crate) is_given_back: bool,
+    /// Whether the data directory was created for an existing ensemble, whose log has not named it yet.
+    pub(crate) is_joining: bool,
+    /// The last entry that the directory has acknowledged, if it has lost that in a rollback.
+    pub(crate) lost_up_to: Option<u64>,
+    pub(crate) member_record: Option<MemberRecord>,
+    pub(crate) exchange: Arc<Exchange>,
+    pub(crate) placement: Placement,
+    /// How this server is to start.
+    pub plan: Plan,
+    pub peers: Peers,
+    pub rules: Rules,
+    pub log: LogStore,
+    pub snapshots: SnapshotStore,
+    /// The last entry in the newest snapshot; `None` without one.
+    pub last_applied: Option<LogId>,
+    pub membership: StoredMembership,
+    pub replica: Arc<Replica>,
+    pub sessions: Arc<SessionTracker>,
+    pub proposal_budget: Arc<ProposalBudget>,
+    pub metrics: Arc<Metrics>,
+    pub clock: Arc<dyn Clock>,
+    pub compaction: CompactionRules,
+    /// Interval between the leader's heartbeats.
+    pub heartbeat_ms: u64,
+    /// How often a follower tells the leader which of its sessions were active.
+    pub touch_interval: Duration,
+    /// How long a server may serve without contact to a majority.
+    pub isolation_limit: Duration,
+    pub member_rules: MemberRules,
+}
+
+impl Parts {
+    fn for_adapter(&self) -> Resources<'_> {
+        Resources {
+            server: self.server,
+            run: self.run,
+            log: &self.log,
+            snapshots: &self.snapshots,
+            last_applied: self.last_applied,
+            membership: &self.membership,
+            replica: &self.replica,
+            proposal_budget: &self.proposal_budget,
+            metrics: &self.metrics,
+            compaction: self.compaction,
+            heartbeat_ms: self.heartbeat_ms,
+        }
+    }
+
+    fn for_cluster<'a>(&'a self, adapter: &'a Resources<'a>) -> Inputs<'a> {
+        Inputs {
+            adapter,
+            data: self.data,
+            cluster: self.cluster,
+            continued: self.continued,
+            is_joining: self.is_joining,
+            lost_up_to: self.lost_up_to,
+            member_record: self.member_record.as_ref(),
+            member_rules: &self.member_rules,
+            exchange: &self.exchange,
+            plan: &self.plan,
+            peers: &self.peers,
+            clock: &self.clock,
+        }
+    }
+}
+
+impl Consensus {
+    /// Starts the Raft library, and the tasks around it. A single server leads and has applied everything that was ever
+    /// acknowledged when this returns. One of several gets there later: see [`Consensus::settled`].
+    /// Returns a [`Misfit`], and writes nothing more, if the data are not to be gone on with.
+    ///
+    /// # Errors
+    ///
+    /// [`ConsensusError`]: the log cannot be read, or an entry cannot be applied.
+    pub async fn start(parts: Parts) -> Result<Result<Arc<Self>, Misfit>, ConsensusError> {
+        let heartbeat = Duration::from_millis(parts.heartbeat_ms);
+        let contact = QuorumContact::new(parts.isolation_limit, heartbeat, Instant::now());
+        let contact = Arc::new(contact);
+        let silenced = Silenced::default();
+        let resources = parts.for_adapter();
+        let inputs = parts.for_cluster(&resources);
+        let applied = Arc::new(Applied::new(&inputs));
+        let applier = Applier::new(&resources, Arc::clone(&applied) as _);
+        let shared = applier.shared.clone();
+        let election_pause = Arc::new(ElectionPause::new(
+            parts.peers.clone(),
+            Arc::clone(parts.log.log()),
+            Arc::clone(&contact),
+        ));
+        let network = Network::new(
+            parts.peers.clone(),
+            Arc::clone(&applied.roster) as _,
+            Arc::clone(&parts.metrics),
+            silenced.clone(),
+            Arc::clone(&contact),
+            Arc::clone(&election_pause),
+            Arc::clone(parts.log.log()),
+        );
+        let forwarders = network.forwarders.clone();
+        let may_elect = !matches!(parts.plan, Plan::Join { .. });
+        let raft = start_library(applier, network, &resources, may_elect).await;
+        let raft = raft.map_err(ConsensusError::Library)?;
+        let (log, sessions) = (Arc::clone(parts.log.log()), Arc::clone(&parts.sessions));
+        let last = log.state().last;
+        let last = shared.zxids.zxid(last.map_or(0, |last| last.index));
+        let begun = begin(&raft, &inputs, last).await;
+        if !matches!(begun, Ok(Ok(_))) {
+            // The library would go on writing to files that are about to change hands.
+            raft.shutdown().await.ok();
+        }
+        let alone = match begun.map_err(ConsensusError::Library)? {
+            Ok(alone) => alone,
+            Err(misfit) => return Ok(Err(misfit)),
+        };
+
+        let tasks = Tasks::default();
+        let author = Author {
+            server: parts.server,
+            run: parts.run,
+            rules: parts.rules,
+            clock: Arc::clone(&parts.clock),
+        };
+        let settled = watch::Sender::new(alone);
+        let cluster = Cluster::start(
+            (&raft, &contact),
+            &shared,
+            &applied,
+            &author,
+            settled.subscribe(),
+            &inputs,
+            &tasks,
+        );
+        let members = Members::start(&raft, &contact, &cluster, &shared, &parts, &tasks);
+        let probe_interval = (heartbeat * PROBE_HEARTBEATS)
+            .max(parts.isolation_limit / PROBES_PER_LIMIT_MAX)
+            .min(parts.isolation_limit / READ_INDEXES_PER_LIMIT);
+        let probes = Arc::new(Progress::new(probe_interval));
+        let forwarder = Forwarder {
+            broken_streams: Arc::clone(&probes.broken_streams),
+            raft: raft.clone(),
+            author: author.clone(),
+            proposals: Arc::clone(&shared.proposals),
+            peers: parts.peers.clone(),
+            election_pause: Arc::clone(&election_pause),
+            lost: LeaderGone::start(&members, &tasks),
+        };
+        tasks.spawn(forwarder.run());
+        let quorum_loss = QuorumLoss {
+            raft: raft.clone(),
+            heartbeat,
+            silenced,
+            peers: parts.peers.clone(),
+            election_pause: Arc::clone(&election_pause),
+            longest_sync_time: Box::new({
+                let members = Arc::clone(&members);
+                move || members.longest_sync_time()
+            }),
+        };
+        tasks.spawn(quorum_loss.run());
+        let leader = ReadIndexLeader {
+            raft: raft.clone(),
+            contact: Arc::clone(&contact),
+            zxids: shared.zxids,
+            replica: Arc::clone(&parts.replica),
+            sessions: Arc::clone(&sessions),
+            clock: Arc::clone(&parts.clock),
+        };
+        let reads = ReadIndexes::start(leader, parts.peers.clone(), parts.touch_interval, &tasks);
+        let compaction_failed = Compaction::start(
+            &raft,
+            members.service(),
+            shared.progress,
+            &resources,
+            &tasks,
+        );
+
+        let consensus = Arc::new(Self {
+            raft,
+            contact,
+            members,
+            peers: parts.peers,
+            replica: parts.replica,
+            metrics: parts.metrics,
+            clock: parts.clock,
+            author,
+            proposals: shared.proposals,
+            forwarders,
+            reads,
+            snapshots: parts.snapshots,
+            snapshot_room: Arc::new(Semaphore::new(1)),
+            knowing: Knowing::default(),
+            message_handler: std::sync::OnceLock::new(),
+            backstop: Backstop::new(Arc::clone(&log)),
+            election_pause,
+            log,
+            sessions,
+            recent: Recent::default(),
+            compaction_failed,
+            ensemble_id: parts.cluster,
+            cluster,
+            silence: Silence::default(),
+            progress: probes,
+            settled,
+            tasks: tasks.clone(),
+        });
+        tasks.spawn(Arc::clone(&consensus).confirm_quorum());
+        tasks.spawn(Arc::clone(&consensus).exchange_vitals());
+        tasks.spawn(Arc::clone(&consensus).explain(parts.is_given_back));
+        Ok(Ok(consensus))
+    }
+}
+
+/// Starts as planned. `last` is the last entry in the log. Returns whether this server is alone, or that it is not to go
+/// on with its data.
+async fn begin(
+    raft: &Raft,
+    parts: &Inputs<'_>,
+    last: Zxid,
+) -> Result<Result<bool, Misfit>, String> {
+    if matches!(parts.plan, Plan::Join { .. }) {
+        return Ok(Ok(false));
+    }
+    let (server, members) = (parts.adapter.server, effective_membership(raft).await?);
+    Ok(match role_at_startup(parts, &members, last).await {
+        Role::Member => Ok(false),
+        Role::Alone => {
+            let own = parts.member_rules.lines.nodes().remove(&server);
+            lead_alone(raft, server, own.unwrap_or_default()).await?;
+            Ok(true)
+        }
+        Role::RolledBack | Role::Unconfirmed => Err(Misfit::OldCopy),
+        Role::NotListed => Err(Misfit::NotListed {
+            members: members.nodes().count(),
+        }),
+    })
+}
