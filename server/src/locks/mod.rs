@@ -2,7 +2,8 @@
 //!
 //! The server does not grant locks; it only recognizes how libraries lay them out. [`lock_of`] classifies a path, and
 //! [`Lock::new`] decides which contenders hold a lock. Both are pure, and the command line, the console and the metrics
-//! all use them. [`Locks`] follows the applied log to keep an index of all locks and a history of their holders.
+//! all use them. [`Locks`] follows the applied log to keep an index of all locks, a history of their holders and
+//! contention statistics.
 
 mod file;
 mod history;
@@ -24,6 +25,7 @@ pub use self::names::{KAZOO_GATE_SUFFIX, Kind, lock_of};
 pub use self::observe::describe as describe_client;
 pub use self::query::HistoryQuery;
 pub use self::tracker::Locks;
+pub(crate) use self::tracker::contention::{Contention, WAIT_BOUNDS_MS};
 
 #[cfg(test)]
 mod tests;

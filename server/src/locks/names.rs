@@ -201,7 +201,7 @@ pub(super) fn single_owner(name: &str) -> Option<Kind> {
     is_leader.then_some(Kind::Election)
 }
 
-pub(super) fn parent_and_name(path: &str) -> Option<(&str, &str)> {
+pub(crate) fn parent_and_name(path: &str) -> Option<(&str, &str)> {
     let (parent, name) = path.rsplit_once('/')?;
     Some((if parent.is_empty() { "/" } else { parent }, name))
 }
@@ -227,7 +227,7 @@ fn sequential(name: &str) -> Option<(&str, u32, Style)> {
 }
 
 /// Classifies a contender by its name without the sequence number.
-pub(crate) fn style_of(prefix: &str) -> Option<Style> {
+fn style_of(prefix: &str) -> Option<Style> {
     let matches = |pattern: &str| {
         let mark = prefix.strip_suffix(pattern);
         // `block-7` is not a contender.

@@ -22,6 +22,15 @@ const TEXT_CHARS_MAX: usize = 200;
 const FACTS_PER_CONTENDER_MAX: usize = 2;
 const RECORD_BYTES_MAX: usize = 64 << 10;
 
+/// The time of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Moment {
+    /// By the leader's clock, so that all servers report the same times, including those that catch up.
+    pub time_ms: i64,
+    /// Whether the command is newer than this process. Older ones are replayed from the log, and are not counted again.
+    pub is_new: bool,
+}
+
 /// Who issued a command.
 #[derive(Clone, Debug)]
 pub(crate) enum Actor {
@@ -148,6 +157,8 @@ pub(super) enum Fact {
 #[derive(Debug)]
 pub(crate) struct Step {
     pub(super) time_ms: i64,
+    /// See [`Moment::is_new`].
+    pub(super) is_new: bool,
     pub(super) actor: Actor,
     pub(super) facts: Vec<Fact>,
     /// The facts describe the whole state: contenders that they do not mention are gone.
@@ -160,7 +171,7 @@ impl Step {
     /// `state` is the one after the command, and `store_before` is the key-value store's revision before it and whether it
     /// was being imported. Returns `None` for most commands, without allocating.
     pub(crate) fn of_command(
-        (actor, time_ms): (Actor, i64),
+        (actor, now): (Actor, Moment),
         changes: &[Change],
         store_before: Option<(i64, bool)>,
         state: &State,
@@ -209,13 +220,25 @@ impl Step {
             if was_importing {
                 return Some(Self::of_state(state, capacity));
             }
-            add_events(store, before, time_ms, capacity, &mut facts);
+            add_events(store, before, now.time_ms, capacity, &mut facts);
         }
         if facts.len() > capacity.saturating_mul(FACTS_PER_CONTENDER_MAX) {
             return Some(Self::too_large());
         }
+        Self::of_facts(actor, now, facts)
+    }
+
+    /// Describes the events of `store` after the revision `before`, without a limit.
+    pub(crate) fn of_events(store: &Store, before: i64, now: Moment) -> Option<Self> {
+        let mut facts = Vec::new();
+        add_events(store, before, now.time_ms, usize::MAX, &mut facts);
+        Self::of_facts(Actor::Server, now, facts)
+    }
+
+    fn of_facts(actor: Actor, now: Moment, facts: Vec<Fact>) -> Option<Self> {
         (!facts.is_empty()).then_some(Self {
-            time_ms,
+            time_ms: now.time_ms,
+            is_new: now.is_new,
             actor,
             facts,
             is_complete: false,
@@ -239,21 +262,23 @@ impl Step {
             }
         }
         if let Some(store) = state.kv().filter(|store| !store.is_importing()) {
-            let leased = store.leases().keys().flat_map(|id| store.keys_of(*id));
-            let leased = leased.filter(|key| keys::may_contend(key));
-            let ranges = leased.map(|key| Keys::one(key.clone()));
-            for keys in ranges.chain([Keys::with_prefix(KUBERNETES_LEASES.into())]) {
-                if facts.len() > capacity {
-                    break;
-                }
-                let found = store.pairs(&keys).filter_map(|pair| present_key(&pair, 0));
-                facts.extend(found.take(capacity.saturating_add(1) - facts.len()));
-            }
+            add_keys(store, capacity, &mut facts);
         }
         if facts.len() > capacity {
             return Self::too_large();
         }
         facts.extend(records.iter().filter_map(|lock| record_at(lock, state)));
+        Self::complete(facts)
+    }
+
+    /// Like [`Step::of_state`] for a state without znodes, and without a limit.
+    pub(crate) fn of_store(store: &Store) -> Self {
+        let mut facts = Vec::new();
+        add_keys(store, usize::MAX, &mut facts);
+        Self::complete(facts)
+    }
+
+    fn complete(facts: Vec<Fact>) -> Self {
         Self {
             facts,
             is_too_large: false,
@@ -265,6 +290,7 @@ impl Step {
     pub(super) fn too_large() -> Self {
         Self {
             time_ms: 0,
+            is_new: false,
             actor: Actor::Server,
             facts: Vec::new(),
             is_complete: true,
@@ -316,6 +342,19 @@ fn add_znode(path: &str, name: names::Name<'_>, state: &State, facts: &mut Vec<F
         readers: readers_of(name.lock, state).or_else(|| readers_of(path, state)),
     });
     true
+}
+
+fn add_keys(store: &Store, capacity: usize, facts: &mut Vec<Fact>) {
+    let leased = store.leases().keys().flat_map(|id| store.keys_of(*id));
+    let leased = leased.filter(|key| keys::may_contend(key));
+    let ranges = leased.map(|key| Keys::one(key.clone()));
+    for keys in ranges.chain([Keys::with_prefix(KUBERNETES_LEASES.into())]) {
+        if facts.len() > capacity {
+            break;
+        }
+        let found = store.pairs(&keys).filter_map(|pair| present_key(&pair, 0));
+        facts.extend(found.take(capacity.saturating_add(1) - facts.len()));
+    }
 }
 
 fn add_events(store: &Store, before: i64, time_ms: i64, capacity: usize, facts: &mut Vec<Fact>) {

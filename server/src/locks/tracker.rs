@@ -4,6 +4,8 @@
 //! a small znode. Nothing depends on the index but reports, so it is dropped when it exceeds its capacity. A partial index
 //! would name the wrong holders. [`Locks::resume`] rebuilds it when the contenders fit again.
 
+pub(super) mod contention;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -12,6 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use quorate_protocol::SessionId;
 use quorate_state::State;
 
+use self::contention::Directories;
 use super::history::{Cause, History, Tenure, merged};
 use super::keys::ETCD_PREFIX;
 use super::layout::{self, Contender, Lock, REQUESTS, Record, Standing};
@@ -53,6 +56,7 @@ pub(crate) struct Tracker {
     locks: BTreeMap<Arc<str>, Queue>,
     by_path: BTreeMap<Arc<str>, (Arc<str>, Position)>,
     history: History,
+    directories: Directories,
     /// The locks for which [`Lock::has_conflict`] is true.
     conflicts: BTreeSet<Arc<str>>,
     /// The administrators who are ending sessions through this server.
@@ -73,6 +77,8 @@ struct Tracked {
     contender: Contender,
     address: Option<String>,
     readers: Readers,
+    /// When it joined the queue; `None` if that was before the index was built.
+    queued_ms: Option<i64>,
     /// The type of the lock, from the moment at which this contender holds it.
     holds: Option<Kind>,
     /// The reason in the last request to step down, and its sender.
@@ -80,12 +86,13 @@ struct Tracked {
 }
 
 impl Locks {
-    pub(crate) fn of(state: &State, capacity: usize) -> Self {
-        let locks = Self {
+    /// Creates an empty index for `capacity` contenders, with contention statistics for at most `directories_max` directories.
+    pub(crate) fn new(capacity: usize, directories_max: usize) -> Self {
+        let mut locks = Self {
             capacity,
             ..Self::default()
         };
-        locks.rebuild(state);
+        locks.tracker.get_mut().directories.max = directories_max;
         locks
     }
 
@@ -98,7 +105,8 @@ impl Locks {
         self.capacity
     }
 
-    /// Returns true while there are too many contenders to index. No lock is listed then, and no tenure is recorded.
+    /// Returns true while there are too many contenders to index. No lock is listed then, and no tenure or
+    /// contention is recorded.
     pub fn is_suspended(&self) -> bool {
         self.is_suspended.load(Relaxed)
     }
@@ -145,6 +153,7 @@ impl Locks {
                 tracker.locks.clear();
                 tracker.by_path.clear();
                 tracker.conflicts.clear();
+                tracker.directories.tracked.clear();
                 tracing::warn!(
                     contenders_max = self.capacity,
                     "too many lock contenders to index in the available memory: locks keep working, but this server does \
@@ -335,6 +344,11 @@ impl Tracker {
         }
         for lock in touched {
             self.promote(&lock, step.time_ms);
+            if step.is_complete
+                && let Some(queue) = self.locks.get(&lock)
+            {
+                self.directories.track(&lock, queue, &step);
+            }
         }
     }
 
@@ -400,10 +414,15 @@ impl Tracker {
             contender,
             address: step.actor.address(),
             readers,
+            queued_ms: (!step.is_complete).then_some(step.time_ms),
             holds: None,
             request: None,
         };
-        self.insert(lock, tracked)
+        let (lock, position) = self.insert(lock, tracked);
+        if let Some(queue) = self.locks.get_mut(&lock) {
+            self.directories.on_arrival(&lock, queue, &position, step);
+        }
+        lock
     }
 
     fn has_permits(&self, lock: &str) -> bool {
@@ -414,7 +433,7 @@ impl Tracker {
         first.is_some_and(|it| it.contender.style.access == Access::Permit)
     }
 
-    fn insert(&mut self, lock: &str, tracked: Tracked) -> Arc<str> {
+    fn insert(&mut self, lock: &str, tracked: Tracked) -> (Arc<str>, Position) {
         let contender = &tracked.contender;
         let lock = match self.locks.get_key_value(lock) {
             Some((lock, _)) => Arc::clone(lock),
@@ -430,8 +449,9 @@ impl Tracker {
         let path: Arc<str> = contender.path.as_str().into();
         let position = (contender.position(queue.pivot), Arc::clone(&path));
         queue.contenders.insert(position.clone(), tracked);
-        self.by_path.insert(path, (Arc::clone(&lock), position));
-        lock
+        self.by_path
+            .insert(path, (Arc::clone(&lock), position.clone()));
+        (lock, position)
     }
 
     /// Removes a contender, and returns its lock. `successor` has replaced it at the same path.
@@ -439,6 +459,8 @@ impl Tracker {
         let (lock, position) = self.by_path.remove(path)?;
         let queue = self.locks.get_mut(&lock)?;
         let tracked = queue.contenders.remove(&position)?;
+        self.directories
+            .on_departure(&lock, queue, (&position, &tracked), step);
         let Some(mut tenure) = tracked.tenure(&lock) else {
             return Some(lock);
         };

@@ -6,7 +6,9 @@ use parking_lot::Mutex;
 use quorate_protocol::CreateMode;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request::{Create, CreateTtl};
-use quorate_state::{Action, Write};
+use quorate_state::{Action, Change, ChangeKind, Write};
+
+use crate::locks::names::parent_and_name;
 
 /// Digits of the number, with leading zeros.
 const DIGITS: usize = 10;
@@ -23,12 +25,6 @@ pub(crate) fn split(name: &str) -> Option<(&str, u64)> {
     let (prefix, digits) = name.split_at_checked(name.len().checked_sub(DIGITS)?)?;
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
     Some((prefix, digits.parse().ok().filter(|_| is_number)?))
-}
-
-/// The path of the directory that holds a znode, and the znode's name.
-pub(crate) fn place(path: &str) -> Option<(&str, &str)> {
-    let (directory, name) = path.rsplit_once('/')?;
-    Some((if directory.is_empty() { "/" } else { directory }, name))
 }
 
 /// Whether an action may make sequential znodes.
@@ -71,8 +67,18 @@ pub(crate) struct NumbersLeft {
 }
 
 impl SequenceNumbers {
-    /// A sequential znode was made.
-    pub(crate) fn on_created(&self, directory: &str, number: u64) {
+    /// Records the numbers in the changes of a command that may have created sequential znodes.
+    pub(crate) fn on_changes(&self, changes: &[Change]) {
+        for change in changes.iter().filter(|it| it.kind == ChangeKind::Created) {
+            if let Some((directory, name)) = parent_and_name(&change.path)
+                && let Some((_, number)) = split(name)
+            {
+                self.on_created(directory, number);
+            }
+        }
+    }
+
+    fn on_created(&self, directory: &str, number: u64) {
         if number <= self.highest.load(Relaxed) {
             return;
         }

@@ -42,8 +42,8 @@ use quorate_state::{
 use tokio::sync::{Notify, Semaphore};
 
 use crate::locks::Locks;
-use crate::locks::observe::{Actor, Step};
-use crate::metrics::{Metrics, Moment, Tally, Times, makes_sequential, process};
+use crate::locks::observe::{Actor, Moment, Step};
+use crate::metrics::{Metrics, Tally, Times, makes_sequential, process};
 use crate::replica::outbox::{
     Disconnect, Inner, LocalReply, LocalRequest, Outbox, PendingReply, ReplyHandle,
 };
@@ -177,7 +177,10 @@ impl Replica {
         witness: Option<Arc<dyn Witness>>,
     ) -> Self {
         let pause = Arc::<Pause>::default();
-        let locks = Locks::of(&state, lock_index_capacity()).with_pause(Arc::clone(&pause));
+        let locks = Locks::new(lock_index_capacity(), metrics.lock_directories.max());
+        let locks = Arc::new(locks.with_pause(Arc::clone(&pause)));
+        locks.rebuild(&state);
+        metrics.lock_directories.attach(Arc::clone(&locks));
         Self {
             server,
             skip_acl,
@@ -185,7 +188,7 @@ impl Replica {
             handshake_facts: HandshakeFacts::of(&state),
             kv: Kv::new(&state, clock.monotonic_ms()),
             kv_connection: 0,
-            locks: Arc::new(locks),
+            locks,
             extensions: Extensions::default(),
             state: RwLock::new(state),
             watches: Mutex::new(Watches::new(seed)),
@@ -263,10 +266,10 @@ impl Replica {
             let mut current = self.state.write();
             let state = load(&mut current);
             let now_ms = self.clock.monotonic_ms();
+            self.metrics.lock_directories.clear();
             self.locks.rebuild(&state);
             self.sessions.clear();
             self.checkpoints.lock().clear();
-            self.metrics.lock_directories.clear();
             *current = state;
             self.handshake_facts.update(&current);
             current.keep_history(self.extensions.history_bytes);
@@ -587,7 +590,7 @@ impl Replica {
             };
             if !self.locks.is_suspended() {
                 lock_steps.extend(Step::of_command(
-                    (actor, now.time_ms),
+                    (actor, now),
                     &applied.changes,
                     store_before,
                     &state,
@@ -606,12 +609,9 @@ impl Replica {
             if let Some(draft) = kv_draft {
                 self.audit.add_applied_kv(draft, &applied.reply);
             }
-            self.metrics
-                .lock_directories
-                .on_changes(&applied.changes, is_sequential, &state, now);
-            if let Some((store, (before, _))) = state.kv().zip(store_before) {
-                let locks = &self.metrics.lock_directories;
-                locks.on_events(store, before + 1, now);
+            if is_sequential {
+                let numbers = self.metrics.lock_directories.numbers();
+                numbers.on_changes(&applied.changes);
             }
             if let Some((witness, command)) = witnessed {
                 witness.on_apply(zxid, term, Some(command), None, &state);

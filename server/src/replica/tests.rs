@@ -45,7 +45,7 @@ fn create(path: String) -> Write {
 
 impl Scene {
     fn new() -> Self {
-        let (sessions, metrics) = (Arc::new(SessionTracker::new(1)), Arc::new(Metrics::new(0)));
+        let (sessions, metrics) = (Arc::new(SessionTracker::new(1)), Arc::new(Metrics::new(1)));
         let clock = Arc::new(SystemClock::new());
         let mut scene = Self {
             replica: Replica::new(1, 0, false, State::new(), sessions, metrics, clock, None),
@@ -365,4 +365,17 @@ fn reads_between_writes_in_flight_count_as_overflow() {
         outboxes.map(|it| it.cut_for().is_some()),
         [true, false, false]
     );
+}
+
+#[test]
+fn the_released_lock_metrics_show_the_index_of_the_replica() {
+    let mut scene = Scene::new();
+    for number in 0..2 {
+        let Write::Create(it) = create(format!("/p/lock-{number:010}")) else {
+            unreachable!();
+        };
+        scene.write(Write::Create(Create { flags: 1, ..it }));
+    }
+    let handovers = scene.replica.metrics.lock_directories.handovers(0);
+    assert!(handovers.contains_key("/p"), "{handovers:?}");
 }

@@ -10,7 +10,7 @@ use quorate_state::{
 };
 
 use crate::locks::history::{History, TENURES_MAX, TENURES_PER_LOCK_MAX};
-use crate::locks::observe::{Actor, Step};
+use crate::locks::observe::{Actor, Moment, Step};
 use crate::locks::{Cause, HistoryFile, HistoryQuery, Kind, Locks, Tenure, merged};
 use crate::storage::file::RealDisk;
 
@@ -27,8 +27,12 @@ impl Scene {
         self.log.push(command.clone());
         let (zxid, actor) = (Zxid(command.time_ms), Actor::of(&command));
         let applied = self.state.apply(zxid, command);
+        let now = Moment {
+            time_ms: zxid.0,
+            is_new: true,
+        };
         let step = Step::of_command(
-            (actor, zxid.0),
+            (actor, now),
             &applied.changes,
             None,
             &self.state,
@@ -125,6 +129,12 @@ impl Scene {
     }
 }
 
+fn index_of(state: &State, capacity: usize) -> Locks {
+    let locks = Locks::new(capacity, 10);
+    locks.rebuild(state);
+    locks
+}
+
 fn causes(history: &[Tenure]) -> Vec<(&str, Option<Cause>)> {
     history.iter().map(|it| (&*it.identity, it.cause)).collect()
 }
@@ -191,7 +201,7 @@ fn a_restart_keeps_the_history_whether_the_log_is_replayed_before_or_after_the_f
         in_snapshot
             .iter()
             .for_each(|command| drop(restarted.replay(command.clone())));
-        restarted.locks = Locks::of(&restarted.state, usize::MAX);
+        restarted.locks = index_of(&restarted.state, usize::MAX);
         if is_read_first {
             file.load(&restarted.locks).unwrap();
         }
@@ -212,12 +222,15 @@ fn a_restart_keeps_the_history_whether_the_log_is_replayed_before_or_after_the_f
 #[test]
 fn an_index_beyond_its_capacity_is_dropped_whole_and_rebuilt_when_half_fits() {
     let mut scene = Scene::default();
-    scene.locks = Locks::of(&scene.state, 4);
+    scene.locks = index_of(&scene.state, 4);
     let [a, b, c, _] = ["a", "b", "c", "d"].map(|it| scene.join(it));
     let lock = scene.locks.paths()[0].0.clone();
     assert_eq!(scene.locks.paths(), [(lock.clone(), 4)]);
+    let contenders = |locks: &Locks| locks.contention(0).0.get("/e").map(|it| it.contenders);
+    assert_eq!(contenders(&scene.locks), Some(4));
     scene.join("e");
-    assert!(Locks::of(&scene.state, 4).is_suspended());
+    assert_eq!(contenders(&scene.locks), None);
+    assert!(index_of(&scene.state, 4).is_suspended());
     for (session, _) in [a, b, c] {
         scene.locks.resume(&scene.state, usize::MAX);
         assert!(scene.locks.is_suspended() && scene.locks.paths().is_empty());
@@ -226,13 +239,14 @@ fn an_index_beyond_its_capacity_is_dropped_whole_and_rebuilt_when_half_fits() {
     scene.locks.resume(&scene.state, usize::MAX);
     assert!(!scene.locks.is_suspended());
     assert_eq!(scene.locks.get(&lock).unwrap().holders[0].identity, "d");
+    assert_eq!(contenders(&scene.locks), Some(2));
 }
 
 #[test]
 fn an_end_that_a_snapshot_hides_is_unknown_until_a_peer_supplies_it() {
     let mut scene = Scene::default();
     let [a, _] = ["a", "b"].map(|it| scene.join(it));
-    let lagging = Locks::of(&scene.state, usize::MAX);
+    let lagging = index_of(&scene.state, usize::MAX);
     scene.expire(a.0, 0);
     lagging.rebuild(&scene.state);
     let own = lagging.history(&HistoryQuery::new("/", None, None));

@@ -5,6 +5,7 @@ use quorate_protocol::{AclEntry, Password, SessionId, Zxid};
 use quorate_state::{Action, Command, Connection, Origin, Reply, Rules, State, Write};
 
 use super::*;
+use crate::locks::Contention;
 use crate::metrics::makes_sequential;
 
 /// A state with one session, and its lock directories.
@@ -14,6 +15,7 @@ struct Scene {
     sequence: u64,
     locks: LockDirectories,
     now_ms: i64,
+    is_new: bool,
 }
 
 impl Scene {
@@ -24,6 +26,7 @@ impl Scene {
             sequence: 0,
             locks: LockDirectories::new(max),
             now_ms: 0,
+            is_new: true,
         };
         let open = scene.apply(Action::OpenSession {
             timeout_ms: 1000,
@@ -57,7 +60,7 @@ impl Scene {
         let changes = &applied.changes;
         let now = Moment {
             time_ms: self.now_ms,
-            is_new: true,
+            is_new: self.is_new,
         };
         self.locks
             .on_changes(changes, is_sequential, &self.state, now);
@@ -99,7 +102,7 @@ impl Scene {
     }
 
     fn seen(&self, path: &str) -> Option<Contention> {
-        self.locks.read(self.now_ms).0.remove(path)
+        self.locks.locks().contention(self.now_ms).0.remove(path)
     }
 }
 
@@ -192,11 +195,11 @@ fn there_are_never_more_directories_than_allowed_and_idle_ones_make_room() {
     scene.contend("/b/n_");
     scene.contend("/b/n_");
     assert_eq!(scene.seen("/b"), None);
-    assert_eq!(scene.locks.read(0).1, 1);
+    assert_eq!(scene.locks.locks().contention(0).1, 1);
     for contender in in_a {
         scene.delete(&contender);
     }
-    scene.now_ms = IDLE_MS + 1;
+    scene.now_ms = 10 * 60 * 1000 + 1;
     scene.contend("/b/n_");
     assert_eq!(scene.seen("/a"), None);
     assert_eq!(scene.seen("/b").unwrap().contenders, 3);
@@ -208,5 +211,47 @@ fn nothing_is_followed_where_that_is_turned_off() {
     scene.create("/lock", 0);
     scene.contend("/lock/n_");
     scene.contend("/lock/n_");
-    assert!(scene.locks.read(0).0.is_empty());
+    assert!(scene.locks.locks().contention(0).0.is_empty());
+}
+
+#[test]
+fn replayed_commands_change_the_queue_but_not_the_counters() {
+    let mut scene = Scene::new(10);
+    scene.is_new = false;
+    scene.create("/lock", 0);
+    let [first, second, _] = ["/lock/n_"; 3].map(|prefix| scene.contend(prefix));
+    scene.delete(&first);
+    let seen = scene.seen("/lock").unwrap();
+    assert_eq!((seen.contenders, seen.handovers), (2, 0));
+    scene.is_new = true;
+    scene.delete(&second);
+    assert_eq!(scene.locks.handovers(0)["/lock"], 1);
+}
+
+#[test]
+fn contenders_of_a_replaced_state_are_counted() {
+    let mut scene = Scene::new(10);
+    scene.create("/lock", 0);
+    let [first, ..] = ["/lock/n_"; 3].map(|prefix| scene.contend(prefix));
+    scene.delete(&first);
+    scene.locks.clear();
+    scene.create("/other", 0);
+    let seen = scene.seen("/lock").unwrap();
+    assert_eq!((seen.contenders, seen.handovers), (2, 0));
+}
+
+#[test]
+fn a_semaphore_is_tracked_by_the_directory_of_its_queue_without_its_permits() {
+    let mut scene = Scene::new(10);
+    scene.create("/sem", 0);
+    scene.create("/sem/locks", 0);
+    let [first, _] = ["/sem/locks/lock-"; 2].map(|prefix| scene.contend(prefix));
+    scene.create("/sem/leases", 0);
+    scene.contend("/sem/leases/lease-");
+    scene.contend("/sem/leases/lease-");
+    scene.now_ms = 7;
+    scene.delete(&first);
+    let seen = scene.seen("/sem/locks").unwrap();
+    assert_eq!((seen.contenders, seen.handovers, seen.waited_ms), (1, 1, 7));
+    assert_eq!(scene.locks.handovers(7).len(), 1);
 }

@@ -3,7 +3,7 @@
 use super::super::family::{Histogram, Labels, PATH_LABEL, SEQUENCE_NUMBERS_LEFT};
 use super::{Number, Samples, Sheet, Times, process};
 use crate::consensus::leadership::Leadership;
-use crate::metrics::lock_directories::{Contention, WAIT_BOUNDS_MS};
+use crate::locks::{Contention, WAIT_BOUNDS_MS};
 use crate::serving::services::Services;
 use crate::system::build;
 use crate::system::times::{BOUNDS_US, as_f64};
@@ -212,8 +212,7 @@ fn worst_locks<'a>(locks: impl Iterator<Item = (&'a str, usize)>) -> Samples {
 }
 
 fn locks(server: &Services, sheet: &mut Sheet) {
-    let locks = &server.metrics.lock_directories;
-    let (directories, unfollowed) = locks.read(server.clock.wall_ms());
+    let (directories, unfollowed) = server.locks().contention(server.clock.wall_ms());
     let each = |value: fn(&Contention) -> Number| {
         let values = directories
             .iter()
@@ -270,7 +269,7 @@ fn locks(server: &Services, sheet: &mut Sheet) {
         "1 if a lock has several holders because their libraries do not wait for each other.",
         worst_locks(conflicts.iter().map(|path| (&**path, 1))),
     );
-    let left = locks.numbers().left();
+    let left = server.metrics.lock_directories.numbers().left();
     let directory = left.directory.unwrap_or_default();
     sheet.add(
         SEQUENCE_NUMBERS_LEFT,
