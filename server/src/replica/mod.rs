@@ -9,6 +9,7 @@
 //! Lock order: state, then watches, then one outbox at a time. Nothing waits under them. Work that holds the state
 //! for long runs on a thread of its own (`long_work`).
 
+mod apply;
 pub mod budget;
 pub mod checkpoints;
 mod events;
@@ -17,6 +18,7 @@ mod handshake_facts;
 mod kv;
 mod listing;
 mod long_work;
+mod observers;
 pub mod outbox;
 mod overflow;
 mod pending_events;
@@ -28,22 +30,18 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use std::sync::atomic::Ordering::Acquire;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use dashmap::DashMap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use quorate_protocol::{Acl, Id, Perms, SessionId, Zxid};
-use quorate_state::{
-    Action, Applied, Command, Configuration, Connection, Origin, Reply, SessionEvent, State,
-    StateView, WatchTable, permits,
-};
+use quorate_state::{Command, Configuration, Origin, State, StateView, WatchTable, permits};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::locks::Locks;
-use crate::locks::observe::{Actor, Moment, Step};
-use crate::metrics::{Metrics, Tally, Times, makes_sequential, process};
+use crate::metrics::{Metrics, Tally, process};
 use crate::replica::outbox::{
     Disconnect, Inner, LocalReply, LocalRequest, Outbox, PendingReply, ReplyHandle,
 };
@@ -53,7 +51,7 @@ use crate::system::clock::Clock;
 use crate::system::pause::Pause;
 
 use checkpoints::{Checkpoints, Digests};
-use events::{EVENTS_AT_ONCE, Watches};
+use events::Watches;
 use extensions::Extensions;
 use handshake_facts::HandshakeFacts;
 use kv::Kv;
@@ -69,9 +67,6 @@ const TURN_MAX_US: u64 = 1_000;
 
 /// What a contender takes in the lock index.
 pub(crate) const CONTENDER_BYTES: u64 = 1 << 10;
-
-/// After a command with more changes of locks, the index is updated immediately, so that a batch does not accumulate them.
-const DEFERRED_LOCK_FACTS_MAX: usize = 64;
 
 /// The contenders that fit a tenth of the memory limit.
 fn lock_index_capacity() -> usize {
@@ -501,171 +496,6 @@ impl Replica {
         self.metrics.add(&tally);
     }
 
-    /// Applies committed entries in the order of the log, and notes what became of this server's own
-    /// in `outcome`.
-    pub fn apply(&self, entries: impl IntoIterator<Item = Committed>, outcome: &mut Outcome) {
-        outcome.clear();
-        let now_us = self.clock.monotonic_us();
-        let now_ms = self.clock.wall_ms();
-        let mut tally = Tally::default();
-        let mut propagation = Times::default();
-        let mut commits = 0;
-        let entries: Vec<Committed> = entries.into_iter().collect();
-        // Before the lock: these copy and format what the commands contain.
-        let audited = entries.iter().filter(|_| self.audit.is_on()).map(|entry| {
-            let (zxid, command) = (entry.zxid, entry.command.as_ref()?);
-            let draft = self.audit.draft(self.server, zxid, command);
-            Some((draft, self.audit.draft_kv(self.server, zxid, command)))
-        });
-        let mut drafts = audited.collect::<Vec<_>>().into_iter();
-        let mut lock_steps = Vec::new();
-        let mut state = self.state.write();
-        let mut watches = self.lock_watches();
-        let soft_quotas_exceeded = state.soft_quota_exceeded_count();
-        for Committed {
-            zxid,
-            term,
-            command,
-            configuration,
-        } in entries
-        {
-            commits += 1;
-            let (draft, kv_draft) = drafts.next().flatten().unwrap_or_default();
-            let before = state.last_zxid();
-            if Checkpoints::is_one(before) {
-                self.checkpoints.lock().note(before, state.digest());
-            }
-            let Some(command) = command else {
-                match &configuration {
-                    None => state.skip(zxid),
-                    Some(configuration) => {
-                        let changes = state.configure(zxid, configuration);
-                        self.fire(&mut watches, zxid, &changes);
-                    }
-                }
-                if let Some(witness) = &self.witness {
-                    witness.on_apply(zxid, term, None, configuration.as_ref(), &state);
-                }
-                continue;
-            };
-            let origin = command.origin;
-            // A connection of this server has touched its session when the request came in.
-            if let Action::Write { session, .. } = &command.action
-                && origin.connection.server != self.server
-            {
-                self.sessions.touch(&[*session], now_us / 1000);
-            }
-            let witnessed = self
-                .witness
-                .as_ref()
-                .map(|witness| (witness, command.clone()));
-            let age_ms = u64::try_from(now_ms.saturating_sub(command.time_ms)).unwrap_or(0);
-            let now = Moment {
-                time_ms: command.time_ms,
-                // Older than this process: it comes from the log that was there at the start.
-                is_new: age_ms <= now_us / 1000,
-            };
-            if now.is_new {
-                propagation.record(age_ms * 1000);
-            }
-            let is_sequential = makes_sequential(&command.action);
-            let store_before = state
-                .kv()
-                .map(|store| (store.revision(), store.is_importing()));
-            let mut actor = Actor::of(&command);
-            if let Actor::SessionExpiry {
-                session,
-                last_heard_ms,
-            } = &mut actor
-                && now.is_new
-            {
-                let silent_ms = self.sessions.silent_ms(*session, now_us / 1000);
-                *last_heard_ms = silent_ms.map(|ms| now_ms.saturating_sub_unsigned(ms));
-            }
-            let Connection { server, number } = origin.connection;
-            let is_awaited = server == self.server && number == self.kv_connection;
-            let applied = match is_awaited {
-                true => state.apply(zxid, command),
-                false => state.apply_unawaited(zxid, command),
-            };
-            if !self.locks.is_suspended() {
-                lock_steps.extend(Step::of_command(
-                    (actor, now),
-                    &applied.changes,
-                    store_before,
-                    &state,
-                    self.locks.capacity(),
-                ));
-                if lock_steps
-                    .last()
-                    .is_some_and(|step| step.fact_count() > DEFERRED_LOCK_FACTS_MAX)
-                {
-                    self.locks.apply(self.locks.tracker(), lock_steps.drain(..));
-                }
-            }
-            if let Some(draft) = draft {
-                self.audit.add_applied(draft, zxid, &applied);
-            }
-            if let Some(draft) = kv_draft {
-                self.audit.add_applied_kv(draft, &applied.reply);
-            }
-            if is_sequential {
-                let numbers = self.metrics.lock_directories.numbers();
-                numbers.on_changes(&applied.changes);
-            }
-            if let Some((witness, command)) = witnessed {
-                witness.on_apply(zxid, term, Some(command), None, &state);
-            }
-            if origin.connection.server == self.server && origin.connection.number != 0 {
-                if matches!(applied.reply, Reply::Void) {
-                    outcome.void.push(origin);
-                    continue;
-                }
-                outcome.applied.push(origin);
-            }
-            if let Reply::Kv(answer) = applied.reply {
-                self.kv.on_applied(
-                    &state,
-                    is_awaited.then_some(origin.sequence),
-                    answer,
-                    now_us / 1000,
-                );
-                continue;
-            }
-            let origin = origin.connection;
-            self.fire(&mut watches, zxid, &applied.changes);
-            self.reply(
-                (&state, &mut watches),
-                zxid,
-                origin,
-                applied,
-                now_us,
-                &mut tally,
-            );
-        }
-        self.handshake_facts.update(&state);
-        self.kv.publish(&state);
-        let exceeding = state.soft_quota_exceeded_count() - soft_quotas_exceeded;
-        if self.deliver(&mut watches, EVENTS_AT_ONCE) {
-            self.events_pending.notify_one();
-        }
-        drop(watches);
-        // Locked first, so that a client that sees the new state finds the index up to date.
-        let tracker = (!lock_steps.is_empty()).then(|| self.locks.tracker());
-        drop(state);
-        if let Some(tracker) = tracker {
-            self.locks.apply(tracker, lock_steps);
-        }
-        // One line for all of them: a subtree beyond its quota may be written to very often.
-        if exceeding > 0 {
-            tracing::warn!(writes = exceeding, "a soft quota is exceeded");
-        }
-        let took_us = self.clock.monotonic_us().saturating_sub(now_us);
-        self.metrics.add_applied(&tally, commits, took_us);
-        self.metrics.propagation.add(&propagation);
-        self.applied.notify_waiters();
-    }
-
     /// Changes what the connection has proved, which decides what it hears of from now on.
     pub fn set_identities(&self, outbox: &Outbox, identities: Arc<[Id]>) {
         let mut watches = self.lock_watches();
@@ -706,79 +536,6 @@ impl Replica {
     /// Whether an event may be sent to the connection.
     fn may_hear_of(&self, acl: &[Acl], inner: &Inner) -> bool {
         self.skip_acl || permits(acl, Perms::READ, inner.identities())
-    }
-
-    /// Tells the origin, if it is a connection of this server, and those a session event concerns.
-    fn reply(
-        &self,
-        (state, watches): (&State, &mut Watches),
-        zxid: Zxid,
-        origin: Connection,
-        applied: Applied,
-        now_us: u64,
-        tally: &mut Tally,
-    ) {
-        if let Some(event) = applied.session {
-            self.on_session_event(event, origin);
-        }
-        if origin.server != self.server || origin.number == 0 {
-            return;
-        }
-        let Some(outbox) = self
-            .outboxes
-            .get(&origin.number)
-            .map(|entry| Arc::clone(&entry))
-        else {
-            return;
-        };
-        let mut responder = self.responder(state, Some(watches), &outbox, now_us, tally);
-        responder.give_reply(zxid, applied.reply);
-        responder.give_ready_replies();
-        outbox.signal(&mut responder.inner);
-        drop(responder);
-        self.limit_overflow(&outbox);
-    }
-
-    fn on_session_event(&self, event: SessionEvent, origin: Connection) {
-        self.sessions.on_event(&event, self.clock.monotonic_ms());
-        match event {
-            SessionEvent::Attached {
-                from: Some(from),
-                connection,
-                ..
-            } if from != connection => {
-                self.cut(from, Disconnect::SessionMoved);
-            }
-            SessionEvent::Ended {
-                connection,
-                expired,
-                ..
-            } if expired && origin.number != 0 => {
-                // An administrator's request. The client learns of it when it reconnects.
-                self.cut(connection, Disconnect::SessionRefused);
-            }
-            SessionEvent::Ended {
-                connection,
-                expired,
-                ..
-            } if expired => {
-                self.metrics.sessions_expired.fetch_add(1, Relaxed);
-                self.cut(connection, Disconnect::SessionExpired);
-            }
-            // A session that its own client closes gets an answer first.
-            SessionEvent::Ended { connection, .. } if connection != origin => {
-                self.cut(connection, Disconnect::SessionClosed);
-            }
-            _ => {}
-        }
-    }
-
-    fn cut(&self, connection: Connection, reason: Disconnect) {
-        if connection.server == self.server
-            && let Some(outbox) = self.outboxes.get(&connection.number)
-        {
-            outbox.cut(reason);
-        }
     }
 
     /// Whether an event that stands for changes nobody watched may be sent: the znode is gone, or

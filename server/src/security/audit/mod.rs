@@ -24,6 +24,7 @@ use std::thread::JoinHandle;
 use parking_lot::Mutex;
 use quorate_protocol::Zxid;
 
+pub(crate) use commands::Draft;
 pub use record::{Outcome, Record};
 
 use crate::config::{AuditConfig, Config};

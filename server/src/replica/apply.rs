@@ -1,0 +1,165 @@
+//! Applies committed entries: changes the state, fires watches and responds to this server's clients.
+//!
+//! Everything that only reports on entries is in [`super::observers`].
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use quorate_protocol::Zxid;
+use quorate_state::{Action, Applied, Command, Connection, Origin, Reply, SessionEvent, State};
+
+use super::checkpoints::Checkpoints;
+use super::events::{EVENTS_AT_ONCE, Watches};
+use super::observers::Observers;
+use super::outbox::Disconnect;
+use super::{Committed, Outcome, Replica};
+use crate::metrics::Tally;
+
+impl Replica {
+    /// Applies committed entries in log order, and records the outcomes of this server's own commands in `outcome`.
+    pub fn apply(&self, entries: impl IntoIterator<Item = Committed>, outcome: &mut Outcome) {
+        outcome.clear();
+        let now_us = self.clock.monotonic_us();
+        let entries: Vec<Committed> = entries.into_iter().collect();
+        let mut observers = Observers::new(self, &entries, now_us);
+        let mut tally = Tally::default();
+        let mut state = self.state.write();
+        let mut watches = self.lock_watches();
+        observers.begin(&state);
+        for entry in entries {
+            let (zxid, previous) = (entry.zxid, state.last_zxid());
+            if Checkpoints::is_one(previous) {
+                self.checkpoints.lock().note(previous, state.digest());
+            }
+            let Some(command) = entry.command else {
+                match &entry.configuration {
+                    None => state.skip(zxid),
+                    Some(configuration) => {
+                        let changes = state.configure(zxid, configuration);
+                        self.fire(&mut watches, zxid, &changes);
+                    }
+                }
+                observers.after_raft_entry(&entry, &state);
+                continue;
+            };
+            let origin = command.origin;
+            let observation = observers.before_command(&command, &state);
+            let applied = self.execute(&mut state, zxid, command, now_us);
+            observers.after_command(observation, (zxid, entry.term), &applied, &state);
+            if origin.connection.server == self.server && origin.connection.number != 0 {
+                if matches!(applied.reply, Reply::Void) {
+                    outcome.void.push(origin);
+                    continue;
+                }
+                outcome.applied.push(origin);
+            }
+            if let Reply::Kv(answer) = applied.reply {
+                let sequence = self.is_awaited(origin).then_some(origin.sequence);
+                self.kv.on_applied(&state, sequence, answer, now_us / 1000);
+                continue;
+            }
+            self.fire(&mut watches, zxid, &applied.changes);
+            let locked = (&*state, &mut *watches);
+            self.reply(locked, zxid, origin.connection, applied, now_us, &mut tally);
+        }
+        self.handshake_facts.update(&state);
+        self.kv.publish(&state);
+        if self.deliver(&mut watches, EVENTS_AT_ONCE) {
+            self.events_pending.notify_one();
+        }
+        drop(watches);
+        observers.unlock_and_finish(state, &tally);
+        self.applied.notify_waiters();
+    }
+
+    fn execute(&self, state: &mut State, zxid: Zxid, command: Command, now_us: u64) -> Applied {
+        // A connection of this server has already touched its session, when the request arrived.
+        if let Action::Write { session, .. } = &command.action
+            && command.origin.connection.server != self.server
+        {
+            self.sessions.touch(&[*session], now_us / 1000);
+        }
+        match self.is_awaited(command.origin) {
+            true => state.apply(zxid, command),
+            false => state.apply_unawaited(zxid, command),
+        }
+    }
+
+    /// Returns true if this process proposed the command for an etcd client.
+    fn is_awaited(&self, origin: Origin) -> bool {
+        origin.connection.server == self.server && origin.connection.number == self.kv_connection
+    }
+
+    /// Responds to the origin if it is a connection of this server, and closes the connections that a session event ends.
+    fn reply(
+        &self,
+        (state, watches): (&State, &mut Watches),
+        zxid: Zxid,
+        origin: Connection,
+        applied: Applied,
+        now_us: u64,
+        tally: &mut Tally,
+    ) {
+        if let Some(event) = applied.session {
+            self.on_session_event(event, origin);
+        }
+        if origin.server != self.server || origin.number == 0 {
+            return;
+        }
+        let Some(outbox) = self
+            .outboxes
+            .get(&origin.number)
+            .map(|entry| Arc::clone(&entry))
+        else {
+            return;
+        };
+        let mut responder = self.responder(state, Some(watches), &outbox, now_us, tally);
+        responder.give_reply(zxid, applied.reply);
+        responder.give_ready_replies();
+        outbox.signal(&mut responder.inner);
+        drop(responder);
+        self.limit_overflow(&outbox);
+    }
+
+    fn on_session_event(&self, event: SessionEvent, origin: Connection) {
+        self.sessions.on_event(&event, self.clock.monotonic_ms());
+        match event {
+            SessionEvent::Attached {
+                from: Some(from),
+                connection,
+                ..
+            } if from != connection => {
+                self.cut(from, Disconnect::SessionMoved);
+            }
+            SessionEvent::Ended {
+                connection,
+                expired,
+                ..
+            } if expired && origin.number != 0 => {
+                // An administrator's request. The client learns of it when it reconnects.
+                self.cut(connection, Disconnect::SessionRefused);
+            }
+            SessionEvent::Ended {
+                connection,
+                expired,
+                ..
+            } if expired => {
+                self.metrics.sessions_expired.fetch_add(1, Relaxed);
+                self.cut(connection, Disconnect::SessionExpired);
+            }
+            // A session that its own client closes gets a response first.
+            SessionEvent::Ended { connection, .. } if connection != origin => {
+                self.cut(connection, Disconnect::SessionClosed);
+            }
+            _ => {}
+        }
+    }
+
+    fn cut(&self, connection: Connection, reason: Disconnect) {
+        if connection.server == self.server
+            && let Some(outbox) = self.outboxes.get(&connection.number)
+        {
+            outbox.cut(reason);
+        }
+    }
+}
