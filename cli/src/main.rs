@@ -43,6 +43,7 @@ mod logging;
 mod online;
 mod platform;
 mod print;
+mod shared;
 mod supervisor;
 
 use std::fmt;
@@ -54,9 +55,10 @@ use clap::{FromArgMatches, Subcommand};
 use quorate_server::build;
 
 use crate::commands::{
-    admin, bootstrap, certs, check, completions, container, dev, etcd, export, import, log, manual,
+    admin, bootstrap, certs, check, completions, container, dev, etcd, export, log, manual,
     recover, serve, snapshot, zkserver,
 };
+use crate::online::import;
 
 /// How the process ends. Scripts and supervisors rely on these numbers: do not renumber.
 ///

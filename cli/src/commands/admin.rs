@@ -8,10 +8,10 @@ use std::time::Duration;
 use clap::value_parser;
 use serde_json::Value;
 
-use super::admin_port::{AdminPort, DEFAULT_LIMIT};
 use crate::Failure;
 use crate::online::Auth;
 use crate::print;
+use crate::shared::admin_port::{AdminPort, DEFAULT_LIMIT};
 
 const EXIT_CODES: &str = "Exit codes:\n  \
     0  success\n  \

@@ -15,9 +15,9 @@ use quorate_server::config::Config;
 use quorate_server::founding::{BootstrapError, write_bootstrap_marker};
 
 use self::endpoint::Status;
-use super::admin_port::{AdminPort, DEFAULT_LIMIT};
 use super::container;
 use super::serve::{self, Serve};
+use crate::shared::admin_port::{AdminPort, DEFAULT_LIMIT};
 use crate::{Exit, Failure, OrFail as _, print};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -21,8 +21,8 @@ use quorate_server::storage::StorageError;
 use serde::Serialize;
 use tracing_subscriber::filter::LevelFilter;
 
-use super::files::{self, Form, Place};
 use super::serve::{self, Serve};
+use crate::shared::files::{self, Form, Place};
 use crate::{Exit, Failure, jvm_flags, online, print};
 
 /// A verb of `check`, and perhaps the name of a folder.

@@ -14,9 +14,9 @@ use quorate_server::storage::file::sync_name;
 use quorate_server::takeover;
 use quorate_zookeeper_files::{Exported, SUBFOLDER, export};
 
-use super::files::{self, Place, Places};
-use super::past::When;
 use crate::print;
+use crate::shared::files::{self, Place, Places};
+use crate::shared::past::When;
 use crate::{Exit, Failure};
 
 /// The new files, until they are complete.

@@ -1,7 +1,6 @@
-//! One verb, one file.
+//! The commands that run a server or work on its files, one module for each.
 
 pub(crate) mod admin;
-pub(crate) mod admin_port;
 pub(crate) mod bootstrap;
 pub(crate) mod certs;
 pub(crate) mod check;
@@ -11,17 +10,9 @@ mod descriptors;
 pub(crate) mod dev;
 pub(crate) mod etcd;
 pub(crate) mod export;
-pub(crate) mod files;
-pub(crate) mod history_source;
-mod holdings;
-pub(crate) mod import;
-pub(crate) mod lines;
 pub(crate) mod log;
 pub(crate) mod manual;
-pub(crate) mod past;
-pub(crate) mod progress;
 pub(crate) mod recover;
 pub(crate) mod serve;
 pub(crate) mod snapshot;
-pub(crate) mod time;
 pub(crate) mod zkserver;

@@ -14,9 +14,9 @@ use quorate_server::random::SystemRandomness;
 use quorate_server::storage::DataDir;
 use serde::Serialize;
 
-use super::files::{self, Form, Place, Places};
-use super::holdings;
 use crate::print;
+use crate::shared::files::{self, Form, Place, Places};
+use crate::shared::holdings;
 use crate::{Exit, Failure};
 
 /// Recover from permanent quorum loss, using one server's data

@@ -8,15 +8,12 @@ mod save;
 mod verify;
 
 use std::fmt;
-use std::ops::ControlFlow;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use quorate_server::backup::{Archive, ArchiveError, Manifest, SaveError};
+use quorate_server::backup::Manifest;
 use serde::Serialize;
 
-use super::files;
-use super::holdings::When;
-use super::progress::{Line, bar};
+use crate::shared::holdings::When;
 use crate::{Exit, Failure};
 
 /// Back up a server's data, verify a backup, or restore one
@@ -44,24 +41,6 @@ struct Backup<'a> {
     manifest: &'a Manifest,
 }
 
-pub(crate) fn not_saved(error: SaveError) -> Failure {
-    if let SaveError::Storage(error) = error {
-        return files::unusable(error);
-    }
-    let exit = match &error {
-        SaveError::Exists { .. } => Exit::Usage,
-        SaveError::Nobodys { .. } | SaveError::Joining { .. } | SaveError::Storage(_) => {
-            Exit::DataDirectory
-        }
-        SaveError::Busy { .. }
-        | SaveError::NoRoom { .. }
-        | SaveError::Write { .. }
-        | SaveError::ReadBack(_)
-        | SaveError::Stopped => Exit::Other,
-    };
-    Failure::new(exit, error)
-}
-
 /// A backup in one line.
 struct Words<'a>(&'a Manifest);
 
@@ -82,17 +61,4 @@ impl fmt::Display for Words<'_> {
             files.iter().map(|file| file.stored).sum::<u64>()
         )
     }
-}
-
-/// Opens a backup and compares its checksums.
-pub(crate) fn open(path: &Path) -> Result<Archive, Failure> {
-    let unusable = |error: ArchiveError| Failure::new(Exit::DataDirectory, error);
-    let archive = Archive::open(path).map_err(unusable)?;
-    let mut line = Line::new();
-    let checked = archive.check(&mut |progress| {
-        line.show(|| bar("checking", progress));
-        ControlFlow::Continue(())
-    });
-    checked.map_err(unusable)?;
-    Ok(archive)
 }

@@ -11,10 +11,10 @@ use quorate_state::StateView;
 
 use super::cluster::glance::glance;
 use super::connection::Options;
+use super::import::import_text;
 use super::{contexts, znode};
 use crate::Exit;
-use crate::commands::import::import_text;
-use crate::commands::lines;
+use crate::shared::lines;
 
 /// How long a server of a context may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -10,30 +10,30 @@ mod connection;
 pub(crate) mod console;
 mod contexts;
 mod contexts_command;
-pub(crate) mod counters;
+mod counters;
 mod ending;
 mod ensemble;
-pub(crate) mod etcd;
+mod etcd;
 mod failure;
+pub(crate) mod import;
 mod lock;
 mod output;
 mod shell;
 mod signals;
-pub(crate) mod suggest;
+mod suggest;
 mod throttle;
 mod ticket;
 mod verb;
 mod verbs;
-pub(crate) mod writes;
+mod writes;
 mod znode;
 
 use std::ffi::OsString;
 
 use clap::{Arg, ArgMatches, Args, Command};
 
-pub(crate) use self::browse::{below, is_system, relative};
-pub(crate) use self::cli::Cli;
-use self::cli::Shared;
+use self::browse::{below, is_system, relative};
+use self::cli::{Cli, Shared};
 use self::cluster::perf;
 pub(crate) use self::cluster::perf::Perf;
 pub(crate) use self::contexts::Auth;
@@ -102,7 +102,7 @@ pub(crate) fn run_perf(given: &Perf, matches: &ArgMatches) -> Result<Exit, Failu
 }
 
 /// Runs what asks servers, and ends its session.
-pub(crate) fn with_session<T, E: From<Failure>>(
+fn with_session<T, E: From<Failure>>(
     matches: &ArgMatches,
     work: impl AsyncFnOnce(&Cli) -> Result<T, E>,
 ) -> Result<T, E> {
@@ -124,7 +124,7 @@ pub(crate) fn with_session<T, E: From<Failure>>(
 }
 
 /// Whether servers are named by arguments, the environment or a context, so that the default does not count.
-pub(crate) fn names_servers(matches: &ArgMatches) -> Result<bool, Failure> {
+fn names_servers(matches: &ArgMatches) -> Result<bool, Failure> {
     let is_given = |name| matches.value_source(name).is_some();
     Ok(is_given("server") || is_given("context") || contexts::current()?.server.is_some())
 }

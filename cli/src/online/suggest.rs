@@ -5,6 +5,7 @@ use quorate_protocol::ZnodePath;
 
 use super::output::escaped;
 use crate::Failure;
+use crate::shared::spelling::nearest;
 
 /// Among more siblings nobody looks for a name.
 const SIBLINGS_MAX: i32 = 10_000;
@@ -94,38 +95,9 @@ async fn nearest_child(client: &Client, parent: &str, name: &str) -> Option<Stri
     nearest(name, names)
 }
 
-/// The name that a slip of the finger or two makes this one. Of several the first in their order.
-pub(crate) fn nearest(name: &str, names: impl IntoIterator<Item = String>) -> Option<String> {
-    let name = name.to_lowercase();
-    let distance = |other: &str| {
-        let distance = strsim::damerau_levenshtein(&name, &other.to_lowercase());
-        let length = name.chars().count().max(other.chars().count());
-        (distance * 3 <= length).then_some(distance)
-    };
-    let near = names
-        .into_iter()
-        .filter_map(|other| Some((distance(&other)?, other)));
-    near.min().map(|(_, other)| other)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_name_with_a_slip_in_it_is_recognised_and_another_one_is_not() {
-        let names = || ["config", "Locks", "a", "services"].map(str::to_owned);
-        for (name, expected) in [
-            ("confg", Some("config")),
-            ("cnofig", Some("config")),
-            ("locks", Some("Locks")),
-            ("service", Some("services")),
-            ("b", None),
-            ("workers", None),
-        ] {
-            assert_eq!(nearest(name, names()).as_deref(), expected, "{name}");
-        }
-    }
 
     #[test]
     fn a_path_typed_like_a_file_becomes_one_of_a_znode() {

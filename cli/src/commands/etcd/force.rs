@@ -14,7 +14,7 @@ use quorate_server::storage::file::replace;
 
 use super::flags::Flags;
 use super::members::{forget_saved, has_prepared_data, log_dir};
-use crate::commands::files::{Places, unusable};
+use crate::shared::files::{Places, unusable};
 use crate::{Exit, Failure, OrFail as _};
 
 pub(super) const FLAG: &str = "force-new-cluster";

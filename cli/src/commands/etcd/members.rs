@@ -18,8 +18,8 @@ use quorate_server::storage::file::replace;
 
 use super::flags::Flags;
 use super::settings::{self, PeerUrls, Url};
-use crate::commands::files::unusable;
 use crate::commands::serve::Signals;
+use crate::shared::files::unusable;
 use crate::{Exit, Failure, OrFail as _};
 
 /// The saved lines. While they lack a member, the server keeps a complete list in `members.cfg.members`.

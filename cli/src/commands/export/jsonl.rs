@@ -9,10 +9,10 @@ use quorate_protocol::ZnodePath;
 use quorate_server::locks::ETCD_PREFIX;
 use quorate_server::storage::file::sync_name;
 
-use super::super::{lines, past};
 use super::{Export, keys};
 use crate::Failure;
 use crate::print;
+use crate::shared::{lines, past};
 
 pub(super) fn run(given: &Export) -> Result<(), Failure> {
     let (top, prefix) = (&given.path, given.path.strip_prefix(ETCD_PREFIX));

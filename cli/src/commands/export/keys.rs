@@ -8,7 +8,7 @@ use quorate_state::State;
 use quorate_state::kv::Keys;
 use serde_json::{Value, json};
 
-use super::super::lines::{Hex, readable};
+use crate::shared::lines::{Hex, readable};
 
 /// Writes a header, and one line for each key with the prefix. Writes nothing if there is no such key. Returns their number.
 pub(super) fn write(state: &State, prefix: &str, out: &mut dyn Write) -> io::Result<u64> {

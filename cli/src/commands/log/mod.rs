@@ -19,9 +19,9 @@ use quorate_server::storage::log::inspect::{Batch, Item};
 use quorate_server::storage::log::{EntryId, LogEntry, LogState, SavedVote};
 use serde::Serialize;
 
-use super::files::{self, Form, Place, Places};
-use super::{past, snapshot};
 use crate::print;
+use crate::shared::files::{self, Form, Place, Places};
+use crate::shared::{backups, past};
 use crate::{Exit, Failure};
 
 /// Inspect write-ahead logs
@@ -158,7 +158,7 @@ fn readable(place: &Place) -> Result<Folders, Failure> {
     match Folders::lock(&places.data, &places.log) {
         Err(StorageError::Locked { .. }) => {
             let source =
-                backup::Source::open(&places.beside_a_server()?).map_err(snapshot::not_saved)?;
+                backup::Source::open(&places.beside_a_server()?).map_err(backups::not_saved)?;
             source.folders().map_err(files::unusable)
         }
         locked => locked.map_err(files::unusable),

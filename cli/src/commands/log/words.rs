@@ -10,7 +10,7 @@ use quorate_server::offline::replay::{self, Contents};
 use quorate_server::storage::log::LogEntry;
 use quorate_state::{Action, Command, Write};
 
-use super::super::past::time_text;
+use crate::shared::past::time_text;
 
 /// The line without its end.
 pub(super) fn line(entry: &LogEntry, zxids: Option<ZxidBase>) -> String {

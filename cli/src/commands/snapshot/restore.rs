@@ -17,9 +17,9 @@ use quorate_server::storage::DataDir;
 use quorate_state::State;
 use serde::Serialize;
 
-use super::super::files::{self, Form, Place, Places};
-use super::super::{holdings, past};
-use super::open;
+use crate::shared::backups::open;
+use crate::shared::files::{self, Form, Place, Places};
+use crate::shared::{holdings, past};
 use crate::{Exit, Failure, OrFail as _, print};
 
 /// Without any known time, the new zxids and revisions allow for a day of writes.

@@ -10,11 +10,12 @@ use quorate_server::clock::{Clock, SystemClock};
 use quorate_server::offline::Folders;
 use quorate_server::storage::StorageError;
 
-use super::super::admin_port::AdminPort;
-use super::super::files::{self, Form, Place};
-use super::super::progress::{Line, bar};
-use super::{Backup, Words, not_saved};
+use super::{Backup, Words};
 use crate::online::Auth;
+use crate::shared::admin_port::AdminPort;
+use crate::shared::backups::not_saved;
+use crate::shared::files::{self, Form, Place};
+use crate::shared::progress::{Line, bar};
 use crate::{Failure, print};
 
 /// A local server that does not respond within this time is backed up from its files.

@@ -6,9 +6,10 @@ use quorate_server::founding::{Holdings, Legacy, StoreSummary};
 use quorate_server::offline::check::{Report, check};
 use serde::Serialize;
 
-use super::super::files::{self, Form};
-use super::super::{holdings, past};
-use super::{Backup, Words, open};
+use super::{Backup, Words};
+use crate::shared::backups::open;
+use crate::shared::files::{self, Form};
+use crate::shared::{holdings, past};
 use crate::{Exit, Failure, OrFail as _, print};
 
 /// Check that a backup can be restored, or that an archive is complete

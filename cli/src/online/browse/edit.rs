@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use super::arguments::path_of;
 use super::walk::name;
 use super::{apart, words};
-use crate::commands::lines::readable;
 use crate::online::verb::*;
+use crate::shared::lines::readable;
 
 /// An editor that ends sooner has left the work to another process.
 const TOO_SOON: Duration = Duration::from_millis(500);

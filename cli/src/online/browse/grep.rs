@@ -9,8 +9,8 @@ use super::lines::Lines;
 use super::pattern;
 use super::walk::Walk;
 use super::words;
-use crate::commands::lines::readable;
 use crate::online::verb::*;
+use crate::shared::lines::readable;
 
 /// Search znode data for lines that match a pattern
 #[derive(clap::Args)]

@@ -7,8 +7,8 @@ use super::entry::Entry;
 use super::lines::Lines;
 use super::walk::{Walk, Znode};
 use super::words;
-use crate::commands::lines::readable;
 use crate::online::verb::*;
+use crate::shared::lines::readable;
 
 /// Of each znode, unless all are wanted.
 const CHILDREN_MAX: usize = 100;

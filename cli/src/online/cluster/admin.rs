@@ -4,8 +4,8 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::commands::admin_port::{AdminPort, DEFAULT_LIMIT};
 use crate::online::verb::*;
+use crate::shared::admin_port::{AdminPort, DEFAULT_LIMIT};
 
 /// `place` is the value of `--admin`.
 pub(in crate::online) async fn ask(

@@ -13,8 +13,8 @@ use super::admin::ask;
 use super::connections;
 use super::survey::{Survey, survey};
 use super::words::hexadecimal;
-use crate::commands::lines::Hex;
 use crate::online::verb::*;
+use crate::shared::lines::Hex;
 
 /// List client sessions, or end or close one
 #[derive(clap::Args)]

@@ -7,8 +7,8 @@ use super::digests;
 use super::health::round_ms;
 use super::survey::{Asker, Server, Survey, survey};
 use super::words::Said;
-use crate::commands::lines::Hex;
 use crate::online::verb::*;
+use crate::shared::lines::Hex;
 
 /// `srvr` is always allowed, the others if the whitelist has them.
 pub(super) const WORDS: &[&str] = &["srvr", "conf", "hash", "mntr"];

@@ -59,7 +59,7 @@ pub(crate) struct Who {
 }
 
 fn parse_moment(text: &str) -> Result<i64, String> {
-    crate::commands::time::parse_time(text, SystemTime::now())
+    crate::shared::time::parse_time(text, SystemTime::now())
 }
 
 pub(crate) async fn run(cli: &Cli, given: &Who) -> Result<(), Failure> {

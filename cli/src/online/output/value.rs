@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use quorate_client::Stat;
 use serde::Serialize;
 
-use crate::commands::lines::{Hex, LAST_MS, readable, time};
+use crate::shared::lines::{Hex, LAST_MS, readable, time};
 
 /// The fields of a stat, for a record that has it flattened.
 #[derive(Clone, Debug, Serialize)]

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::commands::progress;
 use crate::online::lock::scan::scan;
 use crate::online::verb::*;
+use crate::shared::progress;
 
 /// What servers need for themselves.
 const SYSTEM: [&str; 3] = ["/zookeeper", "/zookeeper/quota", "/zookeeper/config"];

@@ -1,8 +1,8 @@
 //! `quorate stat`
 
 use super::{Record, records};
-use crate::commands::lines::Hex;
 use crate::online::verb::*;
+use crate::shared::lines::Hex;
 
 /// With what they mean, in the order of [`fields`].
 #[rustfmt::skip]

@@ -14,10 +14,10 @@ use super::denied::Denied;
 use super::servers::Sessions;
 use super::walk::{Walk, below, relative};
 use super::words;
-use crate::commands::progress;
 use crate::online::counters::Budget;
 use crate::online::verb::*;
 use crate::online::writes::Written;
+use crate::shared::progress;
 
 /// Copy a subtree, within an ensemble or to another one
 #[derive(clap::Args)]

@@ -7,8 +7,8 @@ use similar::TextDiff;
 
 use super::super::words;
 use super::side::Item;
-use crate::commands::lines::readable;
 use crate::online::verb::*;
+use crate::shared::lines::readable;
 
 /// Longer texts are compared roughly.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -11,9 +11,9 @@ use super::denied::Denied;
 use super::lines::Lines;
 use super::servers::Sessions;
 use super::walk::in_order;
-use crate::commands::past::When;
 use crate::online::contexts::unless_empty;
 use crate::online::verb::*;
+use crate::shared::past::When;
 
 /// Compare two subtrees or key prefixes, from ensembles, export files or a past moment
 #[derive(clap::Args)]

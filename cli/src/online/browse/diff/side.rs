@@ -13,10 +13,10 @@ use quorate_state::kv::Keys;
 use super::super::arguments::path_of;
 use super::super::contents::Contents;
 use super::super::walk::{Walk, in_order, relative};
-use crate::commands::lines::{self, Reader, entry_text};
-use crate::commands::past;
 use crate::online::etcd::Etcd;
 use crate::online::verb::*;
+use crate::shared::lines::{self, Reader, entry_text};
+use crate::shared::past;
 
 /// What can be known of a znode's kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -19,11 +19,11 @@ use quorate_server::repair::history::{Moment, Record, Sequel};
 
 use self::report::{NAMED_MAX, Outcome, Progress, Step, summarize};
 use super::arguments::path_of;
-use crate::commands::history_source::HistorySource;
-use crate::commands::past::{self, When};
 use crate::online::contexts::unless_empty;
 use crate::online::counters::Budget;
 use crate::online::verb::*;
+use crate::shared::history_source::HistorySource;
+use crate::shared::past::{self, When};
 
 /// Restore a subtree or a key prefix to a past moment, in a running ensemble
 #[derive(clap::Args)]

@@ -2,8 +2,8 @@
 
 use quorate_server::repair::history::{Chain, Incident};
 
-use crate::commands::past;
 use crate::online::verb::*;
+use crate::shared::past;
 
 #[derive(Debug, Serialize)]
 struct Event {

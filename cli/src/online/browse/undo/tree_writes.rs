@@ -12,10 +12,10 @@ use quorate_state::{Numbers, ZnodeKind};
 
 use super::report::{Progress, RACED};
 use super::tree_plan::{Carry, Old, Plan, Restore, is_same_acl};
-use crate::commands::progress::Line;
 use crate::online::counters::{self, OPERATION_BYTES, TRANSACTION_BYTES};
 use crate::online::throttle::unthrottled;
 use crate::online::verb::*;
+use crate::shared::progress::Line;
 
 /// A stat that matches any znode.
 const ANY: Stat = Stat {

@@ -4,8 +4,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use quorate_client::{AclEntry, Perms};
 
-use crate::commands::lines::parse_acl;
 use crate::online::verb::*;
+use crate::shared::lines::parse_acl;
 
 /// A digest has at least as many bytes, whatever algorithm servers are told to use.
 const DIGEST_BYTES_MIN: usize = 16;
@@ -85,7 +85,7 @@ pub(in super::super) fn identity(text: &str) -> (String, Perms) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::lines::entry_text;
+    use crate::shared::lines::entry_text;
 
     fn read(word: &str) -> Result<Vec<String>, String> {
         let entries = entries([&word.to_owned()]);

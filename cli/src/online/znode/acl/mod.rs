@@ -8,9 +8,9 @@ use quorate_client::{AclEntry, Perms};
 use self::digest::Digest;
 pub(in crate::online) use self::entry::entries;
 pub(super) use self::entry::identity;
-use crate::commands::lines::entry_text;
 use crate::online::is_system;
 use crate::online::verb::*;
+use crate::shared::lines::entry_text;
 
 /// Writes under way at a time.
 const PIPELINED: usize = 256;

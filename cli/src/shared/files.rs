@@ -18,7 +18,7 @@ use rustix::process::geteuid;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::online::suggest::nearest;
+use super::spelling::nearest;
 use crate::{Exit, Failure, OrFail as _};
 
 /// Whose files a command is about.

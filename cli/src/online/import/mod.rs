@@ -11,11 +11,11 @@ use std::path::PathBuf;
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 
-pub(crate) use self::ensemble::import_text;
-use super::lines::{LineError, Reader};
+pub(super) use self::ensemble::import_text;
 use crate::Failure;
 use crate::online::counters::Budget;
 use crate::online::{etcd, names_servers, with_session};
+use crate::shared::lines::{LineError, Reader};
 
 /// Import a JSON Lines export, or migrate the keys of a running etcd
 #[derive(clap::Args)]

@@ -10,11 +10,11 @@ use quorate_server::clock::SystemClock;
 use quorate_server::random::SystemRandomness;
 use quorate_state::{AclId, State, StateBuilder, StoredZnode, ZnodeKind};
 
-use super::super::files::Places;
-use super::super::lines::{Line, LineError, Reader, bad};
-use super::super::{holdings, progress};
 use super::{Import, ImportError, missing_upto};
 use crate::print;
+use crate::shared::files::Places;
+use crate::shared::lines::{Line, LineError, Reader, bad};
+use crate::shared::{holdings, progress};
 use crate::{Exit, OrFail as _};
 
 /// Session ids are made of zxids, of which they have room for 56 bits.

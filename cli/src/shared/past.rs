@@ -14,7 +14,7 @@ use quorate_state::State;
 
 use super::files::{self, Places};
 use super::time::parse_time;
-use super::{lines, snapshot};
+use super::{backups, lines};
 use crate::{Exit, Failure};
 
 /// Where a tar file says that it is one, and how.
@@ -63,7 +63,7 @@ pub(crate) fn is_only_archive(place: &Path) -> bool {
 /// The files of a backup, or of a server that may be running.
 pub(crate) fn folders(place: &Path, log_dir: Option<&Path>) -> Result<Folders, Failure> {
     if is_backup(place) {
-        return snapshot::open(place)?.folders().map_err(files::unusable);
+        return backups::open(place)?.folders().map_err(files::unusable);
     }
     let places = Places::find(place, log_dir)?;
     files::refuse_old(&places, None)?;
@@ -142,7 +142,7 @@ pub(crate) fn failure(error: HistoryError) -> Failure {
         HistoryError::Gap { .. } => Failure::new(Exit::NotFound, error),
         HistoryError::SeveralEnsembles { .. } => Failure::new(Exit::Usage, error),
         HistoryError::Transfer { .. } => Failure::new(Exit::Unavailable, error),
-        HistoryError::Source(error) => snapshot::not_saved(error),
+        HistoryError::Source(error) => backups::not_saved(error),
         HistoryError::Storage(error) => files::unusable(error),
         error => Failure::new(Exit::DataDirectory, error),
     }

@@ -9,13 +9,13 @@ use quorate_protocol::AclEntry;
 use quorate_state::ZnodeKind;
 use tokio::sync::mpsc;
 
-use super::super::lines::{Line, LineError, Reader, bad};
-use super::super::progress;
 use super::{Import, ImportError, missing_upto};
 use crate::online::counters::{Budget, Counters};
 use crate::online::writes::{Writes, Written};
 use crate::online::{Cli, below, relative, with_session};
 use crate::print;
+use crate::shared::lines::{Line, LineError, Reader, bad};
+use crate::shared::progress;
 use crate::{Exit, Failure, OrFail as _};
 
 /// Lines that are not written.
