@@ -19,13 +19,6 @@ use super::{exposure, half_done};
 use crate::storage::DataDir;
 
 const SUPER_DIGEST: &str = "DigestAuthenticationProvider.superDigest";
-/// ZooKeeper's default for a file without a value.
-const TICK_MS_IN_FILE: u32 = 3000;
-/// The value in ZooKeeper's sample file, which is the usual first configuration.
-const TICK_MS_ALONE: u32 = 2000;
-const REQUEST_BYTES: u64 = 64 << 20;
-const OUTBOX_BYTES: u64 = 16 << 20;
-const ANSWER_BYTES: u64 = 64 << 20;
 
 /// `file` is the `zoo.cfg`, if there was one: some defaults depend on it.
 pub(super) fn check(
@@ -46,12 +39,9 @@ pub(super) fn check(
             plain
         }
     };
-    let request_bytes = at_least_a_frame(&set, "quorate.requestBytesMax", REQUEST_BYTES)?;
-    let outbox_bytes = at_least_a_frame(&set, "quorate.outboxBytesMax", OUTBOX_BYTES)?;
-    let tick_ms = set.set_number("tickTime").unwrap_or(match file {
-        Some(_) => TICK_MS_IN_FILE,
-        None => TICK_MS_ALONE,
-    });
+    let request_bytes = at_least_a_frame(&set, "quorate.requestBytesMax")?;
+    let outbox_bytes = at_least_a_frame(&set, "quorate.outboxBytesMax")?;
+    let tick_ms = set.number("tickTime");
     let (session_timeout_min_ms, session_timeout_max_ms) = session_timeouts(&set, tick_ms)?;
     let authentication = AuthenticationConfig::new(&mut set, &tls)?;
     let requests_outstanding_max = set.number("globalOutstandingLimit");
@@ -72,11 +62,7 @@ pub(super) fn check(
         client_address,
         client_listen_backlog: set.limit("clientPortListenBacklog"),
         client_handshake_timeout_ms: set.number("nio.sessionlessCnxnTimeout"),
-        connections_per_address_max: match (set.last("maxClientCnxns"), set.last("etcdPort")) {
-            (Some(_), _) => set.limit("maxClientCnxns"),
-            (None, Some(_)) => NonZeroU32::new(20_000),
-            (None, None) => NonZeroU32::new(60),
-        },
+        connections_per_address_max: set.limit("maxClientCnxns"),
         connections_max: set.limit("maxCnxns"),
         frame_bytes_max: set.number("jute.maxbuffer"),
         requests_outstanding_max,
@@ -85,7 +71,7 @@ pub(super) fn check(
             .unwrap_or((requests_outstanding_max / 4).max(1)),
         request_bytes_outstanding_max: request_bytes,
         outbox_bytes_max: outbox_bytes,
-        answer_bytes_max: at_least_a_frame(&set, "quorate.answerBytesMax", ANSWER_BYTES)?,
+        answer_bytes_max: at_least_a_frame(&set, "quorate.answerBytesMax")?,
         recursive_delete_max: set.number("quorate.recursiveDeleteMax"),
         history_bytes: set.number("quorate.historyBytes"),
         extended_writes: set.is("quorate.extendedWrites"),
@@ -314,12 +300,13 @@ fn client_address(
         }
         _ => None,
     };
-    let address = match (host, file) {
-        (Some((host, place)), _) => resolve(host, place)?,
-        (None, Some(_)) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-        (None, None) if listed.is_some() => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-        // Without a file, nothing asks for the server to be reachable from outside.
-        (None, None) => IpAddr::V4(Ipv4Addr::LOCALHOST),
+    let address = match host {
+        Some((host, place)) => resolve(host, place)?,
+        None if listed.is_some() => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+        None => resolve(
+            &set.text("clientPortAddress"),
+            &set.place("clientPortAddress"),
+        )?,
     };
     Ok(SocketAddr::new(address, port))
 }
@@ -398,10 +385,10 @@ pub(super) fn preferred(addresses: &[IpAddr]) -> Option<IpAddr> {
 }
 
 /// The default grows with the frame size. A configured value has to be at least as large.
-fn at_least_a_frame(set: &Settings, key: &'static str, default: u64) -> Result<u64, ConfigError> {
+fn at_least_a_frame(set: &Settings, key: &'static str) -> Result<u64, ConfigError> {
     let frame_bytes: u32 = set.number("jute.maxbuffer");
     match set.set_number(key) {
-        None => Ok(default.max(u64::from(frame_bytes) * 4)),
+        None => Ok(set.number::<u64>(key).max(u64::from(frame_bytes) * 4)),
         Some(bytes) if bytes >= u64::from(frame_bytes) => Ok(bytes),
         Some(bytes) => Err(ConfigError::BelowFrame {
             place: set.place(key),

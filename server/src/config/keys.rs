@@ -1,40 +1,47 @@
-//! Every key of `zoo.cfg`, once: its names, what it takes, its default and its meaning.
+//! The one declaration of each setting: its key, flag, variable, type, default and help.
 //!
-//! All that is done about a key comes from here: how its line is checked, which key a misspelt one was meant to be,
-//! and the tables of `docs/configuration.md`, which a test writes. Sources: ZooKeeper's administrator's guide of 3.9,
-//! "Configuration Parameters", and its sample `zoo.cfg`s.
+//! Parsing, spelling corrections, the flags of `quorate serve` and the tables of `docs/configuration.md` are all derived
+//! from it. Sources: ZooKeeper's administrator's guide of 3.9, "Configuration Parameters", and its sample `zoo.cfg`s.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use super::error::Place;
+use super::flags::Flag;
 use super::kind::{BYTES_MAX, I32_MAX, I32_MIN, Kind, Kind::*, Value, idle};
 use super::properties::Entry;
 use super::{admin, authentication, etcd, monitoring, path, placement, throttling, tls, value};
 
-/// A row of the manual.
+/// The condition for [`Key::default_with`] that the server has a configuration file.
+pub(super) const ZOO_CFG: &str = "zoo.cfg";
+
+/// A setting, and its row in the manual.
 pub(super) struct Key {
-    /// With spaces between: keys, without ZooKeeper's prefix for system properties, and the flag and the variable of
-    /// `quorate serve`. Several keys are settings of their own that are alike. `superUser.N` and `kerberos.*` are all
-    /// that begin so.
+    /// Space-separated keys, without ZooKeeper's prefix for system properties. Several keys are separate settings
+    /// that share a description. `superUser.N` and `kerberos.*` match every key with that prefix.
     pub(super) names: &'static str,
     pub(super) kind: Kind,
     /// As in a file; or in words, where `check` works it out.
     pub(super) default: &'static str,
+    /// A condition, and the default that applies instead if it holds.
+    pub(super) conditional_default: Option<(&'static str, &'static str)>,
+    /// Markdown for the manual, and the source of the flag's help.
     pub(super) meaning: &'static str,
+    pub(super) flag: Option<Flag>,
     /// It gives people more access to the data, and so counts only as it is written: ZooKeeper has ignored what was
     /// not, and kept them out.
     pub(super) grants: bool,
 }
 
 const fn key(names: &'static str, kind: Kind, default: &'static str, meaning: &'static str) -> Key {
-    let grants = false;
     Key {
         names,
         kind,
         default,
+        conditional_default: None,
         meaning,
-        grants,
+        flag: None,
+        grants: false,
     }
 }
 
@@ -61,10 +68,12 @@ const fn ignored(names: &'static str, why: &'static str) -> Key {
 pub(super) const TABLES: &[&[Key]] = &[
     // Files.
     &[
-        key("dataDir --data-dir QUORATE_DATA_DIR", Path, "`quorate-data`; required in a file",
-            "Directory for snapshots and `myid`."),
-        key("dataLogDir --data-log-dir QUORATE_DATA_LOG_DIR", Path, "same as `dataDir`",
-            "Directory for the write-ahead log."),
+        key("dataDir", Path, "`quorate-data`; required in `zoo.cfg`",
+            "Directory for snapshots and `myid`.")
+            .flag("Storage", "data-dir", "DIR", "QUORATE_DATA_DIR"),
+        key("dataLogDir", Path, "same as `dataDir`",
+            "Directory for the write-ahead log.")
+            .flag("Storage", "data-log-dir", "DIR", "QUORATE_DATA_LOG_DIR"),
         key("datadir.autocreate", Switch, "true",
             "With `false` (or the variable `ZOO_DATADIR_AUTOCREATE_DISABLE=1`), the server refuses to start in a \
              `dataDir` or `dataLogDir` that no server has used, which catches an unmounted volume. A `version-2` \
@@ -73,41 +82,44 @@ pub(super) const TABLES: &[&[Key]] = &[
             "With `false`, a server without data does not bootstrap a new ensemble; it can only join an existing \
              one. `quorate bootstrap` writes a one-time marker (the file `initialize` beside `myid`) that \
              permits one bootstrap. Recommended in production: see [deployment](guides/deploy.md)."),
-        key("quorate.ignoreZookeeperData --ignore-zookeeper-data QUORATE_IGNORE_ZOOKEEPER_DATA", Switch, "false",
+        key("quorate.ignoreZookeeperData", Switch, "false",
             "Start with an empty tree instead of [migrating ZooKeeper's data](coming-from-zookeeper.md). \
-             ZooKeeper's files are not modified."),
+             ZooKeeper's files are not modified.")
+            .flag("Storage", "ignore-zookeeper-data", "", "QUORATE_IGNORE_ZOOKEEPER_DATA"),
         key("quorate.ignoreMissingZookeeperLog", Switch, "false",
             "Migrate from ZooKeeper's snapshots alone when its transaction log is not found. Writes after the \
              last snapshot are lost."),
-        key("quorate.logSegmentBytes --log-segment-bytes QUORATE_LOG_SEGMENT_BYTES",
-            Of(value::segment_bytes), "67108864",
-            "Size of a log segment in bytes, from 1 MiB to 4 GiB."),
+        key("quorate.logSegmentBytes", Of(value::segment_bytes), "67108864",
+            "Size of a log segment in bytes, from 1 MiB to 4 GiB.")
+            .flag("Log and snapshots", "log-segment-bytes", "BYTES", "QUORATE_LOG_SEGMENT_BYTES"),
         key("preAllocSize", Of(value::segment_kib), "",
             "Size of a log segment in KiB; ZooKeeper's equivalent of `quorate.logSegmentBytes`."),
-        key("snapCount --snapshot-entries QUORATE_SNAPSHOT_ENTRIES",
-            AtLeast(0, I32_MAX, 2, "the minimum number of entries between snapshots"), "1000000",
-            "Take a snapshot after this many log entries. The minimum is 2."),
-        key("quorate.snapshotLogBytes --snapshot-log-bytes QUORATE_SNAPSHOT_LOG_BYTES",
-            Number(-BYTES_MAX, BYTES_MAX), "268435456",
-            "Take a snapshot after this many bytes of log. 0 disables this trigger."),
+        key("snapCount", AtLeast(0, I32_MAX, 2, "the minimum number of entries between snapshots"), "1000000",
+            "Take a snapshot after this many log entries. The minimum is 2.")
+            .flag("Log and snapshots", "snapshot-entries", "N", "QUORATE_SNAPSHOT_ENTRIES"),
+        key("quorate.snapshotLogBytes", Number(-BYTES_MAX, BYTES_MAX), "268435456",
+            "Take a snapshot after this many bytes of log. 0 disables this trigger.")
+            .flag("Log and snapshots", "snapshot-log-bytes", "BYTES", "QUORATE_SNAPSHOT_LOG_BYTES"),
         key("snapSizeLimitInKb", Of(value::kib), "", "ZooKeeper's equivalent of `quorate.snapshotLogBytes`, in KiB."),
         key("quorate.snapshotIntervalMs", Number(-BYTES_MAX, BYTES_MAX), "86400000",
             "Take a snapshot after this many milliseconds if anything was written. 0 disables this trigger."),
-        key("autopurge.snapRetainCount --snapshots-kept QUORATE_SNAPSHOTS_KEPT",
-            AtLeast(I32_MIN, I32_MAX, 3, "the minimum number of snapshots to keep"), "3",
-            "Number of snapshots to keep, along with the log since the oldest of them. The minimum is 3."),
+        key("autopurge.snapRetainCount", AtLeast(I32_MIN, I32_MAX, 3, "the minimum number of snapshots to keep"), "3",
+            "Number of snapshots to keep, along with the log since the oldest of them. The minimum is 3.")
+            .flag("Log and snapshots", "snapshots-kept", "N", "QUORATE_SNAPSHOTS_KEPT"),
         key("autopurge.purgeInterval", Of(value::interval), "1",
             "0 keeps all snapshots and logs. With any other value, old ones are deleted as soon as a newer \
              snapshot is on disk."),
-        key("quorate.backupDir --backup-dir QUORATE_BACKUP_DIR", Path, "",
+        key("quorate.backupDir", Path, "",
             "Directory for [scheduled backups](guides/backup.md#scheduled-backups). Setting it enables them. The \
-             directory must exist."),
+             directory must exist.")
+            .flag("Backups", "backup-dir", "DIR", "QUORATE_BACKUP_DIR"),
         // More often, there would hardly be time for anything else.
-        key("quorate.backupIntervalMs --backup-interval-ms QUORATE_BACKUP_INTERVAL_MS",
-            Number(1000, BYTES_MAX), "86400000",
-            "Milliseconds between scheduled backups. The minimum is 1000."),
-        key("quorate.backupsKept --backups-kept QUORATE_BACKUPS_KEPT", Number(1, I32_MAX), "7",
-            "Number of this server's most recent backups to keep in `quorate.backupDir`."),
+        key("quorate.backupIntervalMs", Number(1000, BYTES_MAX), "86400000",
+            "Milliseconds between scheduled backups. The minimum is 1000.")
+            .flag("Backups", "backup-interval-ms", "MS", "QUORATE_BACKUP_INTERVAL_MS"),
+        key("quorate.backupsKept", Number(1, I32_MAX), "7",
+            "Number of this server's most recent backups to keep in `quorate.backupDir`.")
+            .flag("Backups", "backups-kept", "N", "QUORATE_BACKUPS_KEPT"),
         key("quorate.backupHistory", Switch, "false",
             "Include the log in scheduled backups, so that they [contain past moments](guides/backup.md#what-a-backup-contains)."),
         key("quorate.historyHours", Number(0, I32_MAX), "0",
@@ -123,11 +135,16 @@ pub(super) const TABLES: &[&[Key]] = &[
     ],
     // Client port.
     &[
-        key("clientPort --client-port QUORATE_CLIENT_PORT_NUMBER", Of(value::client_port), "2181; required in a file",
-            "Port for ZooKeeper clients. As a flag or variable, 0 selects any free port."),
-        key("clientPortAddress --client-address QUORATE_CLIENT_ADDRESS", Host, "127.0.0.1; 0.0.0.0 with a file",
+        // Kubernetes sets QUORATE_CLIENT_PORT to a URL wherever a service is called quorate-client, hence `_NUMBER` in
+        // the variables for ports.
+        key("clientPort", Of(value::client_port), "2181; required in `zoo.cfg`",
+            "Port for ZooKeeper clients. As a flag or variable, 0 selects any free port.")
+            .flag("Client port", "client-port", "PORT", "QUORATE_CLIENT_PORT_NUMBER"),
+        key("clientPortAddress", Host, "127.0.0.1",
             "Address to listen on. 0.0.0.0 means all addresses, including IPv6. A host name is resolved once, \
-             preferring IPv4."),
+             preferring IPv4.")
+            .flag("Client port", "client-address", "HOST", "QUORATE_CLIENT_ADDRESS")
+            .default_with(ZOO_CFG, "0.0.0.0"),
         key("quorate.zookeeperPortEnabled", Switch, "true",
             "`false` closes `clientPort` and `secureClientPort`, so that the server [serves only the etcd \
              API](security.md#protecting-both-client-ports). Requires `etcdPort`."),
@@ -135,17 +152,20 @@ pub(super) const TABLES: &[&[Key]] = &[
             "Length of the TCP accept queue. -1 means 1024."),
         key("nio.sessionlessCnxnTimeout", Number(1, I32_MAX), "10000",
             "Milliseconds that a new connection has to request a session."),
-        key("maxClientCnxns --connections-per-address-max QUORATE_CONNECTIONS_PER_ADDRESS_MAX",
-            Number(I32_MIN, I32_MAX), "60, or 20000 with `etcdPort`",
+        key("maxClientCnxns", Number(I32_MIN, I32_MAX), "60",
             "Maximum connections from one IP address; 0 means unlimited. The Kubernetes API server opens one \
-             etcd connection per resource type."),
-        key("maxCnxns --connections-max QUORATE_CONNECTIONS_MAX", Number(I32_MIN, I32_MAX), "0",
-            "Maximum connections in total; 0 means unlimited."),
+             etcd connection per resource type.")
+            .flag("Client port", "connections-per-address-max", "N", "QUORATE_CONNECTIONS_PER_ADDRESS_MAX")
+            .default_with("etcdPort", "20000"),
+        key("maxCnxns", Number(I32_MIN, I32_MAX), "0",
+            "Maximum connections in total; 0 means unlimited.")
+            .flag("Client port", "connections-max", "N", "QUORATE_CONNECTIONS_MAX"),
         key("leaderServes", Of(throttling::leader_serves), "yes",
             "With `no`, the leader of a multi-server ensemble serves no clients; they connect to its peers."),
-        key("4lw.commands.whitelist --four-letter-words QUORATE_FOUR_LETTER_WORDS", Text, "srvr",
+        key("4lw.commands.whitelist", Text, "srvr",
             "Comma-separated [four-letter words](reference/admin.md#four-letter-words) to enable, or `*` for \
-             all. `srvr`, `isro` and `peer` are always enabled."),
+             all. `srvr`, `isro` and `peer` are always enabled.")
+            .flag("Client port", "four-letter-words", "LIST", "QUORATE_FOUR_LETTER_WORDS"),
     ],
     // How fast clients open and resume sessions.
     &[
@@ -247,13 +267,16 @@ pub(super) const TABLES: &[&[Key]] = &[
     ],
     // etcd's clients.
     &[
-        key("etcdPort --etcd-port QUORATE_ETCD_PORT_NUMBER", Number(0, 65_535), "",
-            "Enables the [etcd API](etcd.md) on this port, usually 2379. 0 selects any free port."),
-        key("etcdPortAddress --etcd-address QUORATE_ETCD_ADDRESS", Host, "same as `clientPortAddress`",
-            "Address of the etcd port."),
-        key("etcd.url --etcd-url QUORATE_ETCD_URL", Of(etcd::url),
+        key("etcdPort", Number(0, 65_535), "",
+            "Enables the [etcd API](etcd.md) on this port, usually 2379. 0 selects any free port.")
+            .flag("etcd API", "etcd-port", "PORT", "QUORATE_ETCD_PORT_NUMBER"),
+        key("etcdPortAddress", Host, "same as `clientPortAddress`",
+            "Address of the etcd port.")
+            .flag("etcd API", "etcd-address", "HOST", "QUORATE_ETCD_ADDRESS"),
+        key("etcd.url", Of(etcd::url),
             "built from `etcdPortAddress`, else the host in this server's `server.N` line, else `localhost`",
-            "Client URL that this server advertises in the etcd member list."),
+            "Client URL that this server advertises in the etcd member list.")
+            .flag("etcd API", "etcd-url", "URL", "QUORATE_ETCD_URL"),
         key("etcd.tls", Switch, "false",
             "With `true`, the etcd port accepts only TLS, configured by the `ssl.*` keys."),
         key("etcd.quotaBytes", Number(1, BYTES_MAX), "2147483648",
@@ -292,10 +315,13 @@ pub(super) const TABLES: &[&[Key]] = &[
     // Administrators and probes.
     &[
         key("admin.enableServer", Switch, "true", "Enables the HTTP admin port, which also serves health probes."),
-        key("admin.serverAddress --admin-address QUORATE_ADMIN_ADDRESS", Host, "127.0.0.1",
-            "Address of the admin port. 0.0.0.0 means all addresses, including IPv6."),
-        key("admin.serverPort --admin-port QUORATE_ADMIN_PORT_NUMBER", Number(0, 65_535), "8080",
-            "Port number of the admin port. 0 selects any free port."),
+        key("admin.serverAddress", Host, "127.0.0.1",
+            "Address of the admin port, which serves the web console and health probes. 0.0.0.0 means all addresses, \
+             including IPv6.")
+            .flag("Admin port", "admin-address", "HOST", "QUORATE_ADMIN_ADDRESS"),
+        key("admin.serverPort", Number(0, 65_535), "8080",
+            "Port number of the admin port. 0 selects any free port.")
+            .flag("Admin port", "admin-port", "PORT", "QUORATE_ADMIN_PORT_NUMBER"),
         key("admin.allowedHosts", Text, "",
             "Comma-separated DNS names under which the admin port is used, or `*` for any. Other public names are \
              [rejected](security.md#dns-rebinding) if this key is set or the port is on loopback."),
@@ -335,27 +361,31 @@ pub(super) const TABLES: &[&[Key]] = &[
     ],
     // Time.
     &[
-        key("tickTime --tick-ms QUORATE_TICK_MS", Number(1, TICK_MS_MAX), "2000; 3000 with a file",
-            "Length of a tick, ZooKeeper's unit of time, in milliseconds."),
-        key("minSessionTimeout --session-timeout-min-ms QUORATE_SESSION_TIMEOUT_MIN_MS",
-            Of(value::session_timeout), "2 ticks",
-            "Shortest session timeout that a client is granted, in milliseconds."),
-        key("maxSessionTimeout --session-timeout-max-ms QUORATE_SESSION_TIMEOUT_MAX_MS",
-            Of(value::session_timeout), "20 ticks",
+        // The value in ZooKeeper's sample file, and ZooKeeper's default for a file that omits the key.
+        key("tickTime", Number(1, TICK_MS_MAX), "2000",
+            "Length of a tick, ZooKeeper's unit of time, in milliseconds.")
+            .flag("Timeouts", "tick-ms", "MS", "QUORATE_TICK_MS")
+            .default_with(ZOO_CFG, "3000"),
+        key("minSessionTimeout", Of(value::session_timeout), "2 ticks",
+            "Shortest session timeout that a client is granted, in milliseconds.")
+            .flag("Timeouts", "session-timeout-min-ms", "MS", "QUORATE_SESSION_TIMEOUT_MIN_MS"),
+        key("maxSessionTimeout", Of(value::session_timeout), "20 ticks",
             "Longest session timeout that a client is granted, in milliseconds. It applies to new sessions and to \
-             increases; resuming a session never lowers its timeout."),
+             increases; resuming a session never lowers its timeout.")
+            .flag("Timeouts", "session-timeout-max-ms", "MS", "QUORATE_SESSION_TIMEOUT_MAX_MS"),
     ],
     // Ensemble.
     &[
         key("server.N", Member, "none (standalone)",
             "One line per server: `host:port:port[:role][;[clientHost:]clientPort]`. The first port is the peer \
              port; the second (ZooKeeper's election port) is unused. The role is `participant` or `observer`."),
-        key("quorate.server --server QUORATE_SERVERS", Member, "",
+        key("quorate.server", Member, "",
             "`N=host:port:port`, equivalent to a `server.N` line. These entries replace all `server.N` lines in \
-             the file. Repeat the flag for each server; in the variable, separate entries with spaces."),
-        key("quorate.serverId --server-id QUORATE_SERVER_ID",
-            Of(value::server_id), "the contents of `myid` in `dataDir`",
-            "This server's id, from 0 to 254. Required in a multi-server ensemble."),
+             the file. Repeat the flag for each server; in the variable, separate entries with spaces.")
+            .flag("Ensemble", "server", "N=HOST:PORT:PORT[:ROLE][;CLIENT_PORT]", "QUORATE_SERVERS"),
+        key("quorate.serverId", Of(value::server_id), "the contents of `myid` in `dataDir`",
+            "This server's id, from 0 to 254. Required in a multi-server ensemble.")
+            .flag("Ensemble", "server-id", "N", "QUORATE_SERVER_ID"),
         key("dynamicConfigFile", Path, "",
             "File that holds the `server.N` lines; the main file must then have none. Changes take effect within \
              seconds, without a restart."),
@@ -393,15 +423,17 @@ pub(super) const TABLES: &[&[Key]] = &[
             "`participant` or `observer`. The role in the `server.N` line takes precedence; a mismatch logs a \
              warning."),
         key("electionAlg", Only("3", "only algorithm 3 is supported: remove the line"), "3", "Only 3 is supported."),
-        key("quorate.rejoin --rejoin QUORATE_REJOIN", Switch, "",
-            "Ignored: a server that has lost its data rejoins automatically."),
+        key("quorate.rejoin", Switch, "",
+            "Ignored: a server that has lost its data rejoins automatically.")
+            .flag("Ensemble", "rejoin", "", "QUORATE_REJOIN"),
     ],
     // Who may do what.
     &[
-        grant("DigestAuthenticationProvider.superDigest QUORATE_SUPER_DIGEST --super-digest-file \
-               QUORATE_SUPER_DIGEST_FILE", Of(value::super_digest), "",
+        grant("DigestAuthenticationProvider.superDigest", Of(value::super_digest), "",
             "Superuser credentials as `user:base64(sha1(user:password))`. The superuser bypasses all ACLs. The \
-             flag takes the path of a file that contains the value."),
+             flag takes the path of a file that contains the value.")
+            .flag("Authentication", "super-digest-file", "FILE", "QUORATE_SUPER_DIGEST_FILE")
+            .secret("QUORATE_SUPER_DIGEST"),
         key("DigestAuthenticationProvider.enabled", Switch, "true", "`false` disables the `digest` scheme."),
         key("DigestAuthenticationProvider.digestAlg", Of(authentication::digest_algorithm), "SHA1",
             "Hash of the `digest` scheme: `SHA1`, `SHA-256`, `SHA-384`, `SHA-512` or `SHA-512/256`. Use the same \
@@ -466,28 +498,31 @@ pub(super) const TABLES: &[&[Key]] = &[
     ],
     // Bounds.
     &[
-        key("jute.maxbuffer --frame-bytes-max QUORATE_FRAME_BYTES_MAX", Of(value::frame_bytes), "1048575",
-            "Maximum size of a request, in bytes."),
-        key("globalOutstandingLimit --requests-outstanding-max QUORATE_REQUESTS_OUTSTANDING_MAX",
-            Number(1, I32_MAX), "16384",
-            "Maximum requests in flight on this server."),
-        key("quorate.requestsPerConnectionMax --requests-per-connection-max QUORATE_REQUESTS_PER_CONNECTION_MAX",
-            Number(1, I32_MAX), "a quarter of `globalOutstandingLimit`",
-            "Maximum requests in flight on one connection."),
+        key("jute.maxbuffer", Of(value::frame_bytes), "1048575",
+            "Maximum size of a request, in bytes.")
+            .flag("Limits", "frame-bytes-max", "BYTES", "QUORATE_FRAME_BYTES_MAX"),
+        key("globalOutstandingLimit", Number(1, I32_MAX), "16384",
+            "Maximum requests in flight on this server.")
+            .flag("Limits", "requests-outstanding-max", "N", "QUORATE_REQUESTS_OUTSTANDING_MAX"),
+        key("quorate.requestsPerConnectionMax", Number(1, I32_MAX), "a quarter of `globalOutstandingLimit`",
+            "Maximum requests in flight on one connection.")
+            .flag("Limits", "requests-per-connection-max", "N", "QUORATE_REQUESTS_PER_CONNECTION_MAX"),
         key("quorate.bulkWritesMin", Number(1, I32_MAX), "32",
             "Minimum number of small writes that [bulk writers](guides/limits.md#fair-writes) may have in flight together while other clients write."),
         key("quorate.memoryBudgetBytes", Number(0, BYTES_MAX), "0",
             "[Memory budget](guides/limits.md#memory-budget) for the requests and unsent responses of all clients. 0 means half of the memory limit."),
-        key("quorate.requestBytesMax --request-bytes-max QUORATE_REQUEST_BYTES_MAX",
-            Number(1, BYTES_MAX), "64 MiB, or 4 × `jute.maxbuffer` if larger",
-            "Maximum total size of the requests in flight on this server."),
-        key("quorate.outboxBytesMax --outbox-bytes-max QUORATE_OUTBOX_BYTES_MAX",
-            Number(1, BYTES_MAX), "16 MiB, or 4 × `jute.maxbuffer` if larger",
-            "Maximum size of unread responses and events per connection. A client that exceeds it is disconnected."),
-        key("quorate.answerBytesMax", Number(1, BYTES_MAX), "64 MiB, or 4 × `jute.maxbuffer` if larger",
+        key("quorate.requestBytesMax", Number(1, BYTES_MAX), "67108864",
+            "Maximum total size of the requests in flight on this server. \
+             The default is at least four times `jute.maxbuffer`.")
+            .flag("Limits", "request-bytes-max", "BYTES", "QUORATE_REQUEST_BYTES_MAX"),
+        key("quorate.outboxBytesMax", Number(1, BYTES_MAX), "16777216",
+            "Maximum size of unread responses and events per connection. A client that exceeds it is disconnected. \
+             The default is at least four times `jute.maxbuffer`.")
+            .flag("Limits", "outbox-bytes-max", "BYTES", "QUORATE_OUTBOX_BYTES_MAX"),
+        key("quorate.answerBytesMax", Number(1, BYTES_MAX), "67108864",
             "Maximum size of a list response; a larger one fails with error -1. Java clients lose their \
              connection on a response above their own `jute.maxbuffer`; set this key to that value so that they \
-             get the error instead."),
+             get the error instead. The default is at least four times `jute.maxbuffer`."),
         key("quorate.recursiveDeleteMax", Number(1, I32_MAX), "10000",
             "Maximum number of znodes in one [recursive delete](extensions.md#recursive-delete)."),
         key("quorate.historyBytes", Number(0, BYTES_MAX), "16777216",
@@ -566,10 +601,62 @@ const JAVA_CLASS: &str = "a Java class that supplies the TLS context is";
 const ONE_LIBRARY: &str = "the TLS library is not configurable";
 
 impl Key {
-    /// The keys of a file among the names.
+    /// Adds a flag of `quorate serve` and its variable. `value_name` is empty for a switch.
+    const fn flag(
+        mut self,
+        heading: &'static str,
+        long: &'static str,
+        value_name: &'static str,
+        variable: &'static str,
+    ) -> Self {
+        self.flag = Some(Flag {
+            key: self.names,
+            long,
+            variable,
+            value_name,
+            heading,
+            is_server_list: matches!(self.kind, Member),
+            secret_variable: None,
+        });
+        self
+    }
+
+    /// Makes the flag name a file, because other users can read arguments. `variable` holds the value itself.
+    const fn secret(mut self, variable: &'static str) -> Self {
+        let flag = self.flag.as_mut().expect("the row has a flag");
+        flag.secret_variable = Some(variable);
+        self
+    }
+
+    /// Uses another default if `condition`, a key or [`ZOO_CFG`], is present.
+    const fn default_with(mut self, condition: &'static str, default: &'static str) -> Self {
+        self.conditional_default = Some((condition, default));
+        self
+    }
+
     pub(super) fn keys(&self) -> impl Iterator<Item = &'static str> {
-        let names = self.names.split(' ');
-        names.filter(|name| !name.starts_with("--") && !name.starts_with("QUORATE_"))
+        self.names.split(' ')
+    }
+
+    /// The default in Markdown, for the manual and the help.
+    pub(super) fn default_text(&self) -> String {
+        const MIB: u64 = 1 << 20;
+        let shown = |default: &str| match default.parse::<u64>() {
+            Ok(86_400_000) => "a day".to_owned(),
+            Ok(bytes) if bytes >= MIB && bytes % MIB == 0 => format!("{} MiB", bytes / MIB),
+            Err(_) if !default.is_empty() && !default.contains(['`', ' ']) => {
+                format!("`{default}`")
+            }
+            _ => default.to_owned(),
+        };
+        match self.conditional_default {
+            Some((condition, other)) => format!(
+                "{}, or {} with `{condition}`",
+                shown(self.default),
+                shown(other)
+            ),
+            None => shown(self.default),
+        }
     }
 }
 
@@ -603,17 +690,21 @@ pub(super) fn known() -> impl Iterator<Item = &'static str> {
     rows.flat_map(Key::keys).filter(|key| !key.ends_with(".N"))
 }
 
-/// What is so without a line: nothing is on.
-pub(super) fn default(key: &str) -> Value {
+/// The value of a key that is not set, or `false` if it has no default. `is_present` evaluates a default's condition.
+pub(super) fn default(key: &str, is_present: impl Fn(&str) -> bool) -> Value {
     let row = find(key).expect("a key that is asked for is in the table");
-    if row.default.is_empty() {
+    let default = match row.conditional_default {
+        Some((condition, default)) if is_present(condition) => default,
+        _ => row.default,
+    };
+    if default.is_empty() {
         return Value::Is(false);
     }
     let entry = Entry {
         place: Place::Default { key: row.names },
         line: 0,
         key: key.to_owned(),
-        value: row.default.to_owned(),
+        value: default.to_owned(),
         lost_backslash: false,
     };
     let (value, _) = row.check(&entry).expect("a default can be read");

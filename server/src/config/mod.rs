@@ -17,6 +17,7 @@ mod error;
 mod etcd;
 mod exposure;
 mod extra;
+mod flags;
 mod half_done;
 pub mod jaas;
 mod jaas_file;
@@ -54,6 +55,8 @@ pub use self::etcd::EtcdSocket;
 pub(crate) use self::etcd::ListenAddress;
 pub use self::etcd::{EtcdConfig, EtcdListener, EtcdOptions};
 pub use self::extra::{ExtraConfig, FullConfig};
+#[doc(hidden)]
+pub use self::flags::Flag;
 pub use self::member::{ClientAddress, Member, PeerAddress, Role};
 pub use self::monitoring::MonitoringConfig;
 pub use self::secret::Secret;

@@ -31,6 +31,7 @@ pub(super) struct Settings {
     pub(super) members: BTreeMap<u8, At<Member>>,
     /// The members come from flags or the environment, and those in the file do not count.
     pub(super) members_overridden: bool,
+    has_file: bool,
     dynamic_file: Option<PathBuf>,
     /// The same, once it was read.
     pub(super) members_file: Option<PathBuf>,
@@ -54,7 +55,11 @@ impl Settings {
 
     fn value(&self, keys: &str) -> Value {
         let set = self.last(keys).map(|setting| setting.value.clone());
-        set.unwrap_or_else(|| keys::default(keys.split(' ').next().unwrap_or(keys)))
+        let is_present = |condition: &str| match condition {
+            keys::ZOO_CFG => self.has_file,
+            key => self.last(key).is_some(),
+        };
+        set.unwrap_or_else(|| keys::default(keys.split(' ').next().unwrap_or(keys), is_present))
     }
 
     /// `true`, or `yes`.
@@ -108,6 +113,7 @@ impl Settings {
 impl Settings {
     /// Reads a `zoo.cfg`, and the dynamic file if it names one.
     pub(super) fn read_file(&mut self, path: &Path) -> Result<(), ConfigError> {
+        self.has_file = true;
         let entries = self.read_entries(path)?;
         let has_dynamic_file = entries.iter().any(|e| plain(&e.key) == "dynamicConfigFile");
         for entry in &entries {

@@ -4,6 +4,7 @@ mod administration;
 mod anything;
 mod authentication;
 mod exposure;
+mod flags;
 mod format;
 mod half_done;
 mod layers;

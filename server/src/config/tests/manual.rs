@@ -17,25 +17,19 @@ fn table(rows: &[Key]) -> String {
     };
     let mut table = format!("{head}\n{line}\n");
     for row in rows {
-        let names = format!("`{}`", row.names.replace(' ', "`, `"));
+        let mut names: Vec<String> = row.keys().map(str::to_owned).collect();
+        if let Some(flag) = row.flag {
+            names.extend(flag.secret_variable.map(str::to_owned));
+            names.extend([format!("--{}", flag.long), flag.variable.to_owned()]);
+        }
+        let names = format!("`{}`", names.join("`, `"));
         let default = match has_defaults {
-            true => format!(" {} |", shown(row.default)),
+            true => format!(" {} |", row.default_text()),
             false => String::new(),
         };
         table += &format!("| {names} |{default} {} |\n", row.meaning);
     }
     table.replace("|  |", "| |")
-}
-
-/// A default that is in words already stays as it is.
-fn shown(default: &str) -> String {
-    const MIB: u64 = 1 << 20;
-    match default.parse::<u64>() {
-        Ok(86_400_000) => "a day".to_owned(),
-        Ok(bytes) if bytes >= MIB && bytes % MIB == 0 => format!("{} MiB", bytes / MIB),
-        Err(_) if !default.is_empty() && !default.contains(['`', ' ']) => format!("`{default}`"),
-        _ => default.to_owned(),
-    }
 }
 
 /// `page` with the tables that begin with a key replaced by those of `keys.rs`, in their order.
@@ -82,23 +76,21 @@ fn the_manual_has_the_table_of_keys() {
 fn a_line_with_the_default_changes_nothing() {
     let without = Files::with(ALL_ON);
     for row in TABLES.iter().copied().flatten() {
-        let is_in_words = row.default.is_empty() || row.default.contains([' ', '`']);
+        // A file with `ALL_ON` meets every condition.
+        let default = row.conditional_default.map_or(row.default, |(_, it)| it);
+        let is_in_words = default.is_empty() || default.contains([' ', '`']);
         for key in row
             .keys()
             .filter(|key| !is_in_words && !ALL_ON.contains(&format!("{key}=")))
         {
             let text = fs::read_to_string(without.path("zoo.cfg")).unwrap();
-            without.write(
-                "one.cfg",
-                format!("{text}{key}={}\n", row.default).as_bytes(),
-            );
+            without.write("one.cfg", format!("{text}{key}={default}\n").as_bytes());
             let (with, _) = FullConfig::load(Some(&without.path("one.cfg")), &[]).unwrap();
             let (plain, _) = without.load_full().unwrap();
             assert_eq!(
                 (with.config, with.extra),
                 (plain.config, plain.extra),
-                "{key}={}",
-                row.default
+                "{key}={default}"
             );
         }
     }
