@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorate_state::kv::{Access, BuildError, Builder, Keys, ROOT, Secret};
 
 use crate::database::MINOR_MAX;
-use crate::proto::{Header, Permission, Request, User};
+use crate::proto::{Header, Permission, Request, RoleName, User};
 use crate::replay::{Unknown, Verdict};
 
 /// The default of etcd's `--bcrypt-cost`.
@@ -42,13 +42,13 @@ impl Permission {
     fn keys(&self) -> Keys {
         Keys {
             key: self.key.clone(),
-            end: self.end.clone(),
+            end: self.range_end.clone(),
         }
     }
 
     /// Returns `None` if it grants nothing. etcd orders an empty key after all others.
     fn access(&self) -> Option<Access> {
-        match self.kind {
+        match self.perm_type {
             _ if self.key.is_empty() => None,
             Self::READ => Some(Access::Read),
             Self::WRITE => Some(Access::Write),
@@ -91,10 +91,10 @@ impl Accounts {
         // For a range that ends before it starts, a permission in between can misdirect the search of etcd's interval tree.
         let is_between = |it: &Permission| {
             end.as_ref().is_some_and(|end| end[..] <= it.key[..])
-                && end_of(&it.key, &it.end).is_some_and(|after| after[..] <= *key)
+                && end_of(&it.key, &it.range_end).is_some_and(|after| after[..] <= *key)
         };
         while let Some(covering) = granted.clone().find(|it| it.keys().contains(&next)) {
-            match end_of(&covering.key, &covering.end) {
+            match end_of(&covering.key, &covering.range_end) {
                 Some(after) if end.as_ref().is_none_or(|end| after < *end) => next = after,
                 _ if granted.clone().any(is_between) => return Verdict::Disputed,
                 _ => return Verdict::Passes,
@@ -146,8 +146,8 @@ impl Accounts {
                 let user = user.filter(|user| !user.roles.contains(&grant.role));
                 user.map(|user| user.roles.push(grant.role)).is_some()
             }
-            Request::RevokeRole(revoke) if !is_protected(&revoke.user) || revoke.role != ROOT => {
-                let user = self.users.get_mut(&revoke.user);
+            Request::RevokeRole(revoke) if !is_protected(&revoke.name) || revoke.role != ROOT => {
+                let user = self.users.get_mut(&revoke.name);
                 user.is_some_and(|user| remove(&mut user.roles, |role| *role == revoke.role))
             }
             Request::AddRole(role)
@@ -155,22 +155,23 @@ impl Accounts {
             {
                 self.roles.insert(role.name, Vec::new()).is_none()
             }
-            Request::DeleteRole(role)
-                if !is_protected(&role.name) && self.roles.contains_key(&role.name) =>
+            Request::DeleteRole(RoleName { role })
+                if !is_protected(&role) && self.roles.contains_key(&role) =>
             {
                 for user in self.users.values_mut() {
-                    user.roles.retain(|name| *name != role.name);
+                    user.roles.retain(|name| *name != role);
                 }
-                self.roles.remove(&role.name).is_some()
+                self.roles.remove(&role).is_some()
             }
             Request::GrantPermission(grant) => {
-                match self.roles.get_mut(&grant.role).zip(grant.permission) {
+                match self.roles.get_mut(&grant.name).zip(grant.perm) {
                     Some((role, permission)) => grant_permission(role, permission, minor_min)?,
                     None => false,
                 }
             }
             Request::RevokePermission(revoke) => {
-                let is_meant = |it: &Permission| it.key == revoke.key && it.end == revoke.end;
+                let is_meant =
+                    |it: &Permission| it.key == revoke.key && it.range_end == revoke.range_end;
                 let role = self.roles.get_mut(&revoke.role);
                 role.is_some_and(|role| remove(role, is_meant))
             }
@@ -246,7 +247,7 @@ fn grant_permission(
     }
     // etcd compares only the first permission that starts at the key, and otherwise adds another.
     match role.iter_mut().find(|it| it.key == new.key) {
-        Some(first) if first.end == new.end => first.kind = new.kind,
+        Some(first) if first.range_end == new.range_end => first.perm_type = new.perm_type,
         _ => role.insert(role.partition_point(|it| it.key <= new.key), new),
     }
     Ok(true)

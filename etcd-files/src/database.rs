@@ -12,7 +12,7 @@ use rand::Rng as _;
 use crate::Error;
 use crate::auth::Accounts;
 use crate::bolt::Reader;
-use crate::proto::{Alarm, KeyValue, Lease, Role, User};
+use crate::proto::{AlarmMember, KeyValue, Lease, Role, User};
 use crate::replay::Machine;
 
 pub(crate) const ALARMS: &str = "alarm";
@@ -164,8 +164,8 @@ impl Database {
         })?;
         let mut alarms = BTreeSet::new();
         self.for_each(ALARMS, |key, _| {
-            let alarm = Alarm::decode(key).ok()?;
-            alarms.insert((alarm.kind, alarm.member_id));
+            let alarm = AlarmMember::decode(key).ok()?;
+            alarms.insert((alarm.alarm, alarm.member_id));
             Some(())
         })?;
         Ok(Machine {

@@ -12,6 +12,7 @@ mod database;
 mod error;
 mod member;
 mod membership;
+mod messages;
 mod proto;
 mod replay;
 mod snapshot;

@@ -5,6 +5,18 @@
 use bytes::Bytes;
 use prost::{Message, Oneof};
 
+macro_rules! message {
+    ([$(#[$doc:meta])* $name:ident] [$(($tag:tt $field:ident $json:tt ($($prost:tt)*) $names:tt $type:ty))*]) => {
+        $(#[$doc])*
+        #[derive(Clone, PartialEq, Message)]
+        pub(crate) struct $name {
+            $(#[prost($($prost)*, tag = $tag)] pub(crate) $field: $type,)*
+        }
+    };
+}
+
+crate::declare_stored_messages!(message);
+
 /// A record of the WAL.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Record {
@@ -101,22 +113,6 @@ impl ConfChange {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct KeyValue {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(crate) key: Bytes,
-    #[prost(int64, tag = "2")]
-    pub(crate) create_revision: i64,
-    #[prost(int64, tag = "3")]
-    pub(crate) mod_revision: i64,
-    #[prost(int64, tag = "4")]
-    pub(crate) version: i64,
-    #[prost(bytes = "bytes", tag = "5")]
-    pub(crate) value: Bytes,
-    #[prost(int64, tag = "6")]
-    pub(crate) lease: i64,
-}
-
-#[derive(Clone, PartialEq, Message)]
 pub(crate) struct Lease {
     #[prost(int64, tag = "1")]
     pub(crate) id: i64,
@@ -124,15 +120,7 @@ pub(crate) struct Lease {
     pub(crate) ttl_s: i64,
 }
 
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Alarm {
-    #[prost(uint64, tag = "1")]
-    pub(crate) member_id: u64,
-    #[prost(int32, tag = "2")]
-    pub(crate) kind: i32,
-}
-
-impl Alarm {
+impl AlarmMember {
     pub(crate) const NO_SPACE: i32 = 1;
     pub(crate) const CORRUPT: i32 = 2;
 }
@@ -146,13 +134,7 @@ pub(crate) struct User {
     #[prost(string, repeated, tag = "3")]
     pub(crate) roles: Vec<String>,
     #[prost(message, optional, tag = "4")]
-    pub(crate) options: Option<UserOptions>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct UserOptions {
-    #[prost(bool, tag = "1")]
-    pub(crate) no_password: bool,
+    pub(crate) options: Option<UserAddOptions>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -161,16 +143,6 @@ pub(crate) struct Role {
     pub(crate) name: String,
     #[prost(message, repeated, tag = "2")]
     pub(crate) permissions: Vec<Permission>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Permission {
-    #[prost(int32, tag = "1")]
-    pub(crate) kind: i32,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub(crate) key: Bytes,
-    #[prost(bytes = "bytes", tag = "3")]
-    pub(crate) end: Bytes,
 }
 
 impl Permission {
@@ -219,145 +191,63 @@ pub(crate) struct Header {
 #[derive(Clone, PartialEq, Oneof)]
 pub(crate) enum Request {
     #[prost(message, tag = "3")]
-    Range(Ignored),
+    Range(Empty),
     #[prost(message, tag = "4")]
-    Put(Put),
+    Put(PutRequest),
     #[prost(message, tag = "5")]
-    Delete(Delete),
+    Delete(DeleteRangeRequest),
     #[prost(message, tag = "6")]
-    Txn(Txn),
+    Txn(TxnRequest),
     #[prost(message, tag = "7")]
-    Compact(Compact),
+    Compact(CompactionRequest),
     #[prost(message, tag = "8")]
-    Grant(Grant),
+    Grant(LeaseGrantRequest),
     #[prost(message, tag = "9")]
-    Revoke(Revoke),
+    Revoke(LeaseId),
     #[prost(message, tag = "10")]
-    Alarm(AlarmChange),
+    Alarm(AlarmRequest),
     #[prost(message, tag = "11")]
-    Checkpoint(Ignored),
+    Checkpoint(Empty),
     #[prost(message, tag = "1000")]
-    EnableAuth(Ignored),
+    EnableAuth(Empty),
     #[prost(message, tag = "1011")]
-    DisableAuth(Ignored),
+    DisableAuth(Empty),
     #[prost(message, tag = "1012")]
-    Authenticate(Ignored),
+    Authenticate(Empty),
     #[prost(message, tag = "1013")]
-    AuthStatus(Ignored),
+    AuthStatus(Empty),
     #[prost(message, tag = "1100")]
     AddUser(AddUser),
     #[prost(message, tag = "1101")]
     DeleteUser(Name),
     #[prost(message, tag = "1102")]
-    GetUser(Ignored),
+    GetUser(Empty),
     #[prost(message, tag = "1103")]
     ChangePassword(ChangePassword),
     #[prost(message, tag = "1104")]
-    GrantRole(UserRole),
+    GrantRole(GrantRoleRequest),
     #[prost(message, tag = "1105")]
-    RevokeRole(UserRole),
+    RevokeRole(RevokeRoleRequest),
     #[prost(message, tag = "1106")]
-    ListUsers(Ignored),
+    ListUsers(Empty),
     #[prost(message, tag = "1107")]
-    ListRoles(Ignored),
+    ListRoles(Empty),
     #[prost(message, tag = "1200")]
     AddRole(Name),
     #[prost(message, tag = "1201")]
-    DeleteRole(Name),
+    DeleteRole(RoleName),
     #[prost(message, tag = "1202")]
-    GetRole(Ignored),
+    GetRole(Empty),
     #[prost(message, tag = "1203")]
-    GrantPermission(GrantPermission),
+    GrantPermission(GrantPermissionRequest),
     #[prost(message, tag = "1204")]
-    RevokePermission(RevokePermission),
+    RevokePermission(RevokePermissionRequest),
     #[prost(message, tag = "1300")]
     SetClusterVersion(Name),
     #[prost(message, tag = "1301")]
     SetAttributes(SetAttributes),
     #[prost(message, tag = "1302")]
-    SetDowngrade(Ignored),
-}
-
-/// A request whose fields do not matter.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Ignored {}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Range {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(crate) key: Bytes,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub(crate) end: Bytes,
-    #[prost(int64, tag = "4")]
-    pub(crate) revision: i64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Put {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(crate) key: Bytes,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub(crate) value: Bytes,
-    #[prost(int64, tag = "3")]
-    pub(crate) lease: i64,
-    #[prost(bool, tag = "4")]
-    pub(crate) wants_previous: bool,
-    #[prost(bool, tag = "5")]
-    pub(crate) keeps_value: bool,
-    #[prost(bool, tag = "6")]
-    pub(crate) keeps_lease: bool,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Delete {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(crate) key: Bytes,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub(crate) end: Bytes,
-    #[prost(bool, tag = "3")]
-    pub(crate) wants_previous: bool,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Txn {
-    #[prost(message, repeated, tag = "1")]
-    pub(crate) compare: Vec<Compare>,
-    #[prost(message, repeated, tag = "2")]
-    pub(crate) success: Vec<TxnOp>,
-    #[prost(message, repeated, tag = "3")]
-    pub(crate) failure: Vec<TxnOp>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct TxnOp {
-    #[prost(oneof = "Op", tags = "1, 2, 3, 4")]
-    pub(crate) op: Option<Op>,
-}
-
-#[derive(Clone, PartialEq, Oneof)]
-pub(crate) enum Op {
-    #[prost(message, tag = "1")]
-    Range(Range),
-    #[prost(message, tag = "2")]
-    Put(Put),
-    #[prost(message, tag = "3")]
-    Delete(Delete),
-    #[prost(message, tag = "4")]
-    Txn(Txn),
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Compare {
-    #[prost(int32, tag = "1")]
-    pub(crate) relation: i32,
-    #[prost(int32, tag = "2")]
-    pub(crate) target: i32,
-    #[prost(bytes = "bytes", tag = "3")]
-    pub(crate) key: Bytes,
-    #[prost(oneof = "Operand", tags = "4, 5, 6, 7, 8")]
-    pub(crate) operand: Option<Operand>,
-    #[prost(bytes = "bytes", tag = "64")]
-    pub(crate) end: Bytes,
+    SetDowngrade(Empty),
 }
 
 impl Compare {
@@ -372,63 +262,14 @@ impl Compare {
     pub(crate) const LEASE: i32 = 4;
 }
 
-#[derive(Clone, PartialEq, Oneof)]
-pub(crate) enum Operand {
-    #[prost(int64, tag = "4")]
-    Version(i64),
-    #[prost(int64, tag = "5")]
-    Create(i64),
-    #[prost(int64, tag = "6")]
-    Mod(i64),
-    #[prost(bytes = "bytes", tag = "7")]
-    Value(Bytes),
-    #[prost(int64, tag = "8")]
-    Lease(i64),
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Compact {
-    #[prost(int64, tag = "1")]
-    pub(crate) revision: i64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Grant {
-    #[prost(int64, tag = "1")]
-    pub(crate) ttl_s: i64,
-    #[prost(int64, tag = "2")]
-    pub(crate) id: i64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Revoke {
-    #[prost(int64, tag = "1")]
-    pub(crate) id: i64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct AlarmChange {
-    #[prost(int32, tag = "1")]
-    pub(crate) action: i32,
-    #[prost(uint64, tag = "2")]
-    pub(crate) member_id: u64,
-    #[prost(int32, tag = "3")]
-    pub(crate) kind: i32,
-}
-
-impl AlarmChange {
+impl AlarmRequest {
     pub(crate) const ACTIVATE: i32 = 1;
     pub(crate) const DEACTIVATE: i32 = 2;
 }
 
-/// A request with the name of a user, a role or a version.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Name {
-    #[prost(string, tag = "1")]
-    pub(crate) name: String,
-}
-
 /// etcd 3.4 logs the password, and later versions its hash in base64.
+///
+/// This and [`ChangePassword`] are not the messages of the API, because a logged password may be invalid UTF-8.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct AddUser {
     #[prost(string, tag = "1")]
@@ -436,7 +277,7 @@ pub(crate) struct AddUser {
     #[prost(bytes = "bytes", tag = "2")]
     pub(crate) password: Bytes,
     #[prost(message, optional, tag = "3")]
-    pub(crate) options: Option<UserOptions>,
+    pub(crate) options: Option<UserAddOptions>,
     #[prost(string, tag = "4")]
     pub(crate) hash: String,
 }
@@ -449,32 +290,6 @@ pub(crate) struct ChangePassword {
     pub(crate) password: Bytes,
     #[prost(string, tag = "3")]
     pub(crate) hash: String,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct UserRole {
-    #[prost(string, tag = "1")]
-    pub(crate) user: String,
-    #[prost(string, tag = "2")]
-    pub(crate) role: String,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct GrantPermission {
-    #[prost(string, tag = "1")]
-    pub(crate) role: String,
-    #[prost(message, optional, tag = "2")]
-    pub(crate) permission: Option<Permission>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct RevokePermission {
-    #[prost(string, tag = "1")]
-    pub(crate) role: String,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub(crate) key: Bytes,
-    #[prost(bytes = "bytes", tag = "3")]
-    pub(crate) end: Bytes,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -13,7 +13,8 @@ use crate::Error;
 use crate::auth::Accounts;
 use crate::database::MINOR_MAX;
 use crate::proto::{
-    Alarm, AlarmChange, Compare, Entry, Header, Op, Operand, Proposal, Request, Txn,
+    AlarmMember, AlarmRequest, Compare, DeleteRangeRequest, Entry, Header, Proposal, PutRequest,
+    RangeRequest, Request, RequestOp, TxnRequest,
 };
 
 /// Why the outcome of an entry cannot be determined.
@@ -58,20 +59,40 @@ impl Verdict {
     }
 }
 
-impl Txn {
-    fn ops(&self) -> impl Iterator<Item = &Op> {
-        let all = self.success.iter().chain(&self.failure);
-        all.filter_map(|op| op.op.as_ref())
+/// A key-value operation, on its own or within a transaction.
+#[derive(Clone, Copy)]
+enum Op<'a> {
+    Range(&'a RangeRequest),
+    Put(&'a PutRequest),
+    Delete(&'a DeleteRangeRequest),
+    Txn(&'a TxnRequest),
+}
+
+impl RequestOp {
+    /// The fields are a `oneof`, so etcd writes at most one.
+    fn op(&self) -> Option<Op<'_>> {
+        let range = self.request_range.as_ref().map(Op::Range);
+        range
+            .or(self.request_put.as_ref().map(Op::Put))
+            .or(self.request_delete_range.as_ref().map(Op::Delete))
+            .or(self.request_txn.as_ref().map(Op::Txn))
     }
 }
 
-impl Op {
+impl TxnRequest {
+    fn ops(&self) -> impl Iterator<Item = Op<'_>> {
+        let all = self.success.iter().chain(&self.failure);
+        all.filter_map(RequestOp::op)
+    }
+}
+
+impl Op<'_> {
     /// Returns true if the condition holds for this operation or one within it, in either branch.
-    fn any(&self, condition: fn(&Self) -> bool) -> bool {
+    fn any(self, condition: fn(Self) -> bool) -> bool {
         condition(self) || matches!(self, Self::Txn(txn) if txn.ops().any(|op| op.any(condition)))
     }
 
-    fn is_put(&self) -> bool {
+    fn is_put(self) -> bool {
         matches!(self, Self::Put(_))
     }
 }
@@ -111,16 +132,16 @@ impl Machine {
             | Request::Compact(_)
             | Request::Grant(_)
             | Request::Revoke(_)
-                if self.alarm(Alarm::CORRUPT).is_some() => {}
-            Request::Put(put) => self.write(&caller, Op::Put(put))?,
-            Request::Delete(delete) => self.write(&caller, Op::Delete(delete))?,
-            Request::Txn(txn) => self.write(&caller, Op::Txn(txn))?,
+                if self.alarm(AlarmMember::CORRUPT).is_some() => {}
+            Request::Put(put) => self.write(&caller, Op::Put(&put))?,
+            Request::Delete(delete) => self.write(&caller, Op::Delete(&delete))?,
+            Request::Txn(txn) => self.write(&caller, Op::Txn(&txn))?,
             Request::Compact(compact) => self.attempt(kv::Request::Compact {
                 revision: compact.revision,
             }),
             Request::Grant(grant) => {
-                if grant.id != 0 && self.alarm(Alarm::NO_SPACE).is_none() {
-                    let (id, ttl_s) = (grant.id, grant.ttl_s);
+                if grant.id != 0 && self.alarm(AlarmMember::NO_SPACE).is_none() {
+                    let (id, ttl_s) = (grant.id, grant.ttl);
                     self.attempt(kv::Request::Grant { id, ttl_s });
                 }
             }
@@ -133,10 +154,10 @@ impl Machine {
                 }
             }
             Request::Alarm(change) => {
-                let alarm = (change.kind, change.member_id);
+                let alarm = (change.alarm, change.member_id);
                 match change.action {
-                    AlarmChange::ACTIVATE => self.alarms.insert(alarm),
-                    AlarmChange::DEACTIVATE => self.alarms.remove(&alarm),
+                    AlarmRequest::ACTIVATE => self.alarms.insert(alarm),
+                    AlarmRequest::DEACTIVATE => self.alarms.remove(&alarm),
                     _ => false,
                 };
             }
@@ -154,11 +175,11 @@ impl Machine {
 
     /// `path` is that of the database.
     pub(crate) fn finish(mut self, path: &Path) -> Result<State, Error> {
-        if let Some(member) = self.alarm(Alarm::CORRUPT) {
+        if let Some(member) = self.alarm(AlarmMember::CORRUPT) {
             let path = path.to_owned();
             return Err(Error::CorruptAlarm { path, member });
         }
-        let is_full = self.alarm(Alarm::NO_SPACE).is_some();
+        let is_full = self.alarm(AlarmMember::NO_SPACE).is_some();
         self.attempt(kv::Request::Alarm { is_full });
         let added = self.accounts.add_to(&mut self.store);
         added.map_err(|error| Error::damaged(path, error))?;
@@ -176,12 +197,12 @@ impl Machine {
         self.store.apply(request).ok();
     }
 
-    fn write(&mut self, caller: &Header, op: Op) -> Result<(), Unknown> {
+    fn write(&mut self, caller: &Header, op: Op<'_>) -> Result<(), Unknown> {
         if !op.any(|op| matches!(op, Op::Put(_) | Op::Delete(_))) {
             return Ok(());
         }
-        let rights = self.enforced(self.check_rights(caller, &op, 0));
-        let verdict = self.check_space(&op).max(rights);
+        let rights = self.enforced(self.check_rights(caller, op, 0));
+        let verdict = self.check_space(op).max(rights);
         if !verdict.passes()? {
             return Ok(());
         }
@@ -205,15 +226,17 @@ impl Machine {
 
     /// Before 3.6, a member that raises NOSPACE checks no permissions until the alarm is disarmed or the member restarts.
     fn enforced(&self, rights: Verdict) -> Verdict {
-        match self.minor_min < 6 && self.alarm(Alarm::NO_SPACE).is_some() {
+        match self.minor_min < 6 && self.alarm(AlarmMember::NO_SPACE).is_some() {
             true => rights.if_checked(),
             false => rights,
         }
     }
 
-    fn check_space(&self, op: &Op) -> Verdict {
+    fn check_space(&self, op: Op<'_>) -> Verdict {
         match op {
-            _ if self.alarm(Alarm::NO_SPACE).is_none() || !op.any(Op::is_put) => Verdict::Passes,
+            _ if self.alarm(AlarmMember::NO_SPACE).is_none() || !op.any(Op::is_put) => {
+                Verdict::Passes
+            }
             // Older releases overlook the puts of nested transactions.
             Op::Txn(txn) if !txn.ops().any(Op::is_put) => Verdict::Disputed,
             _ => Verdict::Fails,
@@ -221,27 +244,29 @@ impl Machine {
     }
 
     /// `depth` counts the transactions around the operation.
-    fn check_rights(&self, caller: &Header, op: &Op, depth: usize) -> Verdict {
+    fn check_rights(&self, caller: &Header, op: Op<'_>, depth: usize) -> Verdict {
         let check = |key: &[u8], end: &[u8], access| self.accounts.check(caller, key, end, access);
         let check_previous = |is_wanted, key: &[u8], end: &[u8]| match is_wanted {
             true => check(key, end, Access::Read),
             false => Verdict::Passes,
         };
         match op {
-            Op::Range(range) if self.checks_ranges() => check(&range.key, &range.end, Access::Read),
-            Op::Range(range) => check(&range.key, &range.end, Access::Read).if_checked(),
+            Op::Range(range) if self.checks_ranges() => {
+                check(&range.key, &range.range_end, Access::Read)
+            }
+            Op::Range(range) => check(&range.key, &range.range_end, Access::Read).if_checked(),
             Op::Put(put) => {
-                let previous = check_previous(put.wants_previous, &put.key, &[]);
+                let previous = check_previous(put.prev_kv, &put.key, &[]);
                 let more = previous.max(self.check_lease(caller, put.lease));
                 let more = if depth > 0 { more.if_checked() } else { more };
                 check(&put.key, &[], Access::Write).max(more)
             }
-            Op::Delete(delete) => check(&delete.key, &delete.end, Access::Write).max(
-                check_previous(delete.wants_previous, &delete.key, &delete.end),
+            Op::Delete(delete) => check(&delete.key, &delete.range_end, Access::Write).max(
+                check_previous(delete.prev_kv, &delete.key, &delete.range_end),
             ),
             Op::Txn(txn) => {
                 let compared = txn.compare.iter();
-                let compared = compared.map(|it| check(&it.key, &it.end, Access::Read));
+                let compared = compared.map(|it| check(&it.key, &it.range_end, Access::Read));
                 let ops = txn.ops().map(|op| self.check_rights(caller, op, depth + 1));
                 let worst = compared.chain(ops).max().unwrap_or(Verdict::Passes);
                 if depth > 0 { worst.if_checked() } else { worst }
@@ -267,10 +292,10 @@ impl Machine {
 }
 
 /// Leaves out what affects only the response.
-fn convert(op: Op) -> Option<kv::Op> {
+fn convert(op: Op<'_>) -> Option<kv::Op> {
     Some(match op {
         Op::Range(range) => kv::Op::Range(kv::Range {
-            keys: Keys::one(range.key),
+            keys: Keys::one(range.key.clone()),
             // The store reads the newest revision for a negative one, which etcd may reject.
             revision: if range.revision < 0 {
                 i64::MAX
@@ -281,25 +306,25 @@ fn convert(op: Op) -> Option<kv::Op> {
             ..kv::Range::default()
         }),
         Op::Put(put) => kv::Op::Put(kv::Put {
-            key: put.key,
-            value: (!put.keeps_value).then_some(put.value),
-            lease: (!put.keeps_lease).then_some(put.lease),
+            key: put.key.clone(),
+            value: (!put.ignore_value).then(|| put.value.clone()),
+            lease: (!put.ignore_lease).then_some(put.lease),
             wants_previous: false,
         }),
         Op::Delete(delete) => kv::Op::Delete(kv::Delete {
             keys: Keys {
-                key: delete.key,
-                end: delete.end,
+                key: delete.key.clone(),
+                end: delete.range_end.clone(),
             },
             wants_previous: false,
         }),
         Op::Txn(txn) => {
-            let [success, failure] = [txn.success, txn.failure].map(|ops| {
-                ops.into_iter()
-                    .map(|op| convert(op.op?))
+            let [success, failure] = [&txn.success, &txn.failure].map(|ops| {
+                ops.iter()
+                    .map(|op| convert(op.op()?))
                     .collect::<Option<_>>()
             });
-            let compare = txn.compare.into_iter().map(convert_compare);
+            let compare = txn.compare.iter().map(convert_compare);
             kv::Op::Txn(kv::Txn {
                 compare: compare.collect::<Option<_>>()?,
                 success: success?,
@@ -309,8 +334,8 @@ fn convert(op: Op) -> Option<kv::Op> {
     })
 }
 
-fn convert_compare(compare: Compare) -> Option<kv::Compare> {
-    let relation = match compare.relation {
+fn convert_compare(compare: &Compare) -> Option<kv::Compare> {
+    let relation = match compare.result {
         Compare::EQUAL => Relation::Equal,
         Compare::GREATER => Relation::Greater,
         Compare::LESS => Relation::Less,
@@ -318,20 +343,15 @@ fn convert_compare(compare: Compare) -> Option<kv::Compare> {
         _ => return None,
     };
     // An operand that is missing, or meant for another target, counts as zero.
-    let target = match (compare.target, compare.operand) {
-        (Compare::VERSION, Some(Operand::Version(it))) => Target::Version(it),
-        (Compare::VERSION, _) => Target::Version(0),
-        (Compare::CREATE, Some(Operand::Create(it))) => Target::Create(it),
-        (Compare::CREATE, _) => Target::Create(0),
-        (Compare::MOD, Some(Operand::Mod(it))) => Target::Mod(it),
-        (Compare::MOD, _) => Target::Mod(0),
-        (Compare::VALUE, Some(Operand::Value(it))) => Target::Value(it),
-        (Compare::VALUE, _) => Target::Value(Default::default()),
-        (Compare::LEASE, Some(Operand::Lease(it))) => Target::Lease(it),
-        (Compare::LEASE, _) => Target::Lease(0),
+    let target = match compare.target {
+        Compare::VERSION => Target::Version(compare.version),
+        Compare::CREATE => Target::Create(compare.create_revision),
+        Compare::MOD => Target::Mod(compare.mod_revision),
+        Compare::VALUE => Target::Value(compare.value.clone()),
+        Compare::LEASE => Target::Lease(compare.lease),
         _ => return None,
     };
-    let (key, end) = (compare.key, compare.end);
+    let (key, end) = (compare.key.clone(), compare.range_end.clone());
     Some(kv::Compare {
         keys: Keys { key, end },
         relation,

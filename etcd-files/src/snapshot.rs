@@ -20,7 +20,7 @@ use crate::database::{
     LEASES, MEMBERS, META, REMOVED_MEMBERS, ROLES, SCHEDULED_COMPACTION, STORAGE_VERSION, USERS,
     open_locked,
 };
-use crate::proto::{Alarm, Permission, Role, User, UserOptions};
+use crate::proto::{AlarmMember, Permission, Role, User, UserAddOptions};
 
 /// The oldest storage version. Later ones have the same schema, and etcd 3.6 refuses to start on them.
 const WRITTEN_VERSION: &str = "3.6.0";
@@ -84,9 +84,9 @@ impl Snapshot {
     #[expect(clippy::needless_pass_by_value, reason = "a released signature")]
     pub fn new(view: View) -> Self {
         let auth = view.auth();
-        let no_space = Alarm {
+        let no_space = AlarmMember {
             member_id: 0,
-            kind: Alarm::NO_SPACE,
+            alarm: AlarmMember::NO_SPACE,
         };
         let alarm = view.is_full().then(|| (no_space.encode_to_vec(), vec![]));
         let status = [
@@ -174,7 +174,7 @@ fn user(auth: &Auth, name: &str) -> (Vec<u8>, Vec<u8>) {
         name: name.to_owned(),
         hash: hash.map(|hash| hash.0.clone()).unwrap_or_default(),
         roles: auth.roles_of(name).into_iter().flatten().cloned().collect(),
-        options: Some(UserOptions {
+        options: Some(UserAddOptions {
             no_password: hash.is_none(),
         }),
     };
@@ -184,13 +184,13 @@ fn user(auth: &Auth, name: &str) -> (Vec<u8>, Vec<u8>) {
 fn role(auth: &Auth, name: &str) -> (Vec<u8>, Vec<u8>) {
     let permissions = auth.permissions_of(name).into_iter().flatten();
     let permissions = permissions.map(|(keys, access)| Permission {
-        kind: match access {
+        perm_type: match access {
             Access::Read => Permission::READ,
             Access::Write => Permission::WRITE,
             Access::Both => Permission::READ_WRITE,
         },
         key: keys.key.clone(),
-        end: keys.end.clone(),
+        range_end: keys.end.clone(),
     });
     let role = Role {
         name: name.to_owned(),

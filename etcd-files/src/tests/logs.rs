@@ -78,7 +78,7 @@ impl Files {
             member_id: 1,
             cluster_id: 2,
         };
-        self.record(Record::CRC, &Ignored {})
+        self.record(Record::CRC, &Empty {})
             .record(Record::METADATA, &metadata)
     }
 
@@ -105,10 +105,10 @@ impl Files {
     }
 
     fn alarm(&mut self, id: (u64, u64), action: i32, kind: i32) -> &mut Self {
-        let change = AlarmChange {
+        let change = AlarmRequest {
             action,
             member_id: 0xabc,
-            kind,
+            alarm: kind,
         };
         self.request(id, Request::Alarm(change))
     }
@@ -152,17 +152,24 @@ impl Files {
     }
 }
 
-fn put(key: &'static str) -> Put {
-    Put {
+fn put(key: &'static str) -> PutRequest {
+    PutRequest {
         key: key.into(),
-        ..Put::default()
+        ..PutRequest::default()
     }
 }
 
-fn txn(ops: Vec<Op>) -> Txn {
-    Txn {
-        success: ops.into_iter().map(|op| TxnOp { op: Some(op) }).collect(),
-        ..Txn::default()
+fn put_op(key: &'static str) -> RequestOp {
+    RequestOp {
+        request_put: Some(put(key)),
+        ..RequestOp::default()
+    }
+}
+
+fn txn(success: Vec<RequestOp>) -> TxnRequest {
+    TxnRequest {
+        success,
+        ..TxnRequest::default()
     }
 }
 
@@ -171,16 +178,16 @@ fn with_authentication(version: &str) -> Files {
     let mut files = Files::new(version);
     let root = AddUser {
         name: "root".into(),
-        options: Some(UserOptions { no_password: true }),
+        options: Some(UserAddOptions { no_password: true }),
         ..AddUser::default()
     };
-    let grant = UserRole {
+    let grant = GrantRoleRequest {
         user: "root".into(),
         role: "root".into(),
     };
     files.request((1, 1), Request::AddUser(root));
     files.request((1, 2), Request::GrantRole(grant));
-    files.request((1, 3), Request::EnableAuth(Ignored {}));
+    files.request((1, 3), Request::EnableAuth(Empty {}));
     files
 }
 
@@ -233,24 +240,27 @@ fn a_snapshot_from_the_leader_replaces_the_database_and_a_conflicting_log() {
 #[test]
 fn alarms_reject_writes_and_an_active_corrupt_alarm_refuses_the_member() {
     let mut files = Files::new("3.7.0");
-    files.alarm((1, 1), AlarmChange::ACTIVATE, Alarm::CORRUPT);
+    files.alarm((1, 1), AlarmRequest::ACTIVATE, AlarmMember::CORRUPT);
     let error = files.put((1, 2), "a").keys().unwrap_err();
     assert!(matches!(error, Error::CorruptAlarm { member: 0xabc, .. }));
-    files.alarm((1, 3), AlarmChange::DEACTIVATE, Alarm::CORRUPT);
+    files.alarm((1, 3), AlarmRequest::DEACTIVATE, AlarmMember::CORRUPT);
     files.put((1, 4), "b");
-    files.alarm((1, 5), AlarmChange::ACTIVATE, Alarm::NO_SPACE);
+    files.alarm((1, 5), AlarmRequest::ACTIVATE, AlarmMember::NO_SPACE);
     assert_eq!(files.put((1, 6), "c").keys().unwrap(), "b");
     assert!(store(&files.open().unwrap().load().unwrap()).is_full());
 }
 
 #[test]
 fn an_entry_whose_outcome_depends_on_the_release_is_refused() {
-    let future = Op::Range(Range {
-        key: "a".into(),
-        revision: 100,
-        ..Range::default()
-    });
-    let request = Request::Txn(txn(vec![future, Op::Put(put("a"))]));
+    let future = RequestOp {
+        request_range: Some(RangeRequest {
+            key: "a".into(),
+            revision: 100,
+            ..RangeRequest::default()
+        }),
+        ..RequestOp::default()
+    };
+    let request = Request::Txn(txn(vec![future, put_op("a")]));
     let keys = |version| Files::new(version).request((1, 1), request.clone()).keys();
     assert_eq!(keys("3.7.0").unwrap(), "");
     assert!(matches!(
@@ -264,7 +274,12 @@ fn an_entry_whose_outcome_depends_on_the_release_is_refused() {
     standalone.change(1, ConfChange::ADD, 1, "one");
     assert_eq!(standalone.request((1, 2), request).keys().unwrap(), "");
 
-    let nested = (0..60).fold(txn(vec![]), |inner, _| txn(vec![Op::Txn(inner)]));
+    let nested = (0..60).fold(txn(vec![]), |inner, _| {
+        txn(vec![RequestOp {
+            request_txn: Some(inner),
+            ..RequestOp::default()
+        }])
+    });
     let keys = Files::new("").request((1, 1), Request::Txn(nested)).keys();
     assert!(matches!(keys, Err(Error::Unreplayable { .. })));
 }
@@ -272,12 +287,15 @@ fn an_entry_whose_outcome_depends_on_the_release_is_refused() {
 #[test]
 fn a_transaction_that_puts_and_deletes_one_key_is_replayed_in_order() {
     // etcd's check for duplicate keys overlooks a range without an end.
-    let delete = Op::Delete(Delete {
-        key: "a".into(),
-        end: "\0".into(),
-        wants_previous: false,
-    });
-    let request = Request::Txn(txn(vec![Op::Put(put("b")), delete, Op::Put(put("c"))]));
+    let delete = RequestOp {
+        request_delete_range: Some(DeleteRangeRequest {
+            key: "a".into(),
+            range_end: "\0".into(),
+            prev_kv: false,
+        }),
+        ..RequestOp::default()
+    };
+    let request = Request::Txn(txn(vec![put_op("b"), delete, put_op("c")]));
     let mut files = Files::new("3.7.0");
     let state = files
         .request((1, 1), request)
@@ -309,21 +327,21 @@ fn a_write_with_a_token_older_than_the_last_change_of_users_is_not_applied() {
 
 #[test]
 fn an_unauthorized_change_during_a_space_alarm_is_refused_if_etcd_may_have_applied_it() {
-    let delete = Request::Delete(Delete {
+    let delete = Request::Delete(DeleteRangeRequest {
         key: "a".into(),
-        ..Delete::default()
+        ..DeleteRangeRequest::default()
     });
     let keys = |version, request: &Request| {
         let mut files = with_authentication(version);
-        files.alarm((1, 4), AlarmChange::ACTIVATE, Alarm::NO_SPACE);
+        files.alarm((1, 4), AlarmRequest::ACTIVATE, AlarmMember::NO_SPACE);
         files.request((1, 5), request.clone()).keys()
     };
-    for request in [delete, Request::DisableAuth(Ignored {})] {
+    for request in [delete, Request::DisableAuth(Empty {})] {
         assert_eq!(keys("3.6.0", &request).unwrap(), "");
         let keys = keys("", &request);
         assert!(matches!(keys, Err(Error::Unreplayable { index: 5, .. })));
     }
-    for request in [Request::Put(put("a")), Request::Authenticate(Ignored {})] {
+    for request in [Request::Put(put("a")), Request::Authenticate(Empty {})] {
         assert_eq!(keys("", &request).unwrap(), "");
     }
 }
