@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
 use bytes::Bytes;
+use quorate_etcd::wire::Acknowledgement;
 use quorate_protocol::Request;
 
 use crate::etcd::channel::Channel;
-use crate::etcd::message::{Put, Reply};
-use crate::etcd::{PUT, grant_lease};
+use crate::etcd::{PUT, grant_lease, requests};
 use crate::session::Session;
 use crate::workload::{create, set_data};
 
@@ -39,12 +39,9 @@ impl Bystander {
             crate::block_on(async {
                 if speaks_etcd {
                     let channel = Channel::connect(server).await?;
-                    let put = Put {
-                        key: name.into(),
-                        value: Bytes::from_static(DATA),
-                        lease: grant_lease(&channel, LEASE_SECONDS).await?,
-                    };
-                    let write = async || channel.call::<Reply>(PUT, &put).await.map(drop);
+                    let lease = grant_lease(&channel, LEASE_SECONDS).await?;
+                    let put = requests::put(name.into(), Bytes::from_static(DATA), lease);
+                    let write = async || channel.call::<Acknowledgement>(PUT, &put).await.map(drop);
                     return repeat(is_running, write).await;
                 }
                 let mut session = Session::open(server).await?;

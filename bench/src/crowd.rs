@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use quorate_etcd::wire::Acknowledgement;
 use quorate_protocol::request::Watched;
 use quorate_protocol::{Request, Xid};
 
 use crate::etcd::channel::{Channel, Messages};
-use crate::etcd::message::{Put, Reply, Watch, WatchCreate};
-use crate::etcd::{LEASE_SECONDS, PUT, WATCH, grant_lease, revoke_lease};
+use crate::etcd::{LEASE_SECONDS, PUT, WATCH, grant_lease, requests, revoke_lease};
 use crate::load::{self, Job, Outcome, Shared, Tally};
 use crate::session::{AT_ONCE, Session};
 use crate::tree::{delete, unique_root};
@@ -42,7 +42,7 @@ pub(crate) async fn visits(job: &Job<'_>, is_etcd: bool) -> Result<Outcome> {
                     let lease = grant_lease(&channel, LEASE_SECONDS).await?;
                     let (key, value) = (path.clone().into(), Bytes::new());
                     channel
-                        .call::<Reply>(PUT, &Put { key, value, lease })
+                        .call::<Acknowledgement>(PUT, &requests::put(key, value, lease))
                         .await?;
                     revoke_lease(&channel, lease).await?;
                 } else {
@@ -119,30 +119,29 @@ async fn tell_by_events(job: &Job<'_>) -> Result<Outcome> {
 async fn tell_at_etcd(job: &Job<'_>) -> Result<Outcome> {
     let key = Bytes::from(unique_root());
     let writer = Channel::connect(job.servers[0]).await?;
-    let create = Some(WatchCreate { key: key.clone() });
-    let watch = &Watch { create };
+    let watch = &requests::watch(key.clone(), Bytes::new());
     let servers = job.servers.iter().cycle().take(job.config.clients);
     let watchers = stream::iter(servers).map(async |server| {
         let channel = Channel::connect(*server).await?;
         let mut told = channel.stream(WATCH, watch).await?;
         // That it watches.
-        told.next::<Reply>().await?;
+        told.next::<Acknowledgement>().await?;
         anyhow::Ok((channel, told))
     });
     let watchers: Vec<(Channel, Messages)> = watchers.buffered(AT_ONCE).try_collect().await?;
     let run = |(writer, mut watchers): (Channel, Vec<(Channel, Messages)>),
                tally: Shared<Tally>| {
         let (key, value, lease) = (key.clone(), Bytes::new(), 0);
-        let put = Put { key, value, lease };
+        let put = requests::put(key, value, lease);
         async move {
             loop {
                 let from = Instant::now();
                 if !tally.lock().begin(from) {
                     return Ok(());
                 }
-                writer.call::<Reply>(PUT, &put).await?;
+                writer.call::<Acknowledgement>(PUT, &put).await?;
                 for (_, told) in &mut watchers {
-                    told.next::<Reply>().await?;
+                    told.next::<Acknowledgement>().await?;
                 }
                 tally.lock().record(from, Instant::now());
             }

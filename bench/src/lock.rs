@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Result;
+use quorate_etcd::wire::{Acknowledgement, LockRequest, LockResponse, UnlockRequest};
 use quorate_protocol::request::Watched;
 use quorate_protocol::{Request, Xid, jute};
 
 use crate::error::WrongAnswer;
 use crate::etcd::channel::Channel;
-use crate::etcd::message::{Lock, LockReply, Reply, Unlock};
 use crate::etcd::{LEASE_SECONDS, grant_lease, revoke_lease};
 use crate::load::{self, Job, Outcome, Shared, Tally, shared};
 use crate::session::Session;
@@ -108,11 +108,13 @@ async fn contend_at_etcd(
     tally: Shared<Tally>,
 ) -> Result<()> {
     let name = lock.into();
-    let lock = Lock { name, lease };
+    let lock = LockRequest { name, lease };
     while tally.lock().begin(Instant::now()) {
-        let LockReply { key } = channel.call(LOCK, &lock).await?;
+        let LockResponse { key, .. } = channel.call(LOCK, &lock).await?;
         hold(&released, &tally).await?;
-        channel.call::<Reply>(UNLOCK, &Unlock { key }).await?;
+        channel
+            .call::<Acknowledgement>(UNLOCK, &UnlockRequest { key })
+            .await?;
     }
     revoke_lease(&channel, lease).await
 }

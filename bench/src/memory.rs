@@ -10,16 +10,19 @@ use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use clap::Args;
 use futures_util::stream::{self, StreamExt as _};
+use quorate_etcd::wire::{
+    Acknowledgement, AlarmRequest, CompactionRequest, Empty, RangeRequest, WatchRequest,
+    WatchResponse,
+};
 use quorate_protocol::extension::{ExtendedWrite, Subtree};
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request::Create;
 use quorate_protocol::{ErrorCode, Request};
 
 use crate::etcd::channel::Channel;
-use crate::etcd::message::{
-    Alarm, ListingDelete, Operation, PhysicalCompact, Put, RangeWatch, Reply, Span, Txn, WatchReply,
+use crate::etcd::{
+    self, COMPACT, DELETE_RANGE, PUT, RANGE, TXN, TXN_OPERATIONS_MAX, WATCH, requests,
 };
-use crate::etcd::{self, COMPACT, DELETE_RANGE, PUT, RANGE, TXN, TXN_OPERATIONS_MAX, WATCH};
 use crate::servers::{Programs, Servers, System};
 use crate::session::{SILENCE_MAX, Session};
 use crate::table::markdown;
@@ -168,11 +171,13 @@ pub(crate) async fn memory(args: &MemoryArgs) -> Result<String> {
     ))
 }
 
-fn all_keys() -> Span {
-    Span {
-        key: "/keys/".into(),
-        end: "/keys0".into(),
-    }
+fn all_keys() -> RangeRequest {
+    requests::range("/keys/".into(), "/keys0".into())
+}
+
+fn watch_all_keys() -> WatchRequest {
+    let all = all_keys();
+    requests::watch(all.key, all.range_end)
 }
 
 /// Names the limit behind an error. Any other error is returned.
@@ -192,7 +197,7 @@ fn done_or_refused(result: Result<()>) -> Result<String> {
 /// Makes `at_once` calls at a time until one is refused. Returns how many have succeeded, and the refusal.
 async fn until_refused(
     at_once: usize,
-    call: impl AsyncFn(usize) -> Result<Reply>,
+    call: impl AsyncFn(usize) -> Result<Acknowledgement>,
 ) -> Result<(usize, &'static str)> {
     let mut count = 0;
     loop {
@@ -259,20 +264,18 @@ impl Scene {
                 return fill(&channel, self.lease).await;
             }
             Step::Range => return done_or_refused(channel.discard(RANGE, &all_keys()).await),
-            Step::Hash => channel.discard(HASH, &Reply::default()).await?,
-            Step::Snapshot => channel.discard(SNAPSHOT, &Reply::default()).await?,
+            Step::Hash => channel.discard(HASH, &Empty {}).await?,
+            Step::Snapshot => channel.discard(SNAPSHOT, &Empty {}).await?,
             Step::WatchStreams => return watch_streams(&channel).await,
             Step::LargeZnodeWrites => large_znode_writes(zookeeper).await?,
             Step::RecursiveDelete => recursive_delete(zookeeper).await?,
             Step::SessionClose => return session_close(zookeeper).await,
             Step::Delete(previous) => {
-                let create = Some(all_keys());
-                let mut watch = channel.stream(WATCH, &RangeWatch { create }).await?;
-                watch.next::<WatchReply>().await?;
-                let Span { key, end } = all_keys();
-                let deleted = channel
-                    .discard(DELETE_RANGE, &ListingDelete { key, end, previous })
-                    .await;
+                let mut watch = channel.stream(WATCH, &watch_all_keys()).await?;
+                watch.next::<WatchResponse>().await?;
+                let all = all_keys();
+                let delete = requests::delete(all.key, all.range_end, previous);
+                let deleted = channel.discard(DELETE_RANGE, &delete).await;
                 match previous {
                     true => return done_or_refused(deleted),
                     false => deleted?,
@@ -284,16 +287,7 @@ impl Scene {
                 let value = Bytes::from(vec![1; VALUE_BYTES_MAX]);
                 let put = async |number| {
                     let (key, value) = (format!("/large/{number}").into(), value.clone());
-                    channel
-                        .call(
-                            PUT,
-                            &Put {
-                                key,
-                                value,
-                                lease: 0,
-                            },
-                        )
-                        .await
+                    channel.call(PUT, &requests::put(key, value, 0)).await
                 };
                 let (count, refused) = until_refused(4, put).await?;
                 return Ok(format!("{count} values, then {refused}"));
@@ -305,17 +299,13 @@ impl Scene {
 }
 
 async fn fill(channel: &Channel, lease: i64) -> Result<String> {
-    let put = |number: usize| Operation {
-        put: Some(Put {
-            key: format!("/keys/{number:010}").into(),
-            value: "10.0.0.1:8080".into(),
-            lease,
-        }),
+    let put = |number: usize| {
+        let key = format!("/keys/{number:010}").into();
+        requests::put(key, "10.0.0.1:8080".into(), lease)
     };
     let txn = async |number: usize| {
         let numbers = number * TXN_OPERATIONS_MAX..(number + 1) * TXN_OPERATIONS_MAX;
-        let success = numbers.map(put).collect();
-        channel.call(TXN, &Txn { success }).await
+        channel.call(TXN, &requests::txn(numbers.map(put))).await
     };
     let (count, refused) = until_refused(4, txn).await?;
     let outcome = format!("{} keys, then {refused}", count * TXN_OPERATIONS_MAX);
@@ -330,28 +320,28 @@ async fn fill(channel: &Channel, lease: i64) -> Result<String> {
 async fn compact(channel: &Channel, address: SocketAddr) -> Result<()> {
     let compact = async || {
         let (revision, physical) = (etcd::revision(address).await?, true);
-        let request = PhysicalCompact { revision, physical };
+        let request = CompactionRequest { revision, physical };
         channel.discard(COMPACT, &request).await
     };
     compact().await?;
-    let (action, alarm) = (2, 1);
-    channel.discard(ALARM, &Alarm { action, alarm }).await?;
-    let put = Put {
-        key: "/compacted".into(),
-        value: Bytes::new(),
-        lease: 0,
+    // DEACTIVATE and NOSPACE.
+    let disarm = AlarmRequest {
+        action: 2,
+        member_id: 0,
+        alarm: 1,
     };
+    channel.discard(ALARM, &disarm).await?;
+    let put = requests::put("/compacted".into(), Bytes::new(), 0);
     channel.discard(PUT, &put).await?;
     compact().await
 }
 
 async fn watch_streams(channel: &Channel) -> Result<String> {
-    let (mut streams, create) = (Vec::new(), Some(all_keys()));
-    let request = RangeWatch { create };
+    let (mut streams, request) = (Vec::new(), watch_all_keys());
     loop {
         let mut stream = channel.stream(WATCH, &request).await?;
         if stream
-            .next::<WatchReply>()
+            .next::<WatchResponse>()
             .await
             .is_ok_and(|reply| !reply.canceled)
         {

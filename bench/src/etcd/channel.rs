@@ -57,7 +57,7 @@ impl Channel {
         })
     }
 
-    /// Sends a request, such as a [`super::message::Put`] to `KV/Put`, and returns the reply, once etcd
+    /// Sends a request, such as a `PutRequest` to `KV/Put`, and returns the reply, once etcd
     /// has said that it did what was asked.
     pub(crate) async fn call<T: Message + Default>(
         &self,
@@ -101,7 +101,7 @@ impl Channel {
         Ok(self.send(method, framed(request), true).await?.0)
     }
 
-    /// Sends the first request of a stream, such as a [`super::message::Watch`], which stays open.
+    /// Sends the first request of a stream, such as a `WatchRequest`, which stays open.
     pub(crate) async fn stream(
         &self,
         method: &'static str,

@@ -6,13 +6,13 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use quorate_etcd::wire::{Acknowledgement, TxnRequest};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::time::{sleep, timeout};
 
 use super::channel::Channel;
-use super::message::{Operation, Put, Reply, Txn};
-use super::{TXN, TXN_OPERATIONS_MAX};
+use super::{TXN, TXN_OPERATIONS_MAX, requests};
 use crate::report_progress;
 use crate::session::SILENCE_MAX;
 
@@ -40,16 +40,8 @@ pub(crate) async fn fill(
     let end = numbers.end;
     let txns = numbers.step_by(per_txn).map(|first| async move {
         let mut random = SmallRng::seed_from_u64(first as u64);
-        let puts = (first..end.min(first + per_txn)).map(|number| Operation {
-            put: Some(Put {
-                key: key(number),
-                value: random_value(&mut random, value_bytes),
-                lease: 0,
-            }),
-        });
-        let txn = Txn {
-            success: puts.collect(),
-        };
+        let put = |number| requests::put(key(number), random_value(&mut random, value_bytes), 0);
+        let txn = requests::txn((first..end.min(first + per_txn)).map(put));
         let revision = commit(channel, &txn).await.context("loading keys")?;
         Ok(vec![revision; txn.success.len()])
     });
@@ -60,10 +52,10 @@ pub(crate) async fn fill(
 }
 
 /// Returns the revision of the transaction.
-async fn commit(channel: &Channel, txn: &Txn) -> Result<i64> {
+async fn commit(channel: &Channel, txn: &TxnRequest) -> Result<i64> {
     let mut retries = 0;
     loop {
-        match timeout(SILENCE_MAX, channel.call::<Reply>(TXN, txn)).await? {
+        match timeout(SILENCE_MAX, channel.call::<Acknowledgement>(TXN, txn)).await? {
             Ok(reply) => return Ok(reply.header.unwrap_or_default().revision),
             Err(error) if retries == RETRIES_MAX => return Err(error),
             Err(error) => report_progress(&format!("loading keys: {error:#}; retrying")),

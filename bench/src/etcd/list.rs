@@ -5,12 +5,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use bytes::Bytes;
+use quorate_etcd::wire::{RangeRequest, RangeResponse};
 use tokio::time::timeout;
 
 use super::channel::Channel;
-use super::message::{Page, PageReply};
-use super::{RANGE, prefix_end};
+use super::{RANGE, prefix_end, requests};
 use crate::error::WrongAnswer;
 
 /// The default page size of client-go and kubectl.
@@ -37,40 +36,43 @@ impl List {
     }
 
     async fn read_pages(&self, channel: &Channel) -> Result<()> {
-        let mut page = Page {
-            key: Bytes::from_static(self.prefix.as_bytes()),
-            end: prefix_end(self.prefix),
-            limit: self.page_keys,
-            revision: 0,
+        let mut page = RangeRequest {
+            limit: self.page_keys.cast_signed(),
+            ..requests::range(self.prefix.into(), prefix_end(self.prefix))
         };
         let mut remaining = self.keys;
         loop {
-            let reply: PageReply = channel.call(RANGE, &page).await?;
+            let reply: RangeResponse = channel.call(RANGE, &page).await?;
             if page.revision == 0 {
                 page.revision = reply.header.as_ref().map_or(0, |header| header.revision);
             }
             self.check(&page, &reply, remaining)?;
-            let Some(last) = reply.found.last().filter(|_| reply.more) else {
+            let Some(last) = reply.kvs.last().filter(|_| reply.more) else {
                 return Ok(());
             };
-            remaining -= page.limit;
+            remaining -= self.page_keys;
             page.key = [&last.key[..], b"\0"].concat().into();
         }
     }
 
-    fn check(&self, page: &Page, reply: &PageReply, remaining: u64) -> Result<(), WrongAnswer> {
-        let (found, range) = (&reply.found, &page.key..&page.end);
-        let fault = if reply.count != remaining {
+    fn check(
+        &self,
+        page: &RangeRequest,
+        reply: &RangeResponse,
+        remaining: u64,
+    ) -> Result<(), WrongAnswer> {
+        let (found, range) = (&reply.kvs, &page.key..&page.range_end);
+        let fault = if reply.count != remaining.cast_signed() {
             "a wrong count"
-        } else if found.len() as u64 != remaining.min(page.limit) {
+        } else if found.len() as u64 != remaining.min(self.page_keys) {
             "a wrong number of keys"
-        } else if reply.more != (remaining > page.limit) {
+        } else if reply.more != (remaining > self.page_keys) {
             "a wrong `more` flag"
         } else if !found.is_sorted_by(|a, b| a.key < b.key) {
             "keys out of order"
         } else if found.iter().any(|kv| !range.contains(&&kv.key)) {
             "a key outside its range"
-        } else if found.iter().any(|kv| kv.revision > page.revision) {
+        } else if found.iter().any(|kv| kv.mod_revision > page.revision) {
             "a key from a later revision"
         } else if found.iter().any(|kv| kv.value.len() != self.value_bytes) {
             "a value of the wrong size"
@@ -86,8 +88,9 @@ impl List {
 
 #[cfg(test)]
 mod tests {
+    use quorate_etcd::wire::KeyValue;
+
     use super::*;
-    use crate::etcd::message::Version;
 
     #[test]
     fn every_kind_of_wrong_page_is_rejected() {
@@ -97,32 +100,32 @@ mod tests {
             keys: 3,
             value_bytes: 1,
         };
-        let page = Page {
-            key: "/p/".into(),
-            end: prefix_end("/p/"),
+        let page = RangeRequest {
             limit: 2,
             revision: 7,
+            ..requests::range("/p/".into(), prefix_end("/p/"))
         };
-        let version = |key: &'static str| Version {
+        let version = |key: &'static str| KeyValue {
             key: key.into(),
-            revision: 7,
+            mod_revision: 7,
             value: "v".into(),
+            ..KeyValue::default()
         };
-        let right = PageReply {
+        let right = RangeResponse {
             header: None,
-            found: vec![version("/p/a"), version("/p/b")],
+            kvs: vec![version("/p/a"), version("/p/b")],
             more: true,
             count: 3,
         };
         list.check(&page, &right, 3).unwrap();
-        let faults: [fn(&mut PageReply); 7] = [
+        let faults: [fn(&mut RangeResponse); 7] = [
             |reply| reply.count = 2,
-            |reply| reply.found.truncate(1),
+            |reply| reply.kvs.truncate(1),
             |reply| reply.more = false,
-            |reply| reply.found[1].key = "/p/a".into(),
-            |reply| reply.found[1].key = "/q".into(),
-            |reply| reply.found[0].revision = 8,
-            |reply| reply.found[0].value.clear(),
+            |reply| reply.kvs[1].key = "/p/a".into(),
+            |reply| reply.kvs[1].key = "/q".into(),
+            |reply| reply.kvs[0].mod_revision = 8,
+            |reply| reply.kvs[0].value.clear(),
         ];
         for fault in faults {
             let mut wrong = right.clone();

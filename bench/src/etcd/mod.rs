@@ -6,7 +6,7 @@
 pub(crate) mod channel;
 pub(crate) mod fill;
 pub(crate) mod list;
-pub(crate) mod message;
+pub(crate) mod requests;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,12 +15,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use quorate_etcd::wire::{
+    Acknowledgement, Empty, LeaseGrantRequest, LeaseId, LeaseResponse, RangeRequest, RangeResponse,
+    StatusResponse,
+};
 use tokio::time::sleep;
 
 use self::channel::Channel;
-use self::message::{
-    DeleteRange, LeaseGrant, LeaseReply, LeaseRevoke, Put, Range, RangeReply, Reply, StatusReply,
-};
 use crate::error::WrongAnswer;
 use crate::load::{self, Job, Outcome, Shared, Tally, shared};
 use crate::tree::Tree;
@@ -54,12 +55,9 @@ pub(crate) async fn read(server: SocketAddr) -> Result<()> {
 
 /// Returns the store's current revision, by a linearizable read.
 pub(crate) async fn revision(server: SocketAddr) -> Result<i64> {
-    let range = Range {
-        key: Bytes::from_static(b"/"),
-        ..Range::default()
-    };
+    let range = requests::range("/".into(), Bytes::new());
     let channel = Channel::connect(server).await?;
-    let reply: Reply = channel.call(RANGE, &range).await?;
+    let reply: Acknowledgement = channel.call(RANGE, &range).await?;
     Ok(reply.header.unwrap_or_default().revision)
 }
 
@@ -71,26 +69,32 @@ pub(crate) fn prefix_end(prefix: &str) -> Bytes {
 
 pub(crate) async fn leads(server: SocketAddr) -> Result<bool> {
     let channel = Channel::connect(server).await?;
-    let status: StatusReply = channel.call(STATUS, &Reply::default()).await?;
-    Ok(status.header.unwrap_or_default().member == status.leader)
+    let status: StatusResponse = channel.call(STATUS, &Empty {}).await?;
+    Ok(status.header.unwrap_or_default().member_id == status.leader)
 }
 
 pub(crate) async fn term(server: SocketAddr) -> Result<u64> {
     let channel = Channel::connect(server).await?;
-    let status: StatusReply = channel.call(STATUS, &Reply::default()).await?;
-    Ok(status.term)
+    let status: StatusResponse = channel.call(STATUS, &Empty {}).await?;
+    Ok(status.raft_term)
 }
 
 /// A lease of so many seconds.
 pub(crate) async fn grant_lease(channel: &Channel, seconds: i64) -> Result<i64> {
-    let grant = LeaseGrant { seconds };
-    let LeaseReply { lease } = channel.call(LEASE_GRANT, &grant).await?;
-    Ok(lease)
+    let grant = LeaseGrantRequest {
+        ttl: seconds,
+        id: 0,
+    };
+    let LeaseResponse { id, .. } = channel.call(LEASE_GRANT, &grant).await?;
+    Ok(id)
 }
 
 pub(crate) async fn revoke_lease(channel: &Channel, lease: i64) -> Result<()> {
-    let revoke = LeaseRevoke { lease };
-    channel.call::<Reply>(LEASE_REVOKE, &revoke).await.map(drop)
+    let revoke = LeaseId { id: lease };
+    channel
+        .call::<Acknowledgement>(LEASE_REVOKE, &revoke)
+        .await
+        .map(drop)
 }
 
 /// Has etcd let go of what it keeps of the last writes.
@@ -119,7 +123,9 @@ pub(crate) async fn measure(job: &Job<'_>) -> Result<Outcome> {
         let key = tree.child(number).into();
         let value = value.clone();
         let lease = 0;
-        first.call::<Reply>(PUT, &Put { key, value, lease }).await
+        first
+            .call::<Acknowledgement>(PUT, &requests::put(key, value, lease))
+            .await
     });
     let mut puts = stream::iter(puts).buffer_unordered(FILL_OUTSTANDING);
     while puts.try_next().await?.is_some() {}
@@ -139,12 +145,10 @@ pub(crate) async fn measure(job: &Job<'_>) -> Result<Outcome> {
     let streams = channels.iter().cycle().take(streams).map(Arc::clone);
     let run = |channel, tally| keep_calling(channel, Arc::clone(&workload), value.clone(), tally);
     let (outcome, _) = load::measure(streams, job, run).await?;
-    let delete = DeleteRange {
-        key: format!("{}/", tree.root).into(),
-        // The character after the slash.
-        end: format!("{}0", tree.root).into(),
-    };
-    first.call::<Reply>(DELETE_RANGE, &delete).await?;
+    let prefix = format!("{}/", tree.root);
+    let end = prefix_end(&prefix);
+    let delete = requests::delete(prefix.into(), end, false);
+    first.call::<Acknowledgement>(DELETE_RANGE, &delete).await?;
     Ok(outcome)
 }
 
@@ -169,18 +173,19 @@ async fn keep_calling(
         let is_right = if op.is_write() {
             let value = value.clone();
             let lease = 0;
-            let put = Put { key, value, lease };
-            let reply: Reply = channel.call(PUT, &put).await?;
+            let put = requests::put(key, value, lease);
+            let reply: Acknowledgement = channel.call(PUT, &put).await?;
             reply.header.is_some()
         } else {
-            let range = Range {
+            let range = RangeRequest {
                 key,
                 serializable: op != Op::SyncedGet,
                 keys_only: op == Op::Exists,
+                ..RangeRequest::default()
             };
-            let reply: RangeReply = channel.call(RANGE, &range).await?;
+            let reply: RangeResponse = channel.call(RANGE, &range).await?;
             let length = if op == Op::Exists { 0 } else { value.len() };
-            let found = reply.found.first();
+            let found = reply.kvs.first();
             found.is_some_and(|found| found.value.len() == length)
         };
         if !is_right {

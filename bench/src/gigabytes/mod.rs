@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use clap::{Args, value_parser};
+use quorate_etcd::wire::{Empty, RangeRequest, RangeResponse, StatusResponse};
 use tokio::time::{sleep, timeout};
 
 use self::phase::{COLUMNS, Phase, Roles};
@@ -18,8 +19,7 @@ use crate::compare::heading;
 use crate::error::WrongAnswer;
 use crate::etcd::channel::Channel;
 use crate::etcd::fill::fill;
-use crate::etcd::message::{Page, PageReply, Reply, StatusReply};
-use crate::etcd::{RANGE, STATUS, prefix_end};
+use crate::etcd::{RANGE, STATUS, prefix_end, requests};
 use crate::servers::{Programs, Servers, System};
 use crate::table::markdown;
 use crate::{machine, print, report_progress};
@@ -187,15 +187,13 @@ async fn rejoin(servers: &mut Servers, index: usize, keys: usize) -> Result<Dura
 /// Counts the keys on a server. Fails if the server does not serve yet, or is a learner.
 async fn count_at_voter(server: SocketAddr) -> Result<u64> {
     let channel = Channel::connect(server).await?;
-    let page = Page {
-        key: PREFIX.into(),
-        end: prefix_end(PREFIX),
+    let page = RangeRequest {
         limit: 1,
-        revision: 0,
+        ..requests::range(PREFIX.into(), prefix_end(PREFIX))
     };
-    let reply: PageReply = channel.call(RANGE, &page).await?;
+    let reply: RangeResponse = channel.call(RANGE, &page).await?;
     // After the read, so that the status reflects the current membership.
-    let status: StatusReply = channel.call(STATUS, &Reply::default()).await?;
+    let status: StatusResponse = channel.call(STATUS, &Empty {}).await?;
     ensure!(!status.is_learner, "the server is a learner");
-    Ok(reply.count)
+    Ok(reply.count.cast_unsigned())
 }

@@ -5,14 +5,16 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use quorate_etcd::wire::{
+    Acknowledgement, LeaseId, LeaseResponse, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    WatchResponse,
+};
 
 use super::Stage;
 use crate::etcd::channel::Channel;
-use crate::etcd::message::{
-    DeleteRange, KeepAlive, KeepAliveReply, Operation, Put, RangeWatch, Reply, Span, Txn,
-    WatchReply,
+use crate::etcd::{
+    DELETE_RANGE, PUT, RANGE, TXN, TXN_OPERATIONS_MAX, WATCH, grant_lease, requests,
 };
-use crate::etcd::{DELETE_RANGE, PUT, RANGE, TXN, TXN_OPERATIONS_MAX, WATCH, grant_lease};
 
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 /// Below etcd's limit for a request.
@@ -23,45 +25,40 @@ fn key(number: usize) -> Bytes {
     format!("/keys/{number:07}").into()
 }
 
-fn all_keys() -> Span {
-    Span {
-        key: "/keys/".into(),
-        end: "/keys0".into(),
-    }
+fn all_keys() -> RangeRequest {
+    requests::range("/keys/".into(), "/keys0".into())
 }
 
-fn put(number: usize, value: &Bytes) -> Put {
-    Put {
-        key: key(number),
-        value: value.clone(),
-        lease: 0,
-    }
+fn put(number: usize, value: &Bytes) -> PutRequest {
+    requests::put(key(number), value.clone(), 0)
 }
 
 async fn fill(channel: &Channel, keys: usize, value_bytes: usize) -> Result<()> {
     let value = Bytes::from(vec![1; value_bytes]);
     let at_once = (TXN_BYTES_MAX / value_bytes).min(TXN_OPERATIONS_MAX);
     for first in (0..keys).step_by(at_once) {
-        let puts = (first..keys.min(first + at_once)).map(|number| Operation {
-            put: Some(put(number, &value)),
-        });
-        let success = puts.collect();
-        channel.call::<Reply>(TXN, &Txn { success }).await?;
+        let puts = (first..keys.min(first + at_once)).map(|number| put(number, &value));
+        channel
+            .call::<Acknowledgement>(TXN, &requests::txn(puts))
+            .await?;
     }
     Ok(())
 }
 
 async fn delete_all(channel: &Channel) -> Result<()> {
-    let Span { key, end } = all_keys();
-    let delete = DeleteRange { key, end };
-    channel.call::<Reply>(DELETE_RANGE, &delete).await.map(drop)
+    let all = all_keys();
+    let delete = requests::delete(all.key, all.range_end, false);
+    channel
+        .call::<Acknowledgement>(DELETE_RANGE, &delete)
+        .await
+        .map(drop)
 }
 
 pub(super) async fn put_flood(stage: &mut Stage) -> Result<()> {
     let (channel, count) = (Channel::connect(stage.address()).await?, 100 * stage.scale);
     let put = put(0, &vec![1; 200].into());
     let round = async || {
-        let puts = stream::iter(0..count).map(|_| channel.call::<Reply>(PUT, &put));
+        let puts = stream::iter(0..count).map(|_| channel.call::<Acknowledgement>(PUT, &put));
         puts.buffer_unordered(count)
             .try_for_each(async |_| Ok(()))
             .await
@@ -76,14 +73,14 @@ pub(super) async fn keep_alives(stage: &mut Stage) -> Result<()> {
     let leases: Vec<i64> = grants.buffer_unordered(100).try_collect().await?;
     let round = async || {
         let mut stream = channel
-            .stream(KEEP_ALIVE, &KeepAlive { lease: leases[0] })
+            .stream(KEEP_ALIVE, &LeaseId { id: leases[0] })
             .await?;
         for lease in &leases[1..] {
-            stream.send(&KeepAlive { lease: *lease })?;
+            stream.send(&LeaseId { id: *lease })?;
         }
         for _ in &leases {
-            let KeepAliveReply { seconds } = stream.next().await?;
-            ensure!(seconds > 0, "a live lease has expired");
+            let LeaseResponse { ttl, .. } = stream.next().await?;
+            ensure!(ttl > 0, "a live lease has expired");
         }
         Ok(())
     };
@@ -116,10 +113,13 @@ pub(super) async fn unread_ranges(stage: &mut Stage) -> Result<()> {
 
 pub(super) async fn many_operations(stage: &mut Stage) -> Result<()> {
     let channel = Channel::connect(stage.address()).await?;
-    let success = vec![Operation::default(); 70_000 * stage.scale];
-    let txn = Txn { success };
+    let success = vec![RequestOp::default(); 70_000 * stage.scale];
+    let txn = TxnRequest {
+        success,
+        ..TxnRequest::default()
+    };
     let round = async || {
-        let response = channel.call::<Reply>(TXN, &txn).await;
+        let response = channel.call::<Acknowledgement>(TXN, &txn).await;
         ensure!(response.is_err(), "the transaction was accepted");
         Ok(())
     };
@@ -129,18 +129,13 @@ pub(super) async fn many_operations(stage: &mut Stage) -> Result<()> {
 /// A round creates the watches, puts a key under each, deletes all keys with one request, and reads all events.
 pub(super) async fn watches(stage: &mut Stage) -> Result<()> {
     let (server, count) = (stage.address(), 3_000 * stage.scale);
-    let watch = |number| RangeWatch {
-        create: Some(Span {
-            key: key(number),
-            end: [&key(number)[..], b"~"].concat().into(),
-        }),
-    };
+    let watch = |number| requests::watch(key(number), [&key(number)[..], b"~"].concat().into());
     let round = async || {
         let channel = Channel::connect(server).await?;
         let mut stream = channel.stream(WATCH, &watch(0)).await?;
         (1..count).try_for_each(|number| stream.send(&watch(number)))?;
         for _ in 0..count {
-            let reply: WatchReply = stream.next().await?;
+            let reply: WatchResponse = stream.next().await?;
             ensure!(!reply.canceled, "a watch was cancelled");
         }
         let write = async {
@@ -150,7 +145,7 @@ pub(super) async fn watches(stage: &mut Stage) -> Result<()> {
         let read = async {
             let mut events = 0;
             while events < 2 * count {
-                events += stream.next::<WatchReply>().await?.events.len();
+                events += stream.next::<WatchResponse>().await?.events.len();
             }
             Ok(())
         };

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::try_join_all;
+use quorate_etcd::wire::{Acknowledgement, CompactionRequest};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, sleep_until, timeout};
 
@@ -18,7 +19,6 @@ use super::cluster::{Cluster, PODS};
 use super::{watchers, writers};
 use crate::etcd::channel::Channel;
 use crate::etcd::list::List;
-use crate::etcd::message::{Compact, Reply};
 use crate::etcd::{self, COMPACT};
 use crate::machine;
 use crate::servers::Servers;
@@ -125,9 +125,17 @@ pub(super) async fn measure(
 
 /// Discards the history before `revision`, at the time `at`. As in Kubernetes, the server may finish in the background.
 async fn compact(server: SocketAddr, revision: i64, at: Instant) -> Result<()> {
-    let (channel, request) = (Channel::connect(server).await?, Compact { revision });
+    let channel = Channel::connect(server).await?;
+    let request = CompactionRequest {
+        revision,
+        physical: false,
+    };
     sleep_until(at.into()).await;
-    let reply = timeout(SILENCE_MAX, channel.call::<Reply>(COMPACT, &request)).await;
+    let reply = timeout(
+        SILENCE_MAX,
+        channel.call::<Acknowledgement>(COMPACT, &request),
+    )
+    .await;
     reply.context("a compaction got no response")?.map(drop)
 }
 

@@ -4,12 +4,12 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::SocketAddr;
 
 use anyhow::{Result, ensure};
+use quorate_etcd::wire::{Event, WatchCreateRequest, WatchRequest, WatchResponse};
 use tokio::sync::watch::Receiver;
 
 use super::cluster::REGISTRY;
 use crate::error::WrongAnswer;
 use crate::etcd::channel::Channel;
-use crate::etcd::message::{Event, HistoryWatch, HistoryWatchCreate, HistoryWatchReply};
 use crate::etcd::{WATCH, prefix_end};
 
 /// A digest of a set of writes. It does not depend on their order, because acknowledgements arrive in any order.
@@ -30,12 +30,12 @@ impl History {
     }
 
     fn add_event(&mut self, event: Event) -> Result<(), WrongAnswer> {
-        let fault = match (event.current, event.previous) {
-            (Some(current), _) if current.revision <= self.last_revision => "is out of order",
+        let fault = match (event.kv, event.prev_kv) {
+            (Some(current), _) if current.mod_revision <= self.last_revision => "is out of order",
             (Some(current), Some(previous))
                 if !current.value.is_empty() && current.value.len() == previous.value.len() =>
             {
-                self.add(&current.key, previous.revision, current.revision);
+                self.add(&current.key, previous.mod_revision, current.mod_revision);
                 return Ok(());
             }
             _ => "lacks its value or the previous value",
@@ -53,14 +53,19 @@ pub(super) async fn watch(
     revision: i64,
     mut written: Receiver<Option<History>>,
 ) -> Result<()> {
-    let create = Some(HistoryWatchCreate {
+    let create = WatchCreateRequest {
         key: REGISTRY.into(),
-        end: prefix_end(REGISTRY),
-        revision: revision + 1,
-        previous: true,
-    });
+        range_end: prefix_end(REGISTRY),
+        start_revision: revision + 1,
+        prev_kv: true,
+        ..WatchCreateRequest::default()
+    };
+    let request = WatchRequest {
+        create_request: Some(create),
+        ..WatchRequest::default()
+    };
     let channel = Channel::connect(server).await?;
-    let mut stream = channel.stream(WATCH, &HistoryWatch { create }).await?;
+    let mut stream = channel.stream(WATCH, &request).await?;
     let mut seen = History::default();
     loop {
         let expected = *written.borrow_and_update();
@@ -76,7 +81,7 @@ pub(super) async fn watch(
         }
         tokio::select! {
             changed = written.changed(), if expected.is_none() => changed?,
-            reply = stream.next::<HistoryWatchReply>() => {
+            reply = stream.next::<WatchResponse>() => {
                 let reply = reply?;
                 ensure!(!reply.canceled, "a watch was cancelled: {}", reply.cancel_reason);
                 reply.events.into_iter().try_for_each(|event| seen.add_event(event))?;
@@ -87,20 +92,27 @@ pub(super) async fn watch(
 
 #[cfg(test)]
 mod tests {
+    use quorate_etcd::wire::KeyValue;
+
     use super::*;
-    use crate::etcd::message::Version;
 
     /// Each event is a previous revision, if it has one, and a revision.
     fn seen(events: &[(Option<i64>, i64)]) -> Option<History> {
-        let version = |revision| Version {
+        let version = |mod_revision| KeyValue {
             key: "k".into(),
-            revision,
+            mod_revision,
             value: "v".into(),
+            ..KeyValue::default()
         };
         let mut seen = History::default();
         for (previous, current) in events {
-            let (current, previous) = (Some(version(*current)), previous.map(version));
-            seen.add_event(Event { current, previous }).ok()?;
+            let (kv, prev_kv) = (Some(version(*current)), previous.map(version));
+            seen.add_event(Event {
+                kind: 0,
+                kv,
+                prev_kv,
+            })
+            .ok()?;
         }
         Some(seen)
     }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
+use quorate_etcd::wire::{Compare, RequestOp, TxnRequest, TxnResponse};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::task::JoinSet;
@@ -18,12 +19,9 @@ use tokio::time::{sleep_until, timeout_at};
 use super::cluster::{Cluster, HEARTBEATS_PER_POD_UPDATE, Objects, writes_per_second};
 use super::watchers::History;
 use crate::error::WrongAnswer;
-use crate::etcd::TXN;
 use crate::etcd::channel::Channel;
 use crate::etcd::fill::random_value;
-use crate::etcd::message::{
-    Compare, CompareAndPut, Operation, Put, Range, ReadOperation, TxnReply,
-};
+use crate::etcd::{TXN, requests};
 
 const IN_FLIGHT_MAX: usize = 1_000;
 /// A later write fails the step. This is less than the time between two heartbeats of a node.
@@ -132,27 +130,20 @@ fn choose(
 /// Sends the transaction with which the API server updates an object.
 async fn send(channel: Arc<Channel>, write: Write, value: Bytes) -> Result<Acknowledged> {
     let key = || write.key.clone();
-    let txn = CompareAndPut {
-        compare: Some(Compare {
+    let txn = TxnRequest {
+        compare: vec![Compare {
             target: TARGET_MOD_REVISION,
             key: key(),
-            revision: write.previous_revision,
-        }),
-        success: Some(Operation {
-            put: Some(Put {
-                key: key(),
-                value,
-                lease: 0,
-            }),
-        }),
-        failure: Some(ReadOperation {
-            range: Some(Range {
-                key: key(),
-                ..Range::default()
-            }),
-        }),
+            mod_revision: write.previous_revision,
+            ..Compare::default()
+        }],
+        failure: vec![RequestOp {
+            request_range: Some(requests::range(key(), Bytes::new())),
+            ..RequestOp::default()
+        }],
+        ..requests::txn([requests::put(key(), value, 0)])
     };
-    let call = channel.call::<TxnReply>(TXN, &txn);
+    let call = channel.call::<TxnResponse>(TXN, &txn);
     let reply = timeout_at((write.due + LATENCY_MAX).into(), call).await;
     let reply = reply.with_context(|| format!("a write was more than {LATENCY_MAX:?} late"))??;
     let latency = write.due.elapsed();
