@@ -18,6 +18,7 @@ use super::memory::in_memory;
 use super::read_indexes::ReadIndexes;
 use super::room::Writes;
 use super::services::Services;
+use super::shared_wait::SharedWait;
 use crate::consensus::leadership::Leadership;
 use crate::consensus::messages::{Message, NoFields};
 use crate::consensus::timings::ANSWER_PATIENCE;
@@ -63,6 +64,8 @@ pub struct KvRequests {
     /// Commands so far.
     sequence: AtomicU64,
     read_indexes: ReadIndexes,
+    /// The requests that wait until this server has a leader and may serve.
+    serving: SharedWait,
     why_not_open: Mutex<String>,
     randomness: Arc<dyn Randomness>,
 }
@@ -74,6 +77,7 @@ impl KvRequests {
             units: Semaphore::new(UNITS_MAX),
             sequence: AtomicU64::new(0),
             read_indexes: ReadIndexes::default(),
+            serving: SharedWait::default(),
             why_not_open: Mutex::new("this server is waiting for a quorum".to_owned()),
         }
     }
@@ -219,9 +223,7 @@ impl Services {
     }
 
     async fn until_it_serves(&self) {
-        while !self.has_leader_and_serves() {
-            sleep(LOOK).await;
-        }
+        self.kv.serving.until(|| self.has_leader_and_serves()).await;
     }
 
     fn has_leader_and_serves(&self) -> bool {

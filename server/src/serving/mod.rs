@@ -17,5 +17,6 @@ mod read_indexes;
 pub mod room;
 pub mod services;
 pub mod session_throttle;
+mod shared_wait;
 pub mod slots;
 pub(crate) mod stalls;
