@@ -8,8 +8,8 @@ use quorate_state::Action;
 
 use super::answers::Data;
 use super::json::Json;
-use crate::replica::budget::Admission;
 use crate::serving::services::Services;
+use crate::serving::submit::Submission;
 
 /// How long a leader may take to have it committed.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -114,11 +114,8 @@ async fn expire(server: &Services, session: SessionId) -> Option<usize> {
         let Ok(command) = command.encode(0) else {
             return had;
         };
-        let mut admission = Admission::default();
-        while !admission.take(&server.proposal_budget, command.len()) {
-            admission.turn().await;
-        }
-        server.consensus.propose(connection, sequence, command);
+        let submission = Submission::new(connection, sequence, command);
+        submission.submit(server, || ()).await;
         server.replica.until_changed(session, attached_at).await;
     }
 }

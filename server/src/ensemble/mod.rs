@@ -130,23 +130,11 @@ impl Consensus {
         self.proposals.push(connection, sequence, command);
     }
 
-    /// The same for a command of the key-value store, which is not sent, or sent again, once `caller` is dropped.
-    pub(crate) fn propose_for(
-        &self,
-        caller: std::sync::Weak<()>,
-        sequence: u64,
-        command: Bytes,
-        ticket: Option<Ticket>,
-    ) {
-        self.metrics.proposals.fetch_add(1, Relaxed);
-        let connection = self.run().kv_connection();
-        self.proposals
-            .push_for(Some(caller), connection, sequence, command, ticket);
-    }
-
-    /// Like [`Consensus::propose`], and keeps the ticket until the command is applied or given up.
+    /// Like [`Consensus::propose`], and keeps the ticket until the command is applied or given up. A command with a `caller` is
+    /// not sent, or sent again, once that is dropped.
     pub(crate) fn propose_with(
         &self,
+        caller: Option<std::sync::Weak<()>>,
         connection: u64,
         sequence: u64,
         command: Bytes,
@@ -154,7 +142,7 @@ impl Consensus {
     ) {
         self.metrics.proposals.fetch_add(1, Relaxed);
         self.proposals
-            .push_for(None, connection, sequence, command, ticket);
+            .push_for(caller, connection, sequence, command, ticket);
     }
 
     /// Proposes a decision that this server made as the leader of `term`. It gets into the log in

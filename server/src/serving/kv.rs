@@ -19,10 +19,10 @@ use super::read_indexes::ReadIndexes;
 use super::room::Writes;
 use super::services::Services;
 use super::shared_wait::SharedWait;
+use super::submit::Submission;
 use crate::consensus::leadership::Leadership;
 use crate::consensus::messages::{Message, NoFields};
 use crate::consensus::timings::ANSWER_PATIENCE;
-use crate::replica::budget::Admission;
 use crate::system::random::Randomness;
 use crate::traffic::Client;
 use crate::traffic::fairness::Load;
@@ -268,24 +268,21 @@ impl Services {
             .try_acquire_many(units)
             .map_err(|_| KvError::Busy)?;
         self.until_it_serves().await;
-        let mut ticket = None;
-        if let Some((client, operations)) = writer {
+        let bytes = encoded.len();
+        let mut submission = Submission::new(connection, sequence, encoded);
+        submission.caller = Some(waits);
+        submission.turn = writer.map(|(client, operations)| {
             let load = Load {
-                bytes: encoded.len(),
+                bytes,
                 operations,
                 has_backlog: false,
             };
-            let turn = client.write_turn(load, self.clock.monotonic_us());
-            ticket = Some(turn.ticket().await);
-        }
-        let mut admission = Admission::default();
-        while !admission.take(&self.proposal_budget, encoded.len()) {
-            admission.turn().await;
-        }
-        admission.pass();
-        // Not before: a snapshot that comes meanwhile ends the wait of all.
-        let waiter = self.replica.kv_waiter(sequence);
-        self.consensus.propose_for(waits, sequence, encoded, ticket);
+            client.write_turn(load, self.clock.monotonic_us())
+        });
+        // The waiter is registered last, because installing a snapshot fails all waiters.
+        let waiter = submission
+            .submit(self, || self.replica.kv_waiter(sequence))
+            .await;
         waiter
             .outcome()
             .await

@@ -20,3 +20,4 @@ pub mod session_throttle;
 mod shared_wait;
 pub mod slots;
 pub(crate) mod stalls;
+pub(crate) mod submit;

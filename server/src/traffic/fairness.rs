@@ -201,7 +201,8 @@ impl Turn {
         }
     }
 
-    pub(crate) async fn ticket(self) -> Ticket {
+    #[cfg(test)]
+    async fn ticket(self) -> Ticket {
         match self {
             Self::Now(ticket) => ticket,
             Self::Later(ticket) => ticket.await,

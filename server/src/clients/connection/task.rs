@@ -32,7 +32,6 @@ use crate::replica::outbox::{BUFFER_KEPT_BYTES, Disconnect, End, Outbox};
 use crate::replica::session_tracker::SessionHeartbeat;
 use crate::system::network::{ReadHalf, WriteHalf, tls};
 use crate::traffic::Protocol;
-use crate::traffic::fairness::Turn;
 
 /// Room made for input when there is some: little for a connection that says little, and four times as much
 /// whenever it was used up.
@@ -208,8 +207,8 @@ impl Connection {
                 continue;
             }
             let has_request = self.core.has_request(&self.input);
-            let turn = self.held.as_ref().and_then(|held| held.turn.as_ref());
-            let waits_for_turn = matches!(turn, Some(Turn::Later(_)));
+            let held = self.held.as_ref();
+            let waits_for_turn = held.is_some_and(|held| held.submission.waits_for_turn());
             let read_bytes = match self.core.is_greeting() {
                 true => GREETING_READ_BYTES,
                 false => self.read_bytes,
@@ -427,8 +426,8 @@ impl Connection {
 
 /// Cancel safe.
 async fn wait_for_turn(held: &mut Option<Held>) {
-    if let Some(turn) = held.as_mut().and_then(|held| held.turn.as_mut()) {
-        turn.wait().await;
+    if let Some(held) = held {
+        held.submission.wait_for_turn().await;
     }
 }
 

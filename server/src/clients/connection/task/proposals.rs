@@ -1,27 +1,25 @@
 //! Proposes a connection's commands, each once it has its turn and room in the log's queue.
 
-use bytes::Bytes;
 use quorate_protocol::OpCode;
 use quorate_state::Action;
 
 use super::super::core::Received;
 use super::Connection;
 use crate::replica::outbox::{Disconnect, PendingReply};
-use crate::traffic::fairness::{Load, Turn};
+use crate::serving::submit::Submission;
+use crate::traffic::fairness::Load;
 use crate::traffic::namespaces::Target;
 use crate::traffic::{limits, targets};
 
 /// A command on its way to the log.
 #[derive(Debug)]
 pub(super) struct Held {
-    sequence: u64,
-    proposal: Bytes,
+    /// It has a turn only while nothing on this connection holds it back.
+    pub(super) submission: Submission,
     /// When the client's write came in; `None` for a session's command.
     since_us: Option<u64>,
     /// The operations of a client's write. A session's command does not wait for other connections' writes.
     operations: Option<usize>,
-    /// Its place among those writes, once nothing on this connection holds it back.
-    pub(super) turn: Option<Turn>,
 }
 
 impl Connection {
@@ -88,11 +86,9 @@ impl Connection {
             inner.pending.push(pending);
         }
         self.held = Some(Held {
-            sequence,
-            proposal,
+            submission: Submission::new(self.outbox.number(), sequence, proposal),
             since_us: since,
             operations,
-            turn: None,
         });
         self.propose_held();
         Ok(())
@@ -106,28 +102,25 @@ impl Connection {
         };
         let server = &self.shared.server;
         let (bytes, is_blocked) = (
-            held.proposal.len(),
+            held.submission.command.len(),
             self.outbox.lock().pending.holds_writes(),
         );
         if is_blocked {
             // This wait depends on the client, and must not take up the window that others share.
-            held.turn = None;
-        } else if let (Some(operations), None) = (held.operations, &held.turn) {
+            held.submission.turn = None;
+        } else if let (Some(operations), None) = (held.operations, &held.submission.turn) {
             let load = Load {
                 bytes,
                 operations,
                 has_backlog: !self.input.is_empty(),
             };
-            held.turn = Some(
+            held.submission.turn = Some(
                 self.gate
                     .client
                     .write_turn(load, server.clock.monotonic_us()),
             );
         }
-        if is_blocked
-            || matches!(held.turn, Some(Turn::Later(_)))
-            || !self.admission.take(&server.proposal_budget, bytes)
-        {
+        if is_blocked || !held.submission.try_admit(server, &mut self.admission) {
             self.held = Some(held);
             return false;
         }
@@ -136,14 +129,7 @@ impl Connection {
             let took_us = now_us.saturating_sub(since_us);
             server.metrics.proposed.record(took_us);
         }
-        let number = self.outbox.number();
-        let ticket = match held.turn {
-            Some(Turn::Now(ticket)) => Some(ticket),
-            _ => None,
-        };
-        server
-            .consensus
-            .propose_with(number, held.sequence, held.proposal, ticket);
+        held.submission.propose(server);
         true
     }
 }
