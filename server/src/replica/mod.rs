@@ -447,7 +447,10 @@ impl Replica {
             if !matches!(local.request, LocalRequest::SetWatchesPart(_)) {
                 responder.inner.count_received(local.op, local.xid);
             }
-            if is_over || responder.inner.pending.count() > 0 || responder.inner.is_congested() {
+            if is_over
+                || responder.inner.pending.count() > 0
+                || responder.inner.holds_back_replies()
+            {
                 responder.inner.pending.push(PendingReply::Local(local));
             } else {
                 is_over =

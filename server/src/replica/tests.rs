@@ -342,6 +342,25 @@ fn unread_events_disconnect_the_largest_backlogs_and_no_reader() {
 }
 
 #[test]
+fn a_pipeline_of_small_reads_waits_for_its_client_and_is_not_disconnected() {
+    const READS: u64 = 2_000;
+    let scene = Scene::new();
+    scene.replica.set_overflow_bytes_max(50_000);
+    let outbox = scene.connect(&Arc::new(SendBudget::new(1)));
+    let read = |_| {
+        let path = "/p".to_owned();
+        let query = Query::Exists { path };
+        let watch = false;
+        local(LocalRequest::Read { query, watch })
+    };
+    let mut requests = (0..READS).map(read).collect();
+    while outbox.lock().stats().sent < READS {
+        scene.replica.answer(&outbox, &mut requests);
+        assert_eq!(outbox.take(&mut BytesMut::new()), None);
+    }
+}
+
+#[test]
 fn reads_between_writes_in_flight_count_as_overflow() {
     let scene = Scene::new();
     scene.replica.set_overflow_bytes_max(200_000);

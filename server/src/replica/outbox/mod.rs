@@ -307,10 +307,16 @@ impl Inner {
         self.frames.len() > self.bytes_max / CONGESTED_SHARE
     }
 
+    /// Returns true if replies that can wait must, until the queued ones have been taken. While the send budget is used up, that
+    /// includes small replies: a pipeline of them would otherwise become overflow, and disconnect a client that does read.
+    pub(super) fn holds_back_replies(&self) -> bool {
+        self.is_congested() || self.frames.len() > SMALL_REPLY_BYTES && self.is_short()
+    }
+
     /// Whether the first pending reply can be given now.
     pub fn has_ready_reply(&self) -> bool {
         let must_wait = self.pending.was_put_back() && self.send_budget.is_short();
-        self.pending.ready().is_some() && !self.is_congested() && !must_wait
+        self.pending.ready().is_some() && !self.holds_back_replies() && !must_wait
     }
 
     /// Whether a reply of so many bytes has to wait for room: not if a write is under way behind it,
@@ -372,7 +378,7 @@ impl Inner {
     /// room: not if a write is under way behind it.
     pub fn pop_ready_or_park(&mut self) -> Option<LocalReply> {
         let is_heavy = self.pending.ready()?.is_heavy;
-        let can_wait = self.is_congested() && !self.pending.has_writes();
+        let can_wait = self.holds_back_replies() && !self.pending.has_writes();
         match is_heavy || can_wait {
             true => None,
             false => self.pending.pop_ready(),

@@ -51,7 +51,7 @@ const OVERFLOW_COST: i64 = 8;
 pub enum MemoryClaim {
     /// Adding this many bytes to the stored data.
     Data(u64),
-    /// A new session, stream or watch.
+    /// A new stream or watch.
     Client,
     /// Holding this many bytes for a response or a delete.
     Operation(u64),
@@ -61,7 +61,7 @@ pub enum MemoryClaim {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this server is close to its memory limit, and rejects {}", match .0 {
     MemoryClaim::Data(_) => "writes that add data: delete data, compact etcd's history, or add memory",
-    MemoryClaim::Client => "new sessions, streams and watches: use another server, close clients, or add memory",
+    MemoryClaim::Client => "new streams and watches: use another server, close clients, or add memory",
     MemoryClaim::Operation(_) => "large responses and deletes: use smaller ranges, compact etcd's history, or add memory",
 })]
 pub struct LowMemory(MemoryClaim);
