@@ -45,6 +45,7 @@ struct Probes {
     /// The term of the last probe that finished, and how long it took.
     last_term: Option<Term>,
     last_took: Duration,
+    finished: u64,
 }
 
 /// A leader and its term. The field names are part of the peer protocol.
@@ -89,6 +90,7 @@ impl Progress {
     /// A confirmed leader calls this without having begun a probe.
     pub(super) fn on_finished(&self) {
         let mut probes = self.probes.lock();
+        probes.finished += 1;
         probes.last_took = Duration::ZERO;
         if let Some((probe, term)) = probes.current.take() {
             (probes.last_term, probes.last_took) = (term, probe.begun.elapsed());
@@ -127,6 +129,11 @@ impl Consensus {
             return Some(Probe { begun });
         }
         self.progress.probes.lock().current.map(|(probe, _)| probe)
+    }
+
+    /// Returns the number of probes that have finished.
+    pub(crate) fn finished_probes(&self) -> u64 {
+        self.progress.probes.lock().finished
     }
 
     /// Returns how long the last probe took, or the age of the unfinished one if that is longer.

@@ -4,7 +4,8 @@
 //! itself, and the body is MessagePack. A response has the call number of its request. Memory is
 //! allocated for bytes that have arrived, not for the announced length.
 //!
-//! TCP's checksum misses some damage, such as two exchanged words, so frames carry a CRC-32C: see [`Framing`].
+//! TCP's checksum misses some damage, such as two exchanged words, so a CRC-32C follows the length and another the body:
+//! see [`Framing`].
 
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;

@@ -135,7 +135,7 @@ impl Watcher<'_> {
     async fn stall_ends(&self, stalled: Probe) {
         let consensus = self.consensus;
         loop {
-            let awaited = consensus.unfinished_probe();
+            let (awaited, finished) = (consensus.unfinished_probe(), consensus.finished_probes());
             let peer = consensus.first_serving_peer().await;
             for _ in 0..CHECKS_PER_PROBE {
                 sleep(self.step).await;
@@ -146,7 +146,11 @@ impl Watcher<'_> {
                             && consensus.probe_time() < self.allowance(peer) + peer.took
                             && consensus.members().writing_for() < Some(consensus.probe_interval())
                     }
-                    None => unfinished.is_none() || unfinished != awaited,
+                    // An undelivered write also stops counting when the leader is lost, which is no recovery.
+                    None => {
+                        unfinished.is_none()
+                            || unfinished != awaited && consensus.finished_probes() > finished
+                    }
                 };
                 if has_recovered {
                     return;
