@@ -1,7 +1,7 @@
 //! A load generator for any server that speaks ZooKeeper's protocol, and the comparison of Quorate
 //! with Apache ZooKeeper that is made with it.
 //!
-//! `docs/benchmarks.md` says what is measured and how. Whatever goes wrong ends the command with
+//! `bench/README.md` says what is measured and how. Whatever goes wrong ends the command with
 //! exit code 1: a run with an error in it has no figure.
 
 mod bystander;
