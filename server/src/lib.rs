@@ -43,6 +43,12 @@ pub mod metrics {
     pub use crate::metrics_layer::*;
 }
 
+/// The items that Quorate's own crates share. They have no stable API and may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::repair::offline::contents::{Contents, read as read_entry};
+}
+
 pub use self::cluster::discovery::{discover_members, discover_members_with};
 pub use self::repair::takeover::TakeoverError;
 pub use self::server::Server;

@@ -1,11 +1,9 @@
 //! The write that raises a znode's versions and sequence counter in one step, for restores and copies.
 //!
 //! The released request types are frozen, so the write is a `setData` of a reserved child name, with a reserved version.
-//! ZooKeeper and earlier releases refuse that. It has its meaning only in a command that carries a marker among its
-//! identities. A server adds the marker only while all members can apply the write, and no client can obtain it. So every
-//! command that an earlier release proposes keeps its result.
+//! ZooKeeper and earlier releases refuse that. It has its meaning only in a command that enables advances, which a server
+//! does only while all members can apply the write. So every command that an earlier release proposes keeps its result.
 
-use quorate_protocol::Id;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request::SetData;
 use serde::{Deserialize, Serialize};
@@ -14,7 +12,6 @@ use crate::command::{Action, Write};
 
 const NAME: &str = "quorate-advance";
 const VERSION: i32 = i32::MIN;
-const MARKER_SCHEME: &str = "advance";
 
 /// Returns true if the data of a write to `path` may be the argument of an advance.
 pub(crate) fn is_name(path: &str) -> bool {
@@ -89,10 +86,6 @@ pub(crate) fn target_of(path: &str, version: i32) -> Option<&str> {
     }
 }
 
-pub(crate) fn is_enabled(identities: &[Id]) -> bool {
-    identities.iter().any(|id| id.scheme == MARKER_SCHEME)
-}
-
 impl Write {
     /// Returns the znodes whose [`Numbers`] this write asks to raise.
     pub fn advanced_paths(&self) -> impl Iterator<Item = &str> {
@@ -115,12 +108,12 @@ impl Action {
     /// call this only while every member can apply that version.
     pub fn enable_advances(&mut self) {
         if let Self::Write {
-            identities, write, ..
+            write,
+            advances_enabled,
+            ..
         } = self
-            && write.advanced_paths().next().is_some()
         {
-            let marker = Id::new(MARKER_SCHEME, "");
-            *identities = identities.iter().cloned().chain([marker]).collect();
+            *advances_enabled |= write.advanced_paths().next().is_some();
         }
     }
 }

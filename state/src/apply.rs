@@ -1,6 +1,6 @@
 //! Applies committed commands to the replicated state.
 //!
-//! [`State::apply`] is the only way to change a [`State`]. Equal states given equal commands become
+//! [`State::apply_command`] is the only way to change a [`State`]. Equal states given equal commands become
 //! equal states: no clock, no randomness, no iteration over unordered maps. A refusal ([`OpError`])
 //! is a result like any other; it uses up its zxid, so that replicas agree on numbering. What they
 //! cannot agree on (a full disk, say) never reaches this module: the server stops instead.
@@ -19,7 +19,8 @@ use crate::tree::{Author, Decisions, Plan, check_flags};
 
 impl State {
     /// Applies one command. It never fails: a refusal is a reply.
-    pub fn apply(&mut self, zxid: Zxid, command: Command) -> Applied {
+    #[doc(hidden)]
+    pub fn apply_command(&mut self, zxid: Zxid, command: Command) -> Applied {
         let author = match &command.action {
             Action::Write {
                 session,
@@ -38,11 +39,13 @@ impl State {
 
     /// Returns the reply that applying a write would give now, if the write fails before it has passed a permission to
     /// change the tree. `None` does not mean that it would succeed.
+    #[doc(hidden)]
     pub fn refusal(&self, command: &Command) -> Option<Result<Response<'static>, OpError>> {
         let Action::Write {
             session,
             identities,
             write,
+            advances_enabled,
         } = &command.action
         else {
             return None;
@@ -56,13 +59,15 @@ impl State {
             session: *session,
             identities,
             rules: command.rules,
+            advances_enabled: *advances_enabled,
             decisions: &Decisions::default(),
         };
         self.tree.refusal(&author, write)
     }
 
-    /// Like [`State::apply`], for a command whose reply no client waits for. The reply omits the keys that ranges and deletes
-    /// would return, so it needs no memory for them. The state changes in the same way.
+    /// Like [`State::apply_command`], for a command whose reply no client waits for. The reply omits the keys that ranges and
+    /// deletes would return, so it needs no memory for them. The state changes in the same way.
+    #[doc(hidden)]
     pub fn apply_unawaited(&mut self, zxid: Zxid, command: Command) -> Applied {
         match command.action {
             Action::Kv(command) => {
@@ -70,7 +75,7 @@ impl State {
                 self.advance(zxid, &[]);
                 told(Reply::Kv(outcome))
             }
-            _ => self.apply(zxid, command),
+            _ => self.apply_command(zxid, command),
         }
     }
 
@@ -101,8 +106,9 @@ impl State {
                 session,
                 identities,
                 write,
+                advances_enabled,
             } => {
-                let terms = (zxid, time_ms, rules);
+                let terms = (zxid, time_ms, rules, advances_enabled);
                 self.write(terms, origin, session, &identities, write)
             }
             Action::Reap {
@@ -110,6 +116,10 @@ impl State {
                 never_used_ms,
             } => self.reap(zxid, time_ms, &paths, never_used_ms),
             Action::Kv(command) => told(Reply::Kv(kv::apply(&mut self.kv, zxid, *command))),
+            Action::CompactImport(compaction) => {
+                let outcome = kv::compact_import(self.kv.as_deref_mut(), zxid, &compaction);
+                told(Reply::Kv(outcome))
+            }
             Action::Marker { .. } => told(Reply::Nobody),
             Action::Admit {
                 server,
@@ -249,7 +259,7 @@ impl State {
 
     fn write(
         &mut self,
-        (zxid, time_ms, rules): (Zxid, i64, Rules),
+        (zxid, time_ms, rules, advances_enabled): (Zxid, i64, Rules, bool),
         origin: Origin,
         session: SessionId,
         identities: &[Id],
@@ -270,6 +280,7 @@ impl State {
             session,
             identities,
             rules,
+            advances_enabled,
             decisions: &decisions,
         };
         let mut changes = Vec::new();

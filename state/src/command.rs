@@ -1,10 +1,14 @@
-//! Commands: the contents of one log entry.
+//! Commands: the contents of one log entry, and their stored form.
 //!
-//! A [`Command`] carries everything that decides its effect, the time included, so that replicas
-//! which apply it alike become alike. It is stored as one version byte, the time in eight bytes, and
-//! MessagePack: the leader sets the time of a command that another server has encoded.
+//! A [`Command`] carries everything that decides its effect, including the time, so that all replicas apply it alike. It is
+//! stored as one version byte, the time in eight bytes, and MessagePack: the leader sets the time of a command that another
+//! server has encoded.
+//!
+//! [`Command`] and [`Action`] may change, but their stored form may not: it consists of the names of variants and the order
+//! of fields. The released types of the same names are in `compat.rs`.
 
 mod common;
+mod legacy;
 
 use std::fmt;
 use std::net::IpAddr;
@@ -18,7 +22,7 @@ use quorate_protocol::{AclEntry, Id, Password, SessionId, Zxid};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use crate::{advance, kv};
+use crate::kv;
 
 /// The version in front of a stored command: the lowest that can hold it, so that earlier releases read all that they
 /// can apply. The second is for the key-value store, the third for [extended writes](Write::is_extended), the fourth
@@ -29,6 +33,8 @@ const VERSION_KV: u8 = 2;
 const VERSION_EXTENDED: u8 = 3;
 const VERSION_KV_EXTENDED: u8 = 4;
 const VERSION_ADVANCE: u8 = 5;
+/// The newest version that this release reads.
+const VERSION_MAX: u8 = VERSION_ADVANCE;
 /// The time follows the version, little-endian.
 const TIME: std::ops::Range<usize> = 1..9;
 
@@ -84,24 +90,6 @@ pub struct Rules {
     pub sasl_enabled: bool,
 }
 
-impl Rules {
-    /// These rules, without what does not matter for the action and would keep servers of an earlier
-    /// version from reading the command.
-    #[must_use]
-    pub fn for_action(self, action: &Action) -> Self {
-        let sasl_matters = || match action {
-            Action::Write {
-                identities, write, ..
-            } => identities.iter().any(Id::is_sasl_super) || write.names_scheme("sasl"),
-            _ => false,
-        };
-        Self {
-            sasl_enabled: self.sasl_enabled && sasl_matters(),
-            ..self
-        }
-    }
-}
-
 /// The effect of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
@@ -133,6 +121,9 @@ pub enum Action {
         /// The identities that the connection had proved when the request came in.
         identities: Arc<[Id]>,
         write: Write,
+        /// Whether its requests to raise a znode's numbers take effect. See [`Action::enable_advances`].
+        #[serde(skip)]
+        advances_enabled: bool,
     },
     /// Deletes those of these containers and TTL znodes that are still due.
     Reap {
@@ -145,8 +136,89 @@ pub enum Action {
     Marker { run: u32, epoch: u64 },
     /// The leader has met this server for the first time, with this incarnation of its data.
     Admit { server: u64, incarnation: u64 },
-    /// For the key-value store. It is in the log only if all members know it.
+    /// For the key-value store. It is in the log only if all members know it. Use [`Action::of_kv`] for a client's request.
     Kv(Box<kv::Command>),
+    /// Compacts the history that an import has copied so far.
+    #[serde(skip)]
+    CompactImport(ImportCompaction),
+}
+
+/// A compaction during an import into the key-value store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ImportCompaction {
+    pub caller: kv::Caller,
+    /// It has no effect, but is part of the stored form.
+    quota_bytes: u64,
+    pub(crate) import_id: u64,
+    /// Earlier revisions can no longer be read. From 1 to 2^63.
+    pub(crate) revision: u64,
+}
+
+impl fmt::Display for ImportCompaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "compact an import before revision {}", self.revision)
+    }
+}
+
+impl Action {
+    /// Returns the action for a request to the key-value store.
+    pub fn of_kv(command: Box<kv::Command>) -> Self {
+        match ImportCompaction::from_request(&command) {
+            Some(compaction) => Self::CompactImport(compaction),
+            None => Self::Kv(command),
+        }
+    }
+
+    /// Returns true if the action is for the key-value store.
+    pub fn is_kv(&self) -> bool {
+        match self {
+            Self::Kv(_) | Self::CompactImport(_) => true,
+            Self::OpenSession { .. }
+            | Self::AttachSession { .. }
+            | Self::CloseSession { .. }
+            | Self::ExpireSession { .. }
+            | Self::Write { .. }
+            | Self::Reap { .. }
+            | Self::Marker { .. }
+            | Self::Admit { .. } => false,
+        }
+    }
+
+    /// Returns `rules` without those that do not affect this action and that earlier releases cannot read.
+    pub fn relevant_rules(&self, rules: Rules) -> Rules {
+        let sasl_matters = || match self {
+            Self::Write {
+                identities, write, ..
+            } => identities.iter().any(Id::is_sasl_super) || write.names_scheme("sasl"),
+            _ => false,
+        };
+        Rules {
+            sasl_enabled: rules.sasl_enabled && sasl_matters(),
+            ..rules
+        }
+    }
+
+    /// The lowest format version that can hold this action.
+    fn version(&self) -> u8 {
+        match self {
+            Self::Write {
+                advances_enabled: true,
+                ..
+            } => VERSION_ADVANCE,
+            Self::Write { write, .. } if write.is_extended() => VERSION_EXTENDED,
+            Self::CompactImport(_) => VERSION_KV_EXTENDED,
+            Self::Kv(command) if command.request.is_extended() => VERSION_KV_EXTENDED,
+            Self::Kv(_) => VERSION_KV,
+            Self::OpenSession { .. }
+            | Self::AttachSession { .. }
+            | Self::CloseSession { .. }
+            | Self::ExpireSession { .. }
+            | Self::Write { .. }
+            | Self::Reap { .. }
+            | Self::Marker { .. }
+            | Self::Admit { .. } => VERSION,
+        }
+    }
 }
 
 /// A session password as a client sent it: any bytes. `Debug` does not show them.
@@ -252,7 +324,7 @@ pub enum CommandError {
     #[error("the entry ends inside its timestamp")]
     Short,
     #[error(
-        "the entry has format version {0}, but this release reads up to {VERSION_ADVANCE}: run a newer release"
+        "the entry has format version {0}, but this release reads up to {VERSION_MAX}: run a newer release"
     )]
     Version(u8),
     #[error("cannot decode the entry: {0}")]
@@ -284,16 +356,13 @@ impl Command {
         sender: Option<(IpAddr, u64)>,
     ) -> Result<Bytes, CommandError> {
         let mut out = Vec::with_capacity(OVERHEAD_BYTES + payload_bytes);
-        out.put_u8(match &self.action {
-            Action::Write { identities, .. } if advance::is_enabled(identities) => VERSION_ADVANCE,
-            Action::Write { write, .. } if write.is_extended() => VERSION_EXTENDED,
-            Action::Kv(command) if command.request.is_extended() => VERSION_KV_EXTENDED,
-            Action::Kv(_) => VERSION_KV,
-            _ => VERSION,
-        });
+        out.put_u8(self.action.version());
         out.put_i64_le(self.time_ms);
-        if !common::encode(&mut out, &self.origin, &self.rules, &self.action)? {
-            rmp_serde::encode::write(&mut out, &(&self.origin, &self.rules, &self.action))?;
+        let (origin, rules) = (&self.origin, &self.rules);
+        if let Some(stored) = legacy::stored_form(&self.action) {
+            rmp_serde::encode::write(&mut out, &(origin, rules, stored))?;
+        } else if !common::encode(&mut out, origin, rules, &self.action)? {
+            rmp_serde::encode::write(&mut out, &(origin, rules, &self.action))?;
         }
         if let Some(sender) = sender {
             rmp_serde::encode::write(&mut out, &sender)?;
@@ -329,7 +398,7 @@ impl Command {
     }
 }
 
-/// Reads commands one after the other, with fewer copies than [`Command::decode`].
+/// Reads commands in sequence, with fewer copies than [`Command::decode`].
 #[derive(Debug, Default)]
 pub struct CommandDecoder {
     identities: common::LastIdentities,
@@ -351,7 +420,7 @@ impl CommandDecoder {
             time_ms,
             origin,
             rules,
-            action,
+            action: action.recognize_legacy_form(),
         })
     }
 }
@@ -360,7 +429,7 @@ impl CommandDecoder {
 fn split(stored: &[u8]) -> Result<(i64, &[u8]), CommandError> {
     match stored.split_first() {
         None => Err(CommandError::Empty),
-        Some((&(VERSION..=VERSION_ADVANCE), rest)) => {
+        Some((&(VERSION..=VERSION_MAX), rest)) => {
             let (time, body) = rest.split_first_chunk().ok_or(CommandError::Short)?;
             Ok((i64::from_le_bytes(*time), body))
         }

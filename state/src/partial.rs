@@ -102,7 +102,7 @@ impl PartialState {
     ///
     /// [`OutOfScope`].
     pub fn apply(&mut self, zxid: Zxid, mut command: Command) -> Result<Applied, OutOfScope> {
-        let rules = command.rules;
+        let (rules, is_kv) = (command.rules, command.action.is_kv());
         let needed = match (&mut self.filter, &mut command.action) {
             (Filter::Keys(prefix), Action::Kv(command)) => {
                 (!prefix.reduce(self.state.kv(), command)).then(|| Scope::Keys(Bytes::new()))
@@ -110,7 +110,10 @@ impl PartialState {
             (Filter::Znodes(subtree), Action::Write { write, .. }) => {
                 (!subtree.reduce(&self.state, rules, write)).then(|| Scope::Znodes("/".to_owned()))
             }
-            (Filter::Keys(_), _) | (Filter::Znodes(_), Action::Kv(_)) => {
+            (Filter::None, _) => None,
+            (Filter::Keys(_), _) if is_kv => None,
+            (Filter::Znodes(_), _) if !is_kv => None,
+            (Filter::Keys(_) | Filter::Znodes(_), _) => {
                 self.state.skip(zxid);
                 return Ok(Applied {
                     reply: Reply::Nobody,
@@ -118,11 +121,10 @@ impl PartialState {
                     session: None,
                 });
             }
-            (Filter::None | Filter::Znodes(_), _) => None,
         };
         match needed {
             Some(needed) => Err(OutOfScope { needed }),
-            None => Ok(self.state.apply(zxid, command)),
+            None => Ok(self.state.apply_command(zxid, command)),
         }
     }
 

@@ -27,7 +27,8 @@ impl State {
             Action::OpenSession { .. }
             | Action::AttachSession { .. }
             | Action::Marker { .. }
-            | Action::Admit { .. } => 0,
+            | Action::Admit { .. }
+            | Action::CompactImport(_) => 0,
         };
         Some(steps.max(1)).filter(|steps| *steps <= steps_max)
     }

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request::{Create, Delete, SetData};
-use quorate_protocol::{AclEntry, Password, Perms, SessionId, Zxid};
+use quorate_protocol::{Acl, AclEntry, Id, Password, Perms, SessionId, Zxid};
+use quorate_state::internal::{Action, Command};
 use quorate_state::kv::{self, Op, Request};
 use quorate_state::{
-    Action, Applied, Command, Connection, Numbers, OpError, Origin, Reply, Rules, State, Write,
+    Applied, Connection, Numbers, OpError, Origin, Reply, Rules, State, StateBuilder, StoredCreate,
+    Write, ZnodeKind,
 };
 
 fn command(sequence: u64, action: Action) -> Command {
@@ -35,12 +37,16 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
-        let mut state = State::new();
+        Self::of(State::new())
+    }
+
+    fn of(mut state: State) -> Self {
+        let zxid = Zxid(state.last_zxid().0 + 1);
         let open = Action::OpenSession {
             timeout_ms: 1000,
             password: Password::default(),
         };
-        let Reply::Session(Some(grant)) = state.apply(Zxid(1), command(0, open)).reply else {
+        let Reply::Session(Some(grant)) = state.apply_command(zxid, command(0, open)).reply else {
             panic!("a session opens");
         };
         Self {
@@ -56,6 +62,7 @@ impl Scene {
             session: self.session,
             identities: Arc::new([]),
             write,
+            advances_enabled: false,
         };
         if is_enabled {
             action.enable_advances();
@@ -66,7 +73,7 @@ impl Scene {
 
     fn apply(&mut self, command: Command) -> Applied {
         let zxid = Zxid(self.state.last_zxid().0 + 1);
-        let applied = self.state.apply(zxid, command);
+        let applied = self.state.apply_command(zxid, command);
         assert!(self.state.audit(1).is_empty());
         applied
     }
@@ -178,6 +185,49 @@ fn an_advance_is_refused_without_the_marker_the_permission_or_valid_numbers() {
     );
     let ordinary = scene.propose(Write::Create(create("/a", Perms::ALL, 0)), true);
     assert_eq!(ordinary.encode(0).unwrap()[0], 1);
+}
+
+#[test]
+fn a_stored_marker_enables_advances_in_any_position_and_format_version() {
+    let (low, high) = (Numbers::new(1, 1, 1), Numbers::new(2, 2, 2));
+    let (marker, user) = (|id| Id::new("advance", id), || Id::new("sasl", "advance"));
+    for (identities, version, expected) in [
+        (vec![user(), marker("")], 1, high),
+        (vec![marker("other"), user()], 5, high),
+        (vec![user()], 5, low),
+    ] {
+        let mut scene = Scene::new();
+        scene.write(created_with("/q", Perms::ALL, low));
+        let action = Action::Write {
+            session: scene.session,
+            identities: identities.into(),
+            write: Write::SetData(high.request("/q")),
+            advances_enabled: false,
+        };
+        let mut stored = command(2, action).encode(0).unwrap().to_vec();
+        stored[0] = version;
+        scene.apply(Command::decode(&stored).unwrap());
+        assert_eq!(scene.numbers("/q"), Some(expected));
+    }
+}
+
+#[test]
+fn the_stored_marker_still_matches_an_imported_acl() {
+    let mut builder = StateBuilder::new();
+    let imported = StoredCreate {
+        path: "/q",
+        data: None,
+        acl: vec![Acl::accepted_elsewhere(Perms::ALL, Id::new("advance", ""))],
+        kind: ZnodeKind::Persistent,
+        zxid: Zxid(1),
+        time_ms: 0,
+        siblings_created: None,
+    };
+    builder.create(imported).unwrap();
+    let (mut scene, numbers) = (Scene::of(builder.finish(Zxid(1))), Numbers::new(2, 2, 2));
+    let command = scene.propose(Write::SetData(numbers.request("/q")), true);
+    scene.apply(Command::decode(&command.encode(0).unwrap()).unwrap());
+    assert_eq!(scene.numbers("/q"), Some(numbers));
 }
 
 #[test]

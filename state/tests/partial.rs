@@ -11,10 +11,9 @@ use quorate_protocol::extension::{CheckStat, ExtendedWrite, Subtree};
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request::{Create, Delete, SetData};
 use quorate_protocol::{AclEntry, Password, SessionId, Stat, Zxid};
+use quorate_state::internal::{Action, Command, PartialState, Scope};
 use quorate_state::kv::{self, Compare, Keys, Op, Put, Relation, Request, Secret, Target, Txn};
-use quorate_state::{
-    Action, Command, Connection, Origin, PartialState, Rules, Scope, SnapshotError, State, Write,
-};
+use quorate_state::{Connection, Origin, Rules, SnapshotError, State, Write};
 
 const PATHS: [&str; 6] = ["/a", "/a/in", "/a/in/x", "/a/inner", "/b", "/b/y"];
 const KEYS: [&str; 4] = ["in/a", "in/b", "out/a", "out/b"];
@@ -69,6 +68,7 @@ fn multi(ops: Vec<MultiOp>) -> Action {
         session: SessionId::new((1 << 56) | 1).unwrap(),
         identities: Arc::new([]),
         write: Write::Multi(ops),
+        advances_enabled: false,
     }
 }
 
@@ -178,7 +178,7 @@ fn commands(actions: Vec<Action>, enforce_quota: bool) -> Vec<(Zxid, Command)> {
 fn whole(commands: &[(Zxid, Command)]) -> State {
     let mut state = State::new();
     for (zxid, command) in commands {
-        state.apply(*zxid, command.clone());
+        state.apply_command(*zxid, command.clone());
     }
     state
 }

@@ -7,7 +7,7 @@ use quorate_checker::History;
 use quorate_checker::history::{Log, LogEntry};
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::{AclEntry, Id, Password, Perms, SessionId, Zxid, request};
-use quorate_server::offline::replay::Contents;
+use quorate_server::internal::Contents;
 use quorate_state::{Action, Command, Configuration, Connection, Origin, Rules, Write};
 
 #[expect(dead_code, reason = "the program reads entries from files")]
@@ -167,7 +167,7 @@ fn log_entries_are_printed_as_the_checker_writes_and_reads_them() {
             action,
         };
         entries.push(LogEntry::of_command(ZXID, TERM, command.clone()));
-        contents.push(Contents::Command(Box::new(command)));
+        contents.push(Contents::Command(Box::new(command.into())));
     }
     let mut printed = Vec::new();
     json::begin(&mut printed).expect("a vector takes all");

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_protocol::SessionId;
-use quorate_state::Action;
+use quorate_state::internal::Action;
 
 use super::answers::Data;
 use super::json::Json;
@@ -110,7 +110,7 @@ async fn expire(server: &Services, session: SessionId) -> Option<usize> {
         };
         let connection = server.consensus.run().administrators_connection();
         let sequence = session.get().cast_unsigned();
-        let command = server.consensus.command(connection, sequence, action);
+        let command = server.consensus.new_command(connection, sequence, action);
         let Ok(command) = command.encode(0) else {
             return had;
         };

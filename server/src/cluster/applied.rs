@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use quorate_state::{Action, Configuration, State};
+use quorate_state::internal::Action;
+use quorate_state::{Configuration, State};
 
 use super::roster::Roster;
 use super::usage::{self, Usage};

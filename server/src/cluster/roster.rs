@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_state::{Action, CommandDecoder, State};
+use quorate_state::State;
+use quorate_state::internal::{Action, CommandDecoder};
 use tokio::sync::Notify;
 
 use super::Inputs;

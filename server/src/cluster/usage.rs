@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 use quorate_protocol::Zxid;
-use quorate_state::{Action, State, kv};
+use quorate_state::internal::Action;
+use quorate_state::{State, kv};
 
 use super::{Cluster, seats};
 use crate::consensus_layer::types::Membership;
@@ -19,7 +20,14 @@ pub(crate) fn is_client_write(action: &Action) -> bool {
     match action {
         Action::Write { .. } => true,
         Action::Kv(command) => command.caller != kv::Caller::Server,
-        _ => false,
+        Action::CompactImport(compaction) => compaction.caller != kv::Caller::Server,
+        Action::OpenSession { .. }
+        | Action::AttachSession { .. }
+        | Action::CloseSession { .. }
+        | Action::ExpireSession { .. }
+        | Action::Reap { .. }
+        | Action::Marker { .. }
+        | Action::Admit { .. } => false,
     }
 }
 

@@ -1,10 +1,12 @@
-//! Deprecated names of release `c3bb978` in [`crate::metrics`], which depend on higher layers.
+//! Released items that the server itself does not use. Those that this module exports appear in [`crate::metrics`].
 //!
 //! The names in `consensus` are in `consensus/compat.rs` and `ensemble/compat.rs`. `tests/released_api.rs` uses all of them.
 #![expect(deprecated, reason = "the deprecated items refer to each other")]
 
+mod commands;
 mod new_server;
 
+pub use self::commands::makes_sequential;
 use crate::metrics::Metrics;
 
 /// The role of a server in its ensemble.

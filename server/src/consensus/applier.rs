@@ -1,6 +1,6 @@
 //! Applies committed entries: the Raft library's state machine.
 //!
-//! It decodes entries, gives each its zxid, and hands them to [`Replica::apply`] in chunks. One
+//! It decodes entries, gives each its zxid, and hands them to the [`Replica`] in chunks. One
 //! critical section applies many entries, but not so many that readers notice, and these have the
 //! thread between two. A chunk that takes long is applied in a pause (`system::pause`), so that heartbeats continue.
 
@@ -12,7 +12,8 @@ use futures_util::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
-use quorate_state::{Action, Command, CommandDecoder, Configuration, Origin, State};
+use quorate_state::internal::{Action, Command, CommandDecoder};
+use quorate_state::{Configuration, Origin, State};
 
 use super::ADVICE;
 use super::compaction::Progress;
@@ -28,7 +29,7 @@ use super::zxids::{self, ZxidBase};
 use super::{ServerRun, snapshot_io};
 use crate::metrics::{Metrics, Sizes, process};
 use crate::replica::outbox::Disconnect;
-use crate::replica::{Committed, Outcome, Replica};
+use crate::replica::{CommittedEntry, Outcome, Replica};
 use crate::storage::snapshots::SnapshotStore;
 use crate::system::tasks;
 
@@ -208,7 +209,7 @@ impl Decoded {
 /// Entries to be applied under one lock.
 #[derive(Default)]
 struct Chunk {
-    entries: Vec<Committed>,
+    entries: Vec<CommittedEntry>,
     /// The library's callbacks.
     responders: Vec<ApplyResponder<TypeConfig>>,
     /// Epochs of this run whose markers are in the chunk.
@@ -323,7 +324,7 @@ impl Applier {
             }
             Payload::Blank => None,
         };
-        chunk.entries.push(Committed {
+        chunk.entries.push(CommittedEntry {
             zxid,
             term: log_id.committed_leader_id().term,
             command,
@@ -341,7 +342,7 @@ impl Applier {
         let entries = std::mem::take(&mut chunk.entries);
         let apply = move |replica: &Replica| {
             let mut outcome = Outcome::default();
-            replica.apply(entries, &mut outcome);
+            replica.apply_entries(entries, &mut outcome);
             outcome
         };
         chunk.outcome = self.replica.in_pause(apply).await?;
@@ -352,7 +353,7 @@ impl Applier {
     fn apply_here(&self, chunk: &mut Chunk) {
         let count = self.before_applying(chunk);
         self.replica
-            .apply(chunk.entries.drain(..), &mut chunk.outcome);
+            .apply_entries(chunk.entries.drain(..), &mut chunk.outcome);
         self.after_applying(chunk, count);
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::OptionalSend;
-use quorate_state::Action;
+use quorate_state::internal::Action;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 

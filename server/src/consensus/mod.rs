@@ -38,7 +38,8 @@ pub mod zxids;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_state::{Action, Command, Connection, Origin, Rules};
+use quorate_state::internal::{Action, Command};
+use quorate_state::{Connection, Origin, Rules};
 
 use crate::system::clock::Clock;
 
@@ -115,7 +116,7 @@ impl Author {
                 },
                 sequence,
             },
-            rules: self.rules.for_action(&action),
+            rules: action.relevant_rules(self.rules),
             action,
         }
     }

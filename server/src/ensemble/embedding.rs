@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_protocol::{SessionId, Zxid};
-use quorate_state::Action;
+use quorate_state::internal::Action;
 
 use super::Consensus;
 use crate::consensus_layer::forwarding::{self, Rejections};

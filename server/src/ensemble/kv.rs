@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_state::Action;
+use quorate_state::internal::Action;
 use quorate_state::kv::{Command, Request, Store};
 use tokio::time::sleep;
 
@@ -100,7 +100,7 @@ impl Consensus {
                 pause = SWEEP_LOOK;
             }
             for request in expiries.chain(chore) {
-                self.propose_own(term, Action::Kv(Command::of_server(request)), None)
+                self.propose_as_leader(term, Action::Kv(Command::of_server(request)), None)
                     .await?;
             }
         }

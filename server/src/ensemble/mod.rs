@@ -36,7 +36,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use quorate_protocol::{SessionId, Zxid};
-use quorate_state::{Action, Command};
+use quorate_state::internal::{Action, Command};
 use tokio::sync::{Semaphore, watch};
 
 use self::backstop::Backstop;
@@ -117,8 +117,8 @@ impl Consensus {
         self.author.run
     }
 
-    /// A command from one of this server's connections, with the time.
-    pub fn command(&self, connection: u64, sequence: u64, action: Action) -> Command {
+    /// Builds a command of one of this server's connections, with the current time.
+    pub(crate) fn new_command(&self, connection: u64, sequence: u64, action: Action) -> Command {
         self.author.command(connection, sequence, action)
     }
 
@@ -151,7 +151,7 @@ impl Consensus {
     /// # Errors
     ///
     /// [`Stopped`].
-    pub async fn propose_own(
+    pub(crate) async fn propose_as_leader(
         &self,
         term: u64,
         action: Action,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
-use quorate_state::{Command, CommandDecoder};
+use quorate_state::internal::{Command, CommandDecoder};
 use tokio::time::Instant;
 
 use super::Consensus;

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_state::Action;
+use quorate_state::internal::Action;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
@@ -109,7 +109,7 @@ pub(crate) async fn expire_sessions(
                 .heartbeat(overdue.session)
                 .map(|heartbeat| heartbeat as _);
             if consensus
-                .propose_own(term, action, heartbeat)
+                .propose_as_leader(term, action, heartbeat)
                 .await
                 .is_err()
             {
@@ -150,7 +150,11 @@ pub(crate) async fn reap(
                 paths: paths.to_vec(),
                 never_used_ms,
             };
-            if consensus.propose_own(term, action, None).await.is_err() {
+            if consensus
+                .propose_as_leader(term, action, None)
+                .await
+                .is_err()
+            {
                 return;
             }
         }

@@ -6,8 +6,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use quorate_protocol::{Id, Response, SessionId, Stat};
+use quorate_state::internal::{Action, Command};
 use quorate_state::kv::{Keys, Request, Store};
-use quorate_state::{Action, Change, ChangeKind, Command, Query, Reader, State, Write};
+use quorate_state::{Change, ChangeKind, Query, Reader, State, Write};
 
 use super::keys::{self, KUBERNETES_LEASES};
 use super::layout::{Contender, DATA_BYTES_MAX, Record};
@@ -61,6 +62,7 @@ impl Actor {
                 session,
                 identities,
                 write,
+                ..
             } => Self::Client {
                 session: *session,
                 identities: Arc::clone(identities),
@@ -122,7 +124,7 @@ pub fn describe(identities: &[Id]) -> String {
         _ if id.id.is_empty() => id.scheme.clone(),
         _ => id.id.clone(),
     };
-    // `Action::enable_advances` adds a marker that is not a user.
+    // A stored command that enables advances has this marker, which is not a user.
     let users = users.iter().filter(|id| id.scheme != "advance");
     let users: BTreeSet<String> = users.map(user).collect();
     let users = shortened(&Vec::from_iter(users).join(", "));

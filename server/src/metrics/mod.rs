@@ -30,7 +30,7 @@ pub use self::grpc::{GrpcMethod, GrpcMetrics};
 use self::history::HistoryStatus;
 pub use self::lock_directories::{LockDirectories, directory_of};
 use self::recent::Recent;
-pub use self::sequential::makes_sequential;
+pub(crate) use self::sequential::creates_sequential;
 pub use self::sizes::{SharedSizes, Sizes};
 pub use self::tally::Tally;
 pub use crate::locks::name_and_lease;

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use quorate_protocol::CreateMode;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request::{Create, CreateTtl};
-use quorate_state::{Action, Change, ChangeKind, Write};
+use quorate_state::{Change, ChangeKind, Write};
 
 use crate::locks::names::parent_and_name;
 
@@ -27,13 +27,10 @@ pub(crate) fn split(name: &str) -> Option<(&str, u64)> {
     Some((prefix, digits.parse().ok().filter(|_| is_number)?))
 }
 
-/// Whether an action may make sequential znodes.
-pub fn makes_sequential(action: &Action) -> bool {
+/// Returns true if a write may create sequential znodes.
+pub(crate) fn creates_sequential(write: &Write) -> bool {
     let plain = |create: &Create| is_sequential(create.flags, None);
     let with_ttl = |create: &CreateTtl| is_sequential(create.flags, Some(create.ttl_ms));
-    let Action::Write { write, .. } = action else {
-        return false;
-    };
     match write {
         Write::Create(create) | Write::Create2(create) => plain(create),
         Write::CreateTtl(create) => with_ttl(create),

@@ -11,8 +11,9 @@ use std::path::{Path, PathBuf};
 
 use quorate_etcd_files::{StoppedMember, find_wal_dir, is_data_dir};
 use quorate_protocol::Zxid;
+use quorate_state::internal::{Action, Command};
 use quorate_state::kv::{self, Note};
-use quorate_state::{Action, Command, Origin, Rules, State};
+use quorate_state::{Origin, Rules, State};
 
 use crate::cluster::etcd_history::EtcdHistory;
 use crate::cluster::founding::source::{backup_id, contents, contents_at};
@@ -255,7 +256,7 @@ fn note_cluster(state: &mut State, cluster: u64) {
         rules: Rules::default(),
         action: Action::Kv(kv::Command::of_server(request)),
     };
-    state.apply(Zxid(state.last_zxid().0 + 1), command);
+    state.apply_command(Zxid(state.last_zxid().0 + 1), command);
 }
 
 /// Records that this server now has data of its own, which makes etcd's outdated.

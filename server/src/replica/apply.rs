@@ -6,21 +6,26 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use quorate_protocol::Zxid;
-use quorate_state::{Action, Applied, Command, Connection, Origin, Reply, SessionEvent, State};
+use quorate_state::internal::{Action, Command};
+use quorate_state::{Applied, Connection, Origin, Reply, SessionEvent, State};
 
 use super::checkpoints::Checkpoints;
 use super::events::{EVENTS_AT_ONCE, Watches};
 use super::observers::Observers;
 use super::outbox::Disconnect;
-use super::{Committed, Outcome, Replica};
+use super::{CommittedEntry, Outcome, Replica};
 use crate::metrics::Tally;
 
 impl Replica {
     /// Applies committed entries in log order, and records the outcomes of this server's own commands in `outcome`.
-    pub fn apply(&self, entries: impl IntoIterator<Item = Committed>, outcome: &mut Outcome) {
+    pub(crate) fn apply_entries(
+        &self,
+        entries: impl IntoIterator<Item = CommittedEntry>,
+        outcome: &mut Outcome,
+    ) {
         outcome.clear();
         let now_us = self.clock.monotonic_us();
-        let entries: Vec<Committed> = entries.into_iter().collect();
+        let entries: Vec<CommittedEntry> = entries.into_iter().collect();
         let mut observers = Observers::new(self, &entries, now_us);
         let mut tally = Tally::default();
         let mut state = self.state.write();
@@ -80,7 +85,7 @@ impl Replica {
             self.sessions.touch(&[*session], now_us / 1000);
         }
         match self.is_awaited(command.origin) {
-            true => state.apply(zxid, command),
+            true => state.apply_command(zxid, command),
             false => state.apply_unawaited(zxid, command),
         }
     }

@@ -107,7 +107,7 @@ impl Extensions {
         self.affordable_bytes.store(bytes, Relaxed);
     }
 
-    /// Returns true if [advances](quorate_state::Action::enable_advances) may go into the log.
+    /// Returns true if writes that raise a znode's [numbers](quorate_state::Numbers) may go into the log.
     pub(crate) fn has_advances(&self) -> bool {
         self.has_advances.load(Relaxed)
     }

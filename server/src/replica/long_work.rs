@@ -8,7 +8,7 @@ use parking_lot::{MutexGuard, RwLockReadGuard};
 use quorate_state::State;
 
 use super::events::Watches;
-use super::{Committed, Replica};
+use super::{CommittedEntry, Replica};
 use crate::system::pause::Pause;
 
 /// The most steps that a worker applies at a time: some milliseconds, far less than a heartbeat interval. Few where assertions
@@ -47,7 +47,7 @@ impl Replica {
     }
 
     /// Returns true if these entries, whose commands have `bytes` in total, must be applied in a pause.
-    pub(crate) fn takes_long(&self, entries: &[Committed], bytes: u64) -> bool {
+    pub(crate) fn takes_long(&self, entries: &[CommittedEntry], bytes: u64) -> bool {
         let of_bytes = usize::try_from(bytes / BYTES_PER_STEP).unwrap_or(usize::MAX);
         let Some(left) = STEPS_ON_WORKER_MAX.checked_sub(of_bytes) else {
             return true;

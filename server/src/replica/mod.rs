@@ -12,6 +12,7 @@
 mod apply;
 pub mod budget;
 pub mod checkpoints;
+mod compat;
 mod events;
 pub(crate) mod extensions;
 mod handshake_facts;
@@ -28,7 +29,6 @@ pub mod session_tracker;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -37,7 +37,8 @@ use std::time::Duration;
 use dashmap::DashMap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use quorate_protocol::{Acl, Id, Perms, SessionId, Zxid};
-use quorate_state::{Command, Configuration, Origin, State, StateView, WatchTable, permits};
+use quorate_state::internal::Command;
+use quorate_state::{Configuration, Origin, State, StateView, WatchTable, permits};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::locks::Locks;
@@ -51,6 +52,7 @@ use crate::system::clock::Clock;
 use crate::system::pause::Pause;
 
 use checkpoints::{Checkpoints, Digests};
+pub use compat::{Committed, Witness};
 use events::Watches;
 use extensions::Extensions;
 use handshake_facts::HandshakeFacts;
@@ -73,34 +75,16 @@ fn lock_index_capacity() -> usize {
     usize::try_from(process::usable_memory_bytes() / 10 / CONTENDER_BYTES).unwrap_or(usize::MAX)
 }
 
-/// A committed log entry on its way into the state.
+/// A committed log entry that is ready to be applied.
 #[derive(Debug)]
-pub struct Committed {
-    pub zxid: Zxid,
-    /// Of the leader that appended it.
-    pub term: u64,
-    /// `None` for entries of the Raft library's own: they use up their zxid and change nothing.
-    pub command: Option<Command>,
-    /// The membership that an entry of the Raft library's own has set.
-    pub configuration: Option<Configuration>,
-}
-
-/// Is told of every entry that a replica applies, in order: a simulation compares replicas entry by
-/// entry. Called under the lock of the state, so it must not wait, nor come back to the replica.
-pub trait Witness: fmt::Debug + Send + Sync + 'static {
-    /// `after` is the state with the entry applied; `command` and `configuration` are as in
-    /// [`Committed`].
-    fn on_apply(
-        &self,
-        zxid: Zxid,
-        term: u64,
-        command: Option<Command>,
-        configuration: Option<&Configuration>,
-        after: &State,
-    );
-
-    /// The state was replaced by a snapshot of another server.
-    fn on_replace(&self, state: &State);
+pub(crate) struct CommittedEntry {
+    pub(crate) zxid: Zxid,
+    /// The term of the leader that appended it.
+    pub(crate) term: u64,
+    /// `None` for the Raft library's own entries.
+    pub(crate) command: Option<Command>,
+    /// The membership that an entry of the Raft library sets.
+    pub(crate) configuration: Option<Configuration>,
 }
 
 /// What became of the commands that this server's connections have proposed, of one

@@ -8,11 +8,12 @@ use std::vec;
 
 use parking_lot::RwLockWriteGuard;
 use quorate_protocol::Zxid;
-use quorate_state::{Applied, Command, State};
+use quorate_state::internal::{Action, Command};
+use quorate_state::{Applied, State};
 
-use super::{Committed, Replica};
+use super::{CommittedEntry, Replica};
 use crate::locks::observe::{Actor, Moment, Step};
-use crate::metrics::{Tally, Times, makes_sequential};
+use crate::metrics::{Tally, Times, creates_sequential};
 use crate::security::audit::{Draft, Record};
 
 /// After a command with more changes of locks, the index is updated immediately, so that a batch does not accumulate them.
@@ -46,7 +47,7 @@ pub(super) struct Observation {
 
 impl<'a> Observers<'a> {
     /// Does the work that needs only the entries. Call it before locking the state.
-    pub(super) fn new(replica: &'a Replica, entries: &[Committed], now_us: u64) -> Self {
+    pub(super) fn new(replica: &'a Replica, entries: &[CommittedEntry], now_us: u64) -> Self {
         let (audit, server) = (&replica.audit, replica.server);
         let audited = entries.iter().filter(|_| audit.is_on());
         let drafts = audited.filter_map(|entry| {
@@ -104,7 +105,10 @@ impl<'a> Observers<'a> {
         Observation {
             moment,
             actor,
-            is_sequential: makes_sequential(&command.action),
+            is_sequential: match &command.action {
+                Action::Write { write, .. } => creates_sequential(write),
+                _ => false,
+            },
             store: state.kv().map(|it| (it.revision(), it.is_importing())),
             command: self.replica.witness.as_ref().map(|_| command.clone()),
         }
@@ -150,12 +154,13 @@ impl<'a> Observers<'a> {
                 .on_changes(changes);
         }
         if let Some(witness) = &replica.witness {
-            witness.on_apply(zxid, term, before.command, None, state);
+            let command = before.command.and_then(|it| it.try_into().ok());
+            witness.on_apply(zxid, term, command, None, state);
         }
     }
 
     /// Observes an entry without a command.
-    pub(super) fn after_raft_entry(&self, entry: &Committed, state: &State) {
+    pub(super) fn after_raft_entry(&self, entry: &CommittedEntry, state: &State) {
         if let Some(witness) = &self.replica.witness {
             let configuration = entry.configuration.as_ref();
             witness.on_apply(entry.zxid, entry.term, None, configuration, state);

@@ -15,7 +15,7 @@ use super::budget::SendBudget;
 use super::listing::LISTINGS_MAX;
 use super::outbox::{LocalReply, LocalRequest, OpenSession, Outbox, PendingReply};
 use super::session_tracker::SessionTracker;
-use super::{Committed, Outcome, Replica};
+use super::{Committed, CommittedEntry, Outcome, Replica};
 use crate::metrics::Metrics;
 use crate::system::clock::SystemClock;
 
@@ -253,10 +253,10 @@ fn commands_that_visit_a_large_subtree_or_session_take_long() {
             rules: Rules::default(),
             action,
         };
-        let entry = Committed {
+        let entry = CommittedEntry {
             zxid: Zxid::ZERO,
             term: 1,
-            command: Some(command),
+            command: Some(command.into()),
             configuration: None,
         };
         scene.replica.takes_long(&[entry], 100)

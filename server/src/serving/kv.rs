@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::Zxid;
-use quorate_state::Action;
+use quorate_state::internal::Action;
 use quorate_state::kv::{self, Answer, Caller, Note, Request, Secret, Store};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -250,14 +250,14 @@ impl Services {
             .saturating_add(uncounted.unwrap_or(0));
         // `quorate undo` shows it.
         let sender = writer.map(|(client, _)| client.address_and_number());
-        let action = Action::Kv(Box::new(kv::Command {
+        let action = Action::of_kv(Box::new(kv::Command {
             caller,
             quota_bytes,
             request,
         }));
         let sequence = self.kv.sequence.fetch_add(1, Relaxed);
         let connection = self.consensus.run().kv_connection();
-        let command = self.consensus.command(connection, sequence, action);
+        let command = self.consensus.new_command(connection, sequence, action);
         let encoded = command.encode_from(usize::try_from(payload_bytes).unwrap_or(0), sender);
         let encoded = encoded.expect("texts, bytes and numbers can be encoded");
         drop(command);

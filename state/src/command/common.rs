@@ -31,6 +31,7 @@ pub(super) fn encode(
         session,
         identities,
         write,
+        ..
     } = action
     else {
         return Ok(false);
@@ -190,6 +191,7 @@ pub(super) fn decode(
         session,
         identities,
         write,
+        advances_enabled: false,
     };
     Some((origin, rules, action))
 }

@@ -100,6 +100,7 @@ fn action() -> impl Strategy<Value = Action> {
             session: SessionId::new(session.cast_signed() | 1).unwrap(),
             identities: identities.into(),
             write,
+            advances_enabled: false,
         }
     })
 }

@@ -13,6 +13,7 @@ use super::{
     Settings, Store, TTL_MAX, TTL_MIN, TXN_OPS_LIMIT,
 };
 use crate::State;
+use crate::command::ImportCompaction;
 
 /// Why a part does not fit into a store. The part was not added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -159,7 +160,10 @@ impl Builder {
             quota_bytes: u64::MAX,
             request,
         };
-        self.store.apply(Zxid::ZERO, command, Pairs::Listed)
+        match ImportCompaction::from_request(&command) {
+            Some(compaction) => self.store.compact_import(&compaction),
+            None => self.store.apply(Zxid::ZERO, command, Pairs::Listed),
+        }
     }
 
     /// Returns the state. If a key refers to a lease that was never added, the key is kept, as in etcd: its lease is created

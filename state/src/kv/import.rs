@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::versions::{VERSION_BYTES, Versions};
 use super::{Done, Error, Pair, REVISION_MAX, Store, TTL_MAX, TTL_MIN};
+use crate::command::ImportCompaction;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Import {
@@ -144,13 +145,17 @@ impl Store {
                 self.change_settings(|settings| settings.import = None);
                 Ok(Done::Imported)
             }
-            Step::Finish { revision } if revision < 0 => {
-                match self.versions.compact(revision.saturating_neg().min(now)) {
-                    Ok(()) | Err(Error::Compacted) => Ok(Done::Nothing),
-                    Err(error) => Err(error),
-                }
-            }
             Step::Begin { .. } | Step::Finish { .. } => Err(Error::ImportOutOfOrder),
+        }
+    }
+
+    pub(super) fn compact_import(&mut self, compaction: &ImportCompaction) -> Result<Done, Error> {
+        self.auth().check_root(&compaction.caller)?;
+        self.check_import(compaction.import_id)?;
+        let revision = i64::try_from(compaction.revision).unwrap_or(i64::MAX);
+        match self.versions.compact(revision.min(self.revision())) {
+            Ok(()) | Err(Error::Compacted) => Ok(Done::Nothing),
+            Err(error) => Err(error),
         }
     }
 

@@ -46,6 +46,7 @@ pub use self::snapshot::View;
 pub(crate) use self::txn::Pairs;
 pub use self::versions::Event;
 use self::versions::Versions;
+use crate::command::ImportCompaction;
 use crate::digest::{self, Fact, Fingerprint};
 
 /// The bounds of a lease's time to live, in seconds, as etcd has them by default.
@@ -127,6 +128,20 @@ pub(crate) fn apply_with(
     let is_of_client = command.caller != Caller::Server;
     let done = store.apply(zxid, command, pairs)?;
     if is_of_client {
+        store.written_at = zxid;
+    }
+    Ok(store.answer(done))
+}
+
+/// Applies a compaction during an import to a store that may not be open yet.
+pub(crate) fn compact_import(
+    store: Option<&mut Store>,
+    zxid: Zxid,
+    compaction: &ImportCompaction,
+) -> Result<Answer, Error> {
+    let store = store.ok_or(Error::NotOpen)?;
+    let done = store.compact_import(compaction)?;
+    if compaction.caller != Caller::Server {
         store.written_at = zxid;
     }
     Ok(store.answer(done))

@@ -236,8 +236,8 @@ mod tests {
     use quorate_protocol::{AclEntry, Password};
 
     use super::*;
-    use crate::command::{Action, Command, Connection, Origin, Rules, Write};
     use crate::state::State;
+    use crate::{Action, Command, Connection, Origin, Rules, Write};
 
     /// A session with an ephemeral, a container, a quota, and a few znodes.
     fn sound() -> State {

@@ -72,6 +72,7 @@ pub(crate) struct Author<'a> {
     pub(crate) session: SessionId,
     pub(crate) identities: &'a [Id],
     pub(crate) rules: Rules,
+    pub(crate) advances_enabled: bool,
     pub(crate) decisions: &'a Decisions,
 }
 

@@ -71,7 +71,7 @@ pub(super) fn advanced_znode<'a>(
     path: &'a str,
     version: i32,
 ) -> Option<&'a str> {
-    advance::target_of(path, version).filter(|_| advance::is_enabled(author.identities))
+    advance::target_of(path, version).filter(|_| author.advances_enabled)
 }
 
 fn growth(from: usize, to: usize) -> i64 {

@@ -19,6 +19,7 @@ fn author<'a>(identities: &'a [Id], decisions: &'a Decisions) -> Author<'a> {
         session: SessionId::new(1).expect("not zero"),
         identities,
         rules: Rules::default(),
+        advances_enabled: false,
         decisions,
     }
 }

@@ -8,10 +8,11 @@ use std::io::{self, Write};
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::{AclEntry, CreateMode, Id, Zxid, request};
+use quorate_server::internal::{Contents, read_entry};
 use quorate_server::offline::ZxidBase;
-use quorate_server::offline::replay::{self, Contents};
 use quorate_server::storage::log::LogEntry;
-use quorate_state::{Action, Command, Rules, Session, Write as Request};
+use quorate_state::internal::{Action, Command};
+use quorate_state::{Rules, Session, Write as Request};
 use serde::Serialize;
 
 /// One line.
@@ -151,7 +152,7 @@ pub(super) fn begin(out: &mut dyn Write) -> io::Result<()> {
 
 pub(super) fn entry(entry: &LogEntry, zxids: ZxidBase, out: &mut dyn Write) -> io::Result<()> {
     let contents =
-        replay::read(entry).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        read_entry(entry).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
     contents_of(zxids.zxid(entry.id.index), entry.id.term, &contents, out)
 }
 
@@ -234,6 +235,7 @@ fn said(command: &Command, zxid: Zxid) -> Said<'_> {
             session,
             identities,
             write,
+            ..
         } => Said::Write {
             session: session.get(),
             identities,
@@ -250,6 +252,10 @@ fn said(command: &Command, zxid: Zxid) -> Said<'_> {
         Action::Kv(command) => Said::Etcd {
             user: command.caller.user(),
             request: command.request.to_string(),
+        },
+        Action::CompactImport(compaction) => Said::Etcd {
+            user: compaction.caller.user(),
+            request: compaction.to_string(),
         },
         Action::Marker { .. } | Action::Admit { .. } => Said::Blank,
     }

@@ -2,13 +2,17 @@
 //!
 //! Data and passwords are not shown. Neither are the hashes in ACLs.
 
+use std::fmt::Display;
+
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::{CreateMode, request};
+use quorate_server::internal::{Contents, read_entry};
 use quorate_server::offline::ZxidBase;
-use quorate_server::offline::replay::{self, Contents};
 use quorate_server::storage::log::LogEntry;
-use quorate_state::{Action, Command, Write};
+use quorate_state::Write;
+use quorate_state::internal::{Action, Command};
+use quorate_state::kv::Caller;
 
 use crate::shared::past::time_text;
 
@@ -16,7 +20,7 @@ use crate::shared::past::time_text;
 pub(super) fn line(entry: &LogEntry, zxids: Option<ZxidBase>) -> String {
     let (index, term) = (entry.id.index, entry.id.term);
     let zxid = zxids.map(|zxids| format!("{:#x}", zxids.zxid(index).0));
-    let what = match replay::read(entry) {
+    let what = match read_entry(entry) {
         Ok(Contents::Blank) => "a new leader's first entry".to_owned(),
         Ok(Contents::Membership {
             servers, voters, ..
@@ -57,15 +61,20 @@ fn described(command: &Command) -> String {
             format!("session {:#x}: {}", session.get(), written(write))
         }
         Action::Reap { paths, .. } => format!("delete if still due: {}", paths.join(" ")),
-        Action::Kv(command) => match command.caller.user() {
-            Some(user) => format!("etcd, user {user:?}: {}", command.request),
-            None => format!("etcd: {}", command.request),
-        },
+        Action::Kv(command) => etcd(&command.caller, &command.request),
+        Action::CompactImport(compaction) => etcd(&compaction.caller, compaction),
         Action::Marker { .. } => format!("server {server} requests the log position"),
         Action::Admit {
             server,
             incarnation,
         } => format!("admit server {server} with data incarnation {incarnation:016x}"),
+    }
+}
+
+fn etcd(caller: &Caller, request: &dyn Display) -> String {
+    match caller.user() {
+        Some(user) => format!("etcd, user {user:?}: {request}"),
+        None => format!("etcd: {request}"),
     }
 }
 

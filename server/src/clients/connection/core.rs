@@ -13,7 +13,8 @@ use quorate_protocol::request::SetWatches2;
 use quorate_protocol::{
     ErrorCode, Id, OpCode, Request, RequestHeader, Response, SessionId, Xid, jute, request,
 };
-use quorate_state::{Action, OpError, Write};
+use quorate_state::internal::Action;
+use quorate_state::{OpError, Write};
 
 use super::gate;
 use crate::admin::four_letter::Word;
@@ -444,6 +445,7 @@ impl Core {
                     session,
                     identities: Arc::clone(&self.identities),
                     write,
+                    advances_enabled: false,
                 };
                 return Ok(Some(Step::Propose {
                     received,

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use quorate_protocol::handshake::ConnectRequest;
 use quorate_protocol::{Password, SessionId};
-use quorate_state::{Action, State};
+use quorate_state::State;
+use quorate_state::internal::Action;
 use tokio::time::{sleep, timeout};
 
 use crate::clients::shared::Shared;

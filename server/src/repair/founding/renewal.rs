@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use quorate_protocol::Zxid;
-use quorate_state::{Action, Command, Origin, Rules, State, kv};
+use quorate_state::internal::{Action, Command};
+use quorate_state::{Origin, Rules, State, kv};
 use serde::Serialize;
 
 use super::readable_log::read_log;
@@ -29,7 +30,8 @@ use crate::consensus::snapshot_io;
 use crate::consensus::types::{LogId, Membership, PeerNode, Stage, StoredMembership};
 use crate::locks;
 use crate::repair::history::{Past, Timeline};
-use crate::repair::offline::replay::{self, Contents, Unreadable};
+use crate::repair::offline::contents::{self, Contents, Unreadable};
+use crate::repair::offline::replay;
 use crate::repair::offline::{Folders, ZxidBase};
 use crate::storage::data_dir::{Continued, StoredOrigin};
 use crate::storage::log::LogOptions;
@@ -299,7 +301,7 @@ impl Legacy {
         let mut last_change = known_from.saturating_sub(1);
         let mut last_client_write = None;
         for entry in &entries {
-            match replay::read(entry) {
+            match contents::read(entry) {
                 Ok(Contents::Command(command)) => {
                     written_ms = Some(command.time_ms);
                     if usage::is_client_write(&command.action) {
@@ -314,7 +316,7 @@ impl Legacy {
         // Entries after damage are not used.
         let last_change = zxids.zxid(last_change).min(state.last_zxid());
         for entry in &taken {
-            if let Some(newer) = replay::membership(entry)? {
+            if let Some(newer) = contents::membership(entry)? {
                 (members, members_set_by) = (newer, Some(to_log_id(entry.id)));
             }
         }
@@ -508,7 +510,7 @@ impl Legacy {
                 rules: Rules::default(),
                 action,
             };
-            self.state.apply(zxid, expire);
+            self.state.apply_command(zxid, expire);
         }
     }
 

@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::cluster::usage;
 use crate::consensus::log_store::KIND_BLANK;
 use crate::repair::offline::ZxidBase;
-use crate::repair::offline::replay::{self, Contents};
+use crate::repair::offline::contents::{self, Contents};
 use crate::storage::log::LogEntry;
 
 /// What a recovery does with a log entry that cannot be decoded.
@@ -44,7 +44,7 @@ pub(super) fn leave_out(
     let (mut left_out, mut kept) = (LeftOut::default(), 0);
     for entry in entries.iter_mut() {
         let has_stopped = policy == OnUndecodable::Stop && !left_out.undecodable.is_empty();
-        match replay::read(entry) {
+        match contents::read(entry) {
             Err(_) => {
                 let Zxid(zxid) = zxids.zxid(entry.id.index);
                 left_out.undecodable.push(zxid);

@@ -8,8 +8,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use quorate_protocol::Zxid;
+use quorate_state::internal::{Action, Command};
 use quorate_state::kv::Request;
-use quorate_state::{Action, Applied, ChangeKind, Command, Reply, State, Write};
+use quorate_state::{Applied, ChangeKind, Reply, State, Write};
 use serde::{Deserialize, Serialize};
 
 use super::Stamp;
@@ -192,7 +193,8 @@ impl Incidents {
 
     fn keys(&mut self, command: &Command, state: &State) -> [Affected; 2] {
         let [mut deleted, mut changed] = [Affected::default(), Affected::default()];
-        if let (Action::Kv(_), Some(store)) = (&command.action, state.kv())
+        if command.action.is_kv()
+            && let Some(store) = state.kv()
             && std::mem::replace(&mut self.revision, store.revision()) != store.revision()
         {
             let prefix = &self.top.as_bytes()[ETCD_PREFIX.len()..];

@@ -3,12 +3,13 @@
 use std::io;
 
 use quorate_protocol::Zxid;
-use quorate_state::{Applied, Command, PartialState, Scope, SnapshotError, State};
+use quorate_state::internal::{Command, PartialState, Scope};
+use quorate_state::{Applied, SnapshotError, State};
 
 use super::{Chain, HistoryError, Stamp, Timeline};
 use crate::consensus::snapshot_io;
 use crate::consensus::types::Membership;
-use crate::repair::offline::replay::{self, Contents};
+use crate::repair::offline::contents::{self, Contents};
 use crate::storage::log::LogEntry;
 use crate::storage::snapshots::SnapshotFile;
 
@@ -94,7 +95,7 @@ impl Timeline {
     }
 
     /// Replays the whole history. With `compares`, each snapshot is compared with the replayed state.
-    pub(super) fn replay_all(
+    pub(crate) fn replay_all(
         &self,
         scope: &Scope,
         compares: bool,
@@ -172,7 +173,7 @@ impl Timeline {
         show: Show<'_>,
     ) -> Result<(), HistoryError> {
         let (index, zxid) = (entry.id.index, self.zxids.zxid(entry.id.index));
-        match replay::read(entry)? {
+        match contents::read(entry)? {
             Contents::Command(command) => {
                 let applied = match cursor.state.apply(zxid, (*command).clone()) {
                     Ok(applied) => applied,
@@ -188,7 +189,7 @@ impl Timeline {
                 );
             }
             Contents::Membership { configuration, .. } => {
-                cursor.members = replay::membership(entry)?.unwrap_or_default();
+                cursor.members = contents::membership(entry)?.unwrap_or_default();
                 cursor.state.pass(zxid, configuration.as_ref());
             }
             Contents::Blank => cursor.state.pass(zxid, None),

@@ -6,9 +6,9 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::{Acl, Response, SessionId, Zxid};
+use quorate_state::internal::{Action, Command};
 use quorate_state::{
-    Action, Applied, ChangeKind, Command, Numbers, Query, Reader, State, StoredZnode, Write,
-    ZnodeKind,
+    Applied, ChangeKind, Numbers, Query, Reader, State, StoredZnode, Write, ZnodeKind,
 };
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +51,7 @@ impl Record {
                 format!("{verb} {}", paths_of_write(write).next().unwrap_or("/"))
             }
             Action::Kv(command) => format!("etcd {}", command.request),
+            Action::CompactImport(compaction) => format!("etcd {compaction}"),
             Action::OpenSession { .. } | Action::AttachSession { .. } => {
                 "a session connects".to_owned()
             }

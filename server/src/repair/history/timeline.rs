@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use quorate_protocol::Zxid;
-use quorate_state::{Applied, Command, Scope, State};
+use quorate_state::State;
+use quorate_state::internal::Scope;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +19,7 @@ use crate::consensus::snapshot_io;
 use crate::consensus::types::Membership;
 use crate::locks::ETCD_PREFIX;
 use crate::repair::backup::{SaveError, Source};
-use crate::repair::offline::replay::{self, Contents};
+use crate::repair::offline::contents::{self, Contents};
 use crate::repair::offline::{Folders, ZxidBase};
 use crate::storage::data_dir::Continued;
 use crate::storage::log::LogEntry;
@@ -71,7 +72,7 @@ pub struct Chain {
 
 /// The timestamp of an entry that is a command.
 pub(super) fn time_of(entry: &LogEntry) -> Option<i64> {
-    match replay::read(entry) {
+    match contents::read(entry) {
         Ok(Contents::Command(command)) => Some(command.time_ms),
         _ => None,
     }
@@ -300,25 +301,6 @@ impl Timeline {
         })
     }
 
-    /// Replays the whole history and shows each command with its zxid, its result and the state after it. After a gap or a
-    /// damaged file, it continues from the next snapshot.
-    ///
-    /// # Errors
-    ///
-    /// [`HistoryError`]: an entry cannot be applied.
-    pub fn replay(
-        &self,
-        mut show: impl FnMut(Zxid, &Command, &Applied, &State),
-    ) -> Result<Chain, HistoryError> {
-        self.replay_all(
-            &Scope::All,
-            false,
-            &mut |zxid, _, command, applied, state| {
-                show(zxid, command, applied, state);
-            },
-        )
-    }
-
     /// Reads every file, and checks that the entries between two snapshots lead from the one to the other.
     ///
     /// # Errors
@@ -388,7 +370,7 @@ impl Timeline {
                 continue;
             };
             if entry.id.index <= index
-                && let Contents::Command(command) = replay::read(&entry)?
+                && let Contents::Command(command) = contents::read(&entry)?
             {
                 let zxid = self.zxids.zxid(entry.id.index);
                 found = Some(Record::of(zxid, &entry.payload, &command));

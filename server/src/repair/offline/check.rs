@@ -14,8 +14,9 @@ use quorate_state::kv::Store;
 use quorate_zookeeper_files::Restored;
 use serde::Serialize;
 
+use super::contents::{self, Contents};
 use super::disk::TEMPORARY_SUFFIX;
-use super::replay::{self, Contents};
+use super::replay;
 pub use super::sasl_acls::SaslAcls;
 use super::{Folders, ZxidBase};
 use crate::config::{Config, FullConfig};
@@ -485,7 +486,7 @@ fn check_entries(folder: &Path, entries: &[LogEntry], report: &mut Report) {
     let mut last_time_ms = i64::MIN;
     let mut steps_back = 0_u64;
     for entry in entries {
-        match replay::read(entry) {
+        match contents::read(entry) {
             Ok(Contents::Command(command)) => {
                 steps_back += u64::from(command.time_ms < last_time_ms);
                 last_time_ms = command.time_ms;

@@ -10,7 +10,7 @@ use quorate_protocol::request::Create;
 use quorate_protocol::{AclEntry, Password, SessionId};
 use quorate_state::{Action, Command, Connection, Origin, Rules, State, Write};
 
-use super::{ZxidBase, replay};
+use super::{ZxidBase, contents, replay};
 use crate::config::Member;
 use crate::consensus::types::{CommittedLeaderId, LogId, Membership, PeerNode, StoredMembership};
 use crate::storage::log::{EntryId, Log, LogEntry, LogOptions, SavedVote};
@@ -79,7 +79,7 @@ impl Maker {
         let id = EntryId { term, index };
         let entry = LogEntry { id, kind, payload };
         replay::apply(&mut self.state, ZxidBase::new(0), &entry).unwrap();
-        if let Some(membership) = replay::membership(&entry).unwrap() {
+        if let Some(membership) = contents::membership(&entry).unwrap() {
             let leader_id = CommittedLeaderId::from(term);
             let set_by = LogId { leader_id, index };
             self.membership = StoredMembership::new(Some(set_by), membership);

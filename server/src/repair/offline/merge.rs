@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 
-use super::replay::{self, Contents};
+use super::contents::{self, Contents};
 use super::{Folders, ZxidBase};
 use crate::consensus::log_store::to_entry;
 use crate::consensus::snapshot_io;
@@ -201,7 +201,7 @@ impl Source {
             }
             committed = committed.max(snapshot.info().last);
             let membership = snapshot_io::decode_membership(&snapshot)?;
-            voters = Some(replay::voters(membership.membership()));
+            voters = Some(contents::voters(membership.membership()));
             break;
         }
         Ok(Self {
@@ -414,7 +414,7 @@ fn voter_sets(best: &Source, sources: &[Source]) -> Vec<Vec<u64>> {
         sets.clone_from(voters);
     }
     for entry in &best.entries {
-        if let Ok(Contents::Membership { voters, .. }) = replay::read(entry) {
+        if let Ok(Contents::Membership { voters, .. }) = contents::read(entry) {
             if Some(entry.id) <= best.committed {
                 sets = voters;
             } else {

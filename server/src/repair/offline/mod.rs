@@ -6,6 +6,7 @@
 
 pub mod check;
 pub mod configuration;
+pub(crate) mod contents;
 mod disk;
 #[cfg(test)]
 pub(crate) mod maker;

@@ -5,7 +5,8 @@ use std::io;
 use std::time::Duration;
 
 use quorate_protocol::Zxid;
-use quorate_state::{Action, Command, Rules, State, kv};
+use quorate_state::internal::{Action, Command};
+use quorate_state::{Rules, State, kv};
 use tokio::time::{Instant, sleep};
 
 use super::StartError;
@@ -443,7 +444,7 @@ impl Founder<'_> {
                 rules: Rules::default(),
                 action,
             };
-            state.apply(state.last_zxid(), command);
+            state.apply_command(state.last_zxid(), command);
         }
     }
 

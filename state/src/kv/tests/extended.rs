@@ -70,6 +70,54 @@ fn an_import_compacts_its_history_and_continues() {
     assert_eq!(all_at(&state, 20).unwrap()[0].version, 10);
 }
 
+/// Begins an import and copies the revisions 11 to 13.
+fn begin_import() -> [Request; 2] {
+    let event = |mod_revision| Pair {
+        key: "a".into(),
+        create_revision: 11,
+        mod_revision,
+        version: mod_revision - 10,
+        ..Pair::default()
+    };
+    let events = Step::Events([11, 12, 13].map(event).into());
+    [import(1, Step::Begin { revision: 10 }), import(1, events)]
+}
+
+#[test]
+fn finishing_an_import_with_an_unusual_revision_has_the_released_result() {
+    for (id, revision, outcome, compacted) in [
+        (1, -1, Ok(Done::Nothing), 11),
+        (1, -12, Ok(Done::Nothing), 12),
+        (1, -99, Ok(Done::Nothing), 13),
+        (1, i64::MIN, Ok(Done::Nothing), 13),
+        (1, 0, Err(Error::ImportOutOfOrder), 11),
+        (1, i64::MAX, Err(Error::ImportOutOfOrder), 11),
+        (2, -12, Err(Error::ImportReplaced), 11),
+    ] {
+        let (mut state, mut builder) = (open(), Builder::new(Secret("secret".into())));
+        for request in begin_import() {
+            builder.apply(request.clone()).unwrap();
+            run(&mut state, request).unwrap();
+        }
+        let (request, before) = (import(id, Step::Finish { revision }), state.last_zxid());
+        assert_eq!(builder.apply(request.clone()), outcome, "{revision}");
+        let done = run(&mut state, request).map(|answer| answer.done);
+        assert_eq!(done, outcome, "{revision}");
+        for store in [store(&state), builder.store()] {
+            assert_eq!((store.compacted(), store.is_importing()), (compacted, true));
+        }
+        assert_eq!(store(&state).written_at() > before, outcome.is_ok());
+    }
+}
+
+#[test]
+fn compacting_an_import_needs_an_open_store_the_root_role_and_an_import() {
+    let compaction = || import(1, Step::compaction(12));
+    assert_eq!(run(&mut State::new(), compaction()), Err(Error::NotOpen));
+    assert_eq!(run(&mut sample(), compaction()), Err(Error::NoUser));
+    assert_eq!(run(&mut open(), compaction()), Err(Error::ImportReplaced));
+}
+
 #[test]
 fn notes_are_separate_from_each_other_and_from_client_urls() {
     let mut state = open();

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use quorate_protocol::OpCode;
-use quorate_state::{Action, Command};
+use quorate_state::internal::{Action, Command};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::super::core::Received;
@@ -52,7 +52,7 @@ impl Connection {
         self.large_write = Some(Box::new(LargeWrite {
             received,
             op,
-            command: consensus.command(self.outbox.number(), self.sequence, action),
+            command: consensus.new_command(self.outbox.number(), self.sequence, action),
             stage: Stage::Unchecked,
         }));
     }

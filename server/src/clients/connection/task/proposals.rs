@@ -1,7 +1,7 @@
 //! Proposes a connection's commands, each once it has its turn and room in the log's queue.
 
 use quorate_protocol::OpCode;
-use quorate_state::Action;
+use quorate_state::internal::Action;
 
 use super::super::core::Received;
 use super::Connection;
@@ -65,7 +65,7 @@ impl Connection {
         }
         let mut command = server
             .consensus
-            .command(self.outbox.number(), sequence, action);
+            .new_command(self.outbox.number(), sequence, action);
         command.rules.enforce_quota |= server.traffic().limits.enforces_quotas();
         // Any client can set a quota, and must not be able to freeze the limits with it.
         command.rules.enforce_quota &= !sets_limits;

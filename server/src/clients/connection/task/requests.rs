@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use quorate_protocol::handshake::{ConnectRequest, ConnectResponse};
 use quorate_protocol::{ErrorCode, Password, SessionId, request};
-use quorate_state::{Action, State};
+use quorate_state::State;
+use quorate_state::internal::Action;
 use tokio::time::Instant;
 
 use super::super::attempts;
@@ -199,6 +200,7 @@ impl Connection {
             session,
             identities,
             write,
+            ..
         } = action
         else {
             return true;
