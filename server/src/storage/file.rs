@@ -129,10 +129,21 @@ pub fn read_exact_at(file: &dyn File, mut bytes: &mut [u8], mut offset: u64) -> 
     Ok(())
 }
 
+/// Large enough for one request to most disks, small enough for the binary.
+static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
+
+/// Truncates `bytes` to `length`, or pads it with zeros. In unoptimized builds, `Vec::resize` writes one byte at a time.
+pub(crate) fn resize_zeroed(bytes: &mut Vec<u8>, length: usize) {
+    bytes.truncate(length);
+    bytes.reserve(length - bytes.len());
+    while bytes.len() < length {
+        let missing = length - bytes.len();
+        bytes.extend_from_slice(&ZEROS[..missing.min(ZEROS.len())]);
+    }
+}
+
 /// Writes zeros over `from..to`.
 pub fn write_zeros(file: &dyn File, mut from: u64, to: u64) -> io::Result<()> {
-    /// Large enough for one request to most disks, small enough for the binary.
-    static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
     while from < to {
         let length = usize::try_from(to - from)
             .unwrap_or(usize::MAX)

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::file::{Disk, File, Room};
+use super::file::{Disk, File, Room, resize_zeroed};
 
 /// The unit that a disk writes completely or not at all.
 pub const SECTOR: u64 = 512;
@@ -348,7 +348,7 @@ impl State {
 impl Inode {
     fn resize(&mut self, length: u64) {
         let old = self.contents.len() as u64;
-        self.contents.resize(index(length), 0);
+        resize_zeroed(&mut self.contents, index(length));
         // The sectors whose presence differs: a kept one brings its length along.
         self.dirty
             .extend(old.min(length) / SECTOR..old.max(length).div_ceil(SECTOR));
@@ -362,7 +362,7 @@ impl Inode {
             return;
         }
         if self.durable.len() < end {
-            self.durable.resize(end, 0);
+            resize_zeroed(&mut self.durable, end);
         }
         self.durable[start..end].copy_from_slice(&self.contents[start..end]);
     }
@@ -371,7 +371,7 @@ impl Inode {
         for sector in std::mem::take(&mut self.dirty) {
             self.persist(sector);
         }
-        self.durable.resize(self.contents.len(), 0);
+        resize_zeroed(&mut self.durable, self.contents.len());
     }
 }
 

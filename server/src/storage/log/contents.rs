@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::super::StorageError;
-use super::super::file::{File, read_exact_at};
+use super::super::file::{File, read_exact_at, resize_zeroed};
 
 /// Bytes to read at a time, at least; a whole number of sectors.
 pub(crate) const PIECE: usize = 128 << 10;
@@ -36,7 +36,7 @@ impl<'a> Contents<'a> {
         let left = usize::try_from(left).unwrap_or(usize::MAX);
         let length = length.min(left);
         if offset < self.from || offset + length as u64 > self.from + self.piece.len() as u64 {
-            self.piece.resize(length.max(PIECE).min(left), 0);
+            resize_zeroed(&mut self.piece, length.max(PIECE).min(left));
             read_exact_at(self.file, &mut self.piece, offset)
                 .map_err(StorageError::during("read", self.path))?;
             self.from = offset;

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::super::StorageError;
-use super::super::file::{File, read_exact_at};
+use super::super::file::{File, read_exact_at, resize_zeroed};
 use super::super::log::{EntryId, u32_at, u64_at};
 use super::{SnapshotFile, SnapshotInfo};
 
@@ -159,10 +159,8 @@ impl BlockWriter {
         write: &mut impl FnMut(&[u8]) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         self.block.clear();
-        self.block.resize(
-            BLOCK_HEADER + zstd::zstd_safe::compress_bound(self.raw.len()),
-            0,
-        );
+        let compressed_max = zstd::zstd_safe::compress_bound(self.raw.len());
+        resize_zeroed(&mut self.block, BLOCK_HEADER + compressed_max);
         let compressed = self
             .compressor
             .compress_to_buffer(&self.raw, &mut self.block[BLOCK_HEADER..]);
@@ -368,7 +366,7 @@ impl SnapshotReader {
         match block.method {
             METHOD_RAW => std::mem::swap(&mut self.raw, &mut self.stored),
             METHOD_ZSTD => {
-                self.raw.resize(block.raw_length, 0);
+                resize_zeroed(&mut self.raw, block.raw_length);
                 let length = self
                     .decompressor
                     .decompress_to_buffer(&self.stored, &mut self.raw[..])
@@ -412,7 +410,7 @@ impl SnapshotReader {
         if left < (BLOCK_HEADER + stored_length) as u64 {
             return Err(cut());
         }
-        self.stored.resize(stored_length, 0);
+        resize_zeroed(&mut self.stored, stored_length);
         self.offset += BLOCK_HEADER as u64;
         read_exact_at(&*self.file, &mut self.stored, self.offset)
             .map_err(StorageError::during("read", &self.path))?;
