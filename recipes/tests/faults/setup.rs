@@ -1,6 +1,6 @@
 //! What scenes begin with, and how they wait.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_client::{Client, OnExpiry};
 use quorate_testing::{Server, TestServer};
@@ -47,11 +47,21 @@ pub(crate) async fn within(test: impl Future<Output = ()>) {
 /// Waits until it is so.
 pub(crate) async fn until(what: &str, is_so: impl AsyncFn() -> bool) {
     let wait = async {
+        let begun = Instant::now();
         while !is_so().await {
-            tokio::task::yield_now().await;
+            back_off(begun).await;
         }
     };
     soon(what, wait).await;
+}
+
+/// Pauses between two polls of a wait that began at `begun`. A short wait only yields, so that the test's next step races
+/// with the recipe. A long one sleeps, so that it does not occupy a CPU until a timer fires.
+async fn back_off(begun: Instant) {
+    match begun.elapsed() < Duration::from_millis(50) {
+        true => tokio::task::yield_now().await,
+        false => tokio::time::sleep(Duration::from_millis(5)).await,
+    }
 }
 
 /// The names of a znode's children, as the ensemble has them.

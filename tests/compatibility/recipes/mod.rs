@@ -42,7 +42,7 @@ mod spans;
 mod theirs;
 mod two_phase_commit;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_client::Client;
 use quorate_recipes::{Acquire, Error};
@@ -54,8 +54,18 @@ async fn soon<T>(what: &str, something: impl IntoFuture<Output = T>) -> T {
 
 /// Waits until so many stand in a line.
 async fn in_line<T>(count: usize, line: impl AsyncFn() -> Result<Vec<T>, Error>) {
+    let begun = Instant::now();
     while line().await.unwrap().len() != count {
-        tokio::task::yield_now().await;
+        back_off(begun).await;
+    }
+}
+
+/// Pauses between two polls of a wait that began at `begun`. A short wait only yields, so that the test's next step races
+/// with the recipe. A long one sleeps, so that it does not occupy a CPU until a timer fires.
+async fn back_off(begun: Instant) {
+    match begun.elapsed() < Duration::from_millis(50) {
+        true => tokio::task::yield_now().await,
+        false => tokio::time::sleep(Duration::from_millis(5)).await,
     }
 }
 
