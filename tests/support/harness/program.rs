@@ -43,6 +43,8 @@ pub fn java_program(folder: &str, jars: &[&str], main: &str) -> Command {
 fn compile(sources: &Path, jars: &[&str], classes: &Path) -> io::Result<()> {
     fs::create_dir_all(classes)?;
     let mut javac = Command::new("javac");
+    // The optimizing compiler would take more CPU time than the compilation itself.
+    javac.args(["-J-XX:+UseSerialGC", "-J-XX:TieredStopAtLevel=1"]);
     javac.args(["-nowarn", "-cp", &class_path(jars), "-d"]);
     javac.arg(classes);
     for source in fs::read_dir(sources)? {
