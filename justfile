@@ -107,10 +107,18 @@ bench *arguments:
     target/dist/quorate-bench {{arguments}}
 
 # Measure Quorate, etcd and ZooKeeper with slow disks and faulty links; needs root: `just gray-failures region --rounds 5`
-gray-failures *arguments:
+gray-failures *arguments: zookeeper-jars
     cargo build --profile dist -p quorate-cli
-    mvn -q -B -f bench/gray dependency:copy-dependencies -DoutputDirectory="$PWD/target/gray-zookeeper"
     bench/gray/run.py --etcd-tools "$(tests/compatibility/etcd/install-etcd)" --zookeeper-classpath "target/gray-zookeeper/*" {{arguments}}
+
+# Measure Quorate, etcd and ZooKeeper with 1 ms round trips and 2 ms syncs; needs root: `just zones --only lock`
+zones *arguments: zookeeper-jars
+    cargo build --profile dist -p quorate-cli -p quorate-bench
+    bench/zones/run target/dist/quorate-bench --etcd "$(tests/compatibility/etcd/install-etcd)/etcd" --zookeeper-classpath "target/gray-zookeeper/*" {{arguments}}
+
+[private]
+zookeeper-jars:
+    mvn -q -B -f bench/gray dependency:copy-dependencies -DoutputDirectory="$PWD/target/gray-zookeeper"
 
 # Test the client crate against ZooKeeper and Quorate: one server, three servers, and three with kills
 client: binary

@@ -1,4 +1,4 @@
-<!-- The ZooKeeper server for `just gray-failures`, with the libraries that its distribution adds. -->
+<!-- The ZooKeeper server for `just gray-failures` and `just zones`, with the libraries that its distribution adds. -->
 <project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>quorate</groupId>

@@ -220,7 +220,11 @@ pub(crate) async fn wait_until_quiet(all: &[Servers]) -> Result<()> {
 
 /// Measures a cell, and once more if the servers could not be reached meanwhile; the report says how
 /// often that was.
-async fn measure_in_the_end(servers: &mut Servers, cell: &Cell, span: Duration) -> Result<Outcome> {
+pub(crate) async fn measure_in_the_end(
+    servers: &mut Servers,
+    cell: &Cell,
+    span: Duration,
+) -> Result<Outcome> {
     let (system, shape) = (servers.system, cell.shape());
     let name = format!("{system}, {}, {shape}", cell.name);
     for repetition in 0.. {

@@ -5,7 +5,7 @@
 //! hands, and how long from the moment its holder lets go until the next one knows it has it.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use quorate_etcd::wire::{Acknowledgement, LockRequest, LockResponse, UnlockRequest};
@@ -27,19 +27,25 @@ const UNLOCK: &str = "/v3lockpb.Lock/Unlock";
 /// When a lock was last let go; `None` while somebody holds it.
 type Released = Shared<Option<Instant>>;
 
-/// What a contender does once it has been told that the lock is its own, and before it gives that back to
-/// the server. The others have a turn meanwhile, and may not be told the same.
-async fn hold(released: &Released, tally: &Shared<Tally>) -> Result<(), WrongAnswer> {
+/// Records a handover, and keeps the lock for `span`. The other contenders run meanwhile, so a second holder is detected.
+async fn hold(
+    released: &Released,
+    tally: &Shared<Tally>,
+    span: Duration,
+) -> Result<(), WrongAnswer> {
     let before = released.lock().take();
     let before = before.ok_or(WrongAnswer("two contenders held one lock".to_owned()))?;
     tally.lock().record(before, Instant::now());
-    tokio::task::yield_now().await;
+    match span.is_zero() {
+        true => tokio::task::yield_now().await,
+        false => tokio::time::sleep(span).await,
+    }
     *released.lock() = Some(Instant::now());
     Ok(())
 }
 
 pub(crate) async fn measure(job: &Job<'_>, is_etcd: bool) -> Result<Outcome> {
-    let (lock, clients) = (unique_root(), job.config.clients);
+    let (lock, clients, span) = (unique_root(), job.config.clients, job.config.hold);
     let released = shared(Some(Instant::now()));
     if is_etcd {
         let mut contenders = Vec::new();
@@ -49,7 +55,14 @@ pub(crate) async fn measure(job: &Job<'_>, is_etcd: bool) -> Result<Outcome> {
             contenders.push((channel, lease));
         }
         let run = |(channel, lease), tally| {
-            contend_at_etcd(channel, lease, lock.clone(), Arc::clone(&released), tally)
+            contend_at_etcd(
+                channel,
+                lease,
+                lock.clone(),
+                span,
+                Arc::clone(&released),
+                tally,
+            )
         };
         return Ok(load::measure(contenders, job, run).await?.0);
     }
@@ -58,7 +71,7 @@ pub(crate) async fn measure(job: &Job<'_>, is_etcd: bool) -> Result<Outcome> {
         .ask(&Request::Create(create(lock.clone(), &[])))
         .await?;
     let contenders = Session::open_many(job.servers, clients).await?;
-    let run = |session, tally| contend(session, lock.clone(), Arc::clone(&released), tally);
+    let run = |session, tally| contend(session, lock.clone(), span, Arc::clone(&released), tally);
     let (outcome, _) = load::measure(contenders, job, run).await?;
     session.ask(&Request::Delete(delete(lock))).await?;
     session.close().await?;
@@ -71,6 +84,7 @@ pub(crate) async fn measure(job: &Job<'_>, is_etcd: bool) -> Result<Outcome> {
 async fn contend(
     mut session: Session,
     lock: String,
+    span: Duration,
     released: Released,
     tally: Shared<Tally>,
 ) -> Result<()> {
@@ -92,7 +106,7 @@ async fn contend(
                 session.reply(Xid::NOTIFICATION).await?;
             }
         }
-        hold(&released, &tally).await?;
+        hold(&released, &tally, span).await?;
         session.ask(&Request::Delete(delete(own))).await?;
     }
     session.close().await
@@ -104,6 +118,7 @@ async fn contend_at_etcd(
     channel: Channel,
     lease: i64,
     lock: String,
+    span: Duration,
     released: Released,
     tally: Shared<Tally>,
 ) -> Result<()> {
@@ -111,7 +126,7 @@ async fn contend_at_etcd(
     let lock = LockRequest { name, lease };
     while tally.lock().begin(Instant::now()) {
         let LockResponse { key, .. } = channel.call(LOCK, &lock).await?;
-        hold(&released, &tally).await?;
+        hold(&released, &tally, span).await?;
         channel
             .call::<Acknowledgement>(UNLOCK, &UnlockRequest { key })
             .await?;
@@ -121,8 +136,6 @@ async fn contend_at_etcd(
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::load::Stop;
 
@@ -132,9 +145,12 @@ mod tests {
         let tally = shared(Tally::new(Duration::ZERO, stop));
         let released = shared(Some(Instant::now()));
         for _ in 0..4 {
-            hold(&released, &tally).await.unwrap();
+            hold(&released, &tally, Duration::ZERO).await.unwrap();
         }
-        let (one, other) = tokio::join!(hold(&released, &tally), hold(&released, &tally));
+        let (one, other) = tokio::join!(
+            hold(&released, &tally, Duration::ZERO),
+            hold(&released, &tally, Duration::ZERO)
+        );
         assert!(one.is_ok() && other.is_err());
     }
 }

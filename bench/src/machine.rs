@@ -33,6 +33,8 @@ pub(crate) fn describe(dir: &Path) -> Result<String> {
     let kernel = kernel.trim();
     let dir_name = dir.display().to_string();
     let file_system = said("findmnt", &["-no", "FSTYPE", "-T", &dir_name]);
+    // Mounts on the same directory have one line each, and the last one hides the others.
+    let file_system = file_system.lines().last().unwrap_or_default();
     let spans_us = fsync_latency(dir).context("measuring fdatasync")?;
     let [p50, p99] = [50, 99].map(|percent| percentile(&spans_us, percent));
     Ok(format!(

@@ -31,6 +31,7 @@ mod subtrees;
 mod table;
 mod tree;
 mod workload;
+mod zones;
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -102,6 +103,8 @@ enum Command {
     Strain(strain::StrainArgs),
     /// Delete, list and watch large subtrees with quorate-client, on Quorate and on ZooKeeper
     Subtrees(subtrees::SubtreesArgs),
+    /// Compare three servers each with 1 ms round trips and 2 ms syncs; start it through bench/zones/run
+    Zones(zones::ZonesArgs),
 }
 
 fn parse_seconds(text: &str) -> Result<f64, String> {
@@ -164,6 +167,7 @@ async fn obey(command: Command) -> Result<()> {
         Command::Paging(args) => print(&paging::paging(&args).await?),
         Command::Stages(args) => print(&stages::stages(&args).await?),
         Command::Failover(args) => print(&failover::failover(&args).await?),
+        Command::Zones(args) => print(&zones::zones(&args).await?),
     }
 }
 

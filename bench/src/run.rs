@@ -41,6 +41,9 @@ pub(crate) struct RunConfig {
     pub(crate) outstanding: usize,
     #[command(flatten)]
     pub(crate) shape: Shape,
+    /// How long each contender keeps a lock.
+    #[arg(skip)]
+    pub(crate) hold: Duration,
 }
 
 impl RunConfig {
@@ -50,6 +53,7 @@ impl RunConfig {
             clients,
             outstanding,
             shape: Shape::new(200, 10_000, DATA_BYTES),
+            hold: Duration::ZERO,
         }
     }
 }

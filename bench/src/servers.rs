@@ -7,7 +7,7 @@
 use std::env;
 use std::fmt::{self, Display, Write as _};
 use std::fs::{self, File};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{self, Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -97,7 +97,7 @@ pub(crate) struct Programs {
     #[arg(long, default_value = default_binary())]
     quorate: PathBuf,
     /// An earlier Quorate binary to compare with. Required by guard; also used by compare, compare-ensemble, failover,
-    /// kubernetes and paging
+    /// kubernetes, paging and zones
     #[arg(long, value_parser = parse_existing_file)]
     before: Option<PathBuf>,
     /// The Java binary that runs ZooKeeper
@@ -115,6 +115,9 @@ pub(crate) struct Programs {
     /// Use Quorate's etcd API instead of its ZooKeeper protocol
     #[arg(long)]
     pub(crate) etcd_api: bool,
+    /// The address on which servers listen for their peers.
+    #[arg(skip = Ipv4Addr::LOCALHOST)]
+    pub(crate) peer_host: Ipv4Addr,
 }
 
 fn parse_existing_file(text: &str) -> Result<PathBuf, String> {
@@ -216,8 +219,9 @@ impl Programs {
                 format!("floor-server --dir data --port {client_port}"),
             ),
             System::Etcd => {
-                let url = |port| format!("http://127.0.0.1:{port}");
-                let (client, own) = (url(client_port), url(ports[index].peer));
+                let url = |port| format!("http://{}:{port}", self.peer_host);
+                let client = format!("http://127.0.0.1:{client_port}");
+                let own = url(ports[index].peer);
                 let peers = ports.iter().enumerate();
                 let peers = peers.map(|(index, ports)| format!("{index}={}", url(ports.peer)));
                 let peers = peers.collect::<Vec<_>>().join(",");
@@ -294,7 +298,7 @@ impl Servers {
         first: &str,
     ) -> Result<Self> {
         ensure!(programs.has(system), "{system} is not installed");
-        let ports = free_ports(count)?;
+        let ports = free_ports(count, programs.peer_host)?;
         fs::create_dir_all(&programs.dir)?;
         let dir = tempfile::Builder::new()
             .prefix(&format!("bench-{system}-"))
@@ -312,7 +316,7 @@ impl Servers {
         };
         for (index, own) in ports.iter().enumerate() {
             let dir = servers.dir_of(index);
-            configure(&dir, system, index, &ports, more)
+            configure(&dir, system, index, programs.peer_host, &ports, more)
                 .with_context(|| format!("writing a configuration to {}", dir.display()))?;
             let command = programs.command(system, &dir, index, &ports, first)?;
             servers.commands.push(command);
@@ -466,7 +470,14 @@ impl Drop for Servers {
 }
 
 /// zoo.cfg and myid, which ZooKeeper and Quorate read alike.
-fn configure(dir: &Path, system: System, index: usize, ports: &[Ports], more: &str) -> Result<()> {
+fn configure(
+    dir: &Path,
+    system: System,
+    index: usize,
+    peer_host: Ipv4Addr,
+    ports: &[Ports],
+    more: &str,
+) -> Result<()> {
     fs::create_dir_all(dir.join("data"))?;
     let own = &ports[index];
     let mut config = format!(
@@ -485,7 +496,7 @@ fn configure(dir: &Path, system: System, index: usize, ports: &[Ports], more: &s
     if ports.len() > 1 {
         config.push_str("initLimit=10\nsyncLimit=5\n");
         for (Ports { peer, election, .. }, id) in ports.iter().zip(1..) {
-            writeln!(config, "server.{id}=127.0.0.1:{peer}:{election}")?;
+            writeln!(config, "server.{id}={peer_host}:{peer}:{election}")?;
         }
         fs::write(dir.join("data/myid"), format!("{}\n", index + 1))?;
     }
@@ -494,9 +505,14 @@ fn configure(dir: &Path, system: System, index: usize, ports: &[Ports], more: &s
 
 /// Ports nobody listens on now, all different. Below those that the system gives to outgoing
 /// connections: a server that is dead for a moment must find its own free again.
-fn free_ports(servers: usize) -> Result<Vec<Ports>> {
+fn free_ports(servers: usize, peer_host: Ipv4Addr) -> Result<Vec<Ports>> {
     let first = 10_000 + u16::try_from(std::process::id() % 10_000)?;
-    let free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
+    let hosts = [Ipv4Addr::LOCALHOST, peer_host];
+    let free = |port: &u16| {
+        hosts
+            .iter()
+            .all(|host| TcpListener::bind((*host, *port)).is_ok())
+    };
     let mut ports = (first..first + 10_000).filter(free);
     let mut next = || ports.next().context("there are not enough free ports");
     let servers = (0..servers).map(|_| {
@@ -625,6 +641,7 @@ mod tests {
             zookeeper_classpath: "/none".to_owned(),
             etcd: "/bin/false".into(),
             etcd_api: false,
+            peer_host: Ipv4Addr::LOCALHOST,
         };
         for system in [System::Quorate, System::Etcd] {
             let started = Servers::start(&programs, system, 1).await;

@@ -32,13 +32,16 @@ pub(crate) struct Cell {
 impl Cell {
     pub(crate) fn shape(&self) -> String {
         let (clients, outstanding) = (self.run.clients, self.run.outstanding);
-        match (self.run.op, self.at) {
-            (Op::Lock, _) => format!("{clients} contenders"),
-            (Op::Tell, _) => format!("{clients} watchers"),
-            (Op::Visit, _) => format!("{clients} clients"),
-            (_, At::All) => format!("{clients} x {outstanding}"),
-            (_, At::Leader) => format!("{clients} x {outstanding}, at the leader"),
-            (_, At::Follower) => format!("{clients} x {outstanding}, at a follower"),
+        let load = match self.run.op {
+            Op::Lock => format!("{clients} contenders"),
+            Op::Tell => format!("{clients} watchers"),
+            Op::Visit => format!("{clients} clients"),
+            _ => format!("{clients} x {outstanding}"),
+        };
+        match self.at {
+            At::All => load,
+            At::Leader => format!("{load}, at the leader"),
+            At::Follower => format!("{load}, at a follower"),
         }
     }
 }
