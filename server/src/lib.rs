@@ -39,7 +39,7 @@ pub mod consensus {
 /// Counters and histograms of a server.
 // Assembled here, because its deprecated names depend on layers that `metrics/` must not use.
 pub mod metrics {
-    pub use crate::compat::*;
+    pub use crate::compat::metrics::*;
     pub use crate::metrics_layer::*;
 }
 
@@ -49,7 +49,7 @@ pub mod internal {
     pub use crate::repair::offline::contents::{Contents, read as read_entry};
 }
 
-pub use self::cluster::discovery::{discover_members, discover_members_with};
+pub use self::compat::configured::{discover_members, discover_members_with};
 pub use self::repair::takeover::TakeoverError;
 pub use self::server::Server;
 pub use self::server::start_up::StartError;

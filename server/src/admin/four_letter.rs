@@ -217,7 +217,7 @@ fn of_the_process(trace_mask: &AtomicI64, word: Word, number: Option<i64>) -> Op
 #[cfg(test)]
 mod tests {
     use super::{Word, refusal};
-    use crate::config::Config;
+    use crate::config::Settings;
 
     #[test]
     fn a_word_is_known_by_its_four_letters_and_in_no_other_case() {
@@ -247,7 +247,7 @@ mod tests {
     /// Some of the others look at every watch, and some change what monitors see.
     #[test]
     fn only_srvr_and_isro_are_answered_unless_more_is_asked_for() {
-        let words = Config::load(None, &[]).unwrap().0.four_letter_words;
+        let words = Settings::load(None, &[]).unwrap().0.four_letter_words;
         let answered = Word::ALL
             .into_iter()
             .filter(|(word, ..)| refusal(&words, *word).is_none());

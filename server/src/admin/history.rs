@@ -84,7 +84,7 @@ pub(super) async fn accept(shared: &Shared, server: Arc<Services>, query: &Query
         Ok(parsed) => parsed,
         Err(why) => return Outcome::Failed(StatusCode::BAD_REQUEST, why),
     };
-    if reads_archive && server.extra_config().archive_dir.is_none() {
+    if reads_archive && server.settings().archive_dir.is_none() {
         let why = "this server has no archive: quorate.archiveDir is not set";
         return Outcome::Failed(StatusCode::NOT_FOUND, why.to_owned());
     }
@@ -105,7 +105,7 @@ impl Accepted {
     fn open(&self, stop: CancellationToken) -> Result<Timeline, HistoryError> {
         let (server, config) = (&self.server, &self.server.config);
         let folders = Folders::beside_a_server(&config.data_dir, &config.log_dir)?;
-        let archive = server.extra_config().archive_dir.as_ref();
+        let archive = server.settings().archive_dir.as_ref();
         let timeline = match archive.zip(folders.identity()) {
             Some((root, own)) if self.reads_archive => Timeline::of_own_archive(root, own)?,
             _ => Timeline::of_server_up_to(&folders, server.consensus.applied_index())?,

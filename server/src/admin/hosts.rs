@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use axum::http::{HeaderMap, header};
 
-use crate::config::FullConfig;
+use crate::config::Settings;
 
 /// Domains that public DNS does not delegate (RFC 6761, RFC 6762, RFC 8375, ICANN's `internal`), the conventional
 /// `localdomain`, and Kubernetes' `svc`.
@@ -28,8 +28,8 @@ pub(super) enum AllowedHosts {
 }
 
 impl AllowedHosts {
-    pub(super) fn new(full: &FullConfig) -> Self {
-        let (config, listed) = (&full.config, &full.extra.admin_allowed_hosts);
+    pub(super) fn new(config: &Settings) -> Self {
+        let listed = &config.admin.allowed_hosts;
         let address = config.admin.address;
         let is_exposed = address.is_some_and(|address| !address.ip().is_loopback());
         // The names of a port that other machines reach cannot be known unless they are listed.
@@ -86,7 +86,7 @@ mod tests {
         for name in more {
             headers.insert(*name, "x".parse().unwrap());
         }
-        AllowedHosts::new(&FullConfig::load(Some(&file), &[]).unwrap().0).allow(&headers)
+        AllowedHosts::new(&Settings::load(Some(&file), &[]).unwrap().0).allow(&headers)
     }
 
     #[test]

@@ -28,7 +28,7 @@ use super::json::Json;
 use super::status;
 use crate::admin::http::{self, Peer};
 use crate::admin::metrics::prometheus;
-use crate::config::{AdminConfig, Config, FullConfig};
+use crate::config::{AdminSettings, Settings};
 use crate::consensus::leadership::Leadership;
 use crate::serving::health::{Check, Facts, Question, Report};
 use crate::serving::services::Services;
@@ -57,7 +57,7 @@ pub struct AdminPort {
 }
 
 pub(super) struct Shared {
-    pub(super) config: AdminConfig,
+    pub(super) config: AdminSettings,
     pub(super) data_dir: PathBuf,
     pub(super) key: LocalKey,
     /// When the last snapshot was taken; held while one is.
@@ -70,7 +70,6 @@ pub(super) struct Shared {
     pub(super) listing: Arc<tokio::sync::Mutex<()>>,
     pub(super) refusals: LogLimit,
     hosts: AllowedHosts,
-    is_key_only: bool,
     /// Held while a page of metrics is made: however many ask, one thread works for them.
     metrics: tokio::sync::Mutex<()>,
     phase: Mutex<Phase>,
@@ -84,19 +83,8 @@ impl std::fmt::Debug for AdminPort {
 }
 
 impl AdminPort {
-    /// Begins to answer for a server that is about to start, unless the configuration wants no such port.
-    pub fn open(config: &Config) -> Self {
-        Self::open_with(config, |_| Router::new())
-    }
-
-    /// The same, with further pages.
-    pub fn open_with(config: &Config, pages: impl FnOnce(AdminHandle) -> Router) -> Self {
-        Self::open_full(&config.clone().into(), pages)
-    }
-
-    /// Like [`AdminPort::open_with`], and also applies `admin.allowedHosts`.
-    pub fn open_full(full: &FullConfig, pages: impl FnOnce(AdminHandle) -> Router) -> Self {
-        let config = &full.config;
+    /// Opens the port, unless it is disabled, for a server that is about to start. `pages` returns further routes.
+    pub(crate) fn new(config: &Settings, pages: impl FnOnce(AdminHandle) -> Router) -> Self {
         let shared = Arc::new(Shared {
             config: config.admin.clone(),
             data_dir: config.data_dir.clone(),
@@ -106,8 +94,7 @@ impl AdminPort {
             history: Arc::default(),
             listing: Arc::default(),
             refusals: LogLimit::default(),
-            hosts: AllowedHosts::new(full),
-            is_key_only: full.extra.admin_key_only,
+            hosts: AllowedHosts::new(config),
             metrics: tokio::sync::Mutex::default(),
             phase: Mutex::new(Phase::Starting),
             address: Mutex::default(),
@@ -196,7 +183,7 @@ async fn outside_pauses(
 async fn check_key(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     let shown = request.headers().get(header::AUTHORIZATION);
     let shown = shown.and_then(|value| value.to_str().ok());
-    if !shared.is_key_only || shown.is_some_and(|shown| shared.key.is_in(shown)) {
+    if !shared.config.is_key_only || shown.is_some_and(|shown| shared.key.is_in(shown)) {
         return next.run(request).await;
     }
     let text = "this port requires the key in the admin-access file: run quorate with --admin DATA_DIR on this machine, or set \

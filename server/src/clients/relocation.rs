@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::shared::Shared;
 use super::socket::bind;
-use crate::config::{ClientAddress, Config, Member};
+use crate::config::{ClientAddress, Member};
 use crate::system::network::{Listener, Network};
 
 /// Watches what the configuration says of this server.
@@ -46,7 +46,7 @@ impl Relocation {
     /// go on with.
     pub(super) async fn next(mut self) -> (Self, Listener) {
         // A reconfig must not open a port that the operator has turned off.
-        if !self.shared.server.extra_config().zookeeper_port_enabled {
+        if !self.shared.server.settings().zookeeper_port_enabled {
             return std::future::pending().await;
         }
         // What is read from the log before may have been changed long ago.
@@ -95,15 +95,12 @@ impl Relocation {
         }
         let mut failure = "the host name does not resolve".to_owned();
         for ip in ips {
-            let config = Config {
-                client_address: SocketAddr::new(ip, wanted.port),
-                ..self.shared.server.config.clone()
-            };
-            match bind(&*self.network, &config) {
+            let address = SocketAddr::new(ip, wanted.port);
+            match bind(&*self.network, self.shared.server.settings(), address) {
                 Ok(listener) => {
                     tracing::warn!(
                         from = %current,
-                        to = %config.client_address,
+                        to = %address,
                         "reconfig changed this server's client address; now listening on the new address; update \
                          the configuration file to match"
                     );

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::Config;
+use crate::config::Settings;
 use crate::security::authentication::Authentication;
 use crate::security::authentication::kerberos::Kerberos;
 
@@ -12,7 +12,7 @@ const FRAMES_UNDER_WAY: usize = 4;
 
 /// What a connection may ask for and hold.
 #[derive(Clone, Debug)]
-pub(super) struct Settings {
+pub(super) struct ConnectionSettings {
     pub(super) frame_bytes_max: usize,
     pub(super) requests_per_connection_max: usize,
     /// How many bytes of requests one connection may have under way that are answered here: those for
@@ -33,8 +33,8 @@ pub(super) struct Settings {
     pub(super) kerberos: Option<Arc<Kerberos>>,
 }
 
-impl Settings {
-    pub(super) fn new(config: &Config, authentication: Arc<Authentication>) -> Self {
+impl ConnectionSettings {
+    pub(super) fn new(config: &Settings, authentication: Arc<Authentication>) -> Self {
         let ms = |ms: u32| Duration::from_millis(ms.into());
         let i32_of = |value: u32| i32::try_from(value).unwrap_or(i32::MAX);
         Self {

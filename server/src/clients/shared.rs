@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::behind_warning::BehindWarning;
-use super::settings::Settings;
+use super::settings::ConnectionSettings;
 use crate::replica::budget::{ReceiveBudget, SendBudget};
 use crate::security::authentication::kerberos::Kerberos;
 use crate::serving::memory::in_memory;
@@ -14,7 +14,7 @@ use crate::system::random::Randomness;
 
 pub(super) struct Shared {
     pub(super) server: Arc<Services>,
-    pub(super) settings: Arc<Settings>,
+    pub(super) settings: Arc<ConnectionSettings>,
     pub(super) randomness: Arc<dyn Randomness>,
     pub(super) send_budget: Arc<SendBudget>,
     pub(super) receive_budget: ReceiveBudget,
@@ -31,10 +31,10 @@ impl fmt::Debug for Shared {
 
 impl Shared {
     pub(super) fn new(server: Arc<Services>, randomness: Arc<dyn Randomness>) -> Self {
-        let config = &server.config;
-        let settings = Settings {
-            kerberos: server.extra_config().kerberos.as_ref().map(Kerberos::new),
-            ..Settings::new(config, Arc::clone(&server.authentication))
+        let config = server.settings();
+        let settings = ConnectionSettings {
+            kerberos: config.kerberos.as_ref().map(Kerberos::new),
+            ..ConnectionSettings::new(config, Arc::clone(&server.authentication))
         };
         let memory = server.memory_budget();
         Self {

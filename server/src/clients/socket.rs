@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::config::Config;
+pub use crate::compat::configured::listen;
+use crate::config::Settings;
 use crate::security::tls::Credentials;
 use crate::system::log_limit::LogLimit;
 use crate::system::network::tls::PlainClients;
@@ -27,21 +28,12 @@ const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES: usize = 4 * 1024 * 1024;
 const LINGER_READ_BYTES: usize = 64 * 1024;
 
-/// Opens the socket that clients without TLS connect to.
-///
-/// # Errors
-///
-/// The operating system's, a port in use for one.
-pub(super) fn bind(network: &dyn Network, config: &Config) -> io::Result<Listener> {
-    listen(network, config, config.client_address)
-}
-
-/// 0.0.0.0 is all addresses, as it is to Java on a machine that has IPv6.
-///
-/// # Errors
-///
-/// As [`ClientSockets::open`].
-pub fn listen(network: &dyn Network, config: &Config, address: SocketAddr) -> io::Result<Listener> {
+/// Opens a client port. As in Java, 0.0.0.0 includes the IPv6 addresses.
+pub(crate) fn bind(
+    network: &dyn Network,
+    config: &Settings,
+    address: SocketAddr,
+) -> io::Result<Listener> {
     let backlog = config.client_listen_backlog;
     let backlog = backlog.map_or(BACKLOG_DEFAULT, Into::into);
     if address.ip() == Ipv4Addr::UNSPECIFIED {
@@ -62,18 +54,14 @@ pub struct ClientSockets {
 }
 
 impl ClientSockets {
-    /// Opens what the configuration asks for.
-    ///
-    /// # Errors
-    ///
-    /// An address that cannot be had, and the operating system's reason: a port in use for one.
-    pub fn open(
+    /// Opens the configured ports. The error names the address that could not be bound.
+    pub(crate) fn new(
         network: &dyn Network,
-        config: &Config,
+        config: &Settings,
         credentials: Option<Arc<Credentials>>,
     ) -> Result<Self, (SocketAddr, io::Error)> {
         let open = |address: SocketAddr| {
-            let listener = listen(network, config, address);
+            let listener = bind(network, config, address);
             listener.map_err(|error| (address, error))
         };
         let has_plain = !config.tls.secure_clients_only;

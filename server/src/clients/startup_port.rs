@@ -19,10 +19,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use super::greeting::{self, Greeting, HANDSHAKE_BYTES_MAX};
-use super::settings::Settings;
+use super::settings::ConnectionSettings;
 use super::socket::{ClientSockets, NewConnection, linger};
 use crate::admin::four_letter;
-use crate::config::{Config, FourLetterWords};
+use crate::config::{FourLetterWords, Settings};
 use crate::serving::services::TRACE_MASK_DEFAULT;
 use crate::serving::slots::{ConnectionSlot, ConnectionSlots};
 use crate::system::tasks::{self, on_this_host};
@@ -69,11 +69,11 @@ enum Decision {
 }
 
 impl StartupPort {
-    /// Begins to answer on `sockets`.
-    pub fn open(sockets: ClientSockets, config: &Config) -> Self {
+    /// Starts to answer four-letter words on `sockets`.
+    pub(crate) fn new(sockets: ClientSockets, config: &Settings) -> Self {
         let stop = CancellationToken::new();
         // Nobody gets a session here, so nobody has to prove anything.
-        let settings = Settings::new(config, Arc::default());
+        let settings = ConnectionSettings::new(config, Arc::default());
         let responder = Responder {
             words: config.four_letter_words.clone(),
             trace_mask: AtomicI64::new(TRACE_MASK_DEFAULT),
@@ -112,7 +112,7 @@ struct Responder {
     trace_mask: AtomicI64,
     slots: Arc<ConnectionSlots>,
     codec: FrameCodec,
-    settings: Settings,
+    settings: ConnectionSettings,
     stop: CancellationToken,
 }
 

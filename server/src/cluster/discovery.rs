@@ -12,7 +12,7 @@ use super::founding::exchange;
 use super::peer_admission::PeerAdmission;
 use super::rules::origin::Kind;
 use super::server_lines::ServerLines;
-use crate::config::{Config, ExtraConfig, Member};
+use crate::config::{Member, Settings};
 use crate::peers::wire::{Standing, StatusAsked};
 use crate::peers::{AddressBook, Peers};
 use crate::security::tls::{ServerTls, TlsError};
@@ -28,33 +28,15 @@ fn anonymous_request() -> StatusAsked {
     }
 }
 
-/// Asks the peers in a configuration for the members of their ensemble. The IDs in the configuration need not be right.
-///
-/// A peer that is founding an ensemble from its data reports the intended members. Before that, if the configuration's own server
-/// is running and migrating etcd's data, the members are those of the most recent log among the peers.
-///
-/// Returns one result per peer: the members, or why that peer does not know them.
-///
-/// # Errors
-///
-/// [`TlsError`]: the certificates for peers cannot be loaded.
-pub async fn discover_members(
-    config: &Config,
-) -> Result<Vec<Result<Vec<Member>, String>>, TlsError> {
-    discover_members_with(config, &ExtraConfig::default()).await
-}
-
-/// Runs [`discover_members`] with the TLS settings of `extra` as well.
-#[doc(hidden)]
-pub async fn discover_members_with(
-    config: &Config,
-    extra: &ExtraConfig,
+/// Asks the peers in `config` for the members of their ensemble. Returns the members, or why they are unknown, for each peer.
+pub(crate) async fn discover(
+    config: &Settings,
 ) -> Result<Vec<Result<Vec<Member>, String>>, TlsError> {
     let lines = ServerLines::new(&config.members);
     let policy = Arc::new(PeerAdmission::new(NO_SERVER, 0, &lines, None));
     let book = Arc::new(AddressBook::new(lines.addresses()));
     let peers = Peers::new(policy, Arc::new(SystemNetwork), book);
-    let peers = peers.with_tls(ServerTls::load(config, extra, &[])?.peers);
+    let peers = peers.with_tls(ServerTls::load(config, &[])?.peers);
     let ask = async |server| {
         let address = peers.book().addresses(server).join(" or ");
         let status = ask_status(&peers, server, anonymous_request()).await;

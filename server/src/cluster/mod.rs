@@ -45,7 +45,7 @@ use self::roster::Roster;
 pub(crate) use self::seats::configuration;
 use self::server_lines::ServerLines;
 use self::usage::Usage;
-use crate::config::Config;
+use crate::config::Settings;
 use crate::consensus_layer::background::Tasks;
 use crate::consensus_layer::quorum_contact::QuorumContact;
 use crate::consensus_layer::raft::Raft;
@@ -71,7 +71,7 @@ pub struct MemberRules {
 }
 
 impl MemberRules {
-    pub fn of(config: &Config) -> Self {
+    pub(crate) fn new(config: &Settings) -> Self {
         Self {
             reconfig_enabled: config.reconfig_enabled,
             lines: ServerLines::new(&config.members),

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::{Config, Member, Role};
+use crate::config::{Member, Role, Settings};
 use crate::consensus_layer::types::{Membership, PeerNode};
 use crate::security::tls::host_of;
 
@@ -169,7 +169,7 @@ impl ServerLines {
 }
 
 /// The addresses at which the other servers look for this one.
-pub(crate) fn known_addresses(config: &Config) -> Vec<String> {
+pub(crate) fn known_addresses(config: &Settings) -> Vec<String> {
     let lines = ServerLines::new(&config.members);
     let own = lines.addresses().remove(&config.server_id.into());
     lines.known_to_others(own.unwrap_or_default())

@@ -1,48 +1,10 @@
-//! Released items that the server itself does not use. Those that this module exports appear in [`crate::metrics`].
+//! The released API that the server itself no longer uses: frozen views of internal types, and thin wrappers.
 //!
-//! The names in `consensus` are in `consensus/compat.rs` and `ensemble/compat.rs`. `tests/released_api.rs` uses all of them.
-#![expect(deprecated, reason = "the deprecated items refer to each other")]
+//! Lower layers re-export these items at their released paths, and use them in no other way.
 
 mod commands;
+pub(crate) mod config;
+pub(crate) mod configured;
+pub(crate) mod metrics;
 mod new_server;
-
-pub use self::commands::makes_sequential;
-use crate::metrics::Metrics;
-
-/// The role of a server in its ensemble.
-#[deprecated(note = "use `Metrics::set_role`")]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
-    Alone,
-    Leads,
-    Follows,
-    /// There is no leader.
-    Searches,
-}
-
-impl Metrics {
-    /// Records the role of this server.
-    #[deprecated(note = "use `Metrics::set_role`")]
-    pub fn set_standing(&self, standing: Standing) {
-        self.set_role(standing == Standing::Leads, standing == Standing::Follows);
-    }
-}
-
-/// The former place of the metrics port. It had no public items.
-#[deprecated(note = "moved to `admin::metrics::port`")]
-pub mod port {}
-
-/// The former place of [`crate::admin::metrics::prometheus`].
-#[deprecated(note = "moved to `admin::metrics::prometheus`")]
-pub mod prometheus {
-    use crate::admin::metrics::prometheus::{self, Wanted};
-    use crate::serving::services::Services;
-
-    /// The media type of the text that [`render`] returns.
-    pub const CONTENT_TYPE: &str = prometheus::CONTENT_TYPE;
-
-    /// Renders all metrics of a server. Call it on a thread that may block.
-    pub fn render(server: &Services) -> String {
-        prometheus::render(server, &Wanted::default())
-    }
-}
+mod server;

@@ -5,39 +5,41 @@ use std::net::SocketAddr;
 use super::error::ConfigError;
 use super::kind::{Checked, Value};
 use super::properties::Entry;
-use super::settings::Settings;
+use super::raw::RawSettings;
+use super::value;
 
 /// ZooKeeper's.
 pub const DEFAULT_ADMIN_PORT: u16 = 8080;
 
-/// Where administrators, probes and their tools are answered, and what they may ask for.
+/// The settings of the admin port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AdminConfig {
-    /// `admin.serverAddress` and `admin.serverPort`, default 127.0.0.1:8080 (ZooKeeper: all addresses).
-    /// `None`: `admin.enableServer=false`.
-    pub address: Option<SocketAddr>,
-    /// `admin.commandURL`, default `/commands`: begins with a slash, and does not end in one.
-    pub command_url: String,
-    /// `admin.idleTimeout`, milliseconds, default 30000: how long a connection may be silent.
-    pub idle_timeout_ms: u32,
-    /// `admin.snapshot.enabled`, default true.
-    pub snapshot_enabled: bool,
-    /// `admin.restore.enabled`, default true.
-    pub restore_enabled: bool,
-    /// `admin.rateLimiterIntervalInMS`, default 300000: one snapshot in so long.
-    pub rate_limit_ms: u32,
-    /// `quorate.console`, default true.
-    pub console_enabled: bool,
+pub(crate) struct AdminSettings {
+    /// `None` if the port is disabled.
+    pub(crate) address: Option<SocketAddr>,
+    /// Further names for the `Host` header, or `*`. Empty if the key is not set.
+    pub(crate) allowed_hosts: Vec<String>,
+    /// Whether every request needs the key in the `admin-access` file.
+    pub(crate) is_key_only: bool,
+    /// Begins with a slash, and does not end in one.
+    pub(crate) command_url: String,
+    pub(crate) idle_timeout_ms: u32,
+    pub(crate) snapshot_enabled: bool,
+    pub(crate) restore_enabled: bool,
+    /// The minimum time between two snapshots.
+    pub(crate) rate_limit_ms: u32,
+    pub(crate) console_enabled: bool,
 }
 
-impl AdminConfig {
-    pub(super) fn new(set: &Settings) -> Result<Self, ConfigError> {
+impl AdminSettings {
+    pub(super) fn new(set: &RawSettings) -> Result<Self, ConfigError> {
         let address = match set.is("admin.enableServer") {
             true => Some(set.address("admin.serverAddress", "admin.serverPort")?),
             false => None,
         };
         Ok(Self {
             address,
+            allowed_hosts: allowed_hosts(set)?,
+            is_key_only: set.is("quorate.adminKeyOnly"),
             command_url: set.text("admin.commandURL"),
             idle_timeout_ms: set.number("admin.idleTimeout"),
             snapshot_enabled: set.is("admin.snapshot.enabled"),
@@ -45,6 +47,19 @@ impl AdminConfig {
             rate_limit_ms: set.number("admin.rateLimiterIntervalInMS"),
             console_enabled: set.is("quorate.console"),
         })
+    }
+}
+
+/// Rejects entries that could never match a `Host` header, such as a URL or a wildcard pattern.
+fn allowed_hosts(set: &RawSettings) -> Result<Vec<String>, ConfigError> {
+    const KEY: &str = "admin.allowedHosts";
+    let names: Vec<String> = value::list(set.set_text(KEY).unwrap_or_default()).collect();
+    let is_invalid = |name: &&String| *name != "*" && name.contains(['*', '/', ' ', '\t']);
+    match names.iter().find(is_invalid) {
+        Some(name) => Err(set.place(KEY).invalid(format!(
+            "{name:?} is not a host name: list whole names separated by commas, or * for any name"
+        ))),
+        None => Ok(names),
     }
 }
 

@@ -7,9 +7,9 @@ use super::error::{ConfigError, Note, Place, quotable};
 use super::jaas_file::{self, KEY as JAAS_FILE};
 use super::kind::{Checked, Value, idle};
 use super::properties::Entry;
+use super::raw::{RawSettings, Setting};
 use super::secret::Secret;
-use super::settings::{Setting, Settings};
-use super::tls::TlsConfig;
+use super::tls::TlsSetup;
 use super::value::list;
 
 const NO_SASL_FILE: &str = "set java.security.auth.login.config to a JAAS file that defines users";
@@ -93,7 +93,7 @@ impl DigestAlgorithm {
 
 impl AuthenticationConfig {
     /// Checks the settings together, and reads the file with the users.
-    pub(super) fn new(set: &mut Settings, tls: &TlsConfig) -> Result<Self, ConfigError> {
+    pub(super) fn new(set: &mut RawSettings, tls: &TlsSetup) -> Result<Self, ConfigError> {
         let mut warnings = Vec::new();
         let mut lack = Some(NO_SASL_FILE.to_owned());
         let mut sasl_users = None;
@@ -156,9 +156,9 @@ impl AuthenticationConfig {
     /// can log in with SASL, if that is so. Returns what there is to say of a line.
     fn require(
         &mut self,
-        set: &Settings,
+        set: &RawSettings,
         sasl_lack: Option<&str>,
-        tls: &TlsConfig,
+        tls: &TlsSetup,
     ) -> Result<Option<(Place, String)>, ConfigError> {
         let older = "sessionRequireClientSASLAuth";
         let (place, schemes) = match (set.is(older), set.is("enforce.auth.enabled")) {

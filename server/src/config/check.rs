@@ -1,124 +1,19 @@
-//! Checks the settings together and makes a [`Config`] of them. Errors name both settings.
+//! The values that depend on several settings, and their checks. Errors name each setting involved.
 //!
 //! The order of the checks is ZooKeeper's where that is visible. Host names are resolved here.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
-use super::error::{ConfigError, ConfigWarning, Note, Place, quotable};
+use super::error::{ConfigError, Note, Place, quotable};
 use super::member::{Member, Role};
 use super::my_id::read_my_id;
-use super::settings::Settings;
+use super::raw::RawSettings;
 use super::value::At;
-use super::{
-    AdminConfig, AuthenticationConfig, Config, DEFAULT_CLIENT_PORT, DEFAULT_DATA_DIR,
-    FourLetterWords, MonitoringConfig, Secret, ThrottlingConfig, TlsConfig,
-};
-use super::{exposure, half_done};
+use super::{DEFAULT_CLIENT_PORT, DEFAULT_DATA_DIR, FourLetterWords, TlsSetup, exposure};
 use crate::storage::DataDir;
 
-const SUPER_DIGEST: &str = "DigestAuthenticationProvider.superDigest";
-
-/// `file` is the `zoo.cfg`, if there was one: some defaults depend on it.
-pub(super) fn check(
-    mut set: Settings,
-    file: Option<&Path>,
-) -> Result<(Config, Vec<ConfigWarning>), ConfigError> {
-    let data_dir = data_dir(&set, file)?;
-    let server_id = server_id(&mut set, file, &data_dir)?;
-    let mut tls = TlsConfig::new(&set)?;
-    let client_address = match tls.secure_client_address {
-        Some(secure) if !has_client_port(&set, server_id) => {
-            tls.secure_clients_only = true;
-            secure
-        }
-        secure => {
-            let plain = client_address(&set, file, server_id)?;
-            check_client_ports(&set, plain, secure)?;
-            plain
-        }
-    };
-    let request_bytes = at_least_a_frame(&set, "quorate.requestBytesMax")?;
-    let outbox_bytes = at_least_a_frame(&set, "quorate.outboxBytesMax")?;
-    let tick_ms = set.number("tickTime");
-    let (session_timeout_min_ms, session_timeout_max_ms) = session_timeouts(&set, tick_ms)?;
-    let authentication = AuthenticationConfig::new(&mut set, &tls)?;
-    let requests_outstanding_max = set.number("globalOutstandingLimit");
-
-    let config = Config {
-        server_id,
-        standalone_enabled: set.is("standaloneEnabled"),
-        quorum_listen_on_all_ips: set.is("quorumListenOnAllIPs"),
-        rejoin: set.is("quorate.rejoin"),
-        reconfig_enabled: set.is("reconfigEnabled"),
-        log_dir: set.path("dataLogDir").unwrap_or_else(|| data_dir.clone()),
-        data_dir,
-        data_dir_autocreate: set.is("datadir.autocreate"),
-        db_autocreate: set.is("db.autocreate"),
-        ignore_zookeeper_data: set.is("quorate.ignoreZookeeperData"),
-        ignore_missing_zookeeper_log: set.is("quorate.ignoreMissingZookeeperLog"),
-        zookeeper_session_passwords: set.is("quorate.zookeeperSessionPasswords"),
-        client_address,
-        client_listen_backlog: set.limit("clientPortListenBacklog"),
-        client_handshake_timeout_ms: set.number("nio.sessionlessCnxnTimeout"),
-        connections_per_address_max: set.limit("maxClientCnxns"),
-        connections_max: set.limit("maxCnxns"),
-        frame_bytes_max: set.number("jute.maxbuffer"),
-        requests_outstanding_max,
-        requests_per_connection_max: set
-            .set_number("quorate.requestsPerConnectionMax")
-            .unwrap_or((requests_outstanding_max / 4).max(1)),
-        request_bytes_outstanding_max: request_bytes,
-        outbox_bytes_max: outbox_bytes,
-        answer_bytes_max: at_least_a_frame(&set, "quorate.answerBytesMax")?,
-        recursive_delete_max: set.number("quorate.recursiveDeleteMax"),
-        history_bytes: set.number("quorate.historyBytes"),
-        extended_writes: set.is("quorate.extendedWrites"),
-        tick_ms,
-        init_limit_ticks: set.number("initLimit"),
-        sync_limit_ticks: set.number("syncLimit"),
-        session_timeout_min_ms,
-        session_timeout_max_ms,
-        log_segment_bytes: set.number("quorate.logSegmentBytes preAllocSize"),
-        snapshot_entries: set.number("snapCount"),
-        snapshot_log_bytes: set.bound("quorate.snapshotLogBytes snapSizeLimitInKb"),
-        snapshot_interval_ms: set.bound("quorate.snapshotIntervalMs"),
-        snapshots_kept: set
-            .bound("autopurge.purgeInterval")
-            .and_then(|_| set.limit("autopurge.snapRetainCount")),
-        backup_dir: set.path("quorate.backupDir"),
-        backup_interval_ms: set.number("quorate.backupIntervalMs"),
-        backups_kept: set.limit("quorate.backupsKept").unwrap_or(NonZeroU32::MIN),
-        four_letter_words: four_letter_words(&set),
-        super_digest: set
-            .set_text(SUPER_DIGEST)
-            .map(|digest| Secret::new(digest.to_owned())),
-        skip_acl: set.is("skipACL"),
-        heartbeat_ms: set.number("quorate.heartbeatMs"),
-        linearizable_reads: set.is("quorate.linearizableReads"),
-        eager_acl_check: set.is("enableEagerACLCheck"),
-        enforce_quota: set.is("enforceQuota"),
-        read_only_mode_enabled: set.is("readonlymode.enabled"),
-        ttl_nodes_enabled: set.is("extendedTypesEnabled"),
-        container_check_interval_ms: set.number("znode.container.checkIntervalMs"),
-        container_deletes_per_minute_max: set.number("znode.container.maxPerMinute"),
-        container_never_used_ms: set.limit("znode.container.maxNeverUsedIntervalMs"),
-        members: set.members.values().map(|at| at.value.clone()).collect(),
-        members_file: set.members_file.clone(),
-        etcd: super::EtcdConfig::new(&set, (client_address, tls.secure_client_address))?,
-        tls,
-        authentication,
-        admin: AdminConfig::new(&set)?,
-        monitoring: MonitoringConfig::new(&set)?,
-        throttling: ThrottlingConfig::new(&set),
-    };
-    set.warnings.extend(half_done::warnings(&config, &set));
-    set.warnings.extend(exposure::check(&config, &set)?);
-    Ok((config, set.warnings))
-}
-
-fn data_dir(set: &Settings, file: Option<&Path>) -> Result<PathBuf, ConfigError> {
+pub(super) fn data_dir(set: &RawSettings, file: Option<&Path>) -> Result<PathBuf, ConfigError> {
     match (set.path("dataDir"), file) {
         (Some(data_dir), _) => Ok(data_dir),
         (None, None) => Ok(PathBuf::from(DEFAULT_DATA_DIR)),
@@ -130,7 +25,7 @@ fn data_dir(set: &Settings, file: Option<&Path>) -> Result<PathBuf, ConfigError>
 }
 
 /// The error for a missing `key`. Names a line that seems to set it, as that is easily overlooked.
-fn missing(set: &Settings, path: &Path, key: &'static str, remedy: &'static str) -> ConfigError {
+fn missing(set: &RawSettings, path: &Path, key: &'static str, remedy: &'static str) -> ConfigError {
     match set.misread(key) {
         Some(place) => place.invalid(format!(
             "this line mentions {key} but does not set it, and no other line does: put {key}=... on its own \
@@ -145,7 +40,11 @@ fn missing(set: &Settings, path: &Path, key: &'static str, remedy: &'static str)
 }
 
 /// This server's id. An ensemble needs a `myid`, a single server does not.
-fn server_id(set: &mut Settings, file: Option<&Path>, data_dir: &Path) -> Result<u8, ConfigError> {
+pub(super) fn server_id(
+    set: &mut RawSettings,
+    file: Option<&Path>,
+    data_dir: &Path,
+) -> Result<u8, ConfigError> {
     check_members(set)?;
     let path = data_dir.join("myid");
     let my_id = match set.set_number("quorate.serverId") {
@@ -212,7 +111,7 @@ fn server_id(set: &mut Settings, file: Option<&Path>, data_dir: &Path) -> Result
     Ok(id)
 }
 
-fn check_members(set: &Settings) -> Result<(), ConfigError> {
+fn check_members(set: &RawSettings) -> Result<(), ConfigError> {
     let mut members = set.members.values();
     if let Some(several) = members.find(|at| at.value.addresses.len() > 1)
         && !set.is("multiAddress.enabled")
@@ -245,7 +144,7 @@ fn about_number(voters: usize) -> Option<Note> {
 }
 
 /// Warns where the server's own line has another role than `peerType`.
-fn warn_about_role(set: &mut Settings, id: u8) {
+fn warn_about_role(set: &mut RawSettings, id: u8) {
     if let (Some(peer), Some(member)) = (set.last("peerType"), set.members.get(&id))
         && peer.value.text().and_then(Role::parse) != Some(member.value.role)
     {
@@ -256,10 +155,30 @@ fn warn_about_role(set: &mut Settings, id: u8) {
     }
 }
 
+/// Returns the address of the client port. If only `secureClientPort` is set, it is that port, and `tls` records this.
+pub(super) fn client_address(
+    set: &RawSettings,
+    file: Option<&Path>,
+    server_id: u8,
+    tls: &mut TlsSetup,
+) -> Result<SocketAddr, ConfigError> {
+    match tls.secure_client_address {
+        Some(secure) if !has_client_port(set, server_id) => {
+            tls.secure_clients_only = true;
+            Ok(secure)
+        }
+        secure => {
+            let plain = plain_address(set, file, server_id)?;
+            check_client_ports(set, plain, secure)?;
+            Ok(plain)
+        }
+    }
+}
+
 /// Flags and environment come before the file, and `clientPort` before the server line. If the last
 /// two differ, this is an error, as in ZooKeeper.
-fn client_address(
-    set: &Settings,
+fn plain_address(
+    set: &RawSettings,
     file: Option<&Path>,
     server_id: u8,
 ) -> Result<SocketAddr, ConfigError> {
@@ -312,7 +231,7 @@ fn client_address(
 }
 
 /// Whether anything names a port for clients without TLS.
-fn has_client_port(set: &Settings, server_id: u8) -> bool {
+fn has_client_port(set: &RawSettings, server_id: u8) -> bool {
     let member = set.members.get(&server_id);
     set.last("clientPort clientPortAddress").is_some()
         || member.is_some_and(|at| at.value.client.is_some())
@@ -320,7 +239,7 @@ fn has_client_port(set: &Settings, server_id: u8) -> bool {
 
 /// With and without TLS, clients need a port each, unless one is for both.
 fn check_client_ports(
-    set: &Settings,
+    set: &RawSettings,
     plain: SocketAddr,
     secure: Option<SocketAddr>,
 ) -> Result<(), ConfigError> {
@@ -337,7 +256,7 @@ fn check_client_ports(
 
 /// Adds the words that ZooKeeper always needs: `zkServer.sh status` sends `srvr`, and Java clients
 /// in read-only mode send `isro` to other servers.
-fn four_letter_words(set: &Settings) -> FourLetterWords {
+pub(super) fn four_letter_words(set: &RawSettings) -> FourLetterWords {
     let listed = set.text("4lw.commands.whitelist");
     let needed = match set.is("readonlymode.enabled") {
         true => "srvr,isro",
@@ -346,7 +265,7 @@ fn four_letter_words(set: &Settings) -> FourLetterWords {
     FourLetterWords::parse(&format!("{listed},{needed}"))
 }
 
-impl Settings {
+impl RawSettings {
     /// The address of a port. Its host is resolved.
     pub(super) fn address(
         &self,
@@ -385,7 +304,7 @@ pub(super) fn preferred(addresses: &[IpAddr]) -> Option<IpAddr> {
 }
 
 /// The default grows with the frame size. A configured value has to be at least as large.
-fn at_least_a_frame(set: &Settings, key: &'static str) -> Result<u64, ConfigError> {
+pub(super) fn at_least_a_frame(set: &RawSettings, key: &'static str) -> Result<u64, ConfigError> {
     let frame_bytes: u32 = set.number("jute.maxbuffer");
     match set.set_number(key) {
         None => Ok(set.number::<u64>(key).max(u64::from(frame_bytes) * 4)),
@@ -400,7 +319,7 @@ fn at_least_a_frame(set: &Settings, key: &'static str) -> Result<u64, ConfigErro
 }
 
 /// The lowest and the highest timeout.
-fn session_timeouts(set: &Settings, tick_ms: u32) -> Result<(u32, u32), ConfigError> {
+pub(super) fn session_timeouts(set: &RawSettings, tick_ms: u32) -> Result<(u32, u32), ConfigError> {
     // -1 is the default, and no u32.
     let timeout = |key, ticks| match set.set_number(key) {
         Some(ms) => (ms, set.place(key)),

@@ -5,41 +5,56 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::Config;
+use super::Settings;
 use super::error::ConfigError;
 use super::exposure::ZOOKEEPER_PORT_ENABLED;
 use super::kind::{Checked, Value};
 use super::properties::Entry;
-use super::settings::Settings;
+use super::raw::RawSettings;
 use super::value::list;
 use crate::system::network::unix::PEER_PREFIX;
 
 /// The highest value of `etcd.requestBytesMax`: a quarter of the largest log entry.
 pub(super) const REQUEST_BYTES_LIMIT: i64 = 64 << 20;
 const METRICS_URLS: &str = "etcd.metricsUrls";
+const RECONFIG: &str = "etcd.reconfigEnabled";
 
-/// Where etcd's clients are answered, and what they may store.
+/// The settings of the etcd API.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EtcdConfig {
-    /// `etcdPortAddress` and `etcdPort`. `None` without the latter, except that it has port 0 if a Unix socket in
-    /// `etcd.listenUrls` enables the API.
-    pub address: Option<SocketAddr>,
-    /// `etcd.tls`: with the files and rules of `ssl.*`.
-    pub tls: bool,
-    /// `etcd.url`: see [`Config::etcd_url`].
-    pub url: Option<String>,
-    /// `etcd.quotaBytes`.
-    pub quota_bytes: u64,
-    /// `etcd.revisionsKept`. `None` leaves compaction to clients.
-    pub revisions_kept: Option<u64>,
-    /// `etcd.progressIntervalMs`.
-    pub progress_interval_ms: u32,
+pub(crate) struct EtcdSettings {
+    /// `None` if the API is disabled.
+    pub(crate) address: Option<SocketAddr>,
+    /// Whether a Unix socket enables the API in place of `etcdPort`, so that `address` is not bound.
+    pub(crate) is_without_port: bool,
+    pub(crate) tls: bool,
+    /// Further TCP addresses for clients.
+    pub(crate) listeners: Vec<EtcdListener>,
+    /// TCP addresses for probes and scrapes only.
+    pub(crate) metrics_listeners: Vec<EtcdListener>,
+    /// The Unix sockets of both kinds.
+    pub(crate) sockets: Vec<EtcdSocket>,
+    pub(crate) peer_listeners: Vec<ListenAddress>,
+    pub(crate) listens_before_bootstrap: bool,
+    /// Overrides [`Settings::etcd_url`].
+    pub(crate) url: Option<String>,
+    pub(crate) name: Option<String>,
+    pub(crate) reconfig_enabled: bool,
+    pub(crate) cors_origins: Vec<String>,
+    pub(crate) quota_bytes: u64,
+    pub(crate) quota_like_etcd: bool,
+    /// If this and `retention` are `None`, only clients compact.
+    pub(crate) revisions_kept: Option<u64>,
+    pub(crate) retention: Option<Duration>,
+    pub(crate) progress_interval_ms: u32,
+    pub(crate) txn_ops_max: usize,
+    pub(crate) request_bytes_max: usize,
+    pub(crate) token_ttl: Duration,
 }
 
-impl EtcdConfig {
-    /// `clients`: where ZooKeeper's connect, without TLS and with it.
+impl EtcdSettings {
+    /// `clients` are the ZooKeeper client ports, without and with TLS.
     pub(super) fn new(
-        set: &Settings,
+        set: &RawSettings,
         clients: (SocketAddr, Option<SocketAddr>),
     ) -> Result<Self, ConfigError> {
         let address = match (set.set_number("etcdPort"), set.last("etcdPortAddress")) {
@@ -66,52 +81,42 @@ impl EtcdConfig {
                 "port {port} is already the ZooKeeper client port: choose another, such as 2379"
             )));
         }
+        if set.is(RECONFIG) && !set.is("reconfigEnabled") {
+            return Err(set.place(RECONFIG).invalid("requires reconfigEnabled=true"));
+        }
+        let name = set.set_text("etcd.name").filter(|name| !name.is_empty());
         let socket = first_socket(set).filter(|_| set.last("etcdPort").is_none());
+        let mut sockets = Vec::new();
+        let peer_listeners = addresses(set, "etcd.peerListenUrls")?.into_iter();
         Ok(Self {
             address,
+            is_without_port: socket.is_some(),
             tls: set.is("etcd.tls"),
+            listeners: listeners(set, "etcd.listenUrls", &mut sockets)?,
+            metrics_listeners: listeners(set, METRICS_URLS, &mut sockets)?,
+            sockets,
+            peer_listeners: peer_listeners.map(|(address, _)| address).collect(),
+            listens_before_bootstrap: set.is("etcd.listenBeforeBootstrap"),
             url: set.set_text("etcd.url").map(str::to_owned).or(socket),
+            name: name.map(str::to_owned),
+            reconfig_enabled: set.is(RECONFIG),
+            cors_origins: list(set.set_text("etcd.corsOrigins").unwrap_or_default()).collect(),
             quota_bytes: set.number("etcd.quotaBytes"),
+            quota_like_etcd: set.is("etcd.quotaLikeEtcd"),
             revisions_kept: set.bound("etcd.revisionsKept"),
+            retention: set.bound("etcd.retentionMs").map(Duration::from_millis),
             progress_interval_ms: set.number("etcd.progressIntervalMs"),
+            txn_ops_max: set.number("etcd.txnOpsMax"),
+            request_bytes_max: set.number("etcd.requestBytesMax"),
+            token_ttl: Duration::from_millis(set.number("etcd.tokenTtlMs")),
         })
     }
-}
 
-/// The settings of the etcd API that were added after [`EtcdConfig`] was frozen.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct EtcdOptions {
-    /// `etcd.name`.
-    pub name: Option<String>,
-    /// `etcd.reconfigEnabled`: whether etcd clients may change the members.
-    pub reconfig_enabled: bool,
-    /// `etcd.listenUrls`: further addresses for clients.
-    pub listeners: Vec<EtcdListener>,
-    /// `etcd.metricsUrls`: addresses for probes and scrapes only.
-    pub metrics_listeners: Vec<EtcdListener>,
-    /// `etcd.corsOrigins`.
-    pub cors_origins: Vec<String>,
-    /// `etcd.retentionMs`. `None` leaves compaction to clients.
-    pub retention: Option<Duration>,
-    /// `etcd.txnOpsMax`.
-    pub txn_ops_max: usize,
-    /// `etcd.requestBytesMax`.
-    pub request_bytes_max: usize,
-    /// `etcd.tokenTtlMs`.
-    pub token_ttl: Duration,
-    /// `etcd.quotaLikeEtcd`.
-    pub quota_like_etcd: bool,
-    /// The Unix sockets in `etcd.listenUrls` and `etcd.metricsUrls`.
-    #[doc(hidden)]
-    pub sockets: Vec<EtcdSocket>,
-    /// Whether a Unix socket enables the API in place of `etcdPort`, so that [`EtcdConfig::address`] is not bound.
-    #[doc(hidden)]
-    pub is_without_port: bool,
-    /// `etcd.peerListenUrls`.
-    pub(crate) peer_listeners: Vec<ListenAddress>,
-    /// `etcd.listenBeforeBootstrap`.
-    pub(crate) listens_before_bootstrap: bool,
+    /// Returns true if the system picks every peer port, so that this server is not at the address in its line.
+    pub(crate) fn has_random_peer_ports(&self) -> bool {
+        let is_random = |it: &ListenAddress| matches!(it, ListenAddress::Tcp(at) if at.port() == 0);
+        !self.peer_listeners.is_empty() && self.peer_listeners.iter().all(is_random)
+    }
 }
 
 /// A Unix socket that the etcd API listens on.
@@ -149,43 +154,9 @@ pub struct EtcdListener {
     pub tls: bool,
 }
 
-impl EtcdOptions {
-    pub(super) fn new(set: &Settings) -> Result<Self, ConfigError> {
-        const RECONFIG: &str = "etcd.reconfigEnabled";
-        if set.is(RECONFIG) && !set.is("reconfigEnabled") {
-            return Err(set.place(RECONFIG).invalid("requires reconfigEnabled=true"));
-        }
-        let name = set.set_text("etcd.name").filter(|name| !name.is_empty());
-        let mut sockets = Vec::new();
-        let peer_listeners = addresses(set, "etcd.peerListenUrls")?.into_iter();
-        Ok(Self {
-            name: name.map(str::to_owned),
-            reconfig_enabled: set.is(RECONFIG),
-            listeners: listeners(set, "etcd.listenUrls", &mut sockets)?,
-            metrics_listeners: listeners(set, METRICS_URLS, &mut sockets)?,
-            cors_origins: list(set.set_text("etcd.corsOrigins").unwrap_or_default()).collect(),
-            retention: set.bound("etcd.retentionMs").map(Duration::from_millis),
-            txn_ops_max: set.number("etcd.txnOpsMax"),
-            request_bytes_max: set.number("etcd.requestBytesMax"),
-            token_ttl: Duration::from_millis(set.number("etcd.tokenTtlMs")),
-            quota_like_etcd: set.is("etcd.quotaLikeEtcd"),
-            sockets,
-            is_without_port: set.last("etcdPort").is_none() && first_socket(set).is_some(),
-            peer_listeners: peer_listeners.map(|(address, _)| address).collect(),
-            listens_before_bootstrap: set.is("etcd.listenBeforeBootstrap"),
-        })
-    }
-
-    /// Returns true if the system picks every peer port, so that this server is not at the address in its line.
-    pub(crate) fn has_random_peer_ports(&self) -> bool {
-        let is_random = |it: &ListenAddress| matches!(it, ListenAddress::Tcp(at) if at.port() == 0);
-        !self.peer_listeners.is_empty() && self.peer_listeners.iter().all(is_random)
-    }
-}
-
 /// Returns the TCP addresses for clients in `key`, and adds its Unix sockets to `sockets`.
 fn listeners(
-    set: &Settings,
+    set: &RawSettings,
     key: &'static str,
     sockets: &mut Vec<EtcdSocket>,
 ) -> Result<Vec<EtcdListener>, ConfigError> {
@@ -211,7 +182,10 @@ fn listeners(
 }
 
 /// Resolves the URLs in `key`, and returns with each whether it uses TLS.
-fn addresses(set: &Settings, key: &'static str) -> Result<Vec<(ListenAddress, bool)>, ConfigError> {
+fn addresses(
+    set: &RawSettings,
+    key: &'static str,
+) -> Result<Vec<(ListenAddress, bool)>, ConfigError> {
     let address = |url: String| {
         let invalid = |why: &str| set.place(key).invalid(format!("{url} {why}"));
         if let Some((tls, path)) = split_socket_url(&url) {
@@ -232,7 +206,7 @@ fn addresses(set: &Settings, key: &'static str) -> Result<Vec<(ListenAddress, bo
 }
 
 /// Returns the URL of the first Unix socket for clients.
-fn first_socket(set: &Settings) -> Option<String> {
+fn first_socket(set: &RawSettings) -> Option<String> {
     list(set.set_text("etcd.listenUrls")?).find(|url| split_socket_url(url).is_some())
 }
 
@@ -258,9 +232,9 @@ pub(super) fn listen_urls(entry: &Entry) -> Checked {
     }
 }
 
-impl Config {
-    /// Where etcd's clients are told that this server is, if its port for them is `port`.
-    pub fn etcd_url(&self, port: u16) -> String {
+impl Settings {
+    /// Returns the URL that this server advertises to etcd clients if it listens on `port`.
+    pub(crate) fn etcd_url(&self, port: u16) -> String {
         let etcd = &self.etcd;
         let own = etcd
             .address

@@ -1,11 +1,11 @@
 //! Lines that do nothing without another one, and seem to. ZooKeeper takes them in silence, and so the server starts.
 
-use super::Config;
+use super::Settings;
 use super::error::{ConfigWarning, Note};
-use super::settings::Settings;
+use super::raw::RawSettings;
 
 /// Keys, whether what they ask for is granted, and else what is so instead, with the line that is missing.
-type Wish = (&'static [&'static str], fn(&Config) -> bool, &'static str);
+type Wish = (&'static [&'static str], fn(&Settings) -> bool, &'static str);
 
 #[rustfmt::skip]
 const WISHES: &[Wish] = &[
@@ -27,7 +27,7 @@ const WISHES: &[Wish] = &[
 ];
 
 /// Of several lines with the same wish the first one is named.
-pub(super) fn warnings(config: &Config, set: &Settings) -> Vec<ConfigWarning> {
+pub(super) fn warnings(config: &Settings, set: &RawSettings) -> Vec<ConfigWarning> {
     let missed = WISHES
         .iter()
         .filter(|(_, is_granted, _)| !is_granted(config));

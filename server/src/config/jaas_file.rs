@@ -4,8 +4,8 @@ use std::path::Path;
 
 use super::error::{ConfigError, quotable};
 use super::properties::{malformed, read_text};
+use super::raw::RawSettings;
 use super::secret::Secret;
-use super::settings::Settings;
 use crate::config::jaas::{self, JaasError, Module, Section};
 
 pub(super) const KEY: &str = "java.security.auth.login.config";
@@ -34,7 +34,7 @@ fn is_kerberos(module: &Module) -> bool {
 }
 
 /// The `Krb5LoginModule` of the server's section.
-pub(super) fn kerberos_module(set: &Settings) -> Result<Option<Module>, ConfigError> {
+pub(super) fn kerberos_module(set: &RawSettings) -> Result<Option<Module>, ConfigError> {
     let Some(path) = set.path(KEY) else {
         return Ok(None);
     };

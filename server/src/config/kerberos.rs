@@ -9,7 +9,7 @@ use quorate_kerberos::{Keytab, Krb5Conf, NameRules, Principal};
 
 use super::error::{ConfigError, Note, quotable};
 use super::jaas_file;
-use super::settings::Settings;
+use super::raw::RawSettings;
 
 const KRB5_CONF: &str = "java.security.krb5.conf";
 const RULES: &str = "security.auth_to_local";
@@ -27,7 +27,7 @@ pub(crate) struct KerberosConfig {
 
 impl KerberosConfig {
     /// Returns `None` if the JAAS file does not configure Kerberos for clients.
-    pub(super) fn new(set: &mut Settings) -> Result<Option<Self>, ConfigError> {
+    pub(super) fn new(set: &mut RawSettings) -> Result<Option<Self>, ConfigError> {
         let Some(module) = jaas_file::kerberos_module(set)? else {
             return Ok(None);
         };

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use super::error::{ConfigError, Note};
 use super::kind::{Checked, Value};
 use super::properties::Entry;
-use super::settings::Settings;
+use super::raw::RawSettings;
 
 /// ZooKeeper's classes: the one for Prometheus, and the two that open no port.
 const PROMETHEUS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
@@ -28,7 +28,7 @@ pub struct MonitoringConfig {
 }
 
 impl MonitoringConfig {
-    pub(super) fn new(set: &Settings) -> Result<Self, ConfigError> {
+    pub(super) fn new(set: &RawSettings) -> Result<Self, ConfigError> {
         let address = match set.set_text("metricsProvider.className") {
             Some(PROMETHEUS) => {
                 Some(set.address("metricsProvider.httpHost", "metricsProvider.httpPort")?)

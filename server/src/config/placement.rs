@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::kind::{Checked, Value};
 use super::properties::Entry;
-use super::settings::Settings;
+use super::raw::RawSettings;
 use super::value;
 
 /// Above the priority of a tie-breaker, which is 0.
@@ -67,7 +67,7 @@ impl<T: Clone> PerServer<T> {
 }
 
 impl Placements {
-    pub(super) fn new(set: &Settings) -> Self {
+    pub(super) fn new(set: &RawSettings) -> Self {
         let zones = set.set_text("quorate.zone").unwrap_or_default();
         Self {
             zones: PerServer::read(zones, zone),

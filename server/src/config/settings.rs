@@ -1,331 +1,258 @@
-//! The settings as the file, the environment and flags make them, in this order: the last of one key counts.
+//! The validated settings of a server, which all internal code uses.
 //!
-//! Each value is checked by itself, as [`super::keys`] says. Checks that need several are in `check`. A key that
-//! asks for unsupported protection is refused and not ignored: a server must not be more open than its configuration
-//! says.
+//! `keys.rs` has the meaning and the default of each key, and [`Settings::new`] maps the keys to fields.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use super::Override;
-use super::error::{ConfigError, ConfigWarning, Note, Place};
-use super::keys;
-use super::kind::{Kind, Value};
-use super::member::Member;
-use super::properties::{self, Entry};
-use super::spelling::{self, KeyCorrection, is_membership, plain};
-use super::value::{At, bare, parse_server_id};
+use super::error::{ConfigError, ConfigWarning};
+use super::kerberos::KerberosConfig;
+use super::placement::Placements;
+use super::raw::RawSettings;
+use super::{
+    AdminSettings, AuthenticationConfig, DEFAULT_DATA_DIR, EtcdSettings, FourLetterWords, Member,
+    MonitoringConfig, Override, Secret, ThrottlingConfig, TlsSetup, check, exposure, half_done,
+};
 
-/// One that was made.
-pub(super) struct Setting {
-    pub(super) key: String,
-    pub(super) place: Place,
-    pub(super) value: Value,
+/// All settings of one server. A limit that is `None` does not apply. A credential must be a [`Secret`], which `Debug` hides.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Settings {
+    pub(crate) server_id: u8,
+    /// The `server.N` lines, in ascending order.
+    pub(crate) members: Vec<Member>,
+    /// The `dynamicConfigFile` that the members were read from.
+    pub(crate) members_file: Option<PathBuf>,
+    pub(crate) standalone_enabled: bool,
+    pub(crate) quorum_listen_on_all_ips: bool,
+    /// Has no effect. Older scripts set it.
+    pub(crate) rejoin: bool,
+    pub(crate) reconfig_enabled: bool,
+    pub(crate) placements: Placements,
+
+    pub(crate) data_dir: PathBuf,
+    pub(crate) log_dir: PathBuf,
+    pub(crate) data_dir_autocreate: bool,
+    pub(crate) db_autocreate: bool,
+    pub(crate) ignore_zookeeper_data: bool,
+    pub(crate) ignore_missing_zookeeper_log: bool,
+    pub(crate) zookeeper_session_passwords: bool,
+
+    /// 0.0.0.0 includes IPv6, as in Java. With [`TlsSetup::secure_clients_only`], this is the TLS port.
+    pub(crate) client_address: SocketAddr,
+    pub(crate) zookeeper_port_enabled: bool,
+    pub(crate) client_listen_backlog: Option<NonZeroU32>,
+    pub(crate) client_handshake_timeout_ms: u32,
+    pub(crate) connections_per_address_max: Option<NonZeroU32>,
+    pub(crate) connections_max: Option<NonZeroU32>,
+    pub(crate) frame_bytes_max: u32,
+
+    pub(crate) requests_outstanding_max: u32,
+    pub(crate) requests_per_connection_max: u32,
+    /// At least one frame, like the next two.
+    pub(crate) request_bytes_outstanding_max: u64,
+    pub(crate) outbox_bytes_max: u64,
+    pub(crate) answer_bytes_max: u64,
+    pub(crate) recursive_delete_max: u32,
+    /// `None` derives the budget from the memory limit of the process.
+    pub(crate) memory_budget_bytes: Option<u64>,
+    pub(crate) bulk_writes_min: u32,
+    pub(crate) history_bytes: u64,
+    pub(crate) extended_writes: bool,
+
+    pub(crate) tick_ms: u32,
+    pub(crate) init_limit_ticks: u32,
+    pub(crate) sync_limit_ticks: u32,
+    pub(crate) session_timeout_min_ms: u32,
+    /// Never below the minimum.
+    pub(crate) session_timeout_max_ms: u32,
+    pub(crate) heartbeat_ms: u32,
+
+    pub(crate) log_segment_bytes: u64,
+    pub(crate) snapshot_entries: u64,
+    pub(crate) snapshot_log_bytes: Option<u64>,
+    pub(crate) snapshot_interval_ms: Option<u64>,
+    /// `None` keeps all snapshots.
+    pub(crate) snapshots_kept: Option<NonZeroU32>,
+    /// How far back the snapshots and the log reach, at least.
+    pub(crate) history: Duration,
+    pub(crate) backup_dir: Option<PathBuf>,
+    pub(crate) backup_interval_ms: u64,
+    pub(crate) backups_kept: NonZeroU32,
+    pub(crate) backup_history: bool,
+    pub(crate) archive_dir: Option<PathBuf>,
+    pub(crate) archive_interval: Duration,
+    pub(crate) archive_retention: Duration,
+
+    pub(crate) four_letter_words: FourLetterWords,
+    pub(crate) super_digest: Option<Secret>,
+    pub(crate) skip_acl: bool,
+    pub(crate) linearizable_reads: bool,
+    /// Has no effect, because ACLs are checked when a request is applied.
+    pub(crate) eager_acl_check: bool,
+    pub(crate) enforce_quota: bool,
+    pub(crate) read_only_mode_enabled: bool,
+
+    pub(crate) ttl_nodes_enabled: bool,
+    pub(crate) container_check_interval_ms: u32,
+    pub(crate) container_deletes_per_minute_max: u32,
+    pub(crate) container_never_used_ms: Option<NonZeroU32>,
+
+    pub(crate) tls: TlsSetup,
+    pub(crate) authentication: AuthenticationConfig,
+    /// Set if the JAAS file has a `Krb5LoginModule` for the server.
+    pub(crate) kerberos: Option<KerberosConfig>,
+    pub(crate) admin: AdminSettings,
+    pub(crate) monitoring: MonitoringConfig,
+    pub(crate) throttling: ThrottlingConfig,
+    pub(crate) etcd: EtcdSettings,
 }
 
-#[derive(Default)]
-pub(super) struct Settings {
-    pub(super) made: Vec<Setting>,
-    pub(super) warnings: Vec<ConfigWarning>,
-    pub(super) members: BTreeMap<u8, At<Member>>,
-    /// The members come from flags or the environment, and those in the file do not count.
-    pub(super) members_overridden: bool,
-    has_file: bool,
-    dynamic_file: Option<PathBuf>,
-    /// The same, once it was read.
-    pub(super) members_file: Option<PathBuf>,
-    /// Values and unknown keys, which may contain a missing setting by mistake.
-    unread: Vec<(Place, String)>,
-}
-
-/// What was set, and else the default, if [`super::keys`] has it as in a file. Where `keys` are several with spaces
-/// between them, they set the same.
 impl Settings {
-    pub(super) fn last(&self, keys: &str) -> Option<&Setting> {
-        let is_one = |setting: &&Setting| keys.split(' ').any(|key| key == setting.key);
-        self.made.iter().rfind(is_one)
-    }
-
-    /// Where a value comes from.
-    pub(super) fn place(&self, key: &'static str) -> Place {
-        let set = self.last(key).map(|setting| setting.place.clone());
-        set.unwrap_or(Place::Default { key })
-    }
-
-    fn value(&self, keys: &str) -> Value {
-        let set = self.last(keys).map(|setting| setting.value.clone());
-        let is_present = |condition: &str| match condition {
-            keys::ZOO_CFG => self.has_file,
-            key => self.last(key).is_some(),
-        };
-        set.unwrap_or_else(|| keys::default(keys.split(' ').next().unwrap_or(keys), is_present))
-    }
-
-    /// `true`, or `yes`.
-    pub(super) fn is(&self, key: &str) -> bool {
-        matches!(self.value(key), Value::Is(true))
-    }
-
-    pub(super) fn number<T: TryFrom<i64>>(&self, keys: &str) -> T {
-        self.value(keys).number().expect("a number that fits")
-    }
-
-    pub(super) fn set_number<T: TryFrom<i64>>(&self, key: &str) -> Option<T> {
-        self.last(key)?.value.number()
-    }
-
-    /// Zero and less mean no bound, as in ZooKeeper.
-    pub(super) fn bound(&self, keys: &str) -> Option<u64> {
-        let number = u64::try_from(self.number::<i64>(keys)).ok();
-        number.filter(|number| *number > 0)
-    }
-
-    /// As [`Settings::bound`], of what is counted in 32 bits.
-    pub(super) fn limit(&self, keys: &str) -> Option<NonZeroU32> {
-        let number = u32::try_from(self.bound(keys)?).ok();
-        number.and_then(NonZeroU32::new)
-    }
-
-    pub(super) fn text(&self, key: &str) -> String {
-        self.value(key).text().unwrap_or_default().to_owned()
-    }
-
-    pub(super) fn set_text(&self, key: &str) -> Option<&str> {
-        self.last(key)?.value.text()
-    }
-
-    /// What the lines `NAME` and `NAME.*` say, without those that say nothing.
-    pub(super) fn family(&self, name: &str) -> impl Iterator<Item = &str> {
-        let lines = self.made.iter();
-        let lines = lines.filter(move |setting| setting.key.split('.').next() == Some(name));
-        let texts = lines.filter_map(|setting| setting.value.text());
-        texts.filter(|text| !text.is_empty())
-    }
-
-    /// Empty is none.
-    pub(super) fn path(&self, key: &str) -> Option<PathBuf> {
-        let text = self.set_text(key).filter(|text| !text.is_empty());
-        text.map(PathBuf::from)
-    }
-}
-
-impl Settings {
-    /// Reads a `zoo.cfg`, and the dynamic file if it names one.
-    pub(super) fn read_file(&mut self, path: &Path) -> Result<(), ConfigError> {
-        self.has_file = true;
-        let entries = self.read_entries(path)?;
-        let has_dynamic_file = entries.iter().any(|e| plain(&e.key) == "dynamicConfigFile");
-        for entry in &entries {
-            if has_dynamic_file && is_membership(plain(&entry.key)) {
-                return Err(entry.invalid("dynamicConfigFile is set: move this line to that file"));
-            }
-            self.set(entry)?;
+    /// Reads and validates a `zoo.cfg`, if there is one, and then `overrides` in their order.
+    pub(crate) fn load(
+        file: Option<&Path>,
+        overrides: &[Override],
+    ) -> Result<(Self, Vec<ConfigWarning>), ConfigError> {
+        let mut set = RawSettings::default();
+        if let Some(path) = file {
+            set.read_file(path)?;
         }
-        self.read_dynamic_file()
-    }
-
-    /// Reads the file that a `dynamicConfigFile` names, unless that is done.
-    pub(super) fn read_dynamic_file(&mut self) -> Result<(), ConfigError> {
-        if let Some(dynamic) = self.dynamic_file.take() {
-            self.read_members(&dynamic)?;
-            self.members_file = Some(dynamic);
+        for setting in overrides {
+            set.set_override(setting)?;
         }
-        Ok(())
+        set.read_dynamic_file()?;
+        let kerberos = KerberosConfig::new(&mut set)?;
+        let data_dir = check::data_dir(&set, file)?;
+        let server_id = check::server_id(&mut set, file, &data_dir)?;
+        let settings = Self::new(&mut set, file, data_dir, server_id, kerberos)?;
+        set.warnings.extend(half_done::warnings(&settings, &set));
+        set.warnings.extend(exposure::check(&settings, &set)?);
+        Ok((settings, set.warnings))
     }
 
-    /// Reads a dynamic file.
-    pub(super) fn read_members(&mut self, path: &Path) -> Result<(), ConfigError> {
-        for entry in &self.read_entries(path)? {
-            if !is_membership(&entry.key) && entry.key != "version" {
-                return Err(entry.invalid(
-                    "a dynamicConfigFile may contain only server.N, group.N, weight.N and version: move this \
-                     line to the main file",
-                ));
-            }
-            if entry.key != "version" {
-                self.set(entry)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Sets a flag or an environment variable.
-    pub(super) fn set_override(&mut self, setting: &Override) -> Result<(), ConfigError> {
-        self.set(&Entry {
-            place: Place::Setting {
-                name: setting.name.clone(),
-            },
-            line: 0,
-            key: setting.key.to_owned(),
-            value: setting.value.trim().to_owned(),
-            lost_backslash: false,
+    /// Must succeed without I/O if nothing is set. `file` is the `zoo.cfg`, on which some defaults depend.
+    fn new(
+        set: &mut RawSettings,
+        file: Option<&Path>,
+        data_dir: PathBuf,
+        server_id: u8,
+        kerberos: Option<KerberosConfig>,
+    ) -> Result<Self, ConfigError> {
+        let mut tls = TlsSetup::new(set)?;
+        let client_address = check::client_address(set, file, server_id, &mut tls)?;
+        let request_bytes = check::at_least_a_frame(set, "quorate.requestBytesMax")?;
+        let outbox_bytes = check::at_least_a_frame(set, "quorate.outboxBytesMax")?;
+        let tick_ms = set.number("tickTime");
+        let (session_timeout_min_ms, session_timeout_max_ms) =
+            check::session_timeouts(set, tick_ms)?;
+        let authentication = AuthenticationConfig::new(set, &tls)?;
+        let requests_outstanding_max = set.number("globalOutstandingLimit");
+        let hours = |key: &str| Duration::from_secs(set.number::<u64>(key) * 3600);
+        Ok(Self {
+            server_id,
+            standalone_enabled: set.is("standaloneEnabled"),
+            quorum_listen_on_all_ips: set.is("quorumListenOnAllIPs"),
+            rejoin: set.is("quorate.rejoin"),
+            reconfig_enabled: set.is("reconfigEnabled"),
+            placements: Placements::new(set),
+            log_dir: set.path("dataLogDir").unwrap_or_else(|| data_dir.clone()),
+            data_dir,
+            data_dir_autocreate: set.is("datadir.autocreate"),
+            db_autocreate: set.is("db.autocreate"),
+            ignore_zookeeper_data: set.is("quorate.ignoreZookeeperData"),
+            ignore_missing_zookeeper_log: set.is("quorate.ignoreMissingZookeeperLog"),
+            zookeeper_session_passwords: set.is("quorate.zookeeperSessionPasswords"),
+            client_address,
+            zookeeper_port_enabled: set.is(exposure::ZOOKEEPER_PORT_ENABLED),
+            client_listen_backlog: set.limit("clientPortListenBacklog"),
+            client_handshake_timeout_ms: set.number("nio.sessionlessCnxnTimeout"),
+            connections_per_address_max: set.limit("maxClientCnxns"),
+            connections_max: set.limit("maxCnxns"),
+            frame_bytes_max: set.number("jute.maxbuffer"),
+            requests_outstanding_max,
+            requests_per_connection_max: set
+                .set_number("quorate.requestsPerConnectionMax")
+                .unwrap_or((requests_outstanding_max / 4).max(1)),
+            request_bytes_outstanding_max: request_bytes,
+            outbox_bytes_max: outbox_bytes,
+            answer_bytes_max: check::at_least_a_frame(set, "quorate.answerBytesMax")?,
+            recursive_delete_max: set.number("quorate.recursiveDeleteMax"),
+            memory_budget_bytes: set.bound("quorate.memoryBudgetBytes"),
+            bulk_writes_min: set.number("quorate.bulkWritesMin"),
+            history_bytes: set.number("quorate.historyBytes"),
+            extended_writes: set.is("quorate.extendedWrites"),
+            tick_ms,
+            init_limit_ticks: set.number("initLimit"),
+            sync_limit_ticks: set.number("syncLimit"),
+            session_timeout_min_ms,
+            session_timeout_max_ms,
+            log_segment_bytes: set.number("quorate.logSegmentBytes preAllocSize"),
+            snapshot_entries: set.number("snapCount"),
+            snapshot_log_bytes: set.bound("quorate.snapshotLogBytes snapSizeLimitInKb"),
+            snapshot_interval_ms: set.bound("quorate.snapshotIntervalMs"),
+            snapshots_kept: set
+                .bound("autopurge.purgeInterval")
+                .and_then(|_| set.limit("autopurge.snapRetainCount")),
+            history: hours("quorate.historyHours"),
+            backup_dir: set.path("quorate.backupDir"),
+            backup_interval_ms: set.number("quorate.backupIntervalMs"),
+            backups_kept: set.limit("quorate.backupsKept").unwrap_or(NonZeroU32::MIN),
+            backup_history: set.is("quorate.backupHistory"),
+            archive_dir: set.path("quorate.archiveDir"),
+            archive_interval: Duration::from_millis(set.number("quorate.archiveIntervalMs")),
+            archive_retention: hours("quorate.archiveHours"),
+            four_letter_words: check::four_letter_words(set),
+            super_digest: set
+                .set_text("DigestAuthenticationProvider.superDigest")
+                .map(|digest| Secret::new(digest.to_owned())),
+            skip_acl: set.is("skipACL"),
+            heartbeat_ms: set.number("quorate.heartbeatMs"),
+            linearizable_reads: set.is("quorate.linearizableReads"),
+            eager_acl_check: set.is("enableEagerACLCheck"),
+            enforce_quota: set.is("enforceQuota"),
+            read_only_mode_enabled: set.is("readonlymode.enabled"),
+            ttl_nodes_enabled: set.is("extendedTypesEnabled"),
+            container_check_interval_ms: set.number("znode.container.checkIntervalMs"),
+            container_deletes_per_minute_max: set.number("znode.container.maxPerMinute"),
+            container_never_used_ms: set.limit("znode.container.maxNeverUsedIntervalMs"),
+            members: set.members.values().map(|at| at.value.clone()).collect(),
+            members_file: set.members_file.clone(),
+            etcd: EtcdSettings::new(set, (client_address, tls.secure_client_address))?,
+            tls,
+            authentication,
+            kerberos,
+            admin: AdminSettings::new(set)?,
+            monitoring: MonitoringConfig::new(set)?,
+            throttling: ThrottlingConfig::new(set),
         })
     }
 
-    /// The line that mentions `key` without setting it, if there is one.
-    pub(super) fn misread(&self, key: &str) -> Option<&Place> {
-        let mut unread = self.unread.iter();
-        let found = unread.find(|(_, text)| spelling::mentions(text, key));
-        found.map(|(place, _)| place)
+    /// Reads the `server.N` lines of a `dynamicConfigFile`.
+    pub(crate) fn members_in(file: &Path) -> Result<Vec<Member>, ConfigError> {
+        let mut set = RawSettings::default();
+        set.read_members(file)?;
+        Ok(set.members.into_values().map(|at| at.value).collect())
     }
 
-    /// Reads a file's entries, with corrected keys and without duplicates.
-    fn read_entries(&mut self, path: &Path) -> Result<Vec<Entry>, ConfigError> {
-        let entries = self.with_keys_as_meant(properties::read(path)?);
-        self.unread.extend(entries.iter().map(|entry| {
-            let text = match spelling::is_known(&entry.key) {
-                true => entry.value.clone(),
-                false => format!("{}={}", entry.key, entry.value),
-            };
-            (entry.place.clone(), text)
-        }));
-        Ok(self.without_duplicates(entries))
+    /// Returns true if this server belongs to an ensemble, or if other servers can join it.
+    pub(crate) fn is_ensemble(&self) -> bool {
+        self.members.len() > 1 || (self.members.len() == 1 && !self.standalone_enabled)
     }
 
-    /// Corrects misspelt keys, unless the correct key is set as well.
-    fn with_keys_as_meant(&mut self, entries: Vec<Entry>) -> Vec<Entry> {
-        let written: HashSet<String> = entries
+    /// Returns this server's own `server.N` line.
+    pub(crate) fn this_member(&self) -> Option<&Member> {
+        self.members
             .iter()
-            .map(|entry| plain(&entry.key).to_owned())
-            .collect();
-        let mut kept = Vec::with_capacity(entries.len());
-        for mut entry in entries {
-            if let Some(KeyCorrection::Certain(key)) = spelling::meant(&entry.key) {
-                if written.contains(&key) {
-                    self.warn(
-                        &entry.place,
-                        Note::Disagreement(format!("ignored because {key} is also set")),
-                    );
-                    continue;
-                }
-                let note = format!("interpreted as {key}; ZooKeeper would ignore this spelling");
-                self.warn(&entry.place, Note::Advice(note));
-                // A spreadsheet may have put quotes around the whole line.
-                if entry.key.starts_with('"') && !entry.key.ends_with('"') {
-                    entry.value = entry.value.trim_end_matches('"').to_owned();
-                }
-                entry.key = key;
-            }
-            kept.push(entry);
-        }
-        kept
+            .find(|member| member.id == self.server_id)
     }
+}
 
-    /// Drops entries that a later line sets again, with a warning. The last one counts in ZooKeeper
-    /// as well.
-    fn without_duplicates(&mut self, entries: Vec<Entry>) -> Vec<Entry> {
-        let last: HashMap<String, usize> = entries
-            .iter()
-            .map(|entry| (plain(&entry.key).to_owned(), entry.line))
-            .collect();
-        let mut kept = Vec::with_capacity(last.len());
-        for entry in entries {
-            match last.get(plain(&entry.key)) {
-                Some(&later_line) if later_line != entry.line => {
-                    self.warn(&entry.place, Note::Duplicate { later_line });
-                }
-                _ => kept.push(entry),
-            }
-        }
-        kept
-    }
-
-    pub(super) fn warn(&mut self, place: &Place, note: Note) {
-        let place = place.clone();
-        self.warnings.push(ConfigWarning { place, note });
-    }
-
-    /// Sets one entry, with or without quotes and comments around its value.
-    fn set(&mut self, entry: &Entry) -> Result<(), ConfigError> {
-        let key = plain(&entry.key);
-        let Some(row) = keys::find(key) else {
-            return self.refuse_or_warn(&entry.bare(), key);
-        };
-        let has_more = matches!(entry.place, Place::Line { .. })
-            && bare(&entry.value) != entry.value.trim_end_matches([',', ' ']);
-        // ZooKeeper accepts such a value, which then grants nothing.
-        let grants_nothing = has_more && row.grants && !matches!(row.kind, Kind::Switch);
-        if grants_nothing {
-            let note = "this file format treats quotes and trailing comments as part of the value, so this line does \
-                 not have the intended effect: remove them";
-            self.warn(&entry.place, Note::Advice(note.to_owned()));
-        } else if has_more && key == "4lw.commands.whitelist" {
-            let note = "quotes and trailing comment ignored; ZooKeeper would treat them as part of the command names";
-            self.warn(&entry.place, Note::Advice(note.to_owned()));
-        }
-        let entry = match grants_nothing || row.counts_as_written() {
-            true => entry.clone(),
-            false => entry.bare(),
-        };
-        let (value, note) = row.check(&entry)?;
-        if let Some(note) = note {
-            self.warn(&entry.place, note);
-        }
-        match (&value, key) {
-            (Value::Text(line), "quorate.server") => self.override_member(&entry, line)?,
-            (Value::Text(line), _) if matches!(row.kind, Kind::Member) => {
-                self.add_member(&entry, &key["server.".len()..], line)?;
-            }
-            (Value::Text(path), "dynamicConfigFile") => self.dynamic_file = Some(path.into()),
-            _ => {}
-        }
-        self.made.push(Setting {
-            key: key.to_owned(),
-            place: entry.place,
-            value,
-        });
-        Ok(())
-    }
-
-    /// Sets a server line from outside the file: `1=host:2888:3888`, with or without `server.`
-    /// before it. The first one replaces all members in the file.
-    fn override_member(&mut self, entry: &Entry, text: &str) -> Result<(), ConfigError> {
-        let (key, line) = text
-            .split_once('=')
-            .ok_or_else(|| entry.invalid("expected 1=host:2888:3888;2181"))?;
-        if !std::mem::replace(&mut self.members_overridden, true) {
-            self.members_file = None;
-            self.members.clear();
-        }
-        let key = key.trim();
-        self.add_member(
-            entry,
-            key.strip_prefix("server.").unwrap_or(key),
-            line.trim(),
-        )
-    }
-
-    fn add_member(&mut self, entry: &Entry, id: &str, line: &str) -> Result<(), ConfigError> {
-        let id = parse_server_id(entry, id)?;
-        let member = At {
-            value: Member::parse(id, line).map_err(|reason| entry.invalid(reason))?,
-            place: entry.place.clone(),
-        };
-        match self.members.insert(id, member) {
-            None => Ok(()),
-            Some(earlier) => Err(entry.invalid(format!(
-                "server {id} is already defined at {}: remove one of them",
-                earlier.place
-            ))),
-        }
-    }
-
-    /// Handles keys that nobody knows: refused if ignoring them would be unsafe.
-    fn refuse_or_warn(&mut self, entry: &Entry, key: &str) -> Result<(), ConfigError> {
-        // Without that line the server would have fewer members, or none but itself.
-        if let Some(id) = spelling::misspelt_server(key)
-            && Member::parse(id, &entry.value).is_ok()
-        {
-            return Err(entry.invalid(format!(
-                "unknown key, but its value is a server address: did you mean server.{id}?"
-            )));
-        }
-        let note = match spelling::meant(key) {
-            Some(KeyCorrection::Likely(meant)) => Note::MisspeltKey { meant },
-            _ => Note::UnknownKey,
-        };
-        self.warn(&entry.place, note);
-        Ok(())
+/// The settings of server 1 if nothing is set. No file is read.
+impl Default for Settings {
+    fn default() -> Self {
+        let mut set = RawSettings::default();
+        Self::new(&mut set, None, DEFAULT_DATA_DIR.into(), 1, None).expect("the defaults are valid")
     }
 }

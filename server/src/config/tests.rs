@@ -15,10 +15,11 @@ mod placement;
 mod saved;
 mod tls;
 mod values;
+mod views;
 
 use std::fs;
 use std::num::NonZeroU32;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
@@ -56,17 +57,12 @@ impl Files {
         fs::write(path, bytes).unwrap();
     }
 
-    fn load(&self) -> Result<(Config, Vec<ConfigWarning>), ConfigError> {
-        let (full, warnings) = self.load_full()?;
-        Ok((full.config, warnings))
-    }
-
-    fn load_full(&self) -> Result<(FullConfig, Vec<ConfigWarning>), ConfigError> {
-        FullConfig::load(Some(&self.path("zoo.cfg")), &[])
+    fn load(&self) -> Result<(Settings, Vec<ConfigWarning>), ConfigError> {
+        Settings::load(Some(&self.path("zoo.cfg")), &[])
     }
 
     /// The configuration, which must load without warnings.
-    fn config(&self) -> Config {
+    fn config(&self) -> Settings {
         let (config, warnings) = self.load().unwrap();
         assert_eq!(texts(self, &warnings), Vec::<String>::new());
         config

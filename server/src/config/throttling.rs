@@ -3,7 +3,7 @@
 use super::error::Note;
 use super::kind::{Checked, Value};
 use super::properties::Entry;
-use super::settings::Settings;
+use super::raw::RawSettings;
 
 /// Limits on the rate of connections and requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub struct SessionRate {
 }
 
 impl ThrottlingConfig {
-    pub(super) fn new(set: &Settings) -> Self {
+    pub(super) fn new(set: &RawSettings) -> Self {
         // As in ZooKeeper, none weighs less than a local session, though there are no such sessions here.
         let local: u64 = set.number("connection_throttle_local_session_weight");
         let weight = |key| match set.is("connection_throttle_weight_enabled") {

@@ -9,58 +9,52 @@ use std::path::PathBuf;
 use super::error::{ConfigError, Note, Place};
 use super::kind::{Checked, Value};
 use super::properties::Entry;
+use super::raw::RawSettings;
 use super::secret::Secret;
-use super::settings::Settings;
 use super::value::list;
 
-/// How this server encrypts, and whom it believes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TlsConfig {
-    /// `secureClientPort` and `secureClientPortAddress`: where clients connect with TLS only.
-    pub secure_client_address: Option<SocketAddr>,
-    /// There is a `secureClientPort` and no `clientPort`. `Config::client_address` is the former then, and
-    /// no port serves clients without TLS.
-    pub secure_clients_only: bool,
-    /// `client.portUnification`, default false: the client port takes clients with and without TLS.
-    pub client_port_unification: bool,
-    /// `sslQuorum`, default false: this server uses TLS where it connects to others, and demands it of them.
-    pub quorum: bool,
-    /// `portUnification`, default false: it takes others with and without TLS.
-    pub quorum_port_unification: bool,
-    /// Towards clients; there if any port takes them with TLS.
-    pub client: Option<TlsSettings>,
-    /// Between servers; there with `sslQuorum` or `portUnification`.
-    pub peers: Option<TlsSettings>,
+/// Which ports use TLS, and their settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TlsSetup {
+    pub(crate) secure_client_address: Option<SocketAddr>,
+    /// Whether `secureClientPort` is set without `clientPort`, so that no port accepts plaintext clients.
+    pub(crate) secure_clients_only: bool,
+    /// Whether the client port accepts both TLS and plaintext.
+    pub(crate) client_port_unification: bool,
+    /// Whether this server connects to its peers with TLS, and requires it of them.
+    pub(crate) quorum: bool,
+    /// Whether the peer port accepts both TLS and plaintext.
+    pub(crate) quorum_port_unification: bool,
+    /// Set if any client port accepts TLS.
+    pub(crate) client: Option<TlsPortSettings>,
+    /// Set if the peer port accepts TLS.
+    pub(crate) peers: Option<TlsPortSettings>,
 }
 
-/// The settings of one kind of port that speaks TLS. Their keys begin with `ssl.` or `ssl.quorum.`.
+/// The settings of one kind of TLS port. Their keys begin with [`TlsPort::prefix`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TlsSettings {
-    /// Whose settings these are.
-    pub port: TlsPort,
-    /// `keyStore`: this server's certificate and key.
-    pub key_store: Store,
-    /// `trustStore`: whose certificates are believed. Only clients that need not show one go without.
-    pub trust_store: Option<Store>,
-    /// TLS 1.2 is spoken. Both versions are, unless `enabledProtocols` or `protocol` says otherwise.
-    pub tls12: bool,
-    /// TLS 1.3 is spoken.
-    pub tls13: bool,
-    /// `ciphersuites`, by their names in Java. None: all that are safe.
-    pub cipher_suites: Option<Vec<String>>,
-    /// `clientAuth`, default need.
-    pub client_auth: ClientAuth,
-    /// `hostnameVerification`, default true: servers are believed only under the name in their line.
-    pub hostname_verification: bool,
-    /// `clientHostnameVerification`, between servers: so are those that connect.
-    pub client_hostname_verification: bool,
-    /// `allowUnsafeCertificates`, default false: what ZooKeeper believes is believed also where others can forge it, or
-    /// where the authority's own certificate forbids it.
-    pub takes_unsafe_certificates: bool,
-    /// `handshakeDetectionTimeoutMillis`: how long a connection may take to show whether it speaks TLS.
-    pub handshake_detection_ms: u32,
-    /// `client.certReload` or `sslQuorumReloadCertFiles`: changed files are read again by themselves.
-    pub reload_on_change: bool,
+pub(crate) struct TlsPortSettings {
+    pub(crate) port: TlsPort,
+    pub(crate) key_store: Store,
+    /// `None` only if clients present no certificate.
+    pub(crate) trust_store: Option<Store>,
+    pub(crate) crl_file: Option<PathBuf>,
+    /// Empty allows any name.
+    pub(crate) allowed_common_names: Vec<String>,
+    /// Empty allows any name.
+    pub(crate) allowed_hosts: Vec<String>,
+    /// Whether peers accept each other without verifying certificates.
+    pub(crate) is_unauthenticated: bool,
+    pub(crate) tls12: bool,
+    pub(crate) tls13: bool,
+    /// Java's names. `None` enables all safe suites.
+    pub(crate) cipher_suites: Option<Vec<String>>,
+    pub(crate) client_auth: ClientAuth,
+    pub(crate) hostname_verification: bool,
+    pub(crate) client_hostname_verification: bool,
+    pub(crate) takes_unsafe_certificates: bool,
+    pub(crate) handshake_detection_ms: u32,
+    pub(crate) reload_on_change: bool,
 }
 
 /// A kind of port that speaks TLS.
@@ -105,21 +99,14 @@ pub struct Store {
     pub password_path: Option<PathBuf>,
 }
 
-impl TlsConfig {
-    /// Whether `Config::client_address` is a port of its own, where clients may go without TLS.
-    pub fn is_plain_port_open(&self) -> bool {
-        !self.secure_clients_only
-    }
-
-    /// Whether clients can prove by a certificate who they are.
-    pub fn certificates_are_asked_for(&self) -> bool {
+impl TlsSetup {
+    /// Returns true if clients can authenticate with a certificate.
+    pub(super) fn certificates_are_asked_for(&self) -> bool {
         let client = self.client.as_ref();
         client.is_some_and(|client| client.client_auth != ClientAuth::None)
     }
-}
 
-impl TlsConfig {
-    pub(super) fn new(set: &Settings) -> Result<Self, ConfigError> {
+    pub(super) fn new(set: &RawSettings) -> Result<Self, ConfigError> {
         let port = set.last("secureClientPort").map(|port| &port.place);
         let host = set.last("secureClientPortAddress");
         if let (None, Some(host)) = (port, host) {
@@ -127,21 +114,20 @@ impl TlsConfig {
             return Err(host.place.invalid(reason));
         }
         let secure = |_| set.address("secureClientPortAddress", "secureClientPort");
-        let settings = |port| enabled_at(set, port).map(|place| TlsSettings::new(set, port, place));
         Ok(Self {
             secure_client_address: port.map(secure).transpose()?,
             secure_clients_only: false,
             client_port_unification: set.is("client.portUnification"),
             quorum: set.is("sslQuorum"),
             quorum_port_unification: set.is("portUnification"),
-            client: settings(TlsPort::Client).transpose()?,
-            peers: settings(TlsPort::Peer).transpose()?,
+            client: TlsPortSettings::new(set, TlsPort::Client)?,
+            peers: TlsPortSettings::new(set, TlsPort::Peer)?,
         })
     }
 }
 
 /// Returns the setting that enables TLS on a kind of port.
-fn enabled_at(set: &Settings, port: TlsPort) -> Option<&Place> {
+fn enabled_at(set: &RawSettings, port: TlsPort) -> Option<&Place> {
     let asks = |key| set.last(key).filter(|_| set.is(key));
     let setting = match port {
         TlsPort::Client => set
@@ -155,11 +141,11 @@ fn enabled_at(set: &Settings, port: TlsPort) -> Option<&Place> {
 
 const UNAUTHENTICATED: &str = "ssl.quorum.allowUnauthenticated";
 
-fn is_unauthenticated(set: &Settings, port: TlsPort) -> bool {
+fn is_unauthenticated(set: &RawSettings, port: TlsPort) -> bool {
     port == TlsPort::Peer && set.is(UNAUTHENTICATED)
 }
 
-fn client_auth_of(set: &Settings, port: TlsPort) -> ClientAuth {
+fn client_auth_of(set: &RawSettings, port: TlsPort) -> ClientAuth {
     match set.text(&format!("{}clientAuth", port.prefix())).as_str() {
         _ if is_unauthenticated(set, port) => ClientAuth::None,
         "want" => ClientAuth::Want,
@@ -168,73 +154,57 @@ fn client_auth_of(set: &Settings, port: TlsPort) -> ClientAuth {
     }
 }
 
-/// The settings of one kind of port that were added after [`TlsSettings`] was frozen.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct TlsOptions {
-    /// `crlFile`.
-    pub(crate) crl_file: Option<PathBuf>,
-    /// `allowedCommonNames`. Empty allows any name.
-    pub(crate) allowed_common_names: Vec<String>,
-    /// `allowedHostnames`. Empty allows any name.
-    pub(crate) allowed_hosts: Vec<String>,
-    /// `allowUnauthenticated`: peers accept each other without verifying certificates.
-    pub(crate) is_unauthenticated: bool,
+/// Returns the value of a key of this kind of port, unless it is empty.
+fn given<'a>(set: &'a RawSettings, port: TlsPort, name: &str) -> Option<(&'a str, &'a Place)> {
+    let setting = set.last(&format!("{}{name}", port.prefix()))?;
+    let text = setting.value.text().filter(|text| !text.is_empty())?;
+    Some((text, &setting.place))
 }
 
-impl TlsOptions {
-    /// Rejects every restriction that the other settings would leave without effect.
-    pub(super) fn new(set: &Settings, port: TlsPort) -> Result<Self, ConfigError> {
-        let given = |name: &str| {
-            let setting = set.last(&format!("{}{name}", port.prefix()))?;
-            let text = setting.value.text().filter(|text| !text.is_empty())?;
-            Some((text, &setting.place))
-        };
-        let restriction = |name: &str, effective_with: &[ClientAuth]| {
-            let Some((text, place)) = given(name) else {
-                return Ok(None);
-            };
-            if enabled_at(set, port).is_none() {
-                return Err(place.invalid("cannot be enforced without TLS: enable TLS on this port, or remove the setting"));
-            }
-            if !effective_with.contains(&client_auth_of(set, port)) {
-                return Err(place.invalid(
-                    "cannot be enforced, because this port does not require certificates from a trusted CA: require \
-                     them, or remove the setting",
-                ));
-            }
-            Ok(Some(text))
-        };
-        let names = |name: &str| {
-            let text = restriction(name, &[ClientAuth::Need])?;
-            let names: Vec<String> = list(text.unwrap_or_default()).collect();
-            match given(name) {
-                Some((_, place)) if names.is_empty() => {
-                    Err(place.invalid("lists no name: separate names with commas"))
-                }
-                _ => Ok(names),
-            }
-        };
-        let is_unauthenticated = is_unauthenticated(set, port);
-        if is_unauthenticated
-            && let Some((_, place)) = given("trustStore.location").or(given("clientAuth"))
-        {
-            return Err(place.invalid(format!(
-                "contradicts {UNAUTHENTICATED}=true: remove one of them"
-            )));
-        }
-        Ok(Self {
-            crl_file: restriction("crlFile", &[ClientAuth::Need, ClientAuth::Want])?
-                .map(PathBuf::from),
-            allowed_common_names: names("allowedCommonNames")?,
-            allowed_hosts: names("allowedHostnames")?,
-            is_unauthenticated,
-        })
+/// Rejects every restriction that the other settings would leave without effect.
+fn check_restrictions(set: &RawSettings, port: TlsPort) -> Result<(), ConfigError> {
+    if is_unauthenticated(set, port)
+        && let Some((_, place)) =
+            given(set, port, "trustStore.location").or(given(set, port, "clientAuth"))
+    {
+        return Err(place.invalid(format!(
+            "contradicts {UNAUTHENTICATED}=true: remove one of them"
+        )));
     }
+    let client_auth = client_auth_of(set, port);
+    for (name, is_list, is_effective) in [
+        ("crlFile", false, client_auth != ClientAuth::None),
+        ("allowedCommonNames", true, client_auth == ClientAuth::Need),
+        ("allowedHostnames", true, client_auth == ClientAuth::Need),
+    ] {
+        let Some((text, place)) = given(set, port, name) else {
+            continue;
+        };
+        if enabled_at(set, port).is_none() {
+            return Err(place.invalid(
+                "cannot be enforced without TLS: enable TLS on this port, or remove the setting",
+            ));
+        }
+        if !is_effective {
+            return Err(place.invalid(
+                "cannot be enforced, because this port does not require certificates from a trusted CA: require \
+                 them, or remove the setting",
+            ));
+        }
+        if is_list && list(text).next().is_none() {
+            return Err(place.invalid("lists no name: separate names with commas"));
+        }
+    }
+    Ok(())
 }
 
-impl TlsSettings {
-    /// `place` is what asks for TLS.
-    fn new(set: &Settings, port: TlsPort, place: &Place) -> Result<Self, ConfigError> {
+impl TlsPortSettings {
+    /// Returns `None` if this kind of port does not use TLS.
+    fn new(set: &RawSettings, port: TlsPort) -> Result<Option<Self>, ConfigError> {
+        check_restrictions(set, port)?;
+        let Some(place) = enabled_at(set, port) else {
+            return Ok(None);
+        };
         let key = |name: &str| format!("{}{name}", port.prefix());
         let missing = |name: &str, what: &str| {
             let key = key(name);
@@ -249,9 +219,8 @@ impl TlsSettings {
                 "the file with this server's certificate and private key",
             )
         })?;
-        let trust_store = Store::new(set, &key("trustStore"));
-        let client_auth = client_auth_of(set, port);
-        if trust_store.is_none() && client_auth != ClientAuth::None {
+        let settings = Self::read(set, port, key_store);
+        if settings.trust_store.is_none() && settings.client_auth != ClientAuth::None {
             let what = match port {
                 TlsPort::Client => {
                     "the file with the CA certificates for verifying clients (or set ssl.clientAuth=none to \
@@ -261,22 +230,39 @@ impl TlsSettings {
             };
             return Err(missing("trustStore", what));
         }
+        Ok(Some(settings))
+    }
+
+    /// Returns the settings that apply if only the key store is set.
+    pub(crate) fn with_defaults(port: TlsPort, key_store: Store) -> Self {
+        Self::read(&RawSettings::default(), port, key_store)
+    }
+
+    fn read(set: &RawSettings, port: TlsPort, key_store: Store) -> Self {
+        let key = |name: &str| format!("{}{name}", port.prefix());
+        let names = |name: &str| -> Vec<String> {
+            list(set.set_text(&key(name)).unwrap_or_default()).collect()
+        };
         let versions = set.set_text(&key("enabledProtocols"));
         let versions = versions.or(set.set_text(&key("protocol")));
         let hostname_verification =
             set.is(&key("hostnameVerification")) && !is_unauthenticated(set, port);
-        Ok(Self {
+        Self {
             port,
             key_store,
-            trust_store,
+            trust_store: Store::new(set, &key("trustStore")),
+            crl_file: set.path(&key("crlFile")),
+            allowed_common_names: names("allowedCommonNames"),
+            allowed_hosts: names("allowedHostnames"),
+            is_unauthenticated: is_unauthenticated(set, port),
             tls12: versions.is_none_or(|versions| versions.contains(TLS_1_2)),
             tls13: versions.is_none_or(|versions| versions.contains(TLS_1_3)),
             cipher_suites: set
                 .set_text(&key("ciphersuites"))
                 .map(|names| list(names).collect()),
-            client_auth,
+            client_auth: client_auth_of(set, port),
             hostname_verification,
-            // Without the one there is none of the other, as in ZooKeeper.
+            // As in ZooKeeper, this requires `hostnameVerification`.
             client_hostname_verification: hostname_verification
                 && set.is(&key("clientHostnameVerification")),
             takes_unsafe_certificates: set.is(&key("allowUnsafeCertificates")),
@@ -285,12 +271,12 @@ impl TlsSettings {
                 TlsPort::Client => "client.certReload",
                 TlsPort::Peer => "sslQuorumReloadCertFiles",
             }),
-        })
+        }
     }
 }
 
 impl Store {
-    fn new(set: &Settings, key: &str) -> Option<Self> {
+    fn new(set: &RawSettings, key: &str) -> Option<Self> {
         let password = set.set_text(&format!("{key}.password"));
         Some(Self {
             path: set.path(&format!("{key}.location"))?,

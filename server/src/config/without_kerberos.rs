@@ -2,13 +2,13 @@
 
 use super::error::ConfigError;
 use super::jaas_file;
-use super::settings::Settings;
+use super::raw::RawSettings;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum KerberosConfig {}
 
 impl KerberosConfig {
-    pub(super) fn new(set: &mut Settings) -> Result<Option<Self>, ConfigError> {
+    pub(super) fn new(set: &mut RawSettings) -> Result<Option<Self>, ConfigError> {
         match jaas_file::kerberos_module(set)? {
             None => Ok(None),
             Some(_) => Err(set.place(jaas_file::KEY).invalid(

@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_state::internal::Action;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::Config;
+use crate::config::Settings;
 use crate::consensus_layer::forwarding::OnRejection;
 use crate::consensus_layer::leadership::Leadership;
 use crate::ensemble::Consensus;
@@ -124,7 +124,7 @@ pub(crate) async fn reap(
     replica: Arc<Replica>,
     consensus: Arc<Consensus>,
     clock: Arc<dyn Clock>,
-    config: Config,
+    config: Settings,
     stop: CancellationToken,
 ) {
     let interval = Duration::from_millis(config.container_check_interval_ms.into());
@@ -230,7 +230,7 @@ pub(crate) async fn disconnect_when_out_of_service(
 }
 
 /// Znodes to delete in one pass, within `znode.container.maxPerMinute`; at least one.
-fn per_pass(config: &Config) -> usize {
+fn per_pass(config: &Settings) -> usize {
     let per_minute = u64::from(config.container_deletes_per_minute_max);
     let interval_ms = u64::from(config.container_check_interval_ms);
     let per_pass = (per_minute * interval_ms / 60_000).max(1);

@@ -18,7 +18,7 @@ use quorate_state::{Origin, Rules, State};
 use crate::cluster::etcd_history::EtcdHistory;
 use crate::cluster::founding::source::{backup_id, contents, contents_at};
 use crate::cluster::rules::origin::{self, Kind, Source};
-use crate::config::{Config, Role};
+use crate::config::{Role, Settings};
 use crate::storage::{StorageError, file};
 
 /// etcd 3.4 to 3.7 refuse a data directory that has an entry of this name beside `member`.
@@ -53,7 +53,7 @@ fn refused(data_dir: &Path, reason: &dyn ToString, advice: &'static str) -> Stor
 
 impl EtcdData {
     /// Loads and fences etcd's data. `None` if there is none.
-    pub(crate) fn load(config: &Config) -> Result<Option<Self>, StorageError> {
+    pub(crate) fn load(config: &Settings) -> Result<Option<Self>, StorageError> {
         let data_dir = config.data_dir.clone();
         if data_dir.join("snap/db").is_file() {
             let reason = "snap/db shows that it is the directory member of an etcd data directory";
@@ -188,7 +188,7 @@ pub(crate) fn fence(data_dir: &Path) -> Result<(), StorageError> {
 pub(crate) fn preview(
     data_dir: &Path,
     log_dir: &Path,
-    config: Option<&Config>,
+    config: Option<&Settings>,
 ) -> Result<Option<String>, StorageError> {
     if is_migrated(data_dir) {
         let note = "etcd's data here was migrated before and is outdated: a server would only join its running peers";
@@ -219,7 +219,7 @@ pub(crate) fn is_migrated(data_dir: &Path) -> bool {
 /// Returns `None` for a learner.
 fn check_membership(
     stopped: &StoppedMember,
-    config: &Config,
+    config: &Settings,
 ) -> Result<Option<EtcdHistory>, StorageError> {
     const ADVICE: &str = "replace every member of the etcd cluster, or restore a snapshot from `etcdctl snapshot save` with \
                           `quorate snapshot restore --keep-revisions`";

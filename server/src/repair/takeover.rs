@@ -21,7 +21,7 @@ use super::etcd_takeover::{self, EtcdData};
 use crate::cluster::etcd_history::EtcdHistory;
 use crate::cluster::formation::zxid_after;
 use crate::cluster::rules::origin::{Kind, Origin, Source};
-use crate::config::Config;
+use crate::config::Settings;
 use crate::peers::wire::ZookeeperHistory;
 use crate::storage::{DataDir, StorageError, file};
 use crate::system::tasks;
@@ -187,7 +187,7 @@ impl ZookeeperData {
     /// [`TakeoverError::Load`].
     pub(crate) async fn load(
         is_simulated: bool,
-        config: &Config,
+        config: &Settings,
         dir: &DataDir,
     ) -> Result<Self, TakeoverError> {
         // Simulated disks hold nothing of ZooKeeper's.
@@ -217,7 +217,7 @@ impl ZookeeperData {
     }
 
     /// Adds what etcd has left.
-    fn or_etcd(self, config: &Config, has_own: bool) -> Result<Self, TakeoverError> {
+    fn or_etcd(self, config: &Settings, has_own: bool) -> Result<Self, TakeoverError> {
         let data_dir = &config.data_dir;
         if has_own {
             etcd_takeover::check_beside_own(data_dir)?;
@@ -382,7 +382,7 @@ fn source_of(restored: &Restored) -> Source {
 
 /// Writes the mark of a founder whose first start was interrupted before it could.
 pub(crate) fn complete_mark(
-    config: &Config,
+    config: &Settings,
     origin: Origin,
     first: Zxid,
 ) -> Result<(), TakeoverError> {

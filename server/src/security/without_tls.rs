@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::config::{Config, ExtraConfig};
+use crate::config::Settings;
 use crate::system::network::Stream;
 pub(crate) use crate::system::network::host_of;
 use crate::system::network::tls::{CertificateDer, ServerConfig};
@@ -61,7 +61,7 @@ pub struct ServerTls {
 }
 
 impl ServerTls {
-    pub(crate) fn load(config: &Config, _: &ExtraConfig, _: &[String]) -> Result<Self, TlsError> {
+    pub(crate) fn load(config: &Settings, _: &[String]) -> Result<Self, TlsError> {
         let is_asked_for = config.tls.client.is_some() || config.tls.peers.is_some();
         if is_asked_for {
             Err(TlsError)

@@ -42,13 +42,13 @@ pub(super) fn spawn(
         pause: services.replica.pause(),
     };
     let Services {
-        config,
         replica,
         consensus,
         sessions,
         clock,
         ..
     } = &**services;
+    let config = services.settings();
     let tick = Duration::from_millis(config.tick_ms.into());
     if let Some(joining) = joining {
         let (consensus, stop) = (Arc::clone(consensus), stop.clone());
@@ -95,7 +95,7 @@ pub(super) fn spawn(
     let lock_history = HistoryFile::new(Arc::clone(disk), data_dir)
         .keep(Arc::clone(replica.locks()), stop.clone());
     tracker.spawn(lock_history);
-    let retention = services.extra_config().etcd.retention;
+    let retention = config.etcd.retention;
     let keep_kv = Arc::clone(consensus).keep_kv(config.etcd.revisions_kept, retention);
     tracker.spawn(stop.clone().run_until_cancelled_owned(keep_kv));
     let extended_writes = Arc::clone(consensus).follow_extended_writes(config.extended_writes);
@@ -104,7 +104,6 @@ pub(super) fn spawn(
         let cluster = Arc::clone(&consensus.cluster);
         tracker.spawn(cluster.follow_file(file.clone(), stop.clone()));
     }
-    let extra = services.extra_config();
     if let Some(folder) = &config.backup_dir {
         let schedule = Schedule::new(
             dir,
@@ -113,16 +112,16 @@ pub(super) fn spawn(
             u32::from(config.backups_kept) as usize,
             Arc::clone(clock),
         );
-        let state = (!extra.backup_history).then(|| Arc::clone(consensus));
+        let state = (!config.backup_history).then(|| Arc::clone(consensus));
         tracker.spawn(schedule.run(state, stop.clone()));
     }
-    if let Some((root, identity)) = extra.archive_dir.clone().zip(dir.identity()) {
+    if let Some((root, identity)) = config.archive_dir.clone().zip(dir.identity()) {
         let (_, data, log) = dir.places();
         let settings = archiving::Settings {
             root,
             identity,
-            retention: extra.archive_retention,
-            interval: extra.archive_interval,
+            retention: config.archive_retention,
+            interval: config.archive_interval,
             own_folders: [data.to_owned(), log.to_owned()],
         };
         let metrics = Arc::clone(&services.metrics);

@@ -30,7 +30,7 @@ use crate::clients::startup_port::StartupPort;
 use crate::cluster::formation::{Misfit, Plan};
 use crate::cluster::record::MemberRecord;
 use crate::cluster::server_lines::known_addresses;
-use crate::config::{Config, ExtraConfig, FullConfig};
+use crate::config::Settings;
 #[cfg(test)]
 use crate::consensus::Consensus;
 use crate::consensus::{Role, Stopped};
@@ -76,8 +76,7 @@ pub struct Server {
 #[derive(Clone)]
 struct Origin {
     environment: Environment,
-    config: Config,
-    extra: ExtraConfig,
+    config: Settings,
     links: Links,
     member_record: Option<MemberRecord>,
 }
@@ -92,103 +91,20 @@ struct ClientSide {
 }
 
 impl Server {
-    /// Starts a server: recovers what is on disk, then serves clients.
-    ///
-    /// The port is taken first: a server that cannot be reached must not touch the data of one that
-    /// can.
-    ///
-    /// # Errors
-    ///
-    /// [`StartError`], one line each, saying what to do.
-    pub async fn start(config: Config) -> Result<Self, StartError> {
-        Self::start_linked(config, Links::default()).await
-    }
-
-    /// As [`Server::start`], for a configuration that was loaded from `file`.
-    ///
-    /// With `reconfigEnabled=true`, the server records members that a `reconfig` adds in `<file>.members`. If it loses
-    /// its data directory, it finds them there and rejoins.
-    ///
-    /// # Errors
-    ///
-    /// As [`Server::start`].
-    pub async fn start_from_file(config: Config, file: &Path) -> Result<Self, StartError> {
-        let full = FullConfig {
-            file: Some(file.to_owned()),
-            ..config.into()
-        };
-        Self::start_with(Environment::system(), full, Links::default()).await
-    }
-
-    /// As [`Server::start`], with ways to the other servers that whoever embeds it can cut.
-    ///
-    /// # Errors
-    ///
-    /// As [`Server::start`].
-    pub async fn start_linked(config: Config, links: Links) -> Result<Self, StartError> {
-        Self::start_in(Environment::system(), config, links).await
-    }
-
-    /// As [`Server::start_linked`], with time, randomness, network and disk from outside.
-    ///
-    /// # Errors
-    ///
-    /// As [`Server::start`].
-    pub async fn start_in(
+    /// Starts a server. `file` is the `zoo.cfg` that `config` was loaded from. Every public constructor calls this one.
+    pub(crate) async fn launch(
         environment: Environment,
-        config: Config,
+        config: Settings,
+        file: Option<&Path>,
         links: Links,
     ) -> Result<Self, StartError> {
-        Self::start_with(environment, config.into(), links).await
-    }
-
-    /// Starts a server with all settings. The other `start` functions use the defaults of [`ExtraConfig`].
-    ///
-    /// ```no_run
-    /// use quorate_server::Server;
-    /// use quorate_server::config::FullConfig;
-    /// use quorate_server::environment::Environment;
-    /// use quorate_server::peers::Links;
-    ///
-    /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
-    /// let (config, _warnings) = FullConfig::load(Some("zoo.cfg".as_ref()), &[])?;
-    /// let server = Server::start_with(Environment::system(), config, Links::default()).await?;
-    /// server.ready().await;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// As [`Server::start`].
-    pub async fn start_with(
-        environment: Environment,
-        config: FullConfig,
-        links: Links,
-    ) -> Result<Self, StartError> {
-        let FullConfig {
-            config,
-            extra,
-            file,
-        } = config;
         Self::starting(Origin {
             environment,
-            member_record: file.and_then(|file| MemberRecord::of(&config, &file)),
+            member_record: file.and_then(|file| MemberRecord::of(&config, file)),
             config,
-            extra,
             links,
         })
         .await
-    }
-
-    /// Runs the checks of a start that change nothing, and that need neither the ports nor the data.
-    ///
-    /// # Errors
-    ///
-    /// As [`Server::start`].
-    #[doc(hidden)]
-    pub fn check(config: &FullConfig) -> Result<(), StartError> {
-        start_up::check::check(config)
     }
 
     /// The body of an `async fn` is compiled by the crate that awaits it, and this one has the whole server in
@@ -202,16 +118,15 @@ impl Server {
         let Origin {
             environment,
             config,
-            extra,
             ..
         } = &mut origin;
         let config = &*config;
-        let tls = ServerTls::load(config, extra, &known_addresses(config))?;
+        let tls = ServerTls::load(config, &known_addresses(config))?;
         environment.peer_tls.clone_from(&tls.peers);
         let network = &*environment.network;
         let cannot_bind = |(address, source)| StartError::Bind { address, source };
-        let (sockets, address) = if extra.zookeeper_port_enabled {
-            let sockets = ClientSockets::open(network, config, tls.clients.clone());
+        let (sockets, address) = if config.zookeeper_port_enabled {
+            let sockets = ClientSockets::new(network, config, tls.clients.clone());
             let sockets = sockets.map_err(cannot_bind)?;
             let address = sockets.address();
             (sockets, address)
@@ -225,7 +140,7 @@ impl Server {
             tls,
         };
         // At once: all that follows may take long, and others may wait for this server's `ruok`.
-        let mut startup_port = StartupPort::open(sockets, config);
+        let mut startup_port = StartupPort::new(sockets, config);
         let started = Self::take_steps(&mut startup_port, &client_side, origin).await;
         if started.is_err() {
             startup_port.close().await;
@@ -241,11 +156,10 @@ impl Server {
         let Origin {
             environment,
             config,
-            extra,
             links,
             member_record,
         } = origin.clone();
-        let mut start = Start::new(environment, config, extra.etcd, member_record, links);
+        let mut start = Start::new(environment, config, member_record, links);
         let mut step = Step::Open { is_quiet: false };
         loop {
             let found = match step {
@@ -306,14 +220,13 @@ impl Server {
             beginning.data.failed.clone(),
         );
         let mut beginning = beginning;
-        beginning.data.snapshots.set_retention(origin.extra.history);
+        beginning.data.snapshots.set_retention(config.history);
         let started = Replicated::start(
             beginning,
             &peer_side,
             environment,
             config,
-            MemoryBudget::of(config, &origin.extra),
-            origin.extra.placements.of(config.server_id),
+            MemoryBudget::of(config),
             member_record.clone(),
         )
         .await;
@@ -336,13 +249,13 @@ impl Server {
             ),
             connections: Arc::new(ConnectionSlots::new(config)),
             kv: KvRequests::new(Arc::clone(randomness)),
-            inside: Inside::new(origin.extra.clone()),
+            inside: Inside::new(config.clone()),
             drain: Drain::default(),
             others: Others::default(),
-            authentication: Arc::new(Authentication::new(config, &random(&**randomness))),
+            authentication: Arc::new(Authentication::of(config, &random(&**randomness))),
             failures: Arc::default(),
             audit: audit.clone(),
-            config: config.clone(),
+            config: crate::config::Config::from_settings(config),
             replica: replicated.replica,
             consensus: replicated.consensus,
             proposal_budget: replicated.proposal_budget,
@@ -532,7 +445,7 @@ impl Server {
     /// As [`Server::start`].
     pub async fn begin_anew(self) -> Result<Self, StartError> {
         let mut origin = self.origin.clone();
-        origin.extra.etcd.listens_before_bootstrap = true;
+        origin.config.etcd.listens_before_bootstrap = true;
         let rolled_back = self.services.consensus.cluster.rolled_back();
         self.shutdown().await?;
         match rolled_back {

@@ -10,8 +10,7 @@ use super::random;
 use super::start_up::{Beginning, PeerSide, StartError};
 use crate::cluster::formation::Misfit;
 use crate::cluster::record::MemberRecord;
-use crate::config::Config;
-use crate::config::placement::Placement;
+use crate::config::Settings;
 use crate::consensus::compaction::CompactionRules;
 use crate::consensus::log_store::LogStore;
 use crate::consensus::membership::MemberRules;
@@ -44,9 +43,8 @@ impl Replicated {
         beginning: Beginning,
         peer_side: &PeerSide,
         environment: &Environment,
-        config: &Config,
+        config: &Settings,
         memory: MemoryBudget,
-        placement: Placement,
         member_record: Option<MemberRecord>,
     ) -> Result<Result<Self, Misfit>, StartError> {
         let Environment {
@@ -70,7 +68,7 @@ impl Replicated {
         let sessions = Arc::new(SessionTracker::new(
             u64::from(config.tick_ms) / EXPIRY_STEPS_PER_TICK,
         ));
-        let audit = AuditLog::open(config, clock)?;
+        let audit = AuditLog::new(config, clock)?;
         let replica = Replica::new(
             server,
             u64::from_le_bytes(random(&**randomness)),
@@ -99,7 +97,7 @@ impl Replicated {
             is_joining,
             lost_up_to,
             exchange: Arc::clone(peer_side.exchange()),
-            placement,
+            placement: config.placements.of(config.server_id),
             member_record,
             plan,
             peers: peer_side.peers.clone(),
@@ -133,7 +131,7 @@ impl Replicated {
             isolation_limit: Duration::from_millis(
                 u64::from(config.tick_ms) * u64::from(config.sync_limit_ticks),
             ),
-            member_rules: MemberRules::of(config),
+            member_rules: MemberRules::new(config),
         });
         let consensus = match started.await? {
             Ok(consensus) => consensus,

@@ -27,7 +27,7 @@ use crate::cluster::record::MemberRecord;
 use crate::cluster::rules::origin::{Kind, Origin};
 use crate::cluster::rules::ownership::lone_start;
 use crate::cluster::server_lines::is_loopback;
-use crate::config::{Config, EtcdOptions};
+use crate::config::Settings;
 use crate::consensus::timings::rollback_notice_within;
 use crate::peers::Links;
 use crate::repair::founding::first_start::check_folders;
@@ -43,11 +43,10 @@ use crate::storage::{DataDir, StorageError, unusable};
 pub(crate) struct Start {
     environment: Environment,
     /// As the operator has written it.
-    given: Config,
+    given: Settings,
     record: Option<MemberRecord>,
     /// With the [members](members::to_contact) that a server without data also contacts.
-    config: Config,
-    options: EtcdOptions,
+    config: Settings,
     links: Links,
     opened: Option<Opened>,
     /// What peers report about the data that were compared last, with their ensemble's id.
@@ -66,7 +65,7 @@ struct Opened {
 
 /// What the steps before leave to a server that runs.
 pub(crate) struct Ready {
-    pub(crate) config: Config,
+    pub(crate) config: Settings,
     pub(crate) peer_side: PeerSide,
     pub(crate) dir: DataDir,
     pub(crate) beginning: Beginning,
@@ -89,8 +88,7 @@ pub(crate) struct Beginning {
 impl Start {
     pub(crate) fn new(
         environment: Environment,
-        config: Config,
-        options: EtcdOptions,
+        config: Settings,
         record: Option<MemberRecord>,
         links: Links,
     ) -> Self {
@@ -100,7 +98,6 @@ impl Start {
             record,
             compared: None,
             config,
-            options,
             links,
             opened: None,
         }
@@ -112,13 +109,12 @@ impl Start {
         let Self {
             environment,
             config,
-            options,
             links,
             opened,
             ..
         } = self;
         let listeners =
-            peer_port::bind(&*environment.network, config, &options.peer_listeners).await?;
+            peer_port::bind(&*environment.network, config, &config.etcd.peer_listeners).await?;
         let mut dir = open_folders(environment, config)?;
         let (disk, data_dir, _) = dir.places();
         unusable::check(&**disk, data_dir)?;
@@ -145,7 +141,7 @@ impl Start {
             links.clone(),
             environment.clone(),
         );
-        if options.has_random_peer_ports() {
+        if config.etcd.has_random_peer_ports() {
             peer_side.forget_own_address();
         }
         let opened = opened.insert(Opened {
@@ -223,9 +219,7 @@ impl Start {
             },
         };
         let ledger = LedgerDir::of(dir);
-        let options = &self.options;
-        let decided =
-            peer_side.decide(config, options, (cluster, local), zookeeper, ledger.clone());
+        let decided = peer_side.decide(config, (cluster, local), zookeeper, ledger.clone());
         let (outcome, now_ms) = (decided.await?, peer_side.now_ms());
         let is_kept = match &outcome {
             Outcome::Install(_) => false,
@@ -237,7 +231,7 @@ impl Start {
         }
         let found = match outcome {
             Outcome::Install(first) => {
-                let starts_short = !options.listens_before_bootstrap && !peer_side.has_others();
+                let starts_short = !config.etcd.listens_before_bootstrap && !peer_side.has_others();
                 data::install(dir, &first, config, starts_short, now_ms)?;
                 zookeeper.note_migrated(dir.places().1)?;
                 Found::Founded
@@ -318,7 +312,7 @@ impl Start {
 
     /// [`Step::GoOnAlone`](step::Step::GoOnAlone).
     pub(crate) async fn go_on_alone(&mut self) -> Result<Found, StartError> {
-        let listen_at = &self.options.peer_listeners;
+        let listen_at = &self.config.etcd.peer_listeners;
         alone::continue_alone(
             &self.environment,
             &self.config,
@@ -401,7 +395,7 @@ impl Start {
 
 impl Opened {
     /// What the data say by themselves.
-    fn look(&self, config: &Config, is_quiet: bool) -> Result<Found, StartError> {
+    fn look(&self, config: &Settings, is_quiet: bool) -> Result<Found, StartError> {
         let Some(data) = &self.data else {
             return Ok(Found::Undecided);
         };
@@ -465,7 +459,7 @@ fn refuse_to_abandon(ledger: &LedgerDir, incarnation: u64) -> Result<(), Storage
 fn clean_up_installation(
     dir: &mut DataDir,
     environment: &Environment,
-    config: &Config,
+    config: &Settings,
 ) -> Result<(), StartError> {
     let Some(stored) = LedgerDir::of(dir).load()? else {
         return Ok(());
@@ -487,7 +481,7 @@ fn clean_up_installation(
 /// before it served clients in this run.
 pub(crate) fn leave_rolled_back(
     environment: &Environment,
-    config: &Config,
+    config: &Settings,
     real: ReportedMembership,
     started_at: Option<Zxid>,
 ) -> Result<(), StartError> {
@@ -516,7 +510,7 @@ pub(crate) fn leave_rolled_back(
 /// Opens and locks the data directories.
 pub(crate) fn open_folders(
     environment: &Environment,
-    config: &Config,
+    config: &Settings,
 ) -> Result<DataDir, StartError> {
     let (data, log) = (&config.data_dir, &config.log_dir);
     Ok(match environment.disk.clone() {
@@ -531,7 +525,7 @@ pub(crate) fn open_folders(
 /// Moves a server's data aside, unless clients have used them.
 pub(crate) fn set_aside_unused(
     environment: &Environment,
-    config: &Config,
+    config: &Settings,
 ) -> Result<(), StartError> {
     let mut dir = open_folders(environment, config)?;
     // Includes the last entries: they may have been acknowledged without being known as committed

@@ -15,8 +15,8 @@ pub(crate) struct Finding {
 
 impl Services {
     pub(crate) fn history_findings(&self) -> Vec<Finding> {
-        let (status, extra) = (*self.metrics.history.lock(), self.extra_config());
-        let (server, mut findings) = (self.config.server_id, Vec::new());
+        let (status, config) = (*self.metrics.history.lock(), self.settings());
+        let (server, mut findings) = (config.server_id, Vec::new());
         let mut add = |is_problem, name, text| {
             findings.push(Finding {
                 is_problem,
@@ -41,10 +41,10 @@ impl Services {
             add(false, "archive-failing", text.to_owned());
         }
         for (left, wanted, name, key) in [
-            (status.shortened, extra.history, "history", "historyHours"),
+            (status.shortened, config.history, "history", "historyHours"),
             (
                 status.archive_shortened,
-                extra.archive_retention,
+                config.archive_retention,
                 "archive",
                 "archiveHours",
             ),

@@ -13,7 +13,7 @@ use quorate_protocol::{Id, Zxid};
 use tokio::sync::{Mutex, mpsc};
 
 use super::memory::{Backstop, MemoryBudget};
-use crate::config::ExtraConfig;
+use crate::config::{ExtraConfig, Settings};
 use crate::system::network::Stream;
 use crate::traffic::Traffic;
 
@@ -31,6 +31,7 @@ type Arrival = (Stream, SocketAddr, Vec<Id>);
 pub struct Inside {
     sender: mpsc::Sender<Arrival>,
     receiver: Mutex<mpsc::Receiver<Arrival>>,
+    pub(super) settings: Settings,
     pub(super) extra_config: ExtraConfig,
     pub(super) traffic: Arc<Traffic>,
     /// The last change of the limits that are in force.
@@ -41,22 +42,23 @@ pub struct Inside {
 
 impl Default for Inside {
     fn default() -> Self {
-        Self::new(ExtraConfig::default())
+        Self::new(Settings::default())
     }
 }
 
 impl Inside {
-    pub(crate) fn new(extra_config: ExtraConfig) -> Self {
+    pub(crate) fn new(settings: Settings) -> Self {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
         let receiver = Mutex::new(receiver);
         Self {
             sender,
             receiver,
-            traffic: Traffic::new(extra_config.bulk_writes_min),
+            traffic: Traffic::new(settings.bulk_writes_min),
             limits_zxid: parking_lot::Mutex::default(),
             memory_budget: OnceLock::new(),
             backstop: Backstop::default(),
-            extra_config,
+            extra_config: ExtraConfig::from_settings(&settings),
+            settings,
         }
     }
 

@@ -97,7 +97,7 @@ impl Services {
 
     /// How much of `etcd.quotaBytes` the store uses.
     pub fn kv_quota_used_bytes(&self, store: &Store) -> u64 {
-        match self.extra_config().etcd.quota_like_etcd {
+        match self.settings().etcd.quota_like_etcd {
             true => store.bytes_in_etcd(),
             false => store.bytes(),
         }
@@ -292,7 +292,10 @@ impl Services {
 
     /// Opens the store as soon as all members know it, and has it say that this server's API is at `port`. Cancel safe.
     pub async fn open_kv(&self, port: u16) {
-        let (server, url) = (u64::from(self.config.server_id), self.config.etcd_url(port));
+        let (server, url) = (
+            u64::from(self.config.server_id),
+            self.settings().etcd_url(port),
+        );
         self.consensus.ready().await;
         loop {
             let request = match self.inspect_kv(|store| store.url_of(server) == Some(&url)) {
@@ -328,7 +331,7 @@ impl Services {
     /// first needs one. Cancel safe.
     pub async fn prepare_large_kv_transactions(&self) {
         const RETRY: Duration = Duration::from_secs(1);
-        if self.extra_config().etcd.txn_ops_max > TXN_OPS_OF_ALL_RELEASES {
+        if self.settings().etcd.txn_ops_max > TXN_OPS_OF_ALL_RELEASES {
             while !matches!(
                 timeout(PATIENCE, self.enable_extended_requests()).await,
                 Ok(Ok(()))
@@ -340,8 +343,8 @@ impl Services {
 
     /// Complements the warnings about the configuration, which cannot know whether etcd authentication is enabled.
     fn warn_of_open_zookeeper_port(&self) {
-        let is_open = self.extra_config().zookeeper_port_enabled
-            && !self.config.authenticates_zookeeper_clients();
+        let is_open = self.settings().zookeeper_port_enabled
+            && !self.settings().authenticates_zookeeper_clients();
         if is_open && self.inspect_kv(|store| store.auth().is_enabled()) == Ok(true) {
             tracing::warn!(
                 "etcd clients must authenticate, but the ZooKeeper port accepts anonymous clients: set \

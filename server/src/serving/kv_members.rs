@@ -157,7 +157,7 @@ impl Services {
     ///
     /// [`KvError`]: the store is not open, or this server is out of service.
     pub fn kv_members(&self) -> Result<Vec<KvMember>, KvError> {
-        let options = &self.extra_config().etcd;
+        let options = &self.settings().etcd;
         if options.name.is_some() || options.reconfig_enabled {
             let (members, _) = self.consensus.cluster.configured_members();
             let members: Vec<Member> = members.members().cloned().collect();
@@ -218,7 +218,7 @@ impl Services {
         address: IpAddr,
         change: &MemberChange,
     ) -> Result<(u64, Vec<KvMember>), MemberError> {
-        if !self.extra_config().etcd.reconfig_enabled {
+        if !self.settings().etcd.reconfig_enabled {
             return Err(MemberError::Disabled);
         }
         self.catch_up_kv().await?;
@@ -324,7 +324,7 @@ impl Services {
     /// Resolves when this server accepts writes, is listed with its name, and has the vote that it was added with. Cancel safe.
     #[doc(hidden)]
     pub async fn until_kv_member_is_ready(&self) {
-        let (id, name) = (self.config.server_id, &self.extra_config().etcd.name);
+        let (id, name) = (self.config.server_id, &self.settings().etcd.name);
         let is_listed = |store: &Store| {
             store.check_served().is_ok() && store.note(Note::Name(id)) == name.as_deref()
         };
@@ -343,7 +343,7 @@ impl Services {
 
     /// Returns true if nothing is left to do.
     async fn take_next_member_step(&self) -> Result<bool, MemberError> {
-        let (id, options) = (self.config.server_id, &self.extra_config().etcd);
+        let (id, options) = (self.config.server_id, &self.settings().etcd);
         let (is_named, awaits_vote) = self.inspect_kv(|store| {
             (
                 store.note(Note::Name(id)) == options.name.as_deref(),

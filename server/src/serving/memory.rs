@@ -15,7 +15,7 @@ use quorate_state::State;
 pub(crate) use self::backstop::Backstop;
 pub use self::backstop::{LowMemory, MemoryClaim};
 use super::services::Services;
-use crate::config::{Config, ExtraConfig};
+use crate::config::Settings;
 use crate::metrics::process;
 use crate::replica::CONTENDER_BYTES;
 use crate::system::log_limit::LogLimit;
@@ -58,12 +58,12 @@ pub(crate) struct MemoryShortage {
 
 impl MemoryBudget {
     /// Reads the memory limit from the operating system.
-    pub(crate) fn of(config: &Config, extra: &ExtraConfig) -> Self {
-        Self::within(process::usable_memory_bytes(), config, extra)
+    pub(crate) fn of(config: &Settings) -> Self {
+        Self::within(process::usable_memory_bytes(), config)
     }
 
-    fn within(limit: u64, config: &Config, extra: &ExtraConfig) -> Self {
-        let total = extra.memory_budget_bytes.unwrap_or(limit / 2);
+    fn within(limit: u64, config: &Settings) -> Self {
+        let total = config.memory_budget_bytes.unwrap_or(limit / 2);
         let proposals = config.request_bytes_outstanding_max.min(total / 4).max(1);
         let responses = RESPONSES_BYTES.max(config.outbox_bytes_max.saturating_mul(2));
         Self {
@@ -108,7 +108,7 @@ pub(crate) fn in_memory(bytes: u64) -> usize {
 
 impl Services {
     pub(crate) fn memory_budget(&self) -> MemoryBudget {
-        let of = || MemoryBudget::of(&self.config, self.extra_config());
+        let of = || MemoryBudget::of(self.settings());
         *self.inside.memory_budget.get_or_init(of)
     }
 
@@ -167,13 +167,10 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn budget(limit: u64, setting: Option<u64>) -> MemoryBudget {
-        let mut config = Config::load(None, &[]).unwrap().0;
+        let mut config = Settings::load(None, &[]).unwrap().0;
         config.etcd.address = Some("127.0.0.1:2379".parse().unwrap());
-        let extra = ExtraConfig {
-            memory_budget_bytes: setting,
-            ..ExtraConfig::default()
-        };
-        MemoryBudget::within(limit, &config, &extra)
+        config.memory_budget_bytes = setting;
+        MemoryBudget::within(limit, &config)
     }
 
     #[test]

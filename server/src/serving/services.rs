@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicI64;
 
 use parking_lot::Mutex;
 
-use crate::config::{Config, ExtraConfig};
+use crate::config::{Config, ExtraConfig, Settings};
 use crate::consensus::Consensus;
 use crate::metrics::Metrics;
 use crate::replica::Replica;
@@ -69,6 +69,10 @@ impl Services {
     /// The settings that [`Services::config`] has no field for.
     pub fn extra_config(&self) -> &ExtraConfig {
         &self.inside.extra_config
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.inside.settings
     }
 
     pub(crate) fn traffic(&self) -> &Arc<Traffic> {

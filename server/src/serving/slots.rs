@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::config::Config;
+use crate::config::Settings;
 use crate::system::log_limit::LogLimit;
 
 /// Of the file descriptors a process may have, these are left to the log, snapshots and the rest: a
@@ -33,7 +33,7 @@ fn connections_possible() -> u64 {
 }
 
 impl ConnectionSlots {
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Settings) -> Self {
         let max = config
             .connections_max
             .map_or(u64::MAX, |max| max.get().into());

@@ -14,3 +14,4 @@ pub(crate) mod summary;
 pub mod tasks;
 pub mod threads;
 pub(crate) mod times;
+pub(crate) mod view_slot;

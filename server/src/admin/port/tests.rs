@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use super::*;
 use crate::Server;
 use crate::admin::access::ACCESS_FILE;
+use crate::config::Config;
 
 /// What has been answered.
 #[derive(Debug)]

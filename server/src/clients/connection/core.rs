@@ -21,7 +21,7 @@ use crate::admin::four_letter::Word;
 use crate::clients::dispatch::{Route, route};
 use crate::clients::entry_points::{Needs, entry_point};
 use crate::clients::greeting::{self, Greeting, HANDSHAKE_BYTES_MAX};
-use crate::clients::settings::Settings;
+use crate::clients::settings::ConnectionSettings;
 use crate::replica::budget::LONG_REQUEST_BYTES;
 use crate::replica::outbox::{Disconnect, LocalReply, LocalRequest};
 use crate::security::authentication::sasl::{Exchange, SaslError};
@@ -132,7 +132,7 @@ enum Phase {
 
 #[derive(Debug)]
 pub(super) struct Core {
-    settings: Arc<Settings>,
+    settings: Arc<ConnectionSettings>,
     codec: FrameCodec,
     phase: Phase,
     /// What the client has proved; later requests carry it.
@@ -150,7 +150,7 @@ pub(super) struct Core {
 }
 
 impl Core {
-    pub(super) fn new(settings: Arc<Settings>, identities: Arc<[Id]>) -> Self {
+    pub(super) fn new(settings: Arc<ConnectionSettings>, identities: Arc<[Id]>) -> Self {
         Self {
             codec: FrameCodec::new(HANDSHAKE_BYTES_MAX.min(settings.frame_bytes_max)),
             settings,

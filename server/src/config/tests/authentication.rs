@@ -23,7 +23,7 @@ fn with_jaas(text: &str, lines: &str) -> Files {
     files
 }
 
-fn users(config: &Config) -> Vec<(&str, &str)> {
+fn users(config: &Settings) -> Vec<(&str, &str)> {
     let users = config.authentication.sasl_users.as_deref().unwrap();
     users
         .iter()
@@ -76,15 +76,15 @@ fn kerberos_satisfies_required_sasl_and_its_mistakes_stop_startup() {
     };
     for principal in ["z", "z@R", "*"] {
         let good = files("keytab", principal, "sessionRequireClientSASLAuth=true");
-        let (full, warnings) = good.load_full().unwrap();
-        assert!(warnings.is_empty() && full.config.authentication.sasl_enabled);
-        assert!(full.extra.kerberos.unwrap().could_authenticate("alice@R"));
+        let (config, warnings) = good.load().unwrap();
+        assert!(warnings.is_empty() && config.authentication.sasl_enabled);
+        assert!(config.kerberos.unwrap().could_authenticate("alice@R"));
     }
     has(&files("absent", "z", "").error(), "absent");
     names(&files("keytab", "y", "").error(), &["y@R", "z@R"]);
     let rule = files("keytab", "z", "security.auth_to_local=RULE:[1");
     has(&rule.error(), "security.auth_to_local");
-    let outcome = |line| format!("{:?}", files("keytab", "z", line).load_full());
+    let outcome = |line| format!("{:?}", files("keytab", "z", line).load());
     for (line, says) in outcomes::KERBEROS_OUTCOMES {
         has(&outcome(line), says);
         assert!(!outcome("").contains(says), "{line}");
@@ -105,7 +105,7 @@ fn the_file_may_be_named_as_java_has_it() {
         format!("file://{path}"),
     ] {
         let named = flag("java.security.auth.login.config", "-D", &written);
-        let (config, _) = Config::load(Some(&files.path("zoo.cfg")), &[named]).unwrap();
+        let (config, _) = Settings::load(Some(&files.path("zoo.cfg")), &[named]).unwrap();
         assert_eq!(users(&config), [("a", "b")], "{written}");
     }
 }

@@ -41,7 +41,7 @@ fn a_port_that_is_less_protected_than_the_other_causes_a_warning() {
         ("clientPort=1 client.portUnification=true", "etcdPort=3 etcd.tls=true", &["etcd.tls"]),
     ];
     for (zookeeper, etcd, expected) in cases {
-        let (_, warnings) = file(&format!("{zookeeper} {etcd}")).load_full().unwrap();
+        let (_, warnings) = file(&format!("{zookeeper} {etcd}")).load().unwrap();
         let keys: Vec<String> = warnings.into_iter().map(|it| key_of(it.place)).collect();
         assert_eq!(keys, expected, "{zookeeper} {etcd}");
     }
@@ -49,7 +49,7 @@ fn a_port_that_is_less_protected_than_the_other_causes_a_warning() {
 
 #[test]
 fn both_ports_cannot_be_off() {
-    match file("quorate.zookeeperPortEnabled=false").load_full() {
+    match file("quorate.zookeeperPortEnabled=false").load() {
         Err(ConfigError::Invalid { place, .. }) => {
             assert_eq!(key_of(place), "quorate.zookeeperPortEnabled");
         }

@@ -12,8 +12,8 @@ fn help(key: &str) -> String {
 fn help_shows_the_defaults_that_the_server_uses() {
     let help = help("maxClientCnxns");
     for lines in ["", "etcdPort=2379\n"] {
-        let (full, _) = Files::with(lines).load_full().unwrap();
-        let limit = full.config.connections_per_address_max.unwrap();
+        let (config, _) = Files::with(lines).load().unwrap();
+        let limit = config.connections_per_address_max.unwrap();
         assert!(help.contains(&format!(" {limit}")), "{limit} in {help}");
     }
     assert!(help.contains("--etcd-port"), "{help}");

@@ -85,13 +85,9 @@ fn a_line_with_the_default_changes_nothing() {
         {
             let text = fs::read_to_string(without.path("zoo.cfg")).unwrap();
             without.write("one.cfg", format!("{text}{key}={default}\n").as_bytes());
-            let (with, _) = FullConfig::load(Some(&without.path("one.cfg")), &[]).unwrap();
-            let (plain, _) = without.load_full().unwrap();
-            assert_eq!(
-                (with.config, with.extra),
-                (plain.config, plain.extra),
-                "{key}={default}"
-            );
+            let (with, _) = Settings::load(Some(&without.path("one.cfg")), &[]).unwrap();
+            let (plain, _) = without.load().unwrap();
+            assert_eq!(with, plain, "{key}={default}");
         }
     }
 }

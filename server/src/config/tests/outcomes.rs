@@ -22,10 +22,10 @@ metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetr
 ";
 
 /// A line, and what the outcome then says once more than without it.
-const OUTCOMES: &str = r#"
+pub(super) const OUTCOMES: &str = r#"
 dataDir=/d => data_dir: "/d"
 quorate.zookeeperPortEnabled=false => zookeeper_port_enabled: false
-admin.allowedHosts=a.example, b => admin_allowed_hosts: ["a.example", "b"]
+admin.allowedHosts=a.example, b => allowed_hosts: ["a.example", "b"]
 dataLogDir=/l => log_dir: "/l"
 datadir.autocreate=false => data_dir_autocreate: false
 db.autocreate=false => db_autocreate: false
@@ -55,7 +55,7 @@ etcd.tls=true => tls: true
 etcd.quotaBytes=77 => quota_bytes: 77
 etcd.quotaLikeEtcd=true => quota_like_etcd: true
 quorate.memoryBudgetBytes=77 => memory_budget_bytes: Some(77)
-quorate.adminKeyOnly=true => admin_key_only: true
+quorate.adminKeyOnly=true => is_key_only: true
 quorate.backupHistory=true => backup_history: true
 quorate.historyHours=2 => history: 7200s
 quorate.archiveDir=/a => archive_dir: Some("/a")
@@ -123,7 +123,7 @@ ssl.[quorum.]context.supplier.class=a.B => NotSupported
 ssl.[quorum.]allowReverseDnsLookup=true => NoEffect
 ssl.sslProvider=OPENSSL => NoEffect
 fips-mode=true => NoEffect
-admin.enableServer=false => AdminConfig { address: None
+admin.enableServer=false => AdminSettings { address: None
 admin.serverAddress=0.0.0.0 => address: Some(0.0.0.0:8080)
 admin.serverPort=9990 => address: Some(127.0.0.1:9990)
 admin.commandURL=/zk/ => command_url: "/zk"
@@ -219,12 +219,7 @@ pub(super) const KERBEROS_OUTCOMES: [(&str, &str); 5] = [
 
 #[test]
 fn every_key_reaches_its_field() {
-    let outcome = |line: &str| {
-        format!(
-            "{:?}",
-            Files::with(&format!("{ALL_ON}{line}\n")).load_full()
-        )
-    };
+    let outcome = |line: &str| format!("{:?}", Files::with(&format!("{ALL_ON}{line}\n")).load());
     let before = outcome("");
     let key_of = |line: &str| line.split('=').next().unwrap().to_owned();
     let mut tried = HashSet::from(KERBEROS_OUTCOMES.map(|(line, _)| key_of(line)));

@@ -3,8 +3,8 @@
 use super::*;
 
 fn placement(lines: &str, server: u8) -> (Option<String>, u8) {
-    let (full, _) = Files::with(lines).load_full().unwrap();
-    let placement = full.extra.placements.of(server);
+    let (config, _) = Files::with(lines).load().unwrap();
+    let placement = config.placements.of(server);
     (placement.zone, placement.leader_priority)
 }
 

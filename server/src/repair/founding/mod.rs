@@ -19,13 +19,14 @@ use quorate_protocol::Zxid;
 
 pub use self::beginning::{begin, first_state};
 pub(crate) use self::beginning::{continue_state, write_first_snapshot, write_snapshot};
-pub use self::first_start::{BootstrapError, has_data, write_bootstrap_marker};
+pub use self::first_start::BootstrapError;
 pub use self::force::{force_new_ensemble, is_prepared};
 pub(crate) use self::renewal::begin_with;
 pub use self::renewal::{
     End, Holdings, Legacy, MemberSummary, RenewError, Renewed, StoreSummary, Terms, renew,
 };
 pub use self::undecodable::{LeftOut, OnUndecodable};
+pub use crate::compat::configured::{has_data, write_bootstrap_marker};
 
 /// 2025-01-01T00:00:00Z, in milliseconds since 1970.
 const EPOCH_MS: i64 = 1_735_689_600_000;

@@ -19,7 +19,8 @@ use super::disk::TEMPORARY_SUFFIX;
 use super::replay;
 pub use super::sasl_acls::SaslAcls;
 use super::{Folders, ZxidBase};
-use crate::config::{Config, FullConfig};
+pub use crate::compat::configured::check_against;
+use crate::config::Settings;
 use crate::consensus::log_store::to_entry_id;
 use crate::consensus::snapshot_io;
 use crate::repair::{etcd_takeover, takeover};
@@ -218,16 +219,12 @@ pub fn check(folders: &Folders) -> Result<Report, StorageError> {
 }
 
 /// Runs [`check`], and compares the `sasl` ACLs in the data with the users that `config` lets log in.
-///
-/// # Errors
-///
-/// As for [`check`].
-pub fn check_against(
+pub(crate) fn check_with_acls(
     folders: &Folders,
-    config: &FullConfig,
+    config: &Settings,
 ) -> Result<(Report, SaslAcls), StorageError> {
     let mut acls = SaslAcls::default();
-    let report = check_and_inspect(folders, Some(&config.config), &mut |state| {
+    let report = check_and_inspect(folders, Some(config), &mut |state| {
         acls = SaslAcls::of(state, config);
     })?;
     Ok((report, acls))
@@ -238,7 +235,7 @@ type Inspect<'a> = &'a mut dyn FnMut(&State);
 
 fn check_and_inspect(
     folders: &Folders,
-    config: Option<&Config>,
+    config: Option<&Settings>,
     inspect: Inspect<'_>,
 ) -> Result<Report, StorageError> {
     let mut report = Report {
@@ -297,7 +294,7 @@ fn check_and_inspect(
     Ok(report)
 }
 
-fn check_etcds(folders: &Folders, config: Option<&Config>, report: &mut Report) {
+fn check_etcds(folders: &Folders, config: Option<&Settings>, report: &mut Report) {
     match etcd_takeover::preview(folders.data(), folders.log(), config) {
         Ok(None) => {}
         Ok(Some(note)) => {

@@ -16,7 +16,8 @@ use crate::cluster::MemberRules;
 use crate::cluster::formation::FormationError;
 use crate::cluster::rules::ownership::{LoneStart, lone_start};
 use crate::cluster::server_lines::known_addresses;
-use crate::config::{Config, FullConfig, Override};
+pub use crate::compat::configured::check_with;
+use crate::config::{Override, Settings};
 use crate::repair::founding::Legacy;
 use crate::repair::founding::first_start::{check_data, check_folders, has_data};
 use crate::security::tls::ServerTls;
@@ -38,32 +39,32 @@ pub struct Verdict {
 
 /// Looks at a `zoo.cfg`, and at what it names.
 pub fn check(file: &Path) -> Verdict {
-    check_with(file, &[]).0
+    examine(file, &[]).0
 }
 
-/// Runs [`check`] with the flags and variables of a server. Also returns the configuration, if it could be loaded.
-pub fn check_with(file: &Path, overrides: &[Override]) -> (Verdict, Option<FullConfig>) {
+/// Runs [`check`] with the flags and variables of a server. Also returns the settings, if they could be loaded.
+pub(crate) fn examine(file: &Path, overrides: &[Override]) -> (Verdict, Option<Settings>) {
     let mut verdict = Verdict {
         file: file.to_owned(),
         error: None,
         warnings: Vec::new(),
     };
-    let full = match FullConfig::load(Some(file), overrides) {
-        Ok((full, warnings)) => {
+    let settings = match Settings::load(Some(file), overrides) {
+        Ok((settings, warnings)) => {
             verdict.warnings = warnings.iter().map(ToString::to_string).collect();
-            full
+            settings
         }
         Err(error) => {
             verdict.error = Some(error.to_string());
             return (verdict, None);
         }
     };
-    let FullConfig { config, extra, .. } = &full;
+    let config = &settings;
     let addresses = addresses_of_names(config);
     verdict.warnings.extend(unknown_names(config, &addresses));
-    let ports = ports(config, extra.zookeeper_port_enabled, &addresses);
+    let ports = ports(config, &addresses);
     let mut errors = Vec::new();
-    if let Err(error) = ServerTls::load(config, extra, &known_addresses(config)) {
+    if let Err(error) = ServerTls::load(config, &known_addresses(config)) {
         errors.push(error.to_string());
     }
     if let Err(error) = check_folders(config) {
@@ -90,14 +91,14 @@ pub fn check_with(file: &Path, overrides: &[Override]) -> (Verdict, Option<FullC
             "quorate.backupDir: {folder} is not a directory, so scheduled backups would fail: create it"
         ));
     }
-    if let Some(archive) = &extra.archive_dir {
+    if let Some(archive) = &config.archive_dir {
         verdict.warnings.extend(misplaced_archive(config, archive));
     }
     verdict.error = errors.into_iter().next();
-    (verdict, Some(full))
+    (verdict, Some(settings))
 }
 
-fn misplaced_archive(config: &Config, archive: &Path) -> Option<String> {
+fn misplaced_archive(config: &Settings, archive: &Path) -> Option<String> {
     let name = archive.display();
     if !archive.is_dir() {
         return Some(format!(
@@ -123,7 +124,7 @@ fn misplaced_archive(config: &Config, archive: &Path) -> Option<String> {
 }
 
 /// Directories that the server could not create, because a file is in the way.
-fn blocked_directories(config: &Config) -> impl Iterator<Item = String> {
+fn blocked_directories(config: &Settings) -> impl Iterator<Item = String> {
     let audit = config.authentication.audit.as_ref();
     let audit = audit.and_then(|audit| audit.file.as_deref()?.parent());
     let directories = [
@@ -140,8 +141,8 @@ fn blocked_directories(config: &Config) -> impl Iterator<Item = String> {
 }
 
 /// The error of a server that lists only itself, has data of a larger ensemble, and may not run standalone with them.
-fn refused_lone_start(config: &Config) -> Option<FormationError> {
-    let rules = MemberRules::of(config);
+fn refused_lone_start(config: &Settings) -> Option<FormationError> {
+    let rules = MemberRules::new(config);
     let lone_start = lone_start(config.this_member().is_some(), !config.db_autocreate);
     if lone_start == LoneStart::Fork
         || config.members.len() > 1
@@ -173,25 +174,21 @@ struct Port {
     is_needed: bool,
 }
 
-fn ports(
-    config: &Config,
-    has_zookeeper_port: bool,
-    names: &BTreeMap<String, Vec<IpAddr>>,
-) -> Vec<Port> {
+fn ports(config: &Settings, names: &BTreeMap<String, Vec<IpAddr>>) -> Vec<Port> {
     let port = |key: &str, address, is_needed| Port {
         key: key.to_owned(),
         address,
         is_needed,
     };
     let mut ports = Vec::new();
-    if has_zookeeper_port && !config.tls.secure_clients_only {
+    if config.zookeeper_port_enabled && !config.tls.secure_clients_only {
         ports.push(port("clientPort", config.client_address, true));
     }
     let secure = config.tls.secure_client_address;
     let others = [
         (
             "secureClientPort",
-            secure.filter(|_| has_zookeeper_port),
+            secure.filter(|_| config.zookeeper_port_enabled),
             true,
         ),
         ("etcdPort", config.etcd.address, true),
@@ -248,7 +245,7 @@ fn not_ours(port: &Port) -> Option<(bool, String)> {
 }
 
 /// All names in `server.N` lines, with what they stand for as far as that is found out in time.
-fn addresses_of_names(config: &Config) -> BTreeMap<String, Vec<IpAddr>> {
+fn addresses_of_names(config: &Settings) -> BTreeMap<String, Vec<IpAddr>> {
     let addresses = config.members.iter().flat_map(|member| &member.addresses);
     let mut names: BTreeMap<String, Vec<IpAddr>> = addresses
         .map(|address| (address.host.clone(), Vec::new()))
@@ -273,7 +270,7 @@ fn addresses_of_names(config: &Config) -> BTreeMap<String, Vec<IpAddr>> {
     names
 }
 
-fn unknown_names(config: &Config, names: &BTreeMap<String, Vec<IpAddr>>) -> Vec<String> {
+fn unknown_names(config: &Settings, names: &BTreeMap<String, Vec<IpAddr>>) -> Vec<String> {
     let members = config.members.iter();
     let hosts = members.flat_map(|member| {
         let hosts = member.addresses.iter().map(|address| &address.host);

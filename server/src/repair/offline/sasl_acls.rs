@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use quorate_protocol::{Acl, Id, Perms};
 use quorate_state::State;
 
-use crate::config::FullConfig;
+use crate::config::Settings;
 
 /// Further users are only counted.
 const USERS_SHOWN_MAX: usize = 5;
@@ -52,9 +52,9 @@ impl Affected {
 }
 
 impl SaslAcls {
-    pub(super) fn of(state: &State, full: &FullConfig) -> Self {
-        let passwords = full.config.authentication.sasl_users.as_deref();
-        let kerberos = full.extra.kerberos.as_ref();
+    pub(super) fn of(state: &State, config: &Settings) -> Self {
+        let passwords = config.authentication.sasl_users.as_deref();
+        let kerberos = config.kerberos.as_ref();
         let can_log_in = |user: &str| {
             (passwords.into_iter().flatten()).any(|(name, _)| name == user)
                 || kerberos.is_some_and(|kerberos| kerberos.could_authenticate(user))

@@ -27,7 +27,7 @@ use quorate_protocol::Zxid;
 pub(crate) use commands::Draft;
 pub use record::{Outcome, Record};
 
-use crate::config::{AuditConfig, Config};
+use crate::config::{AuditConfig, Settings};
 use crate::system::clock::Clock;
 use files::{Batch, Files};
 
@@ -104,12 +104,8 @@ impl fmt::Debug for AuditLog {
 }
 
 impl AuditLog {
-    /// Opens the log that the configuration asks for.
-    ///
-    /// # Errors
-    ///
-    /// [`AuditError`]: nothing could be written to it.
-    pub fn open(config: &Config, clock: &Arc<dyn Clock>) -> Result<Self, AuditError> {
+    /// Opens the audit log, if it is enabled.
+    pub(crate) fn new(config: &Settings, clock: &Arc<dyn Clock>) -> Result<Self, AuditError> {
         let Some(audit) = &config.authentication.audit else {
             return Ok(Self::default());
         };

@@ -21,7 +21,7 @@ use sha2::Digest as _;
 use subtle::ConstantTimeEq as _;
 
 pub use crate::config::jaas;
-use crate::config::{Config, DigestAlgorithm, Secret};
+use crate::config::{DigestAlgorithm, Secret, Settings};
 use sasl::Users;
 
 /// The rules of one server.
@@ -60,7 +60,7 @@ pub enum Refused {
 
 impl Authentication {
     /// `seed` must be unpredictable.
-    pub fn new(config: &Config, seed: &[u8; 32]) -> Self {
+    pub(crate) fn of(config: &Settings, seed: &[u8; 32]) -> Self {
         let rules = &config.authentication;
         let users = rules.sasl_users.clone();
         Self {

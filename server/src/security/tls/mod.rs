@@ -9,7 +9,7 @@ mod expiry;
 mod own;
 mod peers;
 mod ports;
-mod probe;
+pub(crate) mod probe;
 mod revocation;
 mod store;
 #[cfg(test)]
@@ -37,17 +37,19 @@ pub(crate) use self::own::Addresses;
 use self::own::Own;
 pub use self::peers::PeerTls;
 pub use self::ports::ServerTls;
-pub use self::probe::ask;
 use self::store::{Files, Shown};
 pub use self::watch::follow;
-use crate::config::{ClientAuth, Store, TlsOptions, TlsPort, TlsSettings};
+pub use crate::compat::configured::ask;
+use crate::config::{ClientAuth, Store, TlsPort, TlsPortSettings};
 use crate::system::clock::{Clock as _, SystemClock};
 pub(crate) use crate::system::network::host_of;
+use crate::system::view_slot::ViewSlot;
 
 /// What TLS needs at one kind of port: our certificate, whom we trust, how strict we are. Reloadable.
 pub struct Credentials {
-    settings: TlsSettings,
-    options: TlsOptions,
+    pub(crate) settings: TlsPortSettings,
+    /// What [`Credentials::settings`] returns.
+    pub(crate) settings_view: ViewSlot,
     /// Shared by every [`InForce`], so that a revocation applies even if the other files cannot be reloaded.
     restrictions: Arc<Restrictions>,
     in_force: Mutex<InForce>,
@@ -78,34 +80,22 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// Reads the files.
-    ///
-    /// A certificate that has expired, or that others refuse for another reason, is no error here: the server is
-    /// better there, for those that do not ask, and takes the next one by itself. The log says so.
-    ///
-    /// # Errors
-    ///
-    /// [`TlsError`], with the key, the file and what to do.
-    pub fn load(settings: &TlsSettings) -> Result<Self, TlsError> {
-        Self::load_at(settings, &TlsOptions::default(), Vec::new())
-    }
-
-    /// The same for a server that others look for at `addresses`, each a `host:port`.
+    /// Reads the files, for a server that its peers reach at `addresses`, each a `host:port`. An expired or otherwise
+    /// unacceptable certificate causes only a warning.
     pub(crate) fn load_at(
-        settings: &TlsSettings,
-        options: &TlsOptions,
+        settings: &TlsPortSettings,
         addresses: Vec<String>,
     ) -> Result<Self, TlsError> {
         let restrictions = Arc::new(Restrictions::new(
-            options.allowed_common_names.clone(),
-            options.allowed_hosts.clone(),
+            settings.allowed_common_names.clone(),
+            settings.allowed_hosts.clone(),
         ));
-        revocation::load(options, settings.port, &restrictions)?;
-        let in_force = InForce::new(settings, options, &restrictions, read_files(settings)?)?;
+        revocation::load(settings, &restrictions)?;
+        let in_force = InForce::new(settings, &restrictions, read_files(settings)?)?;
         in_force.warn(settings);
         let credentials = Self {
             settings: settings.clone(),
-            options: options.clone(),
+            settings_view: ViewSlot::default(),
             restrictions,
             in_force: Mutex::new(in_force),
             addresses: Mutex::new(Box::new(move || addresses.clone())),
@@ -137,7 +127,7 @@ impl Credentials {
     ///
     /// [`TlsError`]; the old ones stay in use.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        let revoked = revocation::load(&self.options, self.settings.port, &self.restrictions);
+        let revoked = revocation::load(&self.settings, &self.restrictions);
         let stores = self.reload_stores();
         Ok(revoked? | stores?)
     }
@@ -151,7 +141,7 @@ impl Credentials {
                 return Ok(false);
             }
         }
-        let next = InForce::new(&self.settings, &self.options, &self.restrictions, files)?;
+        let next = InForce::new(&self.settings, &self.restrictions, files)?;
         let addresses = self.addresses.lock()();
         let mut in_force = self.in_force.lock();
         let fault = |it: &InForce| it.fault(&self.settings, &addresses);
@@ -187,11 +177,6 @@ impl Credentials {
         let fault = fault.or_else(|| in_force.lives.warning(now()))?;
         Some(store_error(&self.settings, Role::KeyStore, fault))
     }
-
-    /// What they were loaded by.
-    pub fn settings(&self) -> &TlsSettings {
-        &self.settings
-    }
 }
 
 /// Whether a certificate is for a host, by name or address: for those that connect, whose name is known from
@@ -202,8 +187,7 @@ pub fn is_for_host(certificate: &CertificateDer<'_>, host: &str) -> bool {
 
 impl InForce {
     fn new(
-        settings: &TlsSettings,
-        options: &TlsOptions,
+        settings: &TlsPortSettings,
         restrictions: &Arc<Restrictions>,
         (key_store, trust_store): (Files, Option<Files>),
     ) -> Result<Self, TlsError> {
@@ -222,7 +206,7 @@ impl InForce {
             None => Vec::new(),
         };
         let own = Own::new(identity.cert[0].clone(), &trusted);
-        let trust = match options.is_unauthenticated {
+        let trust = match settings.is_unauthenticated {
             true => Trust::unauthenticated(),
             false => Trust::new(trusted, not_safe(settings)),
         };
@@ -257,13 +241,13 @@ impl InForce {
     }
 
     /// Why others refuse what is shown to them.
-    fn fault(&self, settings: &TlsSettings, addresses: &[String]) -> Option<StoreFault> {
+    fn fault(&self, settings: &TlsPortSettings, addresses: &[String]) -> Option<StoreFault> {
         let expired = self.lives.fault(now());
         expired.or_else(|| self.own.fault(settings, addresses))
     }
 
     /// Says what works, and should not stay so.
-    fn warn(&self, settings: &TlsSettings) {
+    fn warn(&self, settings: &TlsPortSettings) {
         if self.own.is_taken_for_an_authority(settings) {
             let fault = store_error(settings, Role::TrustStore, StoreFault::NothingTrusted);
             tracing::warn!("{fault}");
@@ -283,7 +267,7 @@ fn now() -> i64 {
     SystemClock::new().wall_ms() / 1000
 }
 
-fn not_safe(settings: &TlsSettings) -> Unsafe {
+fn not_safe(settings: &TlsPortSettings) -> Unsafe {
     match (settings.takes_unsafe_certificates, settings.port) {
         (true, _) => Unsafe::Believed,
         (false, TlsPort::Client) => Unsafe::Refused {
@@ -295,7 +279,7 @@ fn not_safe(settings: &TlsSettings) -> Unsafe {
     }
 }
 
-fn read_files(settings: &TlsSettings) -> Result<(Files, Option<Files>), TlsError> {
+fn read_files(settings: &TlsPortSettings) -> Result<(Files, Option<Files>), TlsError> {
     let read = |role, store: &Store| {
         Files::read(store, role).map_err(|fault| store_error(settings, role, fault))
     };
@@ -307,7 +291,7 @@ fn read_files(settings: &TlsSettings) -> Result<(Files, Option<Files>), TlsError
     ))
 }
 
-fn store_error(settings: &TlsSettings, role: Role, fault: StoreFault) -> TlsError {
+fn store_error(settings: &TlsPortSettings, role: Role, fault: StoreFault) -> TlsError {
     let store = match role {
         Role::KeyStore => Some(&settings.key_store),
         Role::TrustStore => settings.trust_store.as_ref(),
@@ -321,7 +305,7 @@ fn store_error(settings: &TlsSettings, role: Role, fault: StoreFault) -> TlsErro
 }
 
 /// The library's cryptography, with the cipher suites that are wanted.
-fn provider(settings: &TlsSettings) -> Result<CryptoProvider, TlsError> {
+fn provider(settings: &TlsPortSettings) -> Result<CryptoProvider, TlsError> {
     let mut provider = ring::default_provider();
     // Java has no number in the names of those of TLS 1.3.
     let name = |suite: &SupportedCipherSuite| {
@@ -352,7 +336,7 @@ fn provider(settings: &TlsSettings) -> Result<CryptoProvider, TlsError> {
 }
 
 fn versions(
-    settings: &TlsSettings,
+    settings: &TlsPortSettings,
     provider: &CryptoProvider,
 ) -> Vec<&'static rustls::SupportedProtocolVersion> {
     let wanted = [(&TLS13, settings.tls13), (&TLS12, settings.tls12)];
@@ -368,7 +352,7 @@ fn versions(
 }
 
 fn acceptor(
-    settings: &TlsSettings,
+    settings: &TlsPortSettings,
     trust: &Arc<Trust>,
     shown: &Arc<SingleCertAndKey>,
     provider: &Arc<CryptoProvider>,
@@ -399,7 +383,7 @@ fn acceptor(
 }
 
 fn connector(
-    settings: &TlsSettings,
+    settings: &TlsPortSettings,
     trust: &Arc<Trust>,
     shown: &Arc<SingleCertAndKey>,
     provider: &Arc<CryptoProvider>,
@@ -415,7 +399,7 @@ fn connector(
     Ok(config)
 }
 
-fn refused(settings: &TlsSettings, source: rustls::Error) -> TlsError {
+fn refused(settings: &TlsPortSettings, source: rustls::Error) -> TlsError {
     TlsError::Refused {
         port: settings.port,
         source,

@@ -5,7 +5,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::error::StoreFault;
 use super::peers::is_for_one_of;
-use crate::config::{ClientAuth, TlsPort, TlsSettings};
+use crate::config::{ClientAuth, TlsPort, TlsPortSettings};
 use crate::system::network::host_of;
 
 /// Where others look for this server, each a `host:port`. None: nobody knows.
@@ -37,14 +37,18 @@ impl Own {
 
     /// Whether it was named as the trust store, so that clients with a certificate of their own are refused. Servers may
     /// have one together.
-    pub(super) fn is_taken_for_an_authority(&self, settings: &TlsSettings) -> bool {
+    pub(super) fn is_taken_for_an_authority(&self, settings: &TlsPortSettings) -> bool {
         self.is_alone
             && settings.port == TlsPort::Client
             && settings.client_auth != ClientAuth::None
     }
 
     /// Why others refuse it, whatever the time is. Only servers are known to ask for the host.
-    pub(super) fn fault(&self, settings: &TlsSettings, addresses: &[String]) -> Option<StoreFault> {
+    pub(super) fn fault(
+        &self,
+        settings: &TlsPortSettings,
+        addresses: &[String],
+    ) -> Option<StoreFault> {
         let certificate = Certificate::parse(&self.certificate).ok()?;
         // What nobody else has signed can only be believed by having it.
         let is_trusted = self.is_trusted || certificate.issuer == certificate.subject;

@@ -42,7 +42,7 @@ impl PeerTls {
     /// Whether `certificate` may be that of a server at one of `addresses`. Where none is known, that it is
     /// trusted has to do.
     pub(crate) fn admits(&self, certificate: &CertificateDer<'_>, addresses: &[String]) -> bool {
-        !self.credentials.settings().client_hostname_verification
+        !self.credentials.settings.client_hostname_verification
             || addresses.is_empty()
             || is_for_one_of(certificate, addresses)
     }

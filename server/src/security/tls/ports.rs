@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{Credentials, PeerTls, TlsError, follow};
-use crate::config::{Config, ExtraConfig, TlsOptions, TlsSettings};
+use crate::config::{Settings, TlsPortSettings};
 use crate::system::network::tls::PlainClients;
 use crate::system::tasks;
 
@@ -18,19 +18,15 @@ pub struct ServerTls {
 
 impl ServerTls {
     /// `addresses`: those at which the other servers look for this one.
-    pub(crate) fn load(
-        config: &Config,
-        extra: &ExtraConfig,
-        addresses: &[String],
-    ) -> Result<Self, TlsError> {
+    pub(crate) fn load(config: &Settings, addresses: &[String]) -> Result<Self, TlsError> {
         let config = &config.tls;
-        let load = |settings: &Option<TlsSettings>, options: &TlsOptions| -> Result<_, TlsError> {
+        let load = |settings: &Option<TlsPortSettings>| -> Result<_, TlsError> {
             let settings = settings.as_ref();
-            let credentials = settings
-                .map(|settings| Credentials::load_at(settings, options, addresses.to_vec()));
+            let credentials =
+                settings.map(|settings| Credentials::load_at(settings, addresses.to_vec()));
             Ok(credentials.transpose()?.map(Arc::new))
         };
-        let peers = load(&config.peers, &extra.peer_tls)?.map(|credentials| {
+        let peers = load(&config.peers)?.map(|credentials| {
             Arc::new(PeerTls {
                 credentials,
                 is_dialled: config.quorum,
@@ -41,7 +37,7 @@ impl ServerTls {
             })
         });
         Ok(Self {
-            clients: load(&config.client, &extra.client_tls)?,
+            clients: load(&config.client)?,
             peers,
         })
     }

@@ -12,21 +12,16 @@ use tokio_rustls::rustls::{self, ClientConnection, StreamOwned};
 
 use super::store::Files;
 use super::{Role, TlsError, not_safe, now, provider, refused, store_error, versions};
-use crate::config::TlsSettings;
+use crate::config::TlsPortSettings;
 
 /// Far more than a four-letter word has to say.
 const ANSWER_BYTES_MAX: u64 = 1 << 16;
 
-/// What the server at `address`, which has the settings `server`, answers before it closes the connection. `client` are the
-/// same with the files of a client, or the same. The server is believed by the certificate in its key store, too, and
-/// under any name, as `address` is on this machine.
-///
-/// # Errors
-///
-/// It cannot be reached, or one side does not believe the other: the text says why.
-pub fn ask(
-    server: &TlsSettings,
-    client: &TlsSettings,
+/// Sends `question` to the local server at `address`, which has the settings `server`, with the files of `client`. Returns
+/// what the server sends before it closes the connection.
+pub(crate) fn ask(
+    server: &TlsPortSettings,
+    client: &TlsPortSettings,
     address: SocketAddr,
     question: &str,
     patience: Duration,
@@ -53,8 +48,11 @@ pub fn ask(
     }
 }
 
-fn config(server: &TlsSettings, client: &TlsSettings) -> Result<rustls::ClientConfig, TlsError> {
-    let shown_by = |settings: &TlsSettings, purpose| {
+fn config(
+    server: &TlsPortSettings,
+    client: &TlsPortSettings,
+) -> Result<rustls::ClientConfig, TlsError> {
+    let shown_by = |settings: &TlsPortSettings, purpose| {
         let shown = Files::read(&settings.key_store, Role::KeyStore)
             .and_then(|files| files.shown(&settings.key_store, purpose, now()));
         shown.map_err(|fault| store_error(settings, Role::KeyStore, fault))

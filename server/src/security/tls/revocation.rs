@@ -6,15 +6,14 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
 use super::error::{StoreFault, TlsError};
 use super::store;
-use crate::config::{TlsOptions, TlsPort};
+use crate::config::TlsPortSettings;
 
-/// Puts the file of `options`, if any, into effect. Returns true if its lists have changed.
+/// Puts the file of `settings`, if any, into effect. Returns true if its lists have changed.
 pub(super) fn load(
-    options: &TlsOptions,
-    port: TlsPort,
+    settings: &TlsPortSettings,
     restrictions: &Restrictions,
 ) -> Result<bool, TlsError> {
-    let Some(path) = &options.crl_file else {
+    let Some(path) = &settings.crl_file else {
         return Ok(false);
     };
     let revoked = store::read(path).and_then(|(bytes, _)| parse(&bytes));
@@ -27,7 +26,10 @@ pub(super) fn load(
         let reason = format!("crlFile: {}: {reason}", path.display());
         let error = Box::<dyn std::error::Error + Send + Sync>::from(reason);
         let source = tokio_rustls::rustls::OtherError(error.into()).into();
-        TlsError::Refused { port, source }
+        TlsError::Refused {
+            port: settings.port,
+            source,
+        }
     })?;
     Ok(restrictions.set_revoked(revoked))
 }

@@ -36,11 +36,15 @@ fn store(path: impl Into<PathBuf>, password: &str) -> Store {
 }
 
 /// As without further lines.
-fn settings(key_store: Store, trust_store: Store) -> TlsSettings {
-    TlsSettings {
+fn settings(key_store: Store, trust_store: Store) -> TlsPortSettings {
+    TlsPortSettings {
         port: TlsPort::Peer,
         key_store,
         trust_store: Some(trust_store),
+        crl_file: None,
+        allowed_common_names: Vec::new(),
+        allowed_hosts: Vec::new(),
+        is_unauthenticated: false,
         tls12: true,
         tls13: true,
         cipher_suites: None,
@@ -53,9 +57,13 @@ fn settings(key_store: Store, trust_store: Store) -> TlsSettings {
     }
 }
 
+fn try_load(settings: &TlsPortSettings) -> Result<Credentials, TlsError> {
+    Credentials::load_at(settings, Vec::new())
+}
+
 /// The error of whoever could not be loaded.
-fn refusal(settings: &TlsSettings) -> String {
-    match Credentials::load(settings) {
+fn refusal(settings: &TlsPortSettings) -> String {
+    match try_load(settings) {
         Ok(_) => panic!("{settings:?} can be used"),
         Err(error) => error.to_string(),
     }
@@ -173,7 +181,7 @@ impl Folder {
         std::fs::rename(next, self.path(name)).unwrap();
     }
 
-    fn settings(&self) -> TlsSettings {
+    fn settings(&self) -> TlsPortSettings {
         settings(
             store(self.path("server.pem"), ""),
             store(self.path("ca.pem"), ""),

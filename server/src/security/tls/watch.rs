@@ -37,7 +37,7 @@ pub async fn follow(credentials: Arc<Credentials>, stop: CancellationToken) {
             () = tokio::time::sleep(INTERVAL) => {}
             () = stop.cancelled() => return,
         }
-        if !credentials.settings().reload_on_change {
+        if !credentials.settings.reload_on_change {
             continue;
         }
         let credentials = Arc::clone(&credentials);

@@ -8,7 +8,7 @@ use super::peer_port::bind_for_all;
 use super::peer_side::{PeerSide, QUIET_PERIOD};
 use super::{StartError, open_folders};
 use crate::cluster::rules::ownership::Descent;
-use crate::config::{Config, ListenAddress};
+use crate::config::{ListenAddress, Settings};
 use crate::peers::Links;
 use crate::repair::founding::{Legacy, Terms};
 use crate::repair::takeover::ZookeeperData;
@@ -18,7 +18,7 @@ use crate::storage::log::LogOptions;
 /// Makes a new ensemble of this server's data, once no other member connects any more.
 pub(crate) async fn continue_alone(
     environment: &Environment,
-    config: &Config,
+    config: &Settings,
     listen_at: &[ListenAddress],
     links: Links,
 ) -> Result<(), StartError> {

@@ -9,19 +9,19 @@ use std::path::Path;
 use rustix::fs::{Access, access};
 
 use super::StartError;
-use crate::config::{FullConfig, ListenAddress, PeerAddress};
+use crate::config::{ListenAddress, PeerAddress, Settings};
 use crate::security::tls::ServerTls;
 use crate::storage::StorageError;
 use crate::system::network::unix::PEER_PREFIX;
 
 /// Checks that the certificates load, that the addresses can be bound together, and that the directories are writable.
-pub(crate) fn check(full: &FullConfig) -> Result<(), StartError> {
-    let (config, options) = (&full.config, &full.extra.etcd);
-    ServerTls::load(config, &full.extra, &[])?;
+pub(crate) fn check(config: &Settings) -> Result<(), StartError> {
+    let options = &config.etcd;
+    ServerTls::load(config, &[])?;
     let further = options.listeners.iter().chain(&options.metrics_listeners);
     let plain = Some(config.client_address).filter(|_| !config.tls.secure_clients_only);
     let zookeeper = plain.into_iter().chain(config.tls.secure_client_address);
-    let zookeeper = zookeeper.filter(|_| full.extra.zookeeper_port_enabled);
+    let zookeeper = zookeeper.filter(|_| config.zookeeper_port_enabled);
     let mut taken = Vec::new();
     for address in further
         .map(|it| it.address)

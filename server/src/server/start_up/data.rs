@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::founding::{FirstData, Local, Seed};
 use crate::cluster::rules::origin::{Kind, Origin, Source};
-use crate::config::{Config, Role};
+use crate::config::{Role, Settings};
 use crate::consensus::snapshot_io::{self, Loaded};
 use crate::metrics::Loading;
 use crate::storage::log::{Log, LogOptions, SavedVote};
@@ -33,7 +33,7 @@ pub(crate) struct Data {
 
 impl Data {
     /// Opens the data that `dir` has.
-    pub(crate) fn open(dir: &DataDir, config: &Config) -> Result<Self, StorageError> {
+    pub(crate) fn open(dir: &DataDir, config: &Settings) -> Result<Self, StorageError> {
         let identity = dir.known_identity()?;
         let snapshots = dir.open_snapshots()?;
         let (failed, storage_failed) = watch::channel(None);
@@ -87,7 +87,7 @@ impl Data {
     }
 
     /// Returns the source of data that a command has prepared, if they are to found an ensemble of several servers.
-    fn prepared_source(&self, dir: &DataDir, config: &Config) -> Option<Source> {
+    fn prepared_source(&self, dir: &DataDir, config: &Settings) -> Option<Source> {
         let (origin, continued) = (dir.origin().and_then(Origin::from_stored), dir.continued());
         let mut voters = config
             .members
@@ -121,7 +121,7 @@ impl Data {
     pub(crate) fn is_undecided(
         &self,
         dir: &DataDir,
-        config: &Config,
+        config: &Settings,
     ) -> Result<bool, StorageError> {
         let is_chosen = dir.origin().is_some() && !self.began_alone() && !dir.joining().is_so()?;
         let has_peers = config.members.iter().any(|it| it.id != config.server_id);
@@ -133,7 +133,7 @@ impl Data {
     pub(crate) fn take_local(
         &mut self,
         dir: &DataDir,
-        config: &Config,
+        config: &Settings,
     ) -> Result<Local, StorageError> {
         let cluster = self.identity.cluster;
         Ok(match self.prepared_source(dir, config) {
@@ -164,7 +164,7 @@ impl Data {
     }
 }
 
-fn log_options(config: &Config) -> LogOptions {
+fn log_options(config: &Settings) -> LogOptions {
     LogOptions {
         segment_bytes: config.log_segment_bytes,
         ..LogOptions::default()
@@ -192,7 +192,7 @@ fn raise_term(log: &Log, loaded: &Loaded, server: u64) -> Result<(), StorageErro
 pub(crate) fn install(
     dir: &mut DataDir,
     first: &FirstData,
-    config: &Config,
+    config: &Settings,
     starts_short: bool,
     wall_ms: i64,
 ) -> Result<(), StorageError> {
@@ -220,7 +220,7 @@ pub(crate) fn begin_to_join(
     dir: &mut DataDir,
     identity: Identity,
     origin: Option<Origin>,
-    config: &Config,
+    config: &Settings,
 ) -> Result<(), StorageError> {
     // Before there are any data that the server could take for the whole log.
     dir.joining().set(true)?;

@@ -6,7 +6,7 @@
 use crate::cluster::founding::ledger::LedgerDir;
 use crate::cluster::record::MemberRecord;
 use crate::cluster::server_lines::ServerLines;
-use crate::config::Config;
+use crate::config::Settings;
 use crate::server::environment::Environment;
 use crate::storage::file::RealDisk;
 use crate::storage::{DataDir, StorageError};
@@ -14,9 +14,9 @@ use crate::storage::{DataDir, StorageError};
 /// Returns the configuration with a line for every server to contact.
 pub(super) fn to_contact(
     environment: &Environment,
-    given: &Config,
+    given: &Settings,
     record: Option<&MemberRecord>,
-) -> Result<Config, StorageError> {
+) -> Result<Settings, StorageError> {
     let mut config = given.clone();
     let disk = environment.disk.clone();
     let disk = disk.unwrap_or_else(|| std::sync::Arc::new(RealDisk));

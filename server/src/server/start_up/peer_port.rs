@@ -5,7 +5,7 @@ use std::io;
 
 use super::StartError;
 use crate::cluster::server_lines::says_this_machine;
-use crate::config::{Config, ListenAddress, Member, PeerAddress};
+use crate::config::{ListenAddress, Member, PeerAddress, Settings};
 use crate::peers::listener::BACKLOG;
 use crate::system::network::unix::{Acceptor, peer_socket};
 use crate::system::network::{Listener, Network, listen_everywhere};
@@ -14,10 +14,10 @@ use crate::system::network::{Listener, Network, listen_everywhere};
 /// use another name for it.
 pub(crate) async fn bind_for_all(
     network: &dyn Network,
-    config: &Config,
+    config: &Settings,
     given: &[ListenAddress],
 ) -> Result<Vec<Acceptor>, StartError> {
-    let everywhere = Config {
+    let everywhere = Settings {
         quorum_listen_on_all_ips: config.quorum_listen_on_all_ips
             || given.is_empty() && config.this_member().is_some_and(says_this_machine),
         ..config.clone()
@@ -32,7 +32,7 @@ pub(crate) async fn bind_for_all(
 /// machine. No listeners without either.
 pub(crate) async fn bind(
     network: &dyn Network,
-    config: &Config,
+    config: &Settings,
     given: &[ListenAddress],
 ) -> Result<Vec<Acceptor>, StartError> {
     if !given.is_empty() && !config.quorum_listen_on_all_ips {

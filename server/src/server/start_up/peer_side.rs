@@ -21,7 +21,7 @@ use crate::cluster::peer_admission::{EnsembleView, PeerAdmission};
 use crate::cluster::rules::origin::Origin;
 use crate::cluster::rules::startup::{Rollback, Successor, after_rollback, is_superseded};
 use crate::cluster::server_lines::ServerLines;
-use crate::config::{Config, EtcdOptions};
+use crate::config::Settings;
 use crate::consensus::Consensus;
 use crate::consensus::timings::leader_connects_within;
 use crate::consensus::types::PeerNode;
@@ -70,7 +70,7 @@ pub(crate) struct PeerSide {
 impl PeerSide {
     /// Begins to answer other servers on these listeners.
     pub(crate) fn new(
-        config: &Config,
+        config: &Settings,
         run: u32,
         found: &DataDir,
         zookeeper: &ZookeeperData,
@@ -118,8 +118,7 @@ impl PeerSide {
     /// Finds or founds this server's ensemble. `cluster` is the id in its data directory, or 0.
     pub(super) async fn decide(
         &self,
-        config: &Config,
-        options: &EtcdOptions,
+        config: &Settings,
         (cluster, local): (u64, Local),
         zookeeper: &ZookeeperData,
         ledger: LedgerDir,
@@ -149,7 +148,7 @@ impl PeerSide {
             let is_of_etcd = matches!(zookeeper, ZookeeperData::Etcd(_));
             let may_have_had_peers =
                 config.reconfig_enabled && self.lines.get(self.server).is_some() && !is_of_etcd;
-            if may_have_had_peers && self.may_skip_wait(config, options).await {
+            if may_have_had_peers && self.may_skip_wait(config).await {
                 self.listens_until
                     .get_or_init(|| Instant::now() + QUIET_PERIOD);
             } else if may_have_had_peers {
@@ -185,14 +184,14 @@ impl PeerSide {
         found(terms, local, ledger).await
     }
 
-    /// Returns true if the options allow a bootstrap without [`QUIET_PERIOD`], and no running leader has this address.
+    /// Returns true if the settings allow a bootstrap without [`QUIET_PERIOD`], and no running leader has this address.
     ///
     /// A bootstrap is faster than a leader's next attempt to connect, and cannot be discarded once a client has written.
-    async fn may_skip_wait(&self, config: &Config, options: &EtcdOptions) -> bool {
-        if options.listens_before_bootstrap {
+    async fn may_skip_wait(&self, config: &Settings) -> bool {
+        if config.etcd.listens_before_bootstrap {
             return false;
         }
-        if !options.has_random_peer_ports() {
+        if !config.etcd.has_random_peer_ports() {
             sleep(leader_connects_within(config.heartbeat_ms)).await;
         }
         self.peer_admission.connected_within(QUIET_PERIOD).is_none()
@@ -424,7 +423,7 @@ async fn until_permitted(may_found: impl Fn() -> Result<(), FirstStartError>) {
 }
 
 /// The node of a server that is the whole ensemble.
-fn own_node(config: &Config) -> PeerNode {
+fn own_node(config: &Settings) -> PeerNode {
     let mut node = config.this_member().map(PeerNode::of).unwrap_or_default();
     // As in ZooKeeper, clients of a single server see no members.
     if !config.is_ensemble() {

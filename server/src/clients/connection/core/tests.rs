@@ -7,7 +7,7 @@ use quorate_protocol::request::{Auth, PathOnly, Reconfig, Watched};
 use quorate_protocol::{AclEntry, Perms, Zxid};
 
 use super::*;
-use crate::config::Config;
+use crate::config::Settings;
 use crate::security::authentication::Authentication;
 
 const SESSION: i64 = 7;
@@ -16,8 +16,8 @@ fn session() -> SessionId {
     SessionId::new(SESSION).expect("not zero")
 }
 
-fn settings() -> Settings {
-    Settings {
+fn settings() -> ConnectionSettings {
+    ConnectionSettings {
         frame_bytes_max: 1 << 20,
         recursive_delete_max: 10_000,
         requests_per_connection_max: 100,
@@ -36,12 +36,12 @@ fn settings() -> Settings {
 }
 
 /// As it begins.
-fn new(settings: Settings) -> Core {
+fn new(settings: ConnectionSettings) -> Core {
     Core::new(Arc::new(settings), Arc::new([]))
 }
 
 /// With an open session.
-fn open(settings: Settings) -> Core {
+fn open(settings: ConnectionSettings) -> Core {
     let mut core = new(settings);
     core.on_open(session());
     core
@@ -184,7 +184,7 @@ fn a_ping_waits_for_a_majority_but_not_for_the_state() {
 
 #[test]
 fn reads_wait_for_a_majority_where_they_must_be_linearizable() {
-    let mut core = open(Settings {
+    let mut core = open(ConnectionSettings {
         linearizable_reads: true,
         ..settings()
     });
@@ -313,7 +313,7 @@ fn a_client_that_proves_too_much_or_by_an_unknown_scheme_loses_its_connection() 
     }
 }
 
-fn rules(lines: &str) -> Settings {
+fn rules(lines: &str) -> ConnectionSettings {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("zoo.cfg");
     let jaas = dir.path().join("jaas.conf");
@@ -325,9 +325,9 @@ fn rules(lines: &str) -> Settings {
         jaas.display()
     );
     std::fs::write(&file, text).expect("it is writable");
-    let (config, _) = Config::load(Some(&file), &[]).expect("a good configuration");
-    Settings {
-        authentication: Arc::new(Authentication::new(&config, &[1; 32])),
+    let (config, _) = Settings::load(Some(&file), &[]).expect("a good configuration");
+    ConnectionSettings {
+        authentication: Arc::new(Authentication::of(&config, &[1; 32])),
         ..settings()
     }
 }
@@ -440,12 +440,12 @@ fn every_request_is_answered_or_leads_to_an_answer_or_ends_the_connection() {
     let with_users = Arc::new(rules(""));
     let required = Arc::new(rules("sessionRequireClientSASLAuth=true\n"));
     let patient = Arc::new(rules("allowSaslFailedClients=true\n"));
-    let linearizable = Arc::new(Settings {
+    let linearizable = Arc::new(ConnectionSettings {
         linearizable_reads: true,
         reconfig_enabled: true,
         ..settings()
     });
-    let open = |settings: &Arc<Settings>| {
+    let open = |settings: &Arc<ConnectionSettings>| {
         let mut core = Core::new(Arc::clone(settings), Arc::new([]));
         core.on_open(session());
         core
@@ -539,7 +539,7 @@ fn a_reconfig_goes_to_the_leader_only_where_it_is_enabled() {
         matches!(step, Some(Step::Propose { .. })),
         "it is refused there"
     );
-    let mut core = open(Settings {
+    let mut core = open(ConnectionSettings {
         reconfig_enabled: true,
         ..settings()
     });

@@ -9,7 +9,7 @@ use tokio_rustls::rustls::sign::CertifiedKey;
 use super::*;
 
 /// The certificates of kazoo's own tests: of version 1, without alternative names.
-fn kazoo() -> (TlsSettings, TlsSettings) {
+fn kazoo() -> (TlsPortSettings, TlsPortSettings) {
     let trust = || store(sample("pyjks-trust.jks"), "apassword");
     (
         settings(store(sample("pyjks.jks"), "apassword"), trust()),
@@ -17,15 +17,15 @@ fn kazoo() -> (TlsSettings, TlsSettings) {
     )
 }
 
-fn load(settings: &TlsSettings) -> Credentials {
-    Credentials::load(settings).unwrap()
+fn load(settings: &TlsPortSettings) -> Credentials {
+    try_load(settings).unwrap()
 }
 
 #[tokio::test]
 async fn certificates_of_version_1_are_believed_by_their_issuer() {
     let (server, client) = kazoo();
     for (tls12, tls13) in [(true, false), (false, true)] {
-        let server = TlsSettings {
+        let server = TlsPortSettings {
             tls12,
             tls13,
             ..server.clone()
@@ -43,7 +43,7 @@ async fn certificates_of_version_1_are_believed_by_their_issuer() {
 async fn certificates_of_version_1_are_refused_from_another_issuer() {
     let (server, client) = kazoo();
     let stranger = Folder::new();
-    let server = TlsSettings {
+    let server = TlsPortSettings {
         trust_store: Some(store(stranger.path("ca.pem"), "")),
         ..server
     };
@@ -69,7 +69,7 @@ async fn servers_are_believed_under_the_names_in_their_certificate() {
         let connected = connect(&credentials, &credentials, host).await;
         assert_eq!(connected.is_ok(), is_believed, "{host}: {connected:?}");
     }
-    let lenient = TlsSettings {
+    let lenient = TlsPortSettings {
         hostname_verification: false,
         ..folder.settings()
     };
@@ -130,7 +130,7 @@ async fn who_shows_no_certificate_or_a_strangers_gets_in_only_where_that_is_allo
         (ClientAuth::Want, true, false),
         (ClientAuth::None, true, true),
     ] {
-        let server = load(&TlsSettings {
+        let server = load(&TlsPortSettings {
             client_auth,
             ..here.settings()
         });
@@ -151,7 +151,7 @@ async fn a_certificate_of_an_authority_is_believed_if_a_trusted_one_has_signed_i
     let certificate = params.signed_by(&key, &folder.authority.issuer).unwrap();
     folder.write("server.pem", &(certificate.pem() + &key.serialize_pem()));
     for port in [TlsPort::Peer, TlsPort::Client] {
-        let settings = TlsSettings {
+        let settings = TlsPortSettings {
             port,
             ..folder.settings()
         };
@@ -169,7 +169,7 @@ async fn a_key_on_p_521_proves_a_connection_in_both_versions_of_tls() {
         ("p521.jks", "a password"),
     ] {
         for (tls12, tls13) in [(true, false), (false, true)] {
-            let settings = TlsSettings {
+            let settings = TlsPortSettings {
                 tls12,
                 tls13,
                 ..settings(store(sample(name), password), store(sample("p521.pem"), ""))
@@ -203,7 +203,7 @@ async fn a_certificate_for_servers_is_enough_between_servers() {
     let peer = load(&folder.settings());
     assert_eq!(connect(&peer, &peer, "localhost").await, Ok(()));
 
-    let for_clients = load(&TlsSettings {
+    let for_clients = load(&TlsPortSettings {
         port: TlsPort::Client,
         ..folder.settings()
     });
@@ -233,7 +233,7 @@ async fn a_trust_store_with_very_many_authorities_is_no_obstacle() {
 async fn a_certificate_for_clients_lets_nobody_in_as_a_server() {
     let folder = Folder::new();
     let peer_port = load(&folder.settings());
-    let client_port = load(&TlsSettings {
+    let client_port = load(&TlsPortSettings {
         port: TlsPort::Client,
         ..folder.settings()
     });

@@ -11,7 +11,7 @@ use super::*;
 #[test]
 fn changed_files_count_for_new_connections() {
     let folder = Folder::new();
-    let credentials = Credentials::load(&folder.settings()).unwrap();
+    let credentials = try_load(&folder.settings()).unwrap();
     let before = credentials.acceptor();
     assert!(!credentials.reload().unwrap());
     assert!(Arc::ptr_eq(&before, &credentials.acceptor()));
@@ -27,7 +27,7 @@ fn changed_files_count_for_new_connections() {
 #[test]
 fn what_cannot_be_used_leaves_the_old_files_in_use_until_it_can() {
     let folder = Folder::new();
-    let credentials = Credentials::load(&folder.settings()).unwrap();
+    let credentials = try_load(&folder.settings()).unwrap();
     let before = credentials.acceptor();
     let good = folder.authority.issue("localhost", NOW);
     let expired = folder.authority.issue("localhost", Years(2000, 2001));
@@ -54,11 +54,11 @@ fn what_cannot_be_used_leaves_the_old_files_in_use_until_it_can() {
 #[test]
 fn a_new_certificate_that_others_refuse_leaves_the_old_one_in_use() {
     let folder = Folder::new();
-    let client_port = TlsSettings {
+    let client_port = TlsPortSettings {
         port: TlsPort::Client,
         ..folder.settings()
     };
-    let nameless = TlsSettings {
+    let nameless = TlsPortSettings {
         hostname_verification: false,
         ..folder.settings()
     };
@@ -78,8 +78,7 @@ fn a_new_certificate_that_others_refuse_leaves_the_old_one_in_use() {
         (client_port, here(), &for_clients, Some(is_clients)),
     ] {
         folder.write("server.pem", &folder.authority.issue("localhost", NOW));
-        let credentials =
-            Credentials::load_at(&settings, &TlsOptions::default(), addresses.clone()).unwrap();
+        let credentials = Credentials::load_at(&settings, addresses.clone()).unwrap();
         let before = credentials.acceptor();
         folder.write("server.pem", text);
         let reloaded = credentials.reload();
@@ -94,7 +93,7 @@ fn a_new_certificate_that_others_refuse_leaves_the_old_one_in_use() {
         }
 
         // At a start there is no old one: the server has it, and says so.
-        let started = Credentials::load_at(&settings, &TlsOptions::default(), addresses).unwrap();
+        let started = Credentials::load_at(&settings, addresses).unwrap();
         let warning = started.warning().map(|warning| warning.to_string());
         assert_eq!(warning.is_some(), reason.is_some(), "{warning:?}");
         assert!(warning.is_none_or(|it| it.contains(reason.unwrap_or_default())));
@@ -107,7 +106,7 @@ fn a_new_certificate_that_others_refuse_leaves_the_old_one_in_use() {
 #[test]
 fn between_servers_a_certificate_of_a_new_authority_counts_once_that_is_trusted() {
     let (folder, new) = (Folder::new(), Folder::new());
-    let credentials = Credentials::load(&folder.settings()).unwrap();
+    let credentials = try_load(&folder.settings()).unwrap();
     folder.write("server.pem", &new.authority.issue("localhost", NOW));
     let error = credentials.reload().unwrap_err().to_string();
     assert!(
@@ -129,7 +128,7 @@ fn a_certificate_that_is_itself_trusted_may_be_for_anything() {
     folder.write("server.pem", &text);
     let certificate = &text[..text.find("-----BEGIN PRIVATE KEY").unwrap()];
     folder.write("ca.pem", &(folder.authority.pem.clone() + certificate));
-    let credentials = Credentials::load(&folder.settings()).unwrap();
+    let credentials = try_load(&folder.settings()).unwrap();
     assert!(credentials.warning().is_none());
 }
 
@@ -137,8 +136,7 @@ fn a_certificate_that_is_itself_trusted_may_be_for_anything() {
 fn a_server_that_is_moved_takes_a_certificate_for_its_new_name() {
     let folder = Folder::new();
     let addresses = vec!["localhost:2888".to_owned()];
-    let credentials =
-        Credentials::load_at(&folder.settings(), &TlsOptions::default(), addresses).unwrap();
+    let credentials = Credentials::load_at(&folder.settings(), addresses).unwrap();
     folder.write("server.pem", &folder.authority.issue("new", NOW));
     credentials.reload().unwrap_err();
     credentials.follow_addresses(Box::new(|| vec!["new:2888".to_owned()]));
@@ -158,11 +156,11 @@ fn a_certificate_that_is_replaced_before_its_key_waits_for_it() {
         key.to_owned()
     };
     replace(&["crt", "key"]);
-    let settings = TlsSettings {
+    let settings = TlsPortSettings {
         key_store: store(folder.path("tls.crt"), ""),
         ..folder.settings()
     };
-    let credentials = Credentials::load(&settings).unwrap();
+    let credentials = try_load(&settings).unwrap();
     let key = replace(&["crt"]);
     let error = credentials.reload().unwrap_err().to_string();
     assert!(
@@ -180,8 +178,8 @@ async fn an_authority_is_replaced_while_both_are_trusted() {
     for folder in [&old, &new] {
         folder.write("ca.pem", &both);
     }
-    let old = Credentials::load(&old.settings()).unwrap();
-    let new = Credentials::load(&new.settings()).unwrap();
+    let old = try_load(&old.settings()).unwrap();
+    let new = try_load(&new.settings()).unwrap();
     assert_eq!(connect(&old, &new, "localhost").await, Ok(()));
     assert_eq!(connect(&new, &old, "localhost").await, Ok(()));
 }
@@ -199,11 +197,11 @@ async fn a_folder_that_is_swapped_behind_a_link_is_noticed() {
         fs::rename(folder.path("..next"), folder.path("..data")).unwrap();
     };
     point_to("one");
-    let settings = TlsSettings {
+    let settings = TlsPortSettings {
         key_store: store(folder.path("..data/server.pem"), ""),
         ..folder.settings()
     };
-    let credentials = Arc::new(Credentials::load(&settings).unwrap());
+    let credentials = Arc::new(try_load(&settings).unwrap());
     let before = credentials.expires_at();
     let stop = CancellationToken::new();
     let task = tokio::spawn(follow(Arc::clone(&credentials), stop.clone()));

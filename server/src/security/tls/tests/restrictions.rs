@@ -19,7 +19,7 @@ impl Folder {
         let certificate = params.signed_by(&key, &self.authority.issuer).unwrap();
         self.write("peer.pem", &(certificate.pem() + &key.serialize_pem()));
         let key_store = store(self.path("peer.pem"), "");
-        Credentials::load(&TlsSettings {
+        try_load(&TlsPortSettings {
             key_store,
             ..self.settings()
         })
@@ -51,11 +51,10 @@ impl Folder {
     }
 
     fn with_revocation_list(&self) -> Result<Credentials, TlsError> {
-        let options = TlsOptions {
+        try_load(&TlsPortSettings {
             crl_file: Some(self.path("crl")),
-            ..TlsOptions::default()
-        };
-        Credentials::load_at(&self.settings(), &options, Vec::new())
+            ..self.settings()
+        })
     }
 }
 
@@ -146,22 +145,19 @@ async fn only_allowed_names_are_admitted() {
         ("a", "b", ("a", &["b"]), true),
         ("a", "b", ("a", &["a"]), false),
     ] {
-        let options = TlsOptions {
+        let settings = TlsPortSettings {
             allowed_common_names: names(common_names),
             allowed_hosts: names(hosts),
-            ..TlsOptions::default()
-        };
-        let settings = TlsSettings {
             hostname_verification: false,
             ..folder.settings()
         };
-        let server = Credentials::load_at(&settings, &options, Vec::new()).unwrap();
+        let server = try_load(&settings).unwrap();
         let peer = folder.peer(common_name, alternative, 1);
         let both = (admits(&server, &peer).await, admits(&peer, &server).await);
         assert_eq!(
             both,
             (is_admitted, is_admitted),
-            "{options:?} {common_name} {alternative:?}"
+            "{common_names:?} {hosts:?} {common_name} {alternative:?}"
         );
     }
 }
@@ -170,20 +166,17 @@ async fn only_allowed_names_are_admitted() {
 async fn unauthenticated_peers_accept_each_other_but_verifying_peers_reject_them() {
     let unauthenticated = || {
         let folder = Folder::new();
-        let settings = TlsSettings {
+        let settings = TlsPortSettings {
             trust_store: None,
             client_auth: ClientAuth::None,
             hostname_verification: false,
+            is_unauthenticated: true,
             ..folder.settings()
         };
-        let options = TlsOptions {
-            is_unauthenticated: true,
-            ..TlsOptions::default()
-        };
-        Credentials::load_at(&settings, &options, Vec::new()).unwrap()
+        try_load(&settings).unwrap()
     };
     let (one, other) = (unauthenticated(), unauthenticated());
     assert!(admits(&one, &other).await);
-    let verifying = Credentials::load(&Folder::new().settings()).unwrap();
+    let verifying = try_load(&Folder::new().settings()).unwrap();
     assert!(!admits(&verifying, &one).await && !admits(&one, &verifying).await);
 }

@@ -28,7 +28,7 @@ fn stores_of_all_kinds_hold_a_key_and_its_certificate() {
         ("old-client.pem", ""),
     ] {
         let settings = settings(store(sample(name), password), store(sample("ca.pem"), ""));
-        if let Err(error) = Credentials::load(&settings) {
+        if let Err(error) = try_load(&settings) {
             panic!("{name}: {error}");
         }
     }
@@ -46,7 +46,7 @@ async fn trust_stores_of_all_kinds_hold_an_authority() {
     ] {
         let key = store(sample("pkcs8.pem"), "");
         let settings = settings(key, store(sample(name), password));
-        let credentials = Credentials::load(&settings);
+        let credentials = try_load(&settings);
         let credentials = credentials.unwrap_or_else(|error| panic!("{name}: {error}"));
         let connected = connect(&credentials, &credentials, "zk1.example.com").await;
         assert_eq!(connected, Ok(()), "{name}");
@@ -162,7 +162,7 @@ fn a_password_is_read_from_its_file_without_the_line_break() {
             ..store(sample("keytool.jks"), "another, which does not count")
         };
         let settings = settings(key_store, store(sample("ca.pem"), ""));
-        Credentials::load(&settings).unwrap_or_else(|error| panic!("{text:?}: {error}"));
+        try_load(&settings).unwrap_or_else(|error| panic!("{text:?}: {error}"));
     }
     let key_store = Store {
         password_path: Some(folder.path("absent")),
@@ -184,7 +184,7 @@ fn a_key_beside_its_certificate_is_found_as_kubernetes_mounts_them() {
         symlink(format!("..data/{name}"), folder.path(name)).unwrap();
     }
     let key_store = store(folder.path("tls.crt"), "");
-    Credentials::load(&settings(key_store, store(folder.path("ca.pem"), ""))).unwrap();
+    try_load(&settings(key_store, store(folder.path("ca.pem"), ""))).unwrap();
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn certificates_are_found_in_any_order() {
     let folder = Folder::new();
     let text = fs::read_to_string(folder.path("server.pem")).unwrap();
     folder.write("server.pem", &(folder.authority.pem.clone() + &text));
-    Credentials::load(&folder.settings()).unwrap();
+    try_load(&folder.settings()).unwrap();
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn of_several_keys_the_one_is_shown_that_is_valid_and_lasts_longest() {
         let mut all = all;
         all.rotate_left(turn);
         folder.write("server.pem", &all.concat());
-        let credentials = Credentials::load(&folder.settings()).unwrap();
+        let credentials = try_load(&folder.settings()).unwrap();
         // The first of January of the year 3500.
         assert_eq!(credentials.expires_at(), Some(48_282_134_400));
     }
@@ -233,7 +233,7 @@ fn a_store_in_which_all_certificates_have_expired_says_so() {
     let issue = |years| folder.authority.issue("localhost", years);
     let both = issue(Years(2000, 2001)) + &issue(Years(2000, 2002));
     folder.write("server.pem", &both);
-    let credentials = Credentials::load(&folder.settings()).unwrap();
+    let credentials = try_load(&folder.settings()).unwrap();
     let warning = credentials.warning().unwrap().to_string();
     let said = "the certificates of all its keys have expired (2; the latest ";
     assert!(warning.contains(said), "{warning}");
@@ -244,14 +244,14 @@ fn a_store_in_which_all_certificates_have_expired_says_so() {
 #[test]
 fn cipher_suites_have_their_names_in_java() {
     let folder = Folder::new();
-    let suites = |names: &[&str]| TlsSettings {
+    let suites = |names: &[&str]| TlsPortSettings {
         cipher_suites: Some(names.iter().map(|name| (*name).to_owned()).collect()),
         ..folder.settings()
     };
     let old = "TLS_RSA_WITH_AES_128_CBC_SHA";
     let new = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
     for names in [&[new][..], &[old, new], &["TLS_AES_256_GCM_SHA384"]] {
-        Credentials::load(&suites(names)).unwrap();
+        try_load(&suites(names)).unwrap();
     }
     let text = refusal(&suites(&[old]));
     assert!(text.starts_with("ssl.quorum.ciphersuites: none"), "{text}");
@@ -277,7 +277,7 @@ fn no_damage_to_a_file_makes_the_server_panic() {
                 fs::write(folder.path("damaged"), bytes).unwrap();
                 let damaged = || store(folder.path("damaged"), password);
                 // A changed comment or name changes nothing.
-                let _ = Credentials::load(&settings(damaged(), damaged()));
+                let _ = try_load(&settings(damaged(), damaged()));
             }
         }
     }
@@ -304,20 +304,20 @@ fn a_servers_own_certificate_as_the_trust_store_is_noticed_where_clients_would_b
         let text = own(IsCa::ExplicitNoCa);
         folder.write("server.pem", &text);
         folder.write("ca.pem", &(text + &trusted));
-        let settings = TlsSettings {
+        let settings = TlsPortSettings {
             port,
             client_auth,
             ..folder.settings()
         };
-        let read = Credentials::load(&settings).unwrap().in_force.into_inner();
+        let read = try_load(&settings).unwrap().in_force.into_inner();
         assert_eq!(read.own.is_taken_for_an_authority(&settings), is_noticed);
     }
     folder.write("server.pem", &authority);
     folder.write("ca.pem", &authority);
-    let settings = TlsSettings {
+    let settings = TlsPortSettings {
         port: TlsPort::Client,
         ..folder.settings()
     };
-    let read = Credentials::load(&settings).unwrap().in_force.into_inner();
+    let read = try_load(&settings).unwrap().in_force.into_inner();
     assert!(!read.own.is_taken_for_an_authority(&settings));
 }
