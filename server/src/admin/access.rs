@@ -15,7 +15,7 @@ use quorate_protocol::{Acl, Id, Perms};
 use quorate_state::State;
 use quorate_state::kv::Store;
 
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::system::random::{Randomness, SystemRandomness};
 
 /// In the data directory: where the port is, and the key.
@@ -127,7 +127,7 @@ pub(super) struct Verdict {
 
 impl Verdict {
     /// Returns true if the request is authorized, and may also read the key-value store.
-    pub(super) fn may_read_keys(&self, server: &Services) -> bool {
+    pub(super) fn may_read_keys(&self, server: &Node) -> bool {
         let may = |state: &State| {
             state
                 .kv()
@@ -155,7 +155,7 @@ impl Verdict {
 
 /// Judges what the header `Authorization` shows.
 pub(super) fn authorize(
-    server: &Services,
+    server: &Node,
     key: &LocalKey,
     peer: SocketAddr,
     header: Option<&str>,

@@ -11,7 +11,7 @@ use crate::config::{Member, PeerAddress, Role as MemberRole};
 use crate::consensus::Role;
 use crate::consensus::leadership::Leadership;
 use crate::replica::outbox::Outbox;
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 
 /// Keys and values.
 pub(super) type Data = Vec<(String, Json)>;
@@ -23,7 +23,7 @@ fn data<const N: usize>(entries: [(&str, Json); N]) -> Data {
         .collect()
 }
 
-pub(super) fn configuration(server: &Services) -> Data {
+pub(super) fn configuration(server: &Node) -> Data {
     // As in `conf`, with other names.
     const NAMES: [(&str, &str); 15] = [
         ("clientPort", "client_port"),
@@ -58,14 +58,14 @@ pub(super) fn configuration(server: &Services) -> Data {
     known.collect()
 }
 
-pub(super) fn connections(server: &Services) -> Data {
+pub(super) fn connections(server: &Node) -> Data {
     data([
         ("connections", connection_list(server, false)),
         ("secure_connections", Json::List(Vec::new())),
     ])
 }
 
-fn connection_list(server: &Services, is_brief: bool) -> Json {
+fn connection_list(server: &Node, is_brief: bool) -> Json {
     let connections = server.replica.connections();
     let list = connections
         .values()
@@ -73,7 +73,7 @@ fn connection_list(server: &Services, is_brief: bool) -> Json {
     Json::List(list.collect())
 }
 
-fn connection(server: &Services, outbox: &Outbox, is_brief: bool) -> Json {
+fn connection(server: &Node, outbox: &Outbox, is_brief: bool) -> Json {
     let inner = outbox.lock();
     let (session, stats) = (inner.session(), inner.stats());
     let mut entries = data([
@@ -120,7 +120,7 @@ fn connection(server: &Services, outbox: &Outbox, is_brief: bool) -> Json {
     Json::Object(entries)
 }
 
-pub(super) fn dirs(server: &Services) -> Data {
+pub(super) fn dirs(server: &Node) -> Data {
     data([
         (
             "datadir_size",
@@ -133,7 +133,7 @@ pub(super) fn dirs(server: &Services) -> Data {
     ])
 }
 
-pub(super) fn dump(server: &Services) -> Data {
+pub(super) fn dump(server: &Node) -> Data {
     // Only the leader knows when sessions end.
     let expiries = match server.consensus.role() {
         Role::Leader => listings::expiries_by_time(server),
@@ -173,7 +173,7 @@ pub(super) fn system_properties() -> Data {
     properties
 }
 
-pub(super) fn digests(server: &Services) -> Data {
+pub(super) fn digests(server: &Node) -> Data {
     let digests = server.replica.digests().into_iter().map(|(zxid, digest)| {
         Json::Object(data([
             ("zxid", zxid.0.into()),
@@ -190,15 +190,15 @@ pub(super) fn trace_mask(mask: i64) -> Data {
 }
 
 /// The settings that count, and not the file, which may have secrets.
-pub(super) fn initial_configuration(server: &Services) -> Data {
+pub(super) fn initial_configuration(server: &Node) -> Data {
     data([("initial_configuration", status::conf(server).into())])
 }
 
-pub(super) fn is_read_only(server: &Services) -> Data {
+pub(super) fn is_read_only(server: &Node) -> Data {
     data([("read_only", server.is_read_only().into())])
 }
 
-pub(super) fn last_snapshot(server: &Services) -> Data {
+pub(super) fn last_snapshot(server: &Node) -> Data {
     let newest = server.consensus.last_snapshot();
     let (zxid, seconds) = newest.map_or((-1, -1), |(zxid, seconds)| (zxid.0, seconds));
     data([
@@ -208,7 +208,7 @@ pub(super) fn last_snapshot(server: &Services) -> Data {
 }
 
 /// `None` for a server that is no ensemble.
-pub(super) fn leader(server: &Services) -> Option<Data> {
+pub(super) fn leader(server: &Node) -> Option<Data> {
     if !server.is_ensemble() {
         return None;
     }
@@ -233,7 +233,7 @@ pub(super) fn leader(server: &Services) -> Option<Data> {
 }
 
 /// The members that the ensemble has agreed on.
-fn members(server: &Services) -> Vec<Member> {
+fn members(server: &Node) -> Vec<Member> {
     let text = server.replica.inspect(|state| {
         let text = state.configuration().map(|(text, _)| text.to_vec());
         String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()
@@ -246,7 +246,7 @@ fn members(server: &Services) -> Vec<Member> {
 }
 
 /// As `mntr` has it.
-pub(super) fn monitor(server: &Services) -> Data {
+pub(super) fn monitor(server: &Node) -> Data {
     let text = monitor::mntr(server);
     let lines = text.lines().filter_map(|line| line.split_once('\t'));
     let figures = lines.map(|(name, value)| {
@@ -257,7 +257,7 @@ pub(super) fn monitor(server: &Services) -> Data {
 }
 
 /// Observers are followers like others here, and the leader does not count what it sends to each.
-pub(super) fn observers(server: &Services) -> Data {
+pub(super) fn observers(server: &Node) -> Data {
     let followers = server.consensus.members().followers();
     let synced = followers.map_or(0, |followers| followers.synced_observers);
     data([
@@ -266,7 +266,7 @@ pub(super) fn observers(server: &Services) -> Data {
     ])
 }
 
-pub(super) fn server_stats(server: &Services) -> Data {
+pub(super) fn server_stats(server: &Node) -> Data {
     let figures: BTreeMap<String, Json> = monitor(server).into_iter().collect();
     let figure = |name: &str| figures.get(name).cloned().unwrap_or_else(|| 0.into());
     let sizes = |of: &str| {
@@ -322,7 +322,7 @@ pub(super) fn server_stats(server: &Services) -> Data {
     all
 }
 
-pub(super) fn stats(server: &Services) -> Data {
+pub(super) fn stats(server: &Node) -> Data {
     let mut all = server_stats(server);
     all.extend(data([
         ("connections", connection_list(server, true)),
@@ -331,7 +331,7 @@ pub(super) fn stats(server: &Services) -> Data {
     all
 }
 
-pub(super) fn voting_view(server: &Services) -> Data {
+pub(super) fn voting_view(server: &Node) -> Data {
     let members = match server.is_ensemble() {
         true => members(server),
         false => Vec::new(),
@@ -362,7 +362,7 @@ pub(super) fn voting_view(server: &Services) -> Data {
     data([("current_config", Json::object(view))])
 }
 
-pub(super) fn watches(server: &Services) -> Data {
+pub(super) fn watches(server: &Node) -> Data {
     let connections = server.replica.connections();
     let session = |number: u64| listings::session_of(&connections, number).to_string();
     let watches = server.replica.inspect_watches(|watches| {
@@ -372,7 +372,7 @@ pub(super) fn watches(server: &Services) -> Data {
     data([("session_id_to_watched_paths", watches)])
 }
 
-pub(super) fn watches_by_path(server: &Services) -> Data {
+pub(super) fn watches_by_path(server: &Node) -> Data {
     let connections = server.replica.connections();
     let sessions = |numbers: Vec<u64>| {
         let numbers = numbers.into_iter();
@@ -385,7 +385,7 @@ pub(super) fn watches_by_path(server: &Services) -> Data {
     data([("path_to_session_ids", watches)])
 }
 
-pub(super) fn watch_summary(server: &Services) -> Data {
+pub(super) fn watch_summary(server: &Node) -> Data {
     let summary = server
         .replica
         .inspect_watches(quorate_state::WatchTable::data_watch_summary);
@@ -427,7 +427,7 @@ fn peer_addresses<'a>(addresses: impl Iterator<Item = (&'a str, u16)>) -> Json {
 }
 
 /// What ZooKeeper's protocol would be at. Raft has no phases between election and broadcast.
-pub(super) fn zab_state(server: &Services) -> Data {
+pub(super) fn zab_state(server: &Node) -> Data {
     if !server.is_ensemble() {
         return data([("voting", false.into()), ("zabstate", "".into())]);
     }

@@ -16,7 +16,7 @@ use super::port::Shared;
 use super::run::Outcome;
 use crate::repair::backup::{self, SaveError, Source};
 use crate::repair::offline::Folders;
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::storage::file::{Disk, RealDisk};
 use crate::system::tasks;
 
@@ -31,7 +31,7 @@ pub(super) struct Prepared {
 }
 
 /// `history=true` includes the log.
-pub(super) async fn prepare(shared: &Shared, server: &Services, query: &Query) -> Outcome {
+pub(super) async fn prepare(shared: &Shared, server: &Node, query: &Query) -> Outcome {
     let failed = |status, why: &dyn std::fmt::Display| Outcome::Failed(status, why.to_string());
     let Ok(turn) = Arc::clone(&shared.backup).try_lock_owned() else {
         return failed(

@@ -1,13 +1,11 @@
 //! The table of the admin port's commands, with the authority that each needs. `docs/reference/entry-points.md` has the same rows.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use super::answers::{self, Data};
 use super::json::Json;
 use super::listings::Listed;
 use super::metrics::prometheus::decoded;
 use super::{limits, sessions};
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 
 /// How a command is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,11 +31,11 @@ pub(super) enum Act {
     /// Says what every process can say.
     OfTheProcess(fn() -> Data),
     /// Says something of a server that serves.
-    Look(fn(&Services) -> Data),
+    Look(fn(&Node) -> Data),
     /// The same, or why not.
-    Ask(fn(&Services, &Query) -> Result<Data, String>),
+    Ask(fn(&Node, &Query) -> Result<Data, String>),
     /// Like `Look`, for a response whose size depends on clients.
-    List(Listed, fn(&Services) -> Data),
+    List(Listed, fn(&Node) -> Data),
     Backup,
     History,
     Snapshot,
@@ -61,19 +59,15 @@ pub(super) struct Command {
     pub(super) act: Act,
 }
 
-const fn look(names: &'static [&'static str], look: fn(&Services) -> Data) -> Command {
+const fn look(names: &'static [&'static str], look: fn(&Node) -> Data) -> Command {
     open(names, Act::Look(look))
 }
 
-const fn list(
-    names: &'static [&'static str],
-    listed: Listed,
-    rows: fn(&Services) -> Data,
-) -> Command {
+const fn list(names: &'static [&'static str], listed: Listed, rows: fn(&Node) -> Data) -> Command {
     open(names, Act::List(listed, rows))
 }
 
-const fn reset(names: &'static [&'static str], reset: fn(&Services) -> Data) -> Command {
+const fn reset(names: &'static [&'static str], reset: fn(&Node) -> Data) -> Command {
     Command {
         access: Access::Nearby,
         ..look(names, reset)
@@ -129,7 +123,7 @@ pub(super) static COMMANDS: &[Command] = &[
         Act::OfTheProcess(answers::environment),
     ),
     look(&["get_trace_mask", "gtmk"], |server| {
-        answers::trace_mask(server.trace_mask.load(Relaxed))
+        answers::trace_mask(server.trace_mask.get())
     }),
     look(&["hash"], answers::digests),
     on_all_data(Method::Get, &["history"], Act::History),
@@ -206,26 +200,26 @@ pub(super) fn find(name: &str) -> Option<&'static Command> {
         .find(|command| command.names.contains(&name))
 }
 
-fn reset_connections(server: &Services) -> Data {
+fn reset_connections(server: &Node) -> Data {
     for outbox in server.replica.connections().values() {
         outbox.lock().reset_stats();
     }
     Data::new()
 }
 
-fn reset_figures(server: &Services) -> Data {
+fn reset_figures(server: &Node) -> Data {
     server.metrics.reset();
     Data::new()
 }
 
 /// `traceMask=306`.
-fn set_trace_mask(server: &Services, query: &Query) -> Result<Data, String> {
+fn set_trace_mask(server: &Node, query: &Query) -> Result<Data, String> {
     let given = query.value("traceMask");
     let given = given.ok_or("setTraceMask requires long traceMask argument")?;
     let mask = given
         .parse()
         .map_err(|_| format!("setTraceMask requires long traceMask argument, got {given}"))?;
-    server.trace_mask.store(mask, Relaxed);
+    server.trace_mask.set(mask);
     Ok(answers::trace_mask(mask))
 }
 

@@ -12,8 +12,9 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use super::listings::Listed;
 use super::{keeper, listings, monitor, peers, status};
+pub use crate::compat::served::answer;
 use crate::config::FourLetterWords;
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 
 /// A command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,7 +100,7 @@ const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requ
 const STARTING: &str = "the server is starting: it is loading its data or waiting for its peers";
 
 /// The answer to `word`; `None` while more of the command (`stmk`'s mask, the number) is to come.
-pub fn answer(server: &Services, word: Word, number: Option<i64>) -> Option<String> {
+pub(crate) fn respond(server: &Node, word: Word, number: Option<i64>) -> Option<String> {
     if let Some(refusal) = refusal(&server.config.four_letter_words, word) {
         return Some(refusal);
     }
@@ -119,7 +120,9 @@ pub fn answer(server: &Services, word: Word, number: Option<i64>) -> Option<Stri
     }
     Some(match word {
         Word::Ruok | Word::Envi | Word::Gtmk | Word::Stmk => {
-            return of_the_process(&server.trace_mask, word, number);
+            return server
+                .trace_mask
+                .with(|mask| of_the_process(mask, word, number));
         }
         Word::Isro if server.is_read_only() => "ro".to_owned(),
         Word::Isro => "rw".to_owned(),
@@ -153,9 +156,9 @@ pub fn answer(server: &Services, word: Word, number: Option<i64>) -> Option<Stri
     })
 }
 
-/// As [`answer`], with what only the leader knows.
+/// As [`respond`], with what only the leader knows.
 pub(crate) async fn answer_by_leader(
-    server: &Services,
+    server: &Node,
     word: Word,
     number: Option<i64>,
 ) -> Option<String> {
@@ -164,11 +167,11 @@ pub(crate) async fn answer_by_leader(
             let states = server.consensus.member_states().await;
             Some(peers::peer(server, states))
         }
-        _ => answer(server, word, number),
+        _ => respond(server, word, number),
     }
 }
 
-/// As [`answer`], from a server that is yet to find out how it starts.
+/// As [`respond`], from a server that is yet to find out how it starts.
 pub(crate) fn answer_early(
     words: &FourLetterWords,
     trace_mask: &AtomicI64,

@@ -7,9 +7,8 @@ use quorate_protocol::Id;
 
 use super::access::authorize;
 use super::http::Peer;
-use super::port::Shared;
+use super::port::{Shared, View};
 use super::{commands, run};
-use crate::serving::services::Services;
 
 /// See the module.
 #[derive(Clone)]
@@ -22,13 +21,9 @@ impl std::fmt::Debug for AdminHandle {
 }
 
 impl AdminHandle {
-    /// The parts of a server that runs.
-    ///
-    /// # Errors
-    ///
-    /// Why there are none.
-    pub fn services(&self) -> Result<Arc<Services>, &'static str> {
-        self.0.services()
+    /// Returns the view that the running server was attached with, or why no server is running.
+    pub(crate) fn view(&self) -> Result<View, &'static str> {
+        self.0.running().map(|(_, view)| view)
     }
 
     /// Judges what the header `Authorization` would show, and writes that down as `operation`.
@@ -42,7 +37,7 @@ impl AdminHandle {
         operation: &'static str,
         authorization: &str,
     ) -> Result<(), String> {
-        let server = self.services()?;
+        let server = self.0.node()?;
         let verdict = authorize(&server, &self.0.key, peer.address, Some(authorization));
         let noted = run::note(&self.0, &server, peer, (operation, None), verdict).await;
         noted.map_err(|refusal| refusal.to_string())
@@ -50,7 +45,7 @@ impl AdminHandle {
 
     /// Who somebody is that was [admitted](Self::admit), as long as that still would be. The key is the superuser's.
     pub fn identities(&self, peer: &Peer, authorization: &str) -> Option<Vec<Id>> {
-        let server = self.services().ok()?;
+        let server = self.0.node().ok()?;
         let verdict = authorize(&server, &self.0.key, peer.address, Some(authorization));
         verdict.result.is_ok().then(|| verdict.authority())
     }

@@ -25,7 +25,7 @@ use crate::locks::ETCD_PREFIX;
 use crate::repair::history::remote::send_head;
 use crate::repair::history::{HistoryError, Moment, Timeline};
 use crate::repair::offline::Folders;
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 
 /// How long a request waits for the previous one to end.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ const PIECE_BYTES: usize = 128 << 10;
 
 /// An accepted request. No other is accepted until it is answered.
 pub(super) struct Accepted {
-    server: Arc<Services>,
+    server: Arc<Node>,
     top: String,
     moment: Option<Moment>,
     reads_archive: bool,
@@ -79,12 +79,12 @@ fn parse(query: &Query) -> Result<(String, Option<Moment>, bool), String> {
     }
 }
 
-pub(super) async fn accept(shared: &Shared, server: Arc<Services>, query: &Query) -> Outcome {
+pub(super) async fn accept(shared: &Shared, server: Arc<Node>, query: &Query) -> Outcome {
     let (top, moment, reads_archive) = match parse(query) {
         Ok(parsed) => parsed,
         Err(why) => return Outcome::Failed(StatusCode::BAD_REQUEST, why),
     };
-    if reads_archive && server.settings().archive_dir.is_none() {
+    if reads_archive && server.config.archive_dir.is_none() {
         let why = "this server has no archive: quorate.archiveDir is not set";
         return Outcome::Failed(StatusCode::NOT_FOUND, why.to_owned());
     }
@@ -105,16 +105,13 @@ impl Accepted {
     fn open(&self, stop: CancellationToken) -> Result<Timeline, HistoryError> {
         let (server, config) = (&self.server, &self.server.config);
         let folders = Folders::beside_a_server(&config.data_dir, &config.log_dir)?;
-        let archive = server.settings().archive_dir.as_ref();
+        let archive = server.config.archive_dir.as_ref();
         let timeline = match archive.zip(folders.identity()) {
             Some((root, own)) if self.reads_archive => Timeline::of_own_archive(root, own)?,
             _ => Timeline::of_server_up_to(&folders, server.consensus.applied_index())?,
         };
         let stored = server.stored_bytes();
-        let free = server
-            .memory_budget()
-            .data_capacity()
-            .saturating_sub(stored);
+        let free = server.memory_budget.data_capacity().saturating_sub(stored);
         Ok(timeline.limited((free / MEMORY_SHARE).max(MEMORY_BYTES_MIN), stop))
     }
 

@@ -2,15 +2,15 @@
 
 use std::fmt::{Display, Write as _};
 
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 
-pub(super) fn ftfl(server: &Services) -> String {
+pub(super) fn ftfl(server: &Node) -> String {
     let flags = server.replica.extensions().flags();
     lines(flags.map(|(name, is_set)| (name, u8::from(is_set))))
 }
 
 /// Without what only the leader knows, and without the sizes of Keeper's caches.
-pub(super) fn lgif(server: &Services) -> String {
+pub(super) fn lgif(server: &Node) -> String {
     let log = server.log.state();
     let first = server
         .log

@@ -26,7 +26,7 @@ use super::metrics::prometheus::decoded;
 use super::run::Outcome;
 use crate::replica::outbox::Disconnect;
 use crate::serving::inside::OWN_ADDRESS;
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::traffic::limits::{PATH, Policy, PolicyError, Resource, Scope};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,15 +53,15 @@ pub(super) enum ChangeError {
 }
 
 /// Lists the limits, or fails if the stored ones are not valid: servers may then enforce different limits, or none.
-pub(super) fn ask(server: &Services, _: &Query) -> Result<Data, String> {
+pub(super) fn ask(server: &Node, _: &Query) -> Result<Data, String> {
     let (stored, _) = server.stored_limits().unwrap_or_default();
     Policy::decode(&stored).map_err(|error| ChangeError::Stored(error).to_string())?;
     Ok(list(server))
 }
 
-fn list(server: &Services) -> Data {
+fn list(server: &Node) -> Data {
     server.load_limits();
-    let limits = &server.traffic().limits;
+    let limits = &server.traffic.limits;
     let rules = limits.rules();
     let lines = rules.iter().map(|rule| {
         let stored = rule.stored_amount();
@@ -81,7 +81,7 @@ fn list(server: &Services) -> Data {
     ]
 }
 
-pub(super) async fn usage(server: &Arc<Services>) -> Data {
+pub(super) async fn usage(server: &Arc<Node>) -> Data {
     match Json::from(serde_json::to_value(server.usage().await).unwrap_or_default()) {
         Json::Object(data) => data,
         _ => Data::new(),
@@ -142,7 +142,7 @@ fn scope_of(query: &Query) -> Result<Scope, ChangeError> {
 }
 
 /// Applies an edit to the stored limits. When it succeeds, this server enforces the result.
-pub(super) async fn change(server: &Services, edit: Edit, query: &Query) -> Outcome {
+pub(super) async fn change(server: &Node, edit: Edit, query: &Query) -> Outcome {
     let stored = tokio::time::timeout(TIMEOUT, store(server, edit, query)).await;
     let Err(error) = stored.unwrap_or_else(|late| Err(io::Error::from(late).into())) else {
         server.load_limits();
@@ -158,7 +158,7 @@ pub(super) async fn change(server: &Services, edit: Edit, query: &Query) -> Outc
     Outcome::Failed(status, error.to_string())
 }
 
-async fn store(server: &Services, edit: Edit, query: &Query) -> Result<(), ChangeError> {
+async fn store(server: &Node, edit: Edit, query: &Query) -> Result<(), ChangeError> {
     server.admission().map_err(ChangeError::NotServing)?;
     // Opening the session goes through the log, so this replica then has every earlier change.
     let mut session = Session::open(server).await?;
@@ -181,7 +181,7 @@ async fn store(server: &Services, edit: Edit, query: &Query) -> Result<(), Chang
 }
 
 /// Returns the write that applies an edit, unless the limits change first.
-fn edited(server: &Services, edit: Edit, query: &Query) -> Result<Request, ChangeError> {
+fn edited(server: &Node, edit: Edit, query: &Query) -> Result<Request, ChangeError> {
     let stored = server.stored_limits();
     let mut policy = Policy::decode(stored.as_ref().map_or(&[], |(data, _)| data))?;
     edit(&mut policy, query)?;
@@ -205,7 +205,7 @@ fn edited(server: &Services, edit: Edit, query: &Query) -> Result<Request, Chang
 struct Session(UnixStream);
 
 impl Session {
-    async fn open(server: &Services) -> io::Result<Self> {
+    async fn open(server: &Node) -> io::Result<Self> {
         let required = server.authentication.required_schemes();
         let identities = required.map(|scheme| Id::new(scheme, "admin"));
         let identities = identities.chain([Id::superuser()]).collect();

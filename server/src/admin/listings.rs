@@ -11,7 +11,7 @@ use quorate_protocol::SessionId;
 use crate::consensus::Role;
 use crate::replica::outbox::Outbox;
 use crate::serving::memory::{LowMemory, MemoryClaim};
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 
 /// A path is copied from the state, and again into a text that grows by doubling.
 const PATH_COPIES: u64 = 5;
@@ -32,7 +32,7 @@ pub(super) enum Listed {
 
 impl Listed {
     /// Checks that the free memory can hold this listing while it is built.
-    pub(super) fn claim_memory(self, server: &Services) -> Result<(), LowMemory> {
+    pub(super) fn claim_memory(self, server: &Node) -> Result<(), LowMemory> {
         let replica = &server.replica;
         let bytes = match self {
             Self::Connections => replica.connection_count() as u64 * CONNECTION_BYTES,
@@ -55,11 +55,11 @@ impl Listed {
                 })
             }
         };
-        server.backstop().claim(MemoryClaim::Operation(bytes))
+        server.backstop.claim(MemoryClaim::Operation(bytes))
     }
 }
 
-pub(super) fn dump(server: &Services) -> String {
+pub(super) fn dump(server: &Node) -> String {
     let mut text = if server.consensus.role() == Role::Leader {
         expiries(server)
     } else {
@@ -98,7 +98,7 @@ pub(super) fn dump(server: &Services) -> String {
 }
 
 /// The leader's view: when which sessions end unless they are heard of.
-fn expiries(server: &Services) -> String {
+fn expiries(server: &Node) -> String {
     let expiries = expiries_by_time(server);
     let mut text = format!(
         "SessionTracker dump:\nSession Sets ({})/({}):\n",
@@ -115,7 +115,7 @@ fn expiries(server: &Services) -> String {
 }
 
 /// The leader's sessions by when they end unless they are heard of, in milliseconds since 1970.
-pub(super) fn expiries_by_time(server: &Services) -> BTreeMap<i64, Vec<SessionId>> {
+pub(super) fn expiries_by_time(server: &Node) -> BTreeMap<i64, Vec<SessionId>> {
     let now_ms = server.clock.monotonic_ms();
     let wall_ms = server.clock.wall_ms();
     let mut expiries: BTreeMap<i64, Vec<SessionId>> = BTreeMap::new();
@@ -129,7 +129,7 @@ pub(super) fn expiries_by_time(server: &Services) -> BTreeMap<i64, Vec<SessionId
 }
 
 /// A follower's view: it knows how long each session lasts, and the leader when it ends.
-fn timeouts(server: &Services) -> String {
+fn timeouts(server: &Node) -> String {
     server.replica.inspect(|state| {
         let mut text = format!(
             "SessionTracker dump:\nGlobal Sessions({}):\n",
@@ -142,7 +142,7 @@ fn timeouts(server: &Services) -> String {
     })
 }
 
-pub(super) fn wchs(server: &Services) -> String {
+pub(super) fn wchs(server: &Node) -> String {
     let summary = server
         .replica
         .inspect_watches(quorate_state::WatchTable::data_watch_summary);
@@ -164,7 +164,7 @@ pub(super) fn session_of(connections: &BTreeMap<u64, Arc<Outbox>>, number: u64) 
     session.map_or(0, |session| session.id.get())
 }
 
-pub(super) fn wchc(server: &Services) -> String {
+pub(super) fn wchc(server: &Node) -> String {
     let connections = server.replica.connections();
     let mut text = server.replica.inspect_watches(|watches| {
         let mut text = String::new();
@@ -180,7 +180,7 @@ pub(super) fn wchc(server: &Services) -> String {
     text
 }
 
-pub(super) fn wchp(server: &Services) -> String {
+pub(super) fn wchp(server: &Node) -> String {
     let connections = server.replica.connections();
     let mut text = server.replica.inspect_watches(|watches| {
         let mut text = String::new();

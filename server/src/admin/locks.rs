@@ -7,7 +7,7 @@ use super::answers::Data;
 use super::commands::Query;
 use super::json::Json;
 use crate::locks::{Contender, ETCD_PREFIX, HistoryQuery, Lock, Tenure};
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 
 /// Locks in one response; `after` continues the list.
 const LOCKS_MAX: usize = 200;
@@ -17,7 +17,7 @@ const CONCURRENT_MAX: usize = 16;
 const CONTENDERS_MAX: usize = 1_000;
 
 /// `after=PATH`, or `path=PATH` for one lock. The locks of etcd's clients are listed only `with_keys`.
-pub(super) async fn list(server: &Services, query: &Query, with_keys: bool) -> Data {
+pub(super) async fn list(server: &Node, query: &Query, with_keys: bool) -> Data {
     let (after, only) = (query.text("after"), query.text("path"));
     let paths = server.locks().paths().into_iter().map(|(path, _)| path);
     let paths = paths.filter(|path| with_keys || !path.starts_with(ETCD_PREFIX));
@@ -32,7 +32,7 @@ pub(super) async fn list(server: &Services, query: &Query, with_keys: bool) -> D
     data(json!({ "locks": locks, "next_after": next.map(|path| &**path) }))
 }
 
-async fn describe(server: &Services, lock: Lock) -> Value {
+async fn describe(server: &Node, lock: Lock) -> Value {
     let prefix = if lock.is_etcd() { "" } else { "0x" };
     let session = |id: i64| (id != 0).then(|| format!("{prefix}{id:x}"));
     let contenders = |all: &[Contender]| -> Vec<Value> {
@@ -59,11 +59,7 @@ async fn describe(server: &Services, lock: Lock) -> Value {
 }
 
 /// `path=PATH`, `since_ms=MS` and `until_ms=MS`, each optional.
-pub(super) async fn history(
-    server: &Services,
-    query: &Query,
-    with_keys: bool,
-) -> Result<Data, String> {
+pub(super) async fn history(server: &Node, query: &Query, with_keys: bool) -> Result<Data, String> {
     let time = |name: &str| {
         let parsed = query.value(name).map(str::parse).transpose();
         parsed.map_err(|_| format!("{name} is not valid: expected milliseconds since 1970"))

@@ -8,9 +8,9 @@ use std::fmt::Write as _;
 use super::metrics::{families, lines_of_mntr};
 use super::status::{mode, version};
 use crate::consensus::Role;
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 
-pub(super) fn mntr(server: &Services) -> String {
+pub(super) fn mntr(server: &Node) -> String {
     let mut text = String::new();
     let mut line = |name: &str, value: &dyn std::fmt::Display| {
         let _ = writeln!(text, "zk_{name}\t{value}");
@@ -29,7 +29,7 @@ pub(super) fn mntr(server: &Services) -> String {
 }
 
 /// As ZooKeeper says it. There is one phase here: whoever follows or leads does it in full.
-fn peer_state(server: &Services) -> &'static str {
+fn peer_state(server: &Node) -> &'static str {
     match server.consensus.role() {
         Role::Leader => "leading - broadcast",
         Role::Follower => "following - broadcast",

@@ -15,10 +15,10 @@
 use std::fmt::Write as _;
 
 use crate::peers::wire::MemberState;
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 
 /// `states` are the leader and what it says, if it says anything.
-pub(super) fn peer(server: &Services, states: Option<(u64, Vec<MemberState>)>) -> String {
+pub(super) fn peer(server: &Node, states: Option<(u64, Vec<MemberState>)>) -> String {
     let mut text = format!("server_id\t{}\n", server.config.server_id);
     if let Some((leader, members)) = states {
         add_members(&mut text, server, leader, members);
@@ -39,17 +39,17 @@ pub(super) fn peer(server: &Services, states: Option<(u64, Vec<MemberState>)>) -
         };
         let _ = writeln!(text, "{kind}\t{}\t{}", finding.name, finding.text);
     }
-    if !server.config.enforce_quota && !server.traffic().limits.enforces_quotas() {
+    if !server.config.enforce_quota && !server.traffic.limits.enforces_quotas() {
         text.push_str("setting\tenforceQuota\tfalse\n");
     }
     if let Some(calls) = server.metrics.grpc.calls() {
-        let (connections, watches) = server.traffic().etcd_clients();
+        let (connections, watches) = server.traffic.etcd_clients();
         let _ = writeln!(text, "etcd\t{calls}\t{connections}\t{watches}");
     }
     text
 }
 
-fn add_members(text: &mut String, server: &Services, leader: u64, members: Vec<MemberState>) {
+fn add_members(text: &mut String, server: &Node, leader: u64, members: Vec<MemberState>) {
     for member in members {
         let role = match member.is_observer {
             true => "observer",

@@ -3,6 +3,7 @@
 //! It is there from before the data are read until after the last client has left, so that a probe has an answer in
 //! every phase. Should another program have the port, clients are served all the same, and it is tried again.
 
+use std::any::Any;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -31,7 +32,7 @@ use crate::admin::metrics::prometheus;
 use crate::config::{AdminSettings, Settings};
 use crate::consensus::leadership::Leadership;
 use crate::serving::health::{Check, Facts, Question, Report};
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::system::log_limit::LogLimit;
 use crate::system::network::{Listener, Network, SystemNetwork, listen_everywhere};
 use crate::system::tasks;
@@ -41,11 +42,14 @@ const BACKLOG: u32 = 128;
 /// How often to try for a port that another program has.
 const BIND_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The released view of a running server. Only `compat/` knows its type.
+pub(crate) type View = Arc<dyn Any + Send + Sync>;
+
 /// What is there to be asked.
 #[derive(Clone)]
 enum Phase {
     Starting,
-    Running(Arc<Services>),
+    Running(Arc<Node>, View),
     Stopping,
 }
 
@@ -113,9 +117,9 @@ impl AdminPort {
         *self.shared.address.lock()
     }
 
-    /// The server has started, and answers for itself from now on.
-    pub fn serves(&self, server: &Arc<Services>) {
-        *self.shared.phase.lock() = Phase::Running(Arc::clone(server));
+    /// Serves requests from `node` from now on. [`AdminHandle`] hands out `view`.
+    pub(crate) fn attach(&self, node: Arc<Node>, view: View) {
+        *self.shared.phase.lock() = Phase::Running(node, view);
         self.shared.leave_key();
     }
 
@@ -173,7 +177,7 @@ async fn outside_pauses(
     next: Next,
 ) -> Response {
     let pause = match &*shared.phase.lock() {
-        Phase::Running(server) => Arc::clone(server.replica.pause()),
+        Phase::Running(server, _) => Arc::clone(server.replica.pause()),
         _ => Arc::default(),
     };
     pause.outside(next.run(request)).await
@@ -250,10 +254,15 @@ fn router(shared: Arc<Shared>) -> Router {
 }
 
 impl Shared {
-    /// The parts of a server that runs, or why there are none.
-    pub(super) fn services(&self) -> Result<Arc<Services>, &'static str> {
+    /// Returns the running server, or why there is none.
+    pub(super) fn node(&self) -> Result<Arc<Node>, &'static str> {
+        self.running().map(|(node, _)| node)
+    }
+
+    /// Like [`Shared::node`], with the server's released view.
+    pub(super) fn running(&self) -> Result<(Arc<Node>, View), &'static str> {
         match &*self.phase.lock() {
-            Phase::Running(services) => Ok(Arc::clone(services)),
+            Phase::Running(node, view) => Ok((Arc::clone(node), Arc::clone(view))),
             Phase::Starting => {
                 Err("the server is starting: it is loading its data or waiting for its peers")
             }
@@ -263,7 +272,7 @@ impl Shared {
 
     /// Once the server has its folder for itself, and the port is open.
     fn leave_key(&self) {
-        let (Some(address), Ok(_)) = (*self.address.lock(), self.services()) else {
+        let (Some(address), Ok(_)) = (*self.address.lock(), self.node()) else {
             return;
         };
         if let Err(error) = self.key.write(&self.data_dir, address) {
@@ -290,9 +299,12 @@ async fn readyz(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap)
 
 /// The same question, answered as ClickHouse Keeper does.
 async fn ready(State(shared): State<Arc<Shared>>) -> Response {
-    let (is_ready, role, has_leader) = match shared.services() {
+    let (is_ready, role, has_leader) = match shared.node() {
         Ok(server) => (
-            Facts::of(&server).await.judge(Question::Ready).is_good(),
+            Facts::gather(&server)
+                .await
+                .judge(Question::Ready)
+                .is_good(),
             status::mode(&server),
             server.consensus.leadership() != Leadership::Unknown,
         ),
@@ -315,13 +327,13 @@ fn asks(uri: &Uri, word: &str) -> bool {
 
 /// What Prometheus gets at its own port, for those who look now and then.
 async fn metrics(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap) -> Response {
-    let Ok(server) = shared.services() else {
+    let Ok(server) = shared.node() else {
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     };
     let wanted = prometheus::Wanted::by(uri.query());
     let render = match shared.hosts.allow(&headers) {
-        true => prometheus::render,
-        false => prometheus::render_without_paths,
+        true => prometheus::page,
+        false => prometheus::page_without_paths,
     };
     let _turn = shared.metrics.lock().await;
     match tasks::blocking(move || render(&server, &wanted)).await {
@@ -339,14 +351,13 @@ async fn answer_probe(
     uri: &Uri,
     headers: &HeaderMap,
 ) -> Response {
-    let services = shared.services();
-    let report = match services {
-        Ok(services) => {
-            let mut report = Facts::of(&services).await.judge(question);
+    let report = match shared.node() {
+        Ok(server) => {
+            let mut report = Facts::gather(&server).await.judge(question);
             // An import affects all servers alike. It must not stop a rollout, or make a Kubernetes Service
             // unreachable for ZooKeeper clients and for the next attempt to import.
             if question == Question::Ready && !asks(uri, "exclude=etcd") {
-                report.0.extend(Check::of_etcd(&services));
+                report.0.extend(Check::of_etcd(&server));
             }
             report
         }

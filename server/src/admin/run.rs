@@ -29,7 +29,7 @@ use super::status;
 use crate::admin::http::{Peer, Transfer};
 use crate::locks::observe::describe;
 use crate::security::audit::{self, Record};
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::system::tasks;
 
 /// How long `drain` may take if the request does not say.
@@ -141,7 +141,7 @@ pub(super) async fn run(
     if let (Act::OfTheProcess(say), Access::Anybody) = (command.act, command.access) {
         return Outcome::Said(say());
     }
-    let Ok(server) = shared.services() else {
+    let Ok(server) = shared.node() else {
         return Outcome::error(NOT_SERVING);
     };
     let is_nearby = peer.address.ip().to_canonical().is_loopback();
@@ -224,9 +224,9 @@ pub(super) async fn run(
 
 async fn build_listing(
     shared: &Shared,
-    server: Arc<Services>,
+    server: Arc<Node>,
     listed: Listed,
-    rows: fn(&Services) -> Data,
+    rows: fn(&Node) -> Data,
 ) -> Outcome {
     let turn = Arc::clone(&shared.listing).lock_owned().await;
     let build = move || {
@@ -250,7 +250,7 @@ fn disabled(by: &str) -> Outcome {
 /// Writes down who has asked for what. After wrong passwords the answer waits, the good one too.
 pub(super) async fn note(
     shared: &Shared,
-    server: &Services,
+    server: &Node,
     peer: &Peer,
     (command, session): (&'static str, Option<SessionId>),
     verdict: Verdict,
@@ -289,7 +289,7 @@ pub(super) async fn note(
     result
 }
 
-async fn take_snapshot(shared: &Arc<Shared>, server: &Arc<Services>, query: &Query) -> Outcome {
+async fn take_snapshot(shared: &Arc<Shared>, server: &Arc<Node>, query: &Query) -> Outcome {
     if !shared.config.snapshot_enabled {
         return disabled("admin.snapshot.enabled=false");
     }
@@ -362,7 +362,7 @@ fn with_figures(mut response: Response, (last_zxid, bytes): (Zxid, u64)) -> Resp
 }
 
 /// `to=3`, or whoever is fittest.
-async fn move_leader(server: &Services, query: &Query) -> Outcome {
+async fn move_leader(server: &Node, query: &Query) -> Outcome {
     let to = match query.value("to").map(str::parse::<u64>) {
         Some(Err(_)) => {
             let text = "to= must be a server id, the N of a server.N line".to_owned();
@@ -377,7 +377,7 @@ async fn move_leader(server: &Services, query: &Query) -> Outcome {
 }
 
 /// `session=0x100000000001f`.
-async fn end_session(server: &Services, query: &Query, administrator: String) -> Outcome {
+async fn end_session(server: &Node, query: &Query, administrator: String) -> Outcome {
     let Some(session) = query.value("session").and_then(sessions::parse) else {
         let text = "session= must be a session id, such as 0x100000000001f".to_owned();
         return Outcome::Failed(StatusCode::BAD_REQUEST, text);
@@ -397,7 +397,7 @@ async fn end_session(server: &Services, query: &Query, administrator: String) ->
 
 /// `wait=20`: seconds until the answer, should it take so long; the drain itself goes on. `force`: also if the
 /// ensemble would have no majority without this server.
-async fn drain(server: &Services, query: &Query) -> Outcome {
+async fn drain(server: &Node, query: &Query) -> Outcome {
     let seconds = query.value("wait").and_then(|value| value.parse().ok());
     let patience = seconds.map_or(DRAIN_PATIENCE, Duration::from_secs);
     let is_forced = query.value("force").is_some_and(|value| value != "false");

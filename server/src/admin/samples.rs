@@ -1,6 +1,6 @@
 //! How a server does from one moment to the next, for those who draw it.
 
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::system::times::{Buckets, Times, as_f64};
 
 /// What has happened between two looks.
@@ -23,8 +23,8 @@ pub struct Sample {
 pub struct Sampler(Option<(u64, [Buckets; 5])>);
 
 impl Sampler {
-    /// `None` at the first look.
-    pub fn look(&mut self, server: &Services) -> Option<Sample> {
+    /// Returns the activity since the previous call, or `None` on the first call.
+    pub(crate) fn sample(&mut self, server: &Node) -> Option<Sample> {
         let (metrics, now_ms) = (&server.metrics, server.clock.monotonic_ms());
         let all: [Times; 5] = [
             metrics.answers.reads(),

@@ -8,14 +8,14 @@ use quorate_state::internal::Action;
 
 use super::answers::Data;
 use super::json::Json;
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::serving::submit::Submission;
 
 /// How long a leader may take to have it committed.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The ids are texts, as numbers of that size are rounded by many who read JSON.
-pub(super) fn list(server: &Services) -> Data {
+pub(super) fn list(server: &Node) -> Data {
     let mut connected = BTreeMap::new();
     let now_us = server.clock.monotonic_us();
     for outbox in server.replica.connections().values() {
@@ -79,7 +79,7 @@ pub(super) fn parse(text: &str) -> Option<SessionId> {
 /// Ends a session as if it had timed out, whichever server leads. Returns how many ephemeral znodes it had; `None`
 /// if there is no such session.
 pub(super) async fn end(
-    server: &Services,
+    server: &Node,
     session: SessionId,
     administrator: String,
 ) -> Result<Option<usize>, String> {
@@ -91,7 +91,7 @@ pub(super) async fn end(
     ended.map_err(|_| "timed out waiting for a quorum: the session may or may not be closed; check, and retry if needed".to_owned())
 }
 
-async fn expire(server: &Services, session: SessionId) -> Option<usize> {
+async fn expire(server: &Node, session: SessionId) -> Option<usize> {
     let mut had = None;
     loop {
         let found = server.replica.inspect(|state| {

@@ -12,7 +12,7 @@ use super::metrics::Number;
 use crate::config::Role as MemberRole;
 use crate::consensus::Role;
 use crate::replica::outbox::{Inner, Outbox};
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::system::build;
 
 /// What clients and exporters take this server for: they choose features by it.
@@ -22,7 +22,7 @@ pub(super) fn version() -> String {
     build::behind(ZOOKEEPER_VERSION)
 }
 
-fn first_lines(server: &Services) -> String {
+fn first_lines(server: &Node) -> String {
     let mode = match server.is_read_only() {
         true => "\nREAD-ONLY mode; serving only read-only clients",
         false => "",
@@ -30,7 +30,7 @@ fn first_lines(server: &Services) -> String {
     format!("Zookeeper version: {}{mode}", version())
 }
 
-pub(super) fn mode(server: &Services) -> &'static str {
+pub(super) fn mode(server: &Node) -> &'static str {
     if server.is_read_only() {
         return "read-only";
     }
@@ -43,12 +43,12 @@ pub(super) fn mode(server: &Services) -> &'static str {
 }
 
 /// Why this server serves no clients; `None` while it does.
-pub(super) fn not_serving(server: &Services) -> Option<String> {
+pub(super) fn not_serving(server: &Node) -> Option<String> {
     server.not_serving()
 }
 
 /// What `srvr` and `stat` share.
-fn server_lines(server: &Services) -> String {
+fn server_lines(server: &Node) -> String {
     let metrics = &server.metrics;
     let latency = metrics.latency();
     let (zxid, nodes) = server
@@ -77,7 +77,7 @@ fn server_lines(server: &Services) -> String {
 }
 
 /// A leader's line.
-fn proposal_sizes(server: &Services) -> String {
+fn proposal_sizes(server: &Node) -> String {
     if mode(server) != "leader" {
         return String::new();
     }
@@ -89,7 +89,7 @@ fn proposal_sizes(server: &Services) -> String {
     format!("Proposal sizes last/min/max: {last}/{min}/{max}\n")
 }
 
-pub(super) fn stat(server: &Services) -> String {
+pub(super) fn stat(server: &Node) -> String {
     let mut text = format!("{}\nClients:\n", first_lines(server));
     for outbox in server.replica.connections().values() {
         let inner = outbox.lock();
@@ -116,7 +116,7 @@ fn counts(inner: &Inner) -> String {
     )
 }
 
-pub(super) fn cons(server: &Services) -> String {
+pub(super) fn cons(server: &Node) -> String {
     let mut text = String::new();
     let now_us = server.clock.monotonic_us();
     let now_ms = server.clock.wall_ms();
@@ -148,7 +148,7 @@ pub(super) fn cons(server: &Services) -> String {
     text
 }
 
-pub(super) fn conf(server: &Services) -> String {
+pub(super) fn conf(server: &Node) -> String {
     let client_port = server.client_address.lock().port();
     let secure = server.secure_client_address;
     let secure_client_port = secure.map_or(-1, |address| i32::from(address.port()));
@@ -188,7 +188,7 @@ pub(super) fn conf(server: &Services) -> String {
     text
 }
 
-fn ensemble_conf(server: &Services) -> String {
+fn ensemble_conf(server: &Node) -> String {
     let config = &server.config;
     let own = config
         .members
@@ -216,11 +216,11 @@ fn ensemble_conf(server: &Services) -> String {
     )
 }
 
-pub(super) fn srvr(server: &Services) -> String {
+pub(super) fn srvr(server: &Node) -> String {
     format!("{}\n{}", first_lines(server), server_lines(server))
 }
 
-pub(super) fn dirs(server: &Services) -> String {
+pub(super) fn dirs(server: &Node) -> String {
     format!(
         "datadir_size: {}\nlogdir_size: {}\n",
         folder_bytes(&server.config.data_dir),

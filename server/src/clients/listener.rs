@@ -16,7 +16,7 @@ use super::socket::NewConnection;
 use super::startup_port::Handover;
 use crate::replica::outbox::{Disconnect, Outbox};
 use crate::serving::inside::OWN_ADDRESS;
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::system::log_limit::LogLimit;
 use crate::system::network::Network;
 use crate::system::random::Randomness;
@@ -36,7 +36,7 @@ impl fmt::Debug for ClientPort {
 }
 
 impl ClientPort {
-    pub fn new(server: Arc<Services>, randomness: Arc<dyn Randomness>) -> Self {
+    pub(crate) fn of(server: Arc<Node>, randomness: Arc<dyn Randomness>) -> Self {
         let first_connection = server.consensus.run().first_connection();
         let shared = Shared::new(server, randomness);
         Self {
@@ -59,7 +59,7 @@ impl ClientPort {
             return;
         };
         let server = &self.shared.server;
-        server.trace_mask.store(handover.trace_mask, Relaxed);
+        server.trace_mask.set(handover.trace_mask);
         let connections = handover.answers;
         for connection in handover.undecided {
             self.admit(connection, None, &connections, &stop);

@@ -46,7 +46,7 @@ impl Relocation {
     /// go on with.
     pub(super) async fn next(mut self) -> (Self, Listener) {
         // A reconfig must not open a port that the operator has turned off.
-        if !self.shared.server.settings().zookeeper_port_enabled {
+        if !self.shared.server.config.zookeeper_port_enabled {
             return std::future::pending().await;
         }
         // What is read from the log before may have been changed long ago.
@@ -96,7 +96,7 @@ impl Relocation {
         let mut failure = "the host name does not resolve".to_owned();
         for ip in ips {
             let address = SocketAddr::new(ip, wanted.port);
-            match bind(&*self.network, self.shared.server.settings(), address) {
+            match bind(&*self.network, &self.shared.server.config, address) {
                 Ok(listener) => {
                     tracing::warn!(
                         from = %current,

@@ -8,12 +8,12 @@ use super::settings::ConnectionSettings;
 use crate::replica::budget::{ReceiveBudget, SendBudget};
 use crate::security::authentication::kerberos::Kerberos;
 use crate::serving::memory::in_memory;
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::system::log_limit::LogLimit;
 use crate::system::random::Randomness;
 
 pub(super) struct Shared {
-    pub(super) server: Arc<Services>,
+    pub(super) server: Arc<Node>,
     pub(super) settings: Arc<ConnectionSettings>,
     pub(super) randomness: Arc<dyn Randomness>,
     pub(super) send_budget: Arc<SendBudget>,
@@ -30,13 +30,13 @@ impl fmt::Debug for Shared {
 }
 
 impl Shared {
-    pub(super) fn new(server: Arc<Services>, randomness: Arc<dyn Randomness>) -> Self {
-        let config = server.settings();
+    pub(super) fn new(server: Arc<Node>, randomness: Arc<dyn Randomness>) -> Self {
+        let config = &server.config;
         let settings = ConnectionSettings {
             kerberos: config.kerberos.as_ref().map(Kerberos::new),
             ..ConnectionSettings::new(config, Arc::clone(&server.authentication))
         };
-        let memory = server.memory_budget();
+        let memory = server.memory_budget;
         Self {
             send_budget: Arc::new(SendBudget::new(in_memory(memory.responses))),
             receive_budget: ReceiveBudget::new(in_memory(memory.requests)),

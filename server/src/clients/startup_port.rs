@@ -23,8 +23,8 @@ use super::settings::ConnectionSettings;
 use super::socket::{ClientSockets, NewConnection, linger};
 use crate::admin::four_letter;
 use crate::config::{FourLetterWords, Settings};
-use crate::serving::services::TRACE_MASK_DEFAULT;
 use crate::serving::slots::{ConnectionSlot, ConnectionSlots};
+use crate::serving::trace_mask::TRACE_MASK_DEFAULT;
 use crate::system::tasks::{self, on_this_host};
 
 /// Room for what a client says first.

@@ -166,7 +166,7 @@ impl PartialEq for Base {
 impl Eq for Base {}
 
 impl ExtraConfig {
-    pub(crate) fn from_settings(settings: &Settings) -> Self {
+    pub(super) fn from_settings(settings: &Settings) -> Self {
         Self {
             memory_budget_bytes: settings.memory_budget_bytes,
             bulk_writes_min: settings.bulk_writes_min,
@@ -523,7 +523,7 @@ impl Config {
         self.to_settings().etcd_url(port)
     }
 
-    pub(crate) fn from_settings(settings: &Settings) -> Self {
+    pub(super) fn from_settings(settings: &Settings) -> Self {
         View::of(settings)
     }
 

@@ -7,4 +7,6 @@ pub(crate) mod config;
 pub(crate) mod configured;
 pub(crate) mod metrics;
 mod new_server;
+pub(crate) mod served;
 mod server;
+pub(crate) mod services;

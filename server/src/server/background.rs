@@ -12,7 +12,7 @@ use crate::consensus::{Consensus, timers};
 use crate::locks::HistoryFile;
 use crate::repair::backup::schedule::Schedule;
 use crate::repair::history::archiving;
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::serving::{drain, limits, memory, peer_traffic, room, stalls};
 use crate::storage::{DataDir, Joining};
 use crate::system::pause::Pause;
@@ -32,23 +32,23 @@ impl Background<'_> {
 
 /// Starts all of it. `joining` is given where the server has yet to catch up with its ensemble.
 pub(super) fn spawn(
-    services: &Arc<Services>,
+    node: &Arc<Node>,
     dir: &DataDir,
     joining: Option<Joining>,
     stop: &CancellationToken,
 ) -> TaskTracker {
     let tracker = Background {
         tasks: TaskTracker::new(),
-        pause: services.replica.pause(),
+        pause: node.replica.pause(),
     };
-    let Services {
+    let Node {
+        config,
         replica,
         consensus,
         sessions,
         clock,
         ..
-    } = &**services;
-    let config = services.settings();
+    } = &**node;
     let tick = Duration::from_millis(config.tick_ms.into());
     if let Some(joining) = joining {
         let (consensus, stop) = (Arc::clone(consensus), stop.clone());
@@ -80,7 +80,7 @@ pub(super) fn spawn(
         Arc::clone(replica),
         Arc::clone(consensus),
         Arc::clone(clock),
-        Arc::clone(&services.metrics),
+        Arc::clone(&node.metrics),
         tick,
         stop.clone(),
     ));
@@ -124,22 +124,22 @@ pub(super) fn spawn(
             interval: config.archive_interval,
             own_folders: [data.to_owned(), log.to_owned()],
         };
-        let metrics = Arc::clone(&services.metrics);
+        let metrics = Arc::clone(&node.metrics);
         let archive = archiving::run(settings, Arc::clone(consensus), metrics);
         tracker.spawn(stop.clone().run_until_cancelled_owned(archive));
     }
     #[cfg(feature = "http")]
     if let Some(address) = config.monitoring.address {
-        let serving = metrics::port::serve(Arc::clone(services), address, stop.clone());
+        let serving = metrics::port::serve(Arc::clone(node), address, stop.clone());
         tracker.spawn(serving);
     }
     #[cfg(not(feature = "http"))]
     if let Some(address) = config.monitoring.address {
         tracing::error!(%address, "cannot serve metrics: this server was built without the feature `http`");
     }
-    tracker.spawn(drain::run(Arc::clone(services), stop.clone()));
-    tracker.spawn(room::watch(Arc::clone(services), stop.clone()));
-    let (server, stop) = (Arc::clone(services), stop.clone());
+    tracker.spawn(drain::run(Arc::clone(node), stop.clone()));
+    tracker.spawn(room::watch(Arc::clone(node), stop.clone()));
+    let (server, stop) = (Arc::clone(node), stop.clone());
     tracker.spawn(stop.run_until_cancelled_owned(async move {
         tokio::join!(
             limits::follow(Arc::clone(&server)),

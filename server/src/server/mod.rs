@@ -40,17 +40,17 @@ use crate::replica::outbox::OutOfService;
 use crate::security::audit::{Outcome, Record};
 use crate::security::authentication::Authentication;
 use crate::security::tls::{ServerTls, TlsError};
-use crate::serving::drain::Drain;
-use crate::serving::inside::Inside;
-use crate::serving::kv::KvRequests;
+use crate::serving::kv::KvShared;
 use crate::serving::memory::MemoryBudget;
-use crate::serving::room::Others;
-use crate::serving::services::{Services, TRACE_MASK_DEFAULT};
+use crate::serving::node::Node;
 use crate::serving::session_throttle::SessionThrottle;
 use crate::serving::slots::ConnectionSlots;
+use crate::serving::trace_mask::{TRACE_MASK_DEFAULT, TraceMask};
 use crate::storage::{DataDir, StorageError};
 use crate::system::random::Randomness;
 use crate::system::tasks;
+use crate::system::view_slot::ViewSlot;
+use crate::traffic::Traffic;
 
 /// How long handing leadership over may hold up a stop.
 const TRANSFER_PATIENCE: Duration = Duration::from_secs(2);
@@ -59,7 +59,9 @@ const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A running server.
 pub struct Server {
-    services: Arc<Services>,
+    pub(crate) node: Arc<Node>,
+    /// What [`Server::services`] returns.
+    pub(crate) node_view: ViewSlot,
     _certificates: Arc<DropGuard>,
     /// Stops the tasks below.
     stop: CancellationToken,
@@ -221,12 +223,13 @@ impl Server {
         );
         let mut beginning = beginning;
         beginning.data.snapshots.set_retention(config.history);
+        let memory_budget = MemoryBudget::of(config);
         let started = Replicated::start(
             beginning,
             &peer_side,
             environment,
             config,
-            MemoryBudget::of(config),
+            memory_budget,
             member_record.clone(),
         )
         .await;
@@ -242,20 +245,23 @@ impl Server {
         let audit = replicated.audit;
         audit.add(Record::of_server("serverStart", Outcome::Success));
         let (clock, randomness) = (&environment.clock, &environment.randomness);
-        let services = Arc::new(Services {
-            session_throttle: SessionThrottle::new(
-                config.throttling.sessions,
-                clock.monotonic_ms(),
-            ),
+        let session_throttle =
+            SessionThrottle::new(config.throttling.sessions, clock.monotonic_ms());
+        let node = Arc::new(Node {
+            session_throttle: Arc::new(session_throttle),
             connections: Arc::new(ConnectionSlots::new(config)),
-            kv: KvRequests::new(Arc::clone(randomness)),
-            inside: Inside::new(config.clone()),
-            drain: Drain::default(),
-            others: Others::default(),
+            kv: Arc::new(KvShared::new(Arc::clone(randomness))),
+            inside: Arc::default(),
+            traffic: Traffic::new(config.bulk_writes_min),
+            limits_zxid: Arc::default(),
+            memory_budget,
+            backstop: Arc::default(),
+            drain: Arc::default(),
+            others: Arc::default(),
             authentication: Arc::new(Authentication::of(config, &random(&**randomness))),
             failures: Arc::default(),
             audit: audit.clone(),
-            config: crate::config::Config::from_settings(config),
+            config: config.clone(),
             replica: replicated.replica,
             consensus: replicated.consensus,
             proposal_budget: replicated.proposal_budget,
@@ -266,12 +272,12 @@ impl Server {
             client_address: Arc::new(Mutex::new(client_side.address)),
             secure_client_address: client_side.secure_address,
             tls: client_side.tls.clone(),
-            trace_mask: TRACE_MASK_DEFAULT.into(),
+            trace_mask: Arc::new(TraceMask::new(TRACE_MASK_DEFAULT)),
         });
         let stop = CancellationToken::new();
         let joining = is_joining.then(|| dir.joining());
-        let background = background::spawn(&services, &dir, joining, &stop);
-        let port = ClientPort::new(Arc::clone(&services), Arc::clone(randomness));
+        let background = background::spawn(&node, &dir, joining, &stop);
+        let port = ClientPort::of(Arc::clone(&node), Arc::clone(randomness));
         let handover = startup_port.hand_over();
         // At once, also where the others are yet to be found: four-letter words are answered, and
         // clients are sent elsewhere.
@@ -279,7 +285,8 @@ impl Server {
         let client_port = tasks::spawn(port.take_over(handover, network, stop.clone()));
         Ok(Ok(Self {
             _certificates: Arc::clone(&client_side.certificates),
-            services,
+            node,
+            node_view: ViewSlot::default(),
             stop,
             client_port,
             peer_side,
@@ -292,12 +299,12 @@ impl Server {
 
     /// Where clients connect. A `reconfig` may change it.
     pub fn client_address(&self) -> SocketAddr {
-        *self.services.client_address.lock()
+        *self.node.client_address.lock()
     }
 
     /// Where clients connect that speak TLS, if they have a port of their own.
     pub fn secure_client_address(&self) -> Option<SocketAddr> {
-        self.services.secure_client_address
+        self.node.secure_client_address
     }
 
     /// Reads certificates, keys and trusted certificates again, for new connections. Returns whether they
@@ -307,43 +314,38 @@ impl Server {
     ///
     /// [`TlsError`]: some cannot be used, and the old ones stay in use.
     pub fn reload_certificates(&self) -> Result<bool, TlsError> {
-        self.services.tls.reload()
-    }
-
-    /// The parts that administrators are served from.
-    pub fn services(&self) -> &Arc<Services> {
-        &self.services
+        self.node.tls.reload()
     }
 
     /// Consensus, for tests of several servers in one process.
     #[cfg(test)]
     pub(crate) fn consensus(&self) -> &Arc<Consensus> {
-        &self.services.consensus
+        &self.node.consensus
     }
 
     /// Resolves when clients are served: a server of several has to find the others first. One that
     /// [has failed](Self::failed) never gets there, so wait for both. Cancel safe.
     pub async fn ready(&self) {
-        self.services.consensus.ready().await;
+        self.node.consensus.ready().await;
     }
 
     /// As [`Server::ready`], and with its vote, unless it is an observer: one that has come late or without its data
     /// serves a moment before the ensemble can count on it. Cancel safe.
     pub async fn voting(&self) {
         self.ready().await;
-        self.services.consensus.voting().await;
+        self.node.consensus.voting().await;
     }
 
     /// Tells `on_change` the term in which this server leads, or that it does not, now and whenever
     /// that changes. Resolves when the Raft library has ended. Cancel safe.
     pub async fn follow_leadership(&self, on_change: impl FnMut(Option<u64>)) {
-        self.services.consensus.follow_leadership(on_change).await;
+        self.node.consensus.follow_leadership(on_change).await;
     }
 
     /// Has this server stand for election at once, unless somebody leads: for one that knows the others
     /// to be there, and need not wait for a timeout. Nobody has to vote for it.
     pub async fn stand_for_election(&self) {
-        self.services.consensus.stand_for_election().await;
+        self.node.consensus.stand_for_election().await;
     }
 
     /// Ends a session as if it had been silent for its timeout. Returns a point of the log at which it
@@ -353,27 +355,27 @@ impl Server {
     ///
     /// [`Stopped`].
     pub async fn expire_session(&self, session: SessionId) -> Result<Option<Zxid>, Stopped> {
-        self.services.consensus.expire_session(session).await
+        self.node.consensus.expire_session(session).await
     }
 
     /// Resolves when this server has applied `zxid`. Cancel safe.
     pub async fn reach(&self, zxid: Zxid) {
-        self.services.consensus.reach(zxid).await;
+        self.node.consensus.reach(zxid).await;
     }
 
     /// Looks at this server's copy of the state, which stands still for as long.
     pub fn inspect<T>(&self, look: impl FnOnce(&State) -> T) -> T {
-        self.services.replica.inspect(look)
+        self.node.replica.inspect(look)
     }
 
     /// What this server is in the ensemble just now.
     pub fn role(&self) -> Role {
-        self.services.consensus.role()
+        self.node.consensus.role()
     }
 
     /// Who votes in the ensemble, if that is settled as far as this server knows.
     pub fn voters(&self) -> Option<BTreeSet<u64>> {
-        self.services.consensus.members().voters()
+        self.node.consensus.members().voters()
     }
 
     /// Resolves when the server cannot go on: its storage has failed. Nothing was acknowledged that
@@ -384,21 +386,21 @@ impl Server {
             Ok(error) = storage_failed.wait_for(Option::is_some) => {
                 error.as_ref().map_or_else(String::new, ToString::to_string)
             }
-            error = self.services.consensus.failed() => error,
+            error = self.node.consensus.failed() => error,
         }
     }
 
     /// Resolves when the state and the Raft library have answered, which takes no time unless they hang. The disk is
     /// not asked: one that hangs is no better after a restart. Cancel safe.
     pub async fn moves(&self) {
-        self.services.replica.inspect(|_| ());
-        self.services.consensus.moves().await;
+        self.node.replica.inspect(|_| ());
+        self.node.consensus.moves().await;
     }
 
     /// Resolves when this server is not to go on with its data, as those of another count: see
     /// [`Server::begin_anew`]. Cancel safe.
     pub async fn gives_way(&self) {
-        let consensus = &self.services.consensus;
+        let consensus = &self.node.consensus;
         let objection = async {
             if self.peer_side.hears_late_objection().await {
                 if !consensus.cluster.usage.was_written() {
@@ -422,7 +424,7 @@ impl Server {
     /// Resolves when this server is no longer a member, even if it was down or partitioned during its removal. Cancel safe.
     #[doc(hidden)]
     pub async fn removed(&self) {
-        let consensus = &self.services.consensus;
+        let consensus = &self.node.consensus;
         let mut service = consensus.members().service();
         loop {
             let _ = tokio::time::timeout(REMOVAL_CHECK_INTERVAL, service.changed()).await;
@@ -446,7 +448,7 @@ impl Server {
     pub async fn begin_anew(self) -> Result<Self, StartError> {
         let mut origin = self.origin.clone();
         origin.config.etcd.listens_before_bootstrap = true;
-        let rolled_back = self.services.consensus.cluster.rolled_back();
+        let rolled_back = self.node.consensus.cluster.rolled_back();
         self.shutdown().await?;
         match rolled_back {
             Some((real, zxid)) => {
@@ -465,7 +467,7 @@ impl Server {
     /// [`StorageError`]: the log could not be closed cleanly. What was acknowledged is on disk all
     /// the same.
     pub async fn shutdown(mut self) -> Result<(), StorageError> {
-        let members = self.services.consensus.members();
+        let members = self.node.consensus.members();
         members.transfer_leadership_to_stop(TRANSFER_PATIENCE).await;
         self.stop.cancel();
         self.background.close();
@@ -474,12 +476,12 @@ impl Server {
             tracing::warn!("the client port did not shut down cleanly");
         }
         self.peer_side.close().await;
-        self.services.consensus.shutdown().await;
-        self.services
+        self.node.consensus.shutdown().await;
+        self.node
             .audit
             .add(Record::of_server("serverStop", Outcome::Invoked));
-        self.services.audit.close();
-        Arc::clone(&self.services.log).finish().await
+        self.node.audit.close();
+        Arc::clone(&self.node.log).finish().await
     }
 }
 

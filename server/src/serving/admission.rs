@@ -4,7 +4,7 @@
 //! not clients, and are always answered.
 
 use crate::replica::outbox::Disconnect;
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 
 /// The service that admitted clients get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,13 +16,9 @@ pub enum Service {
     ReadOnly,
 }
 
-impl Services {
+impl Node {
     /// Returns the service that a client gets if it connects now.
-    ///
-    /// # Errors
-    ///
-    /// The reason why clients must use another server.
-    pub fn admission(&self) -> Result<Service, Disconnect> {
+    pub(crate) fn admission(&self) -> Result<Service, Disconnect> {
         if let Some(why) = self.consensus.members().out_of_service() {
             return Err(Disconnect::OutOfService(why));
         }

@@ -4,7 +4,7 @@
 //! `quorate health`, and `/readyz` reports an import.
 
 use crate::replica::outbox::Disconnect;
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Condition {
@@ -41,7 +41,7 @@ impl Condition {
     }
 }
 
-impl Services {
+impl Node {
     /// Returns the conditions that hold now. Those of the store matter only on a server with an etcd port.
     pub(crate) fn conditions(&self) -> Vec<Condition> {
         let is_draining = self.sends_clients_away() == Some(Disconnect::Draining);
@@ -54,7 +54,7 @@ impl Services {
             is_draining.then_some(Condition::Draining),
             is_importing.then_some(Condition::EtcdImport),
             is_full.then_some(Condition::EtcdNoSpace),
-            self.backstop()
+            self.backstop
                 .rejects_growth()
                 .then_some(Condition::LowMemory),
         ];

@@ -15,8 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::consensus::Role;
 use crate::replica::outbox::{Disconnect, Inner, Outbox};
+use crate::serving::node::Node;
 use crate::serving::room::Writes;
-use crate::serving::services::Services;
 
 /// Between two looks at who is still there, and pauses: short, as those of a busy client are.
 const TURN: Duration = Duration::from_millis(10);
@@ -40,7 +40,7 @@ const OTHERS_INTERVAL: Duration = Duration::from_secs(2);
 pub struct Drain {
     is_draining: watch::Sender<bool>,
     /// Even if nobody serves clients then.
-    is_forced: AtomicBool,
+    is_forced: Arc<AtomicBool>,
     /// Connections of clients that the replica does not know: those on the etcd port.
     awaited: Arc<AtomicUsize>,
 }
@@ -56,6 +56,15 @@ impl Drop for AwaitedConnection {
 }
 
 impl Drain {
+    /// Returns another handle to the same drain.
+    pub(crate) fn share(&self) -> Self {
+        Self {
+            is_draining: self.is_draining.clone(),
+            is_forced: Arc::clone(&self.is_forced),
+            awaited: Arc::clone(&self.awaited),
+        }
+    }
+
     /// Makes a drain wait for a client connection that has no ZooKeeper session.
     pub fn await_connection(&self) -> AwaitedConnection {
         self.awaited.fetch_add(1, Relaxed);
@@ -101,9 +110,9 @@ impl Left {
     }
 }
 
-impl Services {
+impl Node {
     /// Why clients are to go to other servers, if they are. Where there are no others they stay.
-    pub fn sends_clients_away(&self) -> Option<Disconnect> {
+    pub(crate) fn sends_clients_away(&self) -> Option<Disconnect> {
         let has_others = || self.consensus.members().quorum_size() > 1;
         if self.drain.is_draining() {
             return has_others().then_some(Disconnect::Draining);
@@ -117,7 +126,7 @@ impl Services {
 
     /// What is left on a server that is being drained. One that is alone keeps its clients, as they have nowhere
     /// to go.
-    pub fn left_to_drain(&self) -> Left {
+    pub(crate) fn left_to_drain(&self) -> Left {
         if self.consensus.members().quorum_size() < 2 {
             return Left {
                 leads: false,
@@ -133,7 +142,7 @@ impl Services {
     }
 
     /// Waits until nothing is left to do, or until `patience` is over.
-    pub async fn drained(&self, patience: Duration) -> Left {
+    pub(crate) async fn drained(&self, patience: Duration) -> Left {
         let deadline = Instant::now() + patience;
         loop {
             let left = self.left_to_drain();
@@ -146,7 +155,7 @@ impl Services {
 }
 
 /// Moves leadership and clients while they are to go, until `stop`.
-pub(crate) async fn run(server: Arc<Services>, stop: CancellationToken) {
+pub(crate) async fn run(server: Arc<Node>, stop: CancellationToken) {
     let mut since: Option<Moving> = None;
     let mut draining = server.drain.is_draining.subscribe();
     let mut others = server.others.subscribe();
@@ -228,7 +237,7 @@ impl Moving {
     }
 
     /// Sends some of the clients away.
-    fn turn(&mut self, server: &Services, reason: Disconnect) {
+    fn turn(&mut self, server: &Node, reason: Disconnect) {
         let connections = server.replica.connections();
         self.per_turn = self
             .per_turn

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use crate::serving::node::Node;
 use crate::serving::room::Writes;
-use crate::serving::services::Services;
 
 /// A write that the disk has not taken after so long will never be: the kernel, or the storage behind it,
 /// has lost it.
@@ -74,7 +74,7 @@ pub struct Facts {
 impl Check {
     /// Checks that no import keeps etcd clients out. Returns `None` for a server without an etcd port.
     #[cfg(feature = "http")]
-    pub(crate) fn of_etcd(server: &Services) -> Option<Self> {
+    pub(crate) fn of_etcd(server: &Node) -> Option<Self> {
         let import = super::conditions::Condition::EtcdImport;
         server.config.etcd.address?;
         let is_importing = server.conditions().contains(&import);
@@ -101,8 +101,8 @@ impl Report {
 }
 
 impl Facts {
-    /// Looks at a running server. Takes less than a second, whatever state it is in.
-    pub async fn of(server: &Services) -> Self {
+    /// Examines a running server. Takes less than a second, whatever state it is in.
+    pub(crate) async fn gather(server: &Node) -> Self {
         let consensus = &server.consensus;
         let library_silent_for = consensus.library_silence(LIBRARY_PATIENCE).await;
         Self {
@@ -179,10 +179,10 @@ fn check(name: &'static str, is_bad: bool, problem: impl FnOnce() -> String) -> 
     }
 }
 
-impl Services {
+impl Node {
     /// Why this server serves no clients; `None` while it does, if only those that agreed to read without a
     /// majority.
-    pub fn not_serving(&self) -> Option<String> {
+    pub(crate) fn not_serving(&self) -> Option<String> {
         let is_in_service = self.consensus.members().out_of_service().is_none();
         match is_in_service && self.is_read_only() {
             true => None,
@@ -193,7 +193,7 @@ impl Services {
 
 /// Why no client of the ensemble is served. Reading without a majority does not count: whoever sends clients
 /// here expects them to be able to write.
-fn cannot_write(server: &Services) -> Option<String> {
+fn cannot_write(server: &Node) -> Option<String> {
     let consensus = &server.consensus;
     let members = consensus.members();
     match members.out_of_service() {

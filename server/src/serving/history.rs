@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::services::Services;
+use super::node::Node;
 
 /// One line of the response to `peer`.
 pub(crate) struct Finding {
@@ -13,9 +13,9 @@ pub(crate) struct Finding {
     pub(crate) text: String,
 }
 
-impl Services {
+impl Node {
     pub(crate) fn history_findings(&self) -> Vec<Finding> {
-        let (status, config) = (*self.metrics.history.lock(), self.settings());
+        let (status, config) = (*self.metrics.history.lock(), &self.config);
         let (server, mut findings) = (config.server_id, Vec::new());
         let mut add = |is_problem, name, text| {
             findings.push(Finding {

@@ -1,21 +1,18 @@
-//! Clients inside of this process. They are served as all others are, whichever ports are open and whatever these
-//! ask for, and have proved who they are elsewhere.
+//! The queue of client connections from within this process.
 //!
-//! [`Inside`] is opaque, so it also stores the parts that the frozen `Services` struct has no field for.
+//! They are served like all others, whichever ports are open and whatever those require. The caller has authenticated them.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::sync::{Arc, OnceLock};
+use std::panic::UnwindSafe;
+use std::sync::Arc;
 
-use quorate_protocol::{Id, Zxid};
+use quorate_protocol::Id;
 use tokio::sync::{Mutex, mpsc};
 
-use super::memory::{Backstop, MemoryBudget};
-use crate::config::{ExtraConfig, Settings};
 use crate::system::network::Stream;
-use crate::traffic::Traffic;
 
 /// Connections that wait to be served.
 const WAITING_MAX: usize = 64;
@@ -27,38 +24,30 @@ pub(crate) const OWN_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::
 /// A connection, whom it is for, and who that is.
 type Arrival = (Stream, SocketAddr, Vec<Id>);
 
+/// The in-process connections that wait to be served.
 #[derive(Debug)]
 pub struct Inside {
     sender: mpsc::Sender<Arrival>,
-    receiver: Mutex<mpsc::Receiver<Arrival>>,
-    pub(super) settings: Settings,
-    pub(super) extra_config: ExtraConfig,
-    pub(super) traffic: Arc<Traffic>,
-    /// The last change of the limits that are in force.
-    pub(super) limits_zxid: parking_lot::Mutex<Option<Zxid>>,
-    pub(super) memory_budget: OnceLock<MemoryBudget>,
-    pub(super) backstop: Backstop,
+    receiver: Arc<Mutex<mpsc::Receiver<Arrival>>>,
 }
+
+// Released code may rely on this trait. A panic cannot leave the queue inconsistent.
+impl UnwindSafe for Inside {}
 
 impl Default for Inside {
     fn default() -> Self {
-        Self::new(Settings::default())
+        let (sender, receiver) = mpsc::channel(WAITING_MAX);
+        let receiver = Arc::new(Mutex::new(receiver));
+        Self { sender, receiver }
     }
 }
 
 impl Inside {
-    pub(crate) fn new(settings: Settings) -> Self {
-        let (sender, receiver) = mpsc::channel(WAITING_MAX);
-        let receiver = Mutex::new(receiver);
+    /// Returns another handle to the same queue.
+    pub(crate) fn share(&self) -> Self {
         Self {
-            sender,
-            receiver,
-            traffic: Traffic::new(settings.bulk_writes_min),
-            limits_zxid: parking_lot::Mutex::default(),
-            memory_budget: OnceLock::new(),
-            backstop: Backstop::default(),
-            extra_config: ExtraConfig::from_settings(&settings),
-            settings,
+            sender: self.sender.clone(),
+            receiver: Arc::clone(&self.receiver),
         }
     }
 

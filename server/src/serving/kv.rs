@@ -14,12 +14,12 @@ use quorate_state::kv::{self, Answer, Caller, Note, Request, Secret, Store};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use super::memory::in_memory;
+use super::node::Node;
 use super::read_indexes::ReadIndexes;
 use super::room::Writes;
-use super::services::Services;
 use super::shared_wait::SharedWait;
 use super::submit::Submission;
+pub use crate::compat::services::KvRequests;
 use crate::consensus::leadership::Leadership;
 use crate::consensus::messages::{Message, NoFields};
 use crate::consensus::timings::ANSWER_PATIENCE;
@@ -57,9 +57,9 @@ pub enum KvError {
     Unknown,
 }
 
-/// What those requests share.
+/// What the etcd requests of one server share.
 #[derive(Debug)]
-pub struct KvRequests {
+pub(crate) struct KvShared {
     units: Semaphore,
     /// Commands so far.
     sequence: AtomicU64,
@@ -70,7 +70,7 @@ pub struct KvRequests {
     randomness: Arc<dyn Randomness>,
 }
 
-impl KvRequests {
+impl KvShared {
     pub(crate) fn new(randomness: Arc<dyn Randomness>) -> Self {
         Self {
             randomness,
@@ -83,32 +83,17 @@ impl KvRequests {
     }
 }
 
-impl Services {
-    /// The etcd API's share of `quorate.memoryBudgetBytes`.
-    pub fn kv_memory_budget_bytes(&self) -> usize {
-        in_memory(self.memory_budget().etcd)
-    }
-
-    /// Polls `task` only while no long command holds the state. Every task of a client that uses the store must run this way.
-    #[doc(hidden)]
-    pub fn outside_pauses<F: Future>(&self, task: F) -> impl Future<Output = F::Output> + use<F> {
-        self.replica.pause().outside(task)
-    }
-
+impl Node {
     /// How much of `etcd.quotaBytes` the store uses.
-    pub fn kv_quota_used_bytes(&self, store: &Store) -> u64 {
-        match self.settings().etcd.quota_like_etcd {
+    pub(crate) fn kv_quota_used_bytes(&self, store: &Store) -> u64 {
+        match self.config.etcd.quota_like_etcd {
             true => store.bytes_in_etcd(),
             false => store.bytes(),
         }
     }
 
     /// Looks at this server's store, which stands still for as long.
-    ///
-    /// # Errors
-    ///
-    /// It is not open, or not to be believed.
-    pub fn inspect_kv<T>(&self, look: impl FnOnce(&Store) -> T) -> Result<T, KvError> {
+    pub(crate) fn inspect_kv<T>(&self, look: impl FnOnce(&Store) -> T) -> Result<T, KvError> {
         if let Some(why) = self.consensus.members().out_of_service() {
             return Err(KvError::OutOfService(why.to_string()));
         }
@@ -117,22 +102,18 @@ impl Services {
     }
 
     /// Has a command applied, and returns what has come of it here. If this is dropped, it may be applied all the same.
-    ///
-    /// # Errors
-    ///
-    /// [`KvError`].
-    pub async fn write_kv(&self, caller: Caller, request: Request) -> Result<Answer, KvError> {
+    pub(crate) async fn write_kv(
+        &self,
+        caller: Caller,
+        request: Request,
+    ) -> Result<Answer, KvError> {
         let waits = Arc::new(());
         self.write_kv_while(Arc::downgrade(&waits), caller, request)
             .await
     }
 
     /// The same for a caller who may go away before: from then on the command is not sent.
-    ///
-    /// # Errors
-    ///
-    /// [`KvError`].
-    pub async fn write_kv_while(
+    pub(crate) async fn write_kv_while(
         &self,
         waits: Weak<()>,
         caller: Caller,
@@ -186,11 +167,7 @@ impl Services {
     }
 
     /// Waits until this server has applied all that was acknowledged before, anywhere. Cancel safe.
-    ///
-    /// # Errors
-    ///
-    /// [`KvError`].
-    pub async fn catch_up_kv(&self) -> Result<(), KvError> {
+    pub(crate) async fn catch_up_kv(&self) -> Result<(), KvError> {
         let caught_up = async {
             self.inspect_kv(|_| ())?;
             self.catch_up().await;
@@ -291,11 +268,8 @@ impl Services {
     }
 
     /// Opens the store as soon as all members know it, and has it say that this server's API is at `port`. Cancel safe.
-    pub async fn open_kv(&self, port: u16) {
-        let (server, url) = (
-            u64::from(self.config.server_id),
-            self.settings().etcd_url(port),
-        );
+    pub(crate) async fn open_kv(&self, port: u16) {
+        let (server, url) = (u64::from(self.config.server_id), self.config.etcd_url(port));
         self.consensus.ready().await;
         loop {
             let request = match self.inspect_kv(|store| store.url_of(server) == Some(&url)) {
@@ -329,9 +303,9 @@ impl Services {
 
     /// Prepares for the large transactions that `etcd.txnOpsMax` allows while all members are up, rather than when a client
     /// first needs one. Cancel safe.
-    pub async fn prepare_large_kv_transactions(&self) {
+    pub(crate) async fn prepare_large_kv_transactions(&self) {
         const RETRY: Duration = Duration::from_secs(1);
-        if self.settings().etcd.txn_ops_max > TXN_OPS_OF_ALL_RELEASES {
+        if self.config.etcd.txn_ops_max > TXN_OPS_OF_ALL_RELEASES {
             while !matches!(
                 timeout(PATIENCE, self.enable_extended_requests()).await,
                 Ok(Ok(()))
@@ -343,8 +317,8 @@ impl Services {
 
     /// Complements the warnings about the configuration, which cannot know whether etcd authentication is enabled.
     fn warn_of_open_zookeeper_port(&self) {
-        let is_open = self.settings().zookeeper_port_enabled
-            && !self.settings().authenticates_zookeeper_clients();
+        let is_open =
+            self.config.zookeeper_port_enabled && !self.config.authenticates_zookeeper_clients();
         if is_open && self.inspect_kv(|store| store.auth().is_enabled()) == Ok(true) {
             tracing::warn!(
                 "etcd clients must authenticate, but the ZooKeeper port accepts anonymous clients: set \

@@ -10,7 +10,7 @@ use quorate_state::kv::{Answer, Caller, Op, Request};
 
 use super::kv::KvError;
 use super::memory::{LowMemory, MemoryClaim, growth};
-use super::services::Services;
+use super::node::Node;
 use crate::traffic::limits::{Demand, Reservation};
 use crate::traffic::namespaces::Target;
 use crate::traffic::{Account, Client, LimitExceeded, Protocol, targets};
@@ -24,7 +24,7 @@ const SCHEME: &str = "etcd";
 /// One connection to the key-value store. It counts as a session from its first call until it is dropped.
 #[derive(Debug)]
 pub struct KvClient {
-    server: Arc<Services>,
+    server: Arc<Node>,
     client: Client,
 }
 
@@ -59,8 +59,8 @@ fn keys_of(request: &Request) -> Vec<Target<'_>> {
 }
 
 impl KvClient {
-    pub fn new(server: Arc<Services>, address: IpAddr) -> Self {
-        let client = server.traffic().connect(address, Protocol::Etcd);
+    pub(crate) fn connect(server: Arc<Node>, address: IpAddr) -> Self {
+        let client = server.traffic.connect(address, Protocol::Etcd);
         Self { server, client }
     }
 
@@ -79,7 +79,7 @@ impl KvClient {
     ///
     /// [`LimitExceeded`].
     pub async fn admit_read(&self, caller: &Caller, op: Option<&Op>) -> Result<(), LimitExceeded> {
-        if !self.server.traffic().limits.has_rules() {
+        if !self.server.traffic.limits.has_rules() {
             return Ok(());
         }
         let mut demand = Demand::default();
@@ -105,7 +105,7 @@ impl KvClient {
     ///
     /// [`LowMemory`].
     pub fn claim_memory(&self, claim: MemoryClaim) -> Result<(), LowMemory> {
-        self.server.backstop().claim(claim)
+        self.server.backstop.claim(claim)
     }
 
     /// Like [`KvClient::claim_memory`], for what a write adds to the store. Deletes and keep-alives always pass.
@@ -151,7 +151,7 @@ impl KvClient {
         request: Request,
     ) -> Result<AdmittedWrite, LimitExceeded> {
         let (server, mut reservation) = (&self.server, Reservation::default());
-        let limits = &server.traffic().limits;
+        let limits = &server.traffic.limits;
         let is_exempt = || {
             matches!(request, Request::Renew { .. })
                 || server.inspect_kv(|store| targets::is_kv_release(&request, store)) == Ok(true)
@@ -180,7 +180,8 @@ impl KvClient {
         })
     }
 
-    /// Like [`Services::write_kv_while`], but shares the write path fairly with other connections.
+    /// Like [`Services::write_kv_while`](super::services::Services::write_kv_while), but shares the write path fairly with
+    /// other connections.
     ///
     /// # Errors
     ///

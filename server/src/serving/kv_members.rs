@@ -14,8 +14,8 @@ use tokio::time::sleep;
 
 use super::admission::Service;
 use super::kv::KvError;
+use super::node::Node;
 use super::room::Writes;
-use super::services::Services;
 use crate::cluster::change::Requester;
 use crate::cluster::plan::{ReconfigError, ReconfigRequest};
 use crate::config::{Member, PeerAddress, Role};
@@ -150,14 +150,10 @@ fn edit(
     Ok(id)
 }
 
-impl Services {
+impl Node {
     /// Lists the members as far as this server knows them.
-    ///
-    /// # Errors
-    ///
-    /// [`KvError`]: the store is not open, or this server is out of service.
-    pub fn kv_members(&self) -> Result<Vec<KvMember>, KvError> {
-        let options = &self.settings().etcd;
+    pub(crate) fn kv_members(&self) -> Result<Vec<KvMember>, KvError> {
+        let options = &self.config.etcd;
         if options.name.is_some() || options.reconfig_enabled {
             let (members, _) = self.consensus.cluster.configured_members();
             let members: Vec<Member> = members.members().cloned().collect();
@@ -208,17 +204,13 @@ impl Services {
     }
 
     /// Changes the members for an etcd client at `address`. Returns the server that was changed, and the new members.
-    ///
-    /// # Errors
-    ///
-    /// [`MemberError`].
-    pub async fn change_kv_members(
+    pub(crate) async fn change_kv_members(
         &self,
         caller: &Caller,
         address: IpAddr,
         change: &MemberChange,
     ) -> Result<(u64, Vec<KvMember>), MemberError> {
-        if !self.settings().etcd.reconfig_enabled {
+        if !self.config.etcd.reconfig_enabled {
             return Err(MemberError::Disabled);
         }
         self.catch_up_kv().await?;
@@ -308,7 +300,7 @@ impl Services {
     }
 
     /// Lists this server's name, and promotes it if it was added as a voter. Returns when nothing is left to do. Cancel safe.
-    pub async fn settle_kv_member(&self) {
+    pub(crate) async fn settle_kv_member(&self) {
         loop {
             match self.take_next_member_step().await {
                 Ok(true) => return,
@@ -322,9 +314,8 @@ impl Services {
     }
 
     /// Resolves when this server accepts writes, is listed with its name, and has the vote that it was added with. Cancel safe.
-    #[doc(hidden)]
-    pub async fn until_kv_member_is_ready(&self) {
-        let (id, name) = (self.config.server_id, &self.settings().etcd.name);
+    pub(crate) async fn until_kv_member_is_ready(&self) {
+        let (id, name) = (self.config.server_id, &self.config.etcd.name);
         let is_listed = |store: &Store| {
             store.check_served().is_ok() && store.note(Note::Name(id)) == name.as_deref()
         };
@@ -343,7 +334,7 @@ impl Services {
 
     /// Returns true if nothing is left to do.
     async fn take_next_member_step(&self) -> Result<bool, MemberError> {
-        let (id, options) = (self.config.server_id, &self.settings().etcd);
+        let (id, options) = (self.config.server_id, &self.config.etcd);
         let (is_named, awaits_vote) = self.inspect_kv(|store| {
             (
                 store.note(Note::Name(id)) == options.name.as_deref(),

@@ -7,14 +7,14 @@ use quorate_protocol::{Id, Response, SessionId};
 use quorate_state::kv::{Caller, Done, Keys, Op, Range};
 use quorate_state::{Query, Reader};
 
-use super::services::Services;
+use super::node::Node;
 use crate::traffic::limits::{PATH, Rule};
 
 const POLL: Duration = Duration::from_millis(200);
 /// Keys that are counted under one lock.
 const COUNTED_AT_ONCE: usize = 2_000;
 
-impl Services {
+impl Node {
     /// Returns the data and the version of the znode with the limits, or `None` if there is none.
     pub(crate) fn stored_limits(&self) -> Option<(Vec<u8>, i32)> {
         let (path, identities) = (PATH.to_owned(), [Id::superuser()]);
@@ -36,19 +36,19 @@ impl Services {
 
     /// Puts the stored limits into force, if they have changed.
     pub(crate) fn load_limits(&self) {
-        let mut loaded = self.inside.limits_zxid.lock();
+        let mut loaded = self.limits_zxid.lock();
         let stored = self.replica.inspect(|state| state.stat(PATH));
         let zxid = stored.map(|stat| stat.mzxid);
         if std::mem::replace(&mut *loaded, zxid) == zxid {
             return;
         }
         let (data, _) = self.stored_limits().unwrap_or_default();
-        self.traffic().limits.load(&data);
+        self.traffic.limits.load(&data);
     }
 
     /// Counts the keys or bytes under each limited prefix that is not up to date.
     pub(crate) async fn count_stored(&self) {
-        for rule in self.traffic().limits.rules().iter() {
+        for rule in self.traffic.limits.rules().iter() {
             if let Some(keys) = rule.stored_keys()
                 && self.inspect_kv(|store| rule.follow(store)) == Ok(false)
                 && let Some((amount, revision)) = self.count(rule, keys).await
@@ -84,7 +84,7 @@ impl Services {
 }
 
 /// Runs until it is dropped.
-pub(crate) async fn follow(server: Arc<Services>) {
+pub(crate) async fn follow(server: Arc<Node>) {
     let load = async {
         loop {
             server.load_limits();

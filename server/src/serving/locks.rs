@@ -10,14 +10,14 @@ use std::time::Duration;
 use quorate_protocol::SessionId;
 use serde::{Deserialize, Serialize};
 
-use super::services::Services;
+use super::node::Node;
 use crate::consensus::messages::Message;
 use crate::locks::{self, HistoryQuery, Lock, Locks, TENURES_LISTED_MAX, Tenure};
 use crate::system::tasks;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The result of [`Services::lock_history`].
+/// The result of [`Services::lock_history`](super::services::Services::lock_history).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -30,14 +30,14 @@ pub struct LockHistory {
     pub missing_servers: Vec<u64>,
 }
 
-impl Services {
+impl Node {
     /// Returns the index of all locks and elections.
-    pub fn locks(&self) -> &Arc<Locks> {
+    pub(crate) fn locks(&self) -> &Arc<Locks> {
         self.replica.locks()
     }
 
     /// Returns the sessions that watch a lock without a queue. Its standbys are among them.
-    pub async fn standbys(&self, lock: &Lock) -> BTreeSet<SessionId> {
+    pub(crate) async fn standbys(&self, lock: &Lock) -> BTreeSet<SessionId> {
         if !lock.is_single() || lock.is_etcd() {
             return BTreeSet::new();
         }
@@ -49,14 +49,8 @@ impl Services {
             .collect()
     }
 
-    /// Returns the holders of the locks at or below `path`, or of all locks if it is empty. ACLs are not checked.
-    pub async fn lock_history(&self, path: &str) -> LockHistory {
-        self.query_lock_history(&HistoryQuery::new(path, None, None))
-            .await
-    }
-
     /// Returns the holders that `query` selects, also without a quorum. ACLs are not checked; see [`Tenure::is_readable`].
-    pub async fn query_lock_history(&self, query: &HistoryQuery) -> LockHistory {
+    pub(crate) async fn query_lock_history(&self, query: &HistoryQuery) -> LockHistory {
         let peers = self
             .consensus
             .broadcast::<LockHistory>(Message::LockHistory(query.clone()), TIMEOUT);
@@ -80,7 +74,7 @@ impl Services {
     }
 }
 
-pub(super) async fn own_history(server: &Services, query: HistoryQuery) -> LockHistory {
+pub(super) async fn own_history(server: &Node, query: HistoryQuery) -> LockHistory {
     let locks = Arc::clone(server.locks());
     let tenures = tasks::blocking(move || locks.history(&query)).await;
     LockHistory {

@@ -14,7 +14,7 @@ use quorate_state::State;
 
 pub(crate) use self::backstop::Backstop;
 pub use self::backstop::{LowMemory, MemoryClaim};
-use super::services::Services;
+use super::node::Node;
 use crate::config::Settings;
 use crate::metrics::process;
 use crate::replica::CONTENDER_BYTES;
@@ -106,20 +106,9 @@ pub(crate) fn in_memory(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-impl Services {
-    pub(crate) fn memory_budget(&self) -> MemoryBudget {
-        let of = || MemoryBudget::of(self.settings());
-        *self.inside.memory_budget.get_or_init(of)
-    }
-
-    /// Returns true if this server is so close to its memory limit that it rejects every write that adds data.
-    #[doc(hidden)]
-    pub fn is_low_on_memory(&self) -> bool {
-        self.backstop().rejects_growth()
-    }
-
+impl Node {
     pub(crate) fn memory_shortage(&self) -> Option<MemoryShortage> {
-        self.memory_budget().shortage(self.stored_bytes())
+        self.memory_budget.shortage(self.stored_bytes())
     }
 
     /// An estimate of the memory of the state and the lock index.
@@ -130,8 +119,8 @@ impl Services {
 }
 
 /// Logs the budget, warns while the stored data is close to the limit, and runs the backstop. Runs until it is dropped.
-pub(crate) async fn watch(server: Arc<Services>) {
-    let budget = server.memory_budget();
+pub(crate) async fn watch(server: Arc<Node>) {
+    let budget = server.memory_budget;
     let data_mib = budget.data_capacity() >> 20;
     tracing::info!(
         limit_mib = budget.limit >> 20,
@@ -148,7 +137,7 @@ pub(crate) async fn watch(server: Arc<Services>) {
     tokio::join!(backstop::measure(&server), warn_of_shortage(&server));
 }
 
-async fn warn_of_shortage(server: &Services) {
+async fn warn_of_shortage(server: &Node) {
     let warnings = LogLimit::new(1, WARNING_INTERVAL);
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use serde::{Deserialize, Serialize};
 
-use super::services::Services;
+use super::node::Node;
 use super::{locks, stalls};
 use crate::consensus::messages::{Message, NoFields};
 use crate::peers::{ExtraResponse, ServiceError};
@@ -23,9 +23,9 @@ struct Writers {
     has_interactive: bool,
 }
 
-impl Services {
+impl Node {
     /// Reports the busiest clients and namespaces of the whole ensemble, with their rates in the last second.
-    pub async fn usage(self: &Arc<Self>) -> Usage {
+    pub(crate) async fn usage(self: &Arc<Self>) -> Usage {
         let peers = self
             .consensus
             .broadcast::<Usage>(Message::Usage(NoFields {}), USAGE_TIMEOUT);
@@ -42,7 +42,7 @@ impl Services {
     async fn own_usage(self: Arc<Self>) -> Usage {
         let counted = tasks::blocking(move || {
             let now_us = self.clock.monotonic_us();
-            let traffic = self.traffic();
+            let traffic = &self.traffic;
             traffic.usage(|count| self.replica.inspect_watches(count), now_us)
         });
         counted.await.unwrap_or_default()
@@ -50,7 +50,7 @@ impl Services {
 }
 
 /// Serves the peers' requests, and polls the peers while this server has bulk writers. Runs until it is dropped.
-pub(crate) async fn run(server: Arc<Services>) {
+pub(crate) async fn run(server: Arc<Node>) {
     // Weak, because the server owns its consensus.
     let weak = Arc::downgrade(&server);
     server
@@ -59,7 +59,7 @@ pub(crate) async fn run(server: Arc<Services>) {
             let server = weak.upgrade();
             async move { answer(server.ok_or_else(|| message.unhandled())?, message).await }.boxed()
         }));
-    let fairness = &server.traffic().fairness;
+    let fairness = &server.traffic.fairness;
     loop {
         fairness.bulk_write().await;
         let peers = server
@@ -74,11 +74,11 @@ pub(crate) async fn run(server: Arc<Services>) {
     }
 }
 
-async fn answer(server: Arc<Services>, message: Message) -> Result<ExtraResponse, ServiceError> {
+async fn answer(server: Arc<Node>, message: Message) -> Result<ExtraResponse, ServiceError> {
     match message {
         Message::Writers(_) => {
             let now_us = server.clock.monotonic_us();
-            let has_interactive = server.traffic().fairness.has_interactive(now_us);
+            let has_interactive = server.traffic.fairness.has_interactive(now_us);
             ExtraResponse::new(&Writers { has_interactive })
         }
         Message::CanServe(_) => ExtraResponse::new(&stalls::can_serve(&server).await),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 
 /// How often to look whether the others can still serve.
 const OTHERS_INTERVAL: Duration = Duration::from_secs(2);
@@ -32,15 +32,20 @@ pub enum Writes {
 pub struct Others(watch::Sender<Option<bool>>);
 
 impl Others {
+    /// Returns another handle to the same value.
+    pub(crate) fn share(&self) -> Self {
+        Self(self.0.clone())
+    }
+
     /// Notifies of changes.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<bool>> {
         self.0.subscribe()
     }
 }
 
-impl Services {
+impl Node {
     /// What becomes of a client's write, as far as the disk decides that.
-    pub fn writes(&self) -> Writes {
+    pub(crate) fn writes(&self) -> Writes {
         let others = *self.others.0.borrow();
         match others {
             _ if self.consensus.has_space() => Writes::Taken,
@@ -53,7 +58,7 @@ impl Services {
 }
 
 /// Finds out whether others can serve whenever the disk is full, until `stop`.
-pub(crate) async fn watch(server: Arc<Services>, stop: CancellationToken) {
+pub(crate) async fn watch(server: Arc<Node>, stop: CancellationToken) {
     let mut space = server.log.space();
     loop {
         let has_space = *space.borrow_and_update();

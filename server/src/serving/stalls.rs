@@ -19,7 +19,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;
 
 use super::admission::Service;
-use super::services::Services;
+use super::node::Node;
 use crate::consensus::Consensus;
 use crate::consensus::progress::{Probe, ServingPeer, Term};
 use crate::replica::outbox::Disconnect;
@@ -38,7 +38,7 @@ pub(crate) const STALLED: &str = "this server cannot reach the leader or keep up
     check its disk, its CPU and its link to the leader";
 
 /// Runs until it is dropped.
-pub(crate) async fn watch(server: Arc<Services>) {
+pub(crate) async fn watch(server: Arc<Node>) {
     let consensus = &server.consensus;
     consensus.settled().await;
     let step = consensus.probe_interval() / CHECKS_PER_PROBE;
@@ -51,7 +51,7 @@ pub(crate) async fn watch(server: Arc<Services>) {
 }
 
 struct Watcher<'a> {
-    server: &'a Services,
+    server: &'a Node,
     consensus: &'a Consensus,
     /// The time between two checks.
     step: Duration,
@@ -210,7 +210,7 @@ impl Watcher<'_> {
 }
 
 /// Responds to a peer's `Message::CanServe`.
-pub(super) async fn can_serve(server: &Services) -> Option<Term> {
+pub(super) async fn can_serve(server: &Node) -> Option<Term> {
     match server.admission() {
         Ok(Service::Full) => server.consensus.probe().await,
         _ => None,

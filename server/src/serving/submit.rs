@@ -7,7 +7,7 @@ use std::sync::Weak;
 
 use bytes::Bytes;
 
-use super::services::Services;
+use super::node::Node;
 use crate::replica::budget::Admission;
 use crate::traffic::fairness::Turn;
 
@@ -46,11 +46,11 @@ impl Submission {
     }
 
     /// Takes capacity if the turn has come, or queues `admission` for it. If it returns true, [`Self::propose`] must follow.
-    pub(crate) fn try_admit(&self, server: &Services, admission: &mut Admission) -> bool {
+    pub(crate) fn try_admit(&self, server: &Node, admission: &mut Admission) -> bool {
         !self.waits_for_turn() && admission.take(&server.proposal_budget, self.command.len())
     }
 
-    pub(crate) fn propose(self, server: &Services) {
+    pub(crate) fn propose(self, server: &Node) {
         let ticket = match self.turn {
             Some(Turn::Now(ticket)) => Some(ticket),
             _ => None,
@@ -66,11 +66,7 @@ impl Submission {
 
     /// Runs all steps, for a caller that has nothing else to do meanwhile. Returns the result of `on_admitted`, which runs
     /// immediately before the proposal. If this is cancelled, nothing is proposed.
-    pub(crate) async fn submit<T>(
-        mut self,
-        server: &Services,
-        on_admitted: impl FnOnce() -> T,
-    ) -> T {
+    pub(crate) async fn submit<T>(mut self, server: &Node, on_admitted: impl FnOnce() -> T) -> T {
         self.wait_for_turn().await;
         let mut admission = Admission::default();
         while !self.try_admit(server, &mut admission) {

@@ -18,12 +18,12 @@ use quorate_state::State;
 use super::family::{Family, Number, Samples};
 use crate::metrics::{Loading, SharedSizes, process};
 use crate::replica::outbox::Disconnect;
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::system::summary::Summary;
 use crate::system::times::Times;
 
 /// All metrics of a server, as they are now.
-pub(crate) fn families(server: &Services) -> Vec<Family> {
+pub(crate) fn families(server: &Node) -> Vec<Family> {
     let mut sheet = Sheet::default();
     gauges(server, &mut sheet);
     if server.is_ensemble() {
@@ -39,7 +39,7 @@ pub(crate) fn families(server: &Services) -> Vec<Family> {
     sheet.0
 }
 
-fn archive(server: &Services, sheet: &mut Sheet) {
+fn archive(server: &Node, sheet: &mut Sheet) {
     sheet.counter(
         "quorate_archive_errors_total",
         "Failed attempts to write to quorate.archiveDir.",
@@ -92,7 +92,7 @@ impl Sheet {
     }
 }
 
-fn gauges(server: &Services, sheet: &mut Sheet) {
+fn gauges(server: &Node, sheet: &mut Sheet) {
     let metrics = &server.metrics;
     let latency = metrics.latency();
     sheet.gauge(
@@ -206,7 +206,7 @@ fn gauges(server: &Services, sheet: &mut Sheet) {
 }
 
 /// What only a member of an ensemble has, and most of it only its leader.
-fn ensemble(server: &Services, sheet: &mut Sheet) {
+fn ensemble(server: &Node, sheet: &mut Sheet) {
     let members = server.consensus.members();
     sheet.gauge(
         "quorum_size",
@@ -257,7 +257,7 @@ fn ensemble(server: &Services, sheet: &mut Sheet) {
     );
 }
 
-fn counters(server: &Services, sheet: &mut Sheet) {
+fn counters(server: &Node, sheet: &mut Sheet) {
     let metrics = &server.metrics;
     for (name, help, value) in [
         (
@@ -372,7 +372,7 @@ fn counters(server: &Services, sheet: &mut Sheet) {
     }
 }
 
-fn summaries(server: &Services, sheet: &mut Sheet) {
+fn summaries(server: &Node, sheet: &mut Sheet) {
     let metrics = &server.metrics;
     let log = server.log.stats();
     let (reads, updates) = (metrics.answers.reads(), metrics.answers.updates());

@@ -16,9 +16,9 @@ use tokio::sync::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::prometheus::{CONTENT_TYPE, Wanted, render};
+use super::prometheus::{self, CONTENT_TYPE, Wanted};
 use crate::admin::http;
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::system::network::{Listener, Network, SystemNetwork, listen_everywhere};
 use crate::system::tasks;
 
@@ -31,13 +31,13 @@ const IDLE: Duration = Duration::from_secs(90);
 
 #[derive(Clone)]
 struct Shared {
-    server: Arc<Services>,
+    server: Arc<Node>,
     /// Held while a page is made: however many ask, one thread works for them.
     turn: Arc<Mutex<()>>,
 }
 
 /// Answers scrapes until `stop`.
-pub(crate) async fn serve(server: Arc<Services>, address: SocketAddr, stop: CancellationToken) {
+pub(crate) async fn serve(server: Arc<Node>, address: SocketAddr, stop: CancellationToken) {
     let listener = tokio::select! {
         listener = listen(address) => listener,
         () = stop.cancelled() => return,
@@ -60,7 +60,7 @@ async fn metrics(State(shared): State<Shared>, uri: Uri) -> Response {
     let wanted = Wanted::by(uri.query());
     let _turn = shared.turn.lock().await;
     let server = Arc::clone(&shared.server);
-    match tasks::blocking(move || render(&server, &wanted)).await {
+    match tasks::blocking(move || prometheus::page(&server, &wanted)).await {
         Ok(page) => ([(header::CONTENT_TYPE, CONTENT_TYPE)], page).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }

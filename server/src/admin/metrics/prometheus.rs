@@ -8,7 +8,8 @@ use std::fmt::Write as _;
 
 use super::families;
 use super::family::{Family, Histogram, Labels, Number, Samples};
-use crate::serving::services::Services;
+pub use crate::compat::served::{render, render_without_paths};
+use crate::serving::node::Node;
 use crate::system::times::{Buckets, as_f64};
 
 /// What an answer with metrics says it is.
@@ -47,19 +48,19 @@ pub(in crate::admin) fn decoded(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// The metrics of a server. It looks at `/proc` and at the state, so it belongs on a thread that may block.
-pub fn render(server: &Services, wanted: &Wanted) -> String {
+/// Renders the metrics of a server. It reads `/proc` and the state, so call it on a thread that may block.
+pub(crate) fn page(server: &Node, wanted: &Wanted) -> String {
     render_families(server, &families(server), wanted)
 }
 
-/// Like [`render`], but names no znode or key, for readers who may not be allowed to see them.
-pub fn render_without_paths(server: &Services, wanted: &Wanted) -> String {
+/// Like [`page`], but names no znode or key, for readers who may not be allowed to see them.
+pub(crate) fn page_without_paths(server: &Node, wanted: &Wanted) -> String {
     let mut families = families(server);
     families.iter_mut().for_each(Family::hide_paths);
     render_families(server, &families, wanted)
 }
 
-fn render_families(server: &Services, families: &[Family], wanted: &Wanted) -> String {
+fn render_families(server: &Node, families: &[Family], wanted: &Wanted) -> String {
     let counted = families.iter().filter_map(|family| match &family.samples {
         Samples::Times(times) => Some((family.name, times.buckets)),
         _ => None,

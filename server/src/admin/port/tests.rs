@@ -50,14 +50,14 @@ async fn ask(address: SocketAddr, request: &str, lines: &str) -> Answer {
     Answer { status, head, body }
 }
 
-struct Node {
+struct Fixture {
     folder: TempDir,
     config: Config,
     port: AdminPort,
     address: SocketAddr,
 }
 
-async fn opened(lines: &str) -> Node {
+async fn opened(lines: &str) -> Fixture {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("zoo.cfg");
     let text = format!(
@@ -74,7 +74,7 @@ async fn opened(lines: &str) -> Node {
             None => sleep(Duration::from_millis(5)).await,
         }
     };
-    Node {
+    Fixture {
         folder,
         config,
         port,
@@ -82,7 +82,7 @@ async fn opened(lines: &str) -> Node {
     }
 }
 
-impl Node {
+impl Fixture {
     async fn start(&self) -> Server {
         let server = Server::start(self.config.clone()).await.unwrap();
         server.ready().await;

@@ -16,7 +16,7 @@ use quorate_state::{Query, WatcherType, Write};
 
 use crate::clients::dispatch::Route;
 use crate::replica::outbox::{LocalRequest, OpenSession};
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::traffic::limits::{self, Demand, Policy};
 use crate::traffic::namespaces::Target;
 use crate::traffic::{Client, LimitExceeded, targets};
@@ -110,7 +110,7 @@ impl Gate {
     /// Takes places under the session limits. A session with ephemeral znodes may hold a lock, and always gets them.
     pub(super) fn open_session(
         &self,
-        server: &Services,
+        server: &Node,
         session: Option<SessionId>,
         identities: &Arc<[Id]>,
     ) -> Result<(), LimitExceeded> {
@@ -128,7 +128,7 @@ impl Gate {
     /// Returns how long a request of this size must wait, or the error to reject it with.
     pub(super) fn check(
         &self,
-        server: &Services,
+        server: &Node,
         (number, session): (u64, OpenSession),
         identities: &[Id],
         (route, bytes): (&Route, usize),
@@ -185,7 +185,7 @@ impl Gate {
     /// gets them back.
     fn admit_restored(
         &self,
-        server: &Services,
+        server: &Node,
         session: SessionId,
         identities: &[Id],
         request: &SetWatches2,
@@ -217,7 +217,7 @@ impl Gate {
             .saturating_sub(waited_us)
     }
 
-    fn admits_release(&self, server: &Services, session: SessionId, route: &Route) -> bool {
+    fn admits_release(&self, server: &Node, session: SessionId, route: &Route) -> bool {
         let Route::Log(write) = route else {
             return false;
         };
@@ -246,7 +246,7 @@ fn restored_paths(request: &SetWatches2) -> impl Iterator<Item = &String> {
 }
 
 /// Returns true if the server can afford the watches that the connection with this number restores.
-fn has_memory_for_restored(server: &Services, number: u64, request: &SetWatches2) -> bool {
+fn has_memory_for_restored(server: &Node, number: u64, request: &SetWatches2) -> bool {
     let held = server.replica.inspect_watches(|table| {
         table.count_of(number) * WATCH_BYTES + table.path_bytes_of(number)
     });
@@ -254,7 +254,7 @@ fn has_memory_for_restored(server: &Services, number: u64, request: &SetWatches2
         .map(|path| WATCH_BYTES + path.len())
         .sum();
     server
-        .backstop()
+        .backstop
         .admits_restored_watches(held as u64, more as u64)
 }
 

@@ -51,7 +51,7 @@ pub(super) async fn open(
     if is_new
         && !is_own
         && server.replica.connection_count() > CONNECTIONS_ALWAYS_ADMITTED
-        && !server.backstop().admits_session()
+        && !server.backstop.admits_session()
     {
         server.metrics.connections_rejected.fetch_add(1, Relaxed);
         return Err(Disconnect::Throttled);

@@ -88,10 +88,7 @@ impl Connection {
     ) -> Self {
         let identities = Arc::clone(outbox.lock().identities());
         let protocol = Protocol::ZooKeeper(outbox.number());
-        let client = shared
-            .server
-            .traffic()
-            .connect(outbox.peer().ip(), protocol);
+        let client = shared.server.traffic.connect(outbox.peer().ip(), protocol);
         outbox.lock().account = Some(Arc::clone(client.account()));
         Self {
             gate: Gate::new(client),
@@ -353,7 +350,7 @@ impl Connection {
         let metrics = &self.shared.server.metrics;
         metrics.bytes_received.fetch_add(bytes as u64, Relaxed);
         self.is_input_fresh = true;
-        match self.shared.server.traffic().limits.has_rules() && self.core.session().is_some() {
+        match self.shared.server.traffic.limits.has_rules() && self.core.session().is_some() {
             true => self.gate.on_read(self.shared.server.clock.monotonic_us()),
             false => self.gate.is_drained = true,
         }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::pressure::{AddressSpace, Headroom, Pressure, Reading};
 use crate::metrics::process;
 use crate::replica::{CONTENDER_BYTES, Replica};
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::system::log_limit::LogLimit;
 use crate::system::tasks;
 
@@ -159,13 +159,7 @@ fn take(room: &AtomicI64, bytes: u64) -> bool {
     room.fetch_update(Relaxed, Relaxed, less).is_ok()
 }
 
-impl Services {
-    pub(crate) fn backstop(&self) -> &Backstop {
-        &self.inside.backstop
-    }
-}
-
-fn read(server: &Services, limit: Option<u64>) -> Option<Reading> {
+fn read(server: &Node, limit: Option<u64>) -> Option<Reading> {
     Some(Reading {
         limit: limit?,
         // Before the process is measured, because this may wait for a long entry.
@@ -175,7 +169,7 @@ fn read(server: &Services, limit: Option<u64>) -> Option<Reading> {
 }
 
 /// Keeps the backstop up to date, and drops and resumes the lock index. Runs until it is dropped.
-pub(super) async fn measure(server: &Arc<Services>) {
+pub(super) async fn measure(server: &Arc<Node>) {
     let read_limit = || (!tasks::is_simulated()).then(process::resident_limit_bytes);
     let (mut limit, mut limit_read) = (read_limit().flatten(), Instant::now());
     let (mut pressure, mut was_short) = (Pressure::default(), (false, false));
@@ -195,7 +189,7 @@ pub(super) async fn measure(server: &Arc<Services>) {
                     .data
                     .min(address_space.data_headroom(used, limit, stored));
             }
-            server.backstop().set(headroom);
+            server.backstop.set(headroom);
             limit_transient_memory(server, headroom.operations);
             limit_overflow(server, headroom.urgent);
             let is_short = (headroom.data < 0, headroom.clients < 0);
@@ -215,7 +209,7 @@ pub(super) async fn measure(server: &Arc<Services>) {
 }
 
 /// Fits what is never refused for growth into `room_bytes`: ZooKeeper lists, and writes in flight.
-fn limit_transient_memory(server: &Services, room_bytes: i64) {
+fn limit_transient_memory(server: &Node, room_bytes: i64) {
     let share = |cost: i64, min: i64| super::in_memory(min.max(room_bytes / cost).unsigned_abs());
     let extensions = server.replica.extensions();
     extensions.set_affordable_answer(share(LIST_COST, SMALL_LIST_BYTES));
@@ -224,14 +218,14 @@ fn limit_transient_memory(server: &Services, room_bytes: i64) {
 }
 
 /// Fits the events and responses that cannot wait into `room_bytes`, and into their share of the budget.
-fn limit_overflow(server: &Services, room_bytes: i64) {
+fn limit_overflow(server: &Node, room_bytes: i64) {
     let affordable = u64::try_from(room_bytes / OVERFLOW_COST).unwrap_or(0);
-    let bytes = affordable.min(server.memory_budget().overflow);
+    let bytes = affordable.min(server.memory_budget.overflow);
     let bytes = super::in_memory(bytes.max(OVERFLOW_BYTES_MIN));
     server.replica.set_overflow_bytes_max(bytes);
 }
 
-async fn adjust_lock_index(server: &Services, room_bytes: i64, attempts: &LogLimit) {
+async fn adjust_lock_index(server: &Node, room_bytes: i64, attempts: &LogLimit) {
     let (locks, replica) = (server.locks(), &server.replica);
     if room_bytes < 0 && locks.contender_count() > CONTENDERS_KEPT {
         let suspend = |replica: &Replica| replica.locks().suspend();

@@ -9,7 +9,7 @@ use super::{Number, Samples, Sheet};
 use crate::consensus::Role;
 use crate::consensus::leadership::Leadership;
 use crate::peers::traffic::PeerTraffic;
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::system::build::ETCD_VERSION;
 
 const COMMON_METHODS: [&str; 5] = [
@@ -20,7 +20,7 @@ const COMMON_METHODS: [&str; 5] = [
     "Lease/LeaseKeepAlive",
 ];
 
-pub(super) fn add(server: &Services, sheet: &mut Sheet) {
+pub(super) fn add(server: &Node, sheet: &mut Sheet) {
     let Some([bytes, keys, revision, compacted, leases]) = server.replica.inspect(|state| {
         let store = state.kv()?;
         let [revision, compacted] = [store.revision(), store.compacted()].map(i64::unsigned_abs);
@@ -179,7 +179,7 @@ fn method_labels(path: &str, is_unary: bool) -> Labels {
     labels.map(|(name, value)| (name, value.to_owned())).into()
 }
 
-fn add_calls(server: &Services, sheet: &mut Sheet) {
+fn add_calls(server: &Node, sheet: &mut Sheet) {
     let mut handled = server.metrics.grpc_calls.lock().clone();
     let methods = server.metrics.grpc.methods.lock().clone();
     let (mut started, mut handling) = (Vec::new(), Vec::new());
@@ -223,7 +223,7 @@ fn add_calls(server: &Services, sheet: &mut Sheet) {
     );
 }
 
-fn add_peers(server: &Services, sheet: &mut Sheet) {
+fn add_peers(server: &Node, sheet: &mut Sheet) {
     type Counter = fn(&PeerTraffic) -> &AtomicU64;
     let peers = server.consensus.members().traffic();
     // In hexadecimal, as etcdctl prints member IDs.

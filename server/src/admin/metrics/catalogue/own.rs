@@ -4,11 +4,11 @@ use super::super::family::{Histogram, Labels, PATH_LABEL, SEQUENCE_NUMBERS_LEFT}
 use super::{Number, Samples, Sheet, Times, process};
 use crate::consensus::leadership::Leadership;
 use crate::locks::{Contention, WAIT_BOUNDS_MS};
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::system::build;
 use crate::system::times::{BOUNDS_US, as_f64};
 
-pub(super) fn add(server: &Services, sheet: &mut Sheet) {
+pub(super) fn add(server: &Node, sheet: &mut Sheet) {
     let build = vec![
         ("version", build::VERSION.to_owned()),
         ("revision", build::commit().unwrap_or_default().to_owned()),
@@ -29,7 +29,7 @@ pub(super) fn add(server: &Services, sheet: &mut Sheet) {
     }
 }
 
-fn stages(server: &Services, sheet: &mut Sheet) {
+fn stages(server: &Node, sheet: &mut Sheet) {
     let metrics = &server.metrics;
     let stages = [
         ("proposed", metrics.proposed.read()),
@@ -72,7 +72,7 @@ fn stages(server: &Services, sheet: &mut Sheet) {
     }
 }
 
-fn clients(server: &Services, sheet: &mut Sheet) {
+fn clients(server: &Node, sheet: &mut Sheet) {
     let metrics = &server.metrics;
     let ends = metrics.connection_ends.read();
     let ends = ends
@@ -144,7 +144,7 @@ fn clients(server: &Services, sheet: &mut Sheet) {
     }
 }
 
-fn round_trips(server: &Services, sheet: &mut Sheet) {
+fn round_trips(server: &Node, sheet: &mut Sheet) {
     let round_trips = server.consensus.round_trips_us();
     if round_trips.is_empty() {
         return;
@@ -161,7 +161,7 @@ fn round_trips(server: &Services, sheet: &mut Sheet) {
 }
 
 /// Only a leader compares them.
-fn clocks(server: &Services, sheet: &mut Sheet) {
+fn clocks(server: &Node, sheet: &mut Sheet) {
     let ahead_ms = server.metrics.clocks_ahead_ms.lock().clone();
     if ahead_ms.is_empty() {
         return;
@@ -178,7 +178,7 @@ fn clocks(server: &Services, sheet: &mut Sheet) {
 }
 
 /// Of those at the ports that speak TLS, if any do.
-fn certificates(server: &Services, sheet: &mut Sheet) {
+fn certificates(server: &Node, sheet: &mut Sheet) {
     if let Some(expires_at) = server.tls.expires_at() {
         sheet.gauge(
             "quorate_certificate_expires_seconds",
@@ -211,7 +211,7 @@ fn worst_locks<'a>(locks: impl Iterator<Item = (&'a str, usize)>) -> Samples {
     Samples::Gauges(series.collect())
 }
 
-fn locks(server: &Services, sheet: &mut Sheet) {
+fn locks(server: &Node, sheet: &mut Sheet) {
     let (directories, unfollowed) = server.locks().contention(server.clock.wall_ms());
     let each = |value: fn(&Contention) -> Number| {
         let values = directories
@@ -281,7 +281,7 @@ fn locks(server: &Services, sheet: &mut Sheet) {
 
 /// Under the names that every Prometheus client library has, and those of the Java one that ZooKeeper's
 /// dashboards ask for.
-fn of_the_process(server: &Services, sheet: &mut Sheet) {
+fn of_the_process(server: &Node, sheet: &mut Sheet) {
     let clock = &server.clock;
     let started_ms = server.metrics.started_ms.get_or_init(|| {
         let uptime_ms = clock.monotonic_ms();

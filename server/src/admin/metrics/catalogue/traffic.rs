@@ -4,11 +4,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::super::family::{LIMIT_EXCEEDED, Labels};
 use super::{Number, Samples, Sheet, Summary};
-use crate::serving::services::Services;
+use crate::serving::node::Node;
 use crate::traffic::namespaces::Totals;
 
-pub(super) fn add(server: &Services, sheet: &mut Sheet) {
-    let traffic = server.traffic();
+pub(super) fn add(server: &Node, sheet: &mut Sheet) {
+    let traffic = &server.traffic;
     let namespaces = traffic.namespaces.read(server.clock.monotonic_us());
     let by_namespace = |of: fn(&Totals) -> Summary| {
         let all = namespaces
@@ -70,8 +70,8 @@ pub(super) fn add(server: &Services, sheet: &mut Sheet) {
     memory(server, sheet);
 }
 
-fn memory(server: &Services, sheet: &mut Sheet) {
-    let budget = server.memory_budget();
+fn memory(server: &Node, sheet: &mut Sheet) {
+    let budget = server.memory_budget;
     let pool = |(name, bytes): (&str, u64)| -> (Labels, Number) {
         (vec![("pool", name.to_owned())], bytes.into())
     };
@@ -90,7 +90,7 @@ fn memory(server: &Services, sheet: &mut Sheet) {
         "The memory limit minus the memory budget.",
         budget.data_capacity(),
     );
-    let backstop = server.backstop();
+    let backstop = &server.backstop;
     if let Some(bytes) = backstop.data_headroom() {
         sheet.gauge(
             "quorate_memory_headroom_bytes",

@@ -66,7 +66,7 @@ impl Connection {
         let mut command = server
             .consensus
             .new_command(self.outbox.number(), sequence, action);
-        command.rules.enforce_quota |= server.traffic().limits.enforces_quotas();
+        command.rules.enforce_quota |= server.traffic.limits.enforces_quotas();
         // Any client can set a quota, and must not be able to freeze the limits with it.
         command.rules.enforce_quota &= !sets_limits;
         let proposal = command.encode(payload_bytes);

@@ -183,9 +183,9 @@ impl Connection {
         // the reads before it.
         let outbox_bytes = self.shared.settings.outbox_bytes_max;
         room.is_short =
-            self.shared.send_budget.is_short() || !server.backstop().affords_overflow(outbox_bytes);
+            self.shared.send_budget.is_short() || !server.backstop.affords_overflow(outbox_bytes);
         self.core.has_limits =
-            server.traffic().limits.has_rules() || server.backstop().rejects_clients();
+            server.traffic.limits.has_rules() || server.backstop.rejects_clients();
         match self
             .core
             .next(&mut self.input, room, server.clock.monotonic_us())?
@@ -208,15 +208,15 @@ impl Connection {
         let server = &self.shared.server;
         let bytes = growth::of_write(write, request_bytes, identities);
         let is_exempt = |state: &State| growth::is_exempt(write, request_bytes, *session, state);
-        !server.backstop().has_room_for(bytes) && server.replica.inspect(is_exempt)
-            || server.backstop().claim(MemoryClaim::Data(bytes)).is_ok()
+        !server.backstop.has_room_for(bytes) && server.replica.inspect(is_exempt)
+            || server.backstop.claim(MemoryClaim::Data(bytes)).is_ok()
     }
 
     /// Dispatches, delays or rejects a request, as the limits require.
     fn check(&mut self, routed: Box<Routed>) -> Result<Next, Disconnect> {
         if gate::sets_watch(&routed.route) {
             let is_resumed = matches!(routed.route, Route::Local(LocalRequest::SetWatches(_)));
-            let backstop = self.shared.server.backstop();
+            let backstop = &self.shared.server.backstop;
             if !is_resumed && backstop.claim(MemoryClaim::Client).is_err() {
                 self.core
                     .refuse(routed.received, routed.op, ErrorCode::QuotaExceeded);
