@@ -1,11 +1,51 @@
 //! The Quorate server as a library: client and peer ports, Raft replication and storage.
 //!
-//! To embed a server, start with [`config::FullConfig::load`] and [`Server::start_with`], then use [`Server::ready`],
-//! [`Server::failed`] and [`Server::shutdown`]. [`repair`] works on the files of a stopped server. To run servers in
-//! tests, use the `quorate-testing` crate instead.
+//! Embedding a server takes four steps:
 //!
-//! The other modules are the parts that a [`Server`] is built from; most programs do not need them. Calls go from
-//! [`clients`] to [`consensus`] to [`storage`], and come back only through [`replica`] and the outboxes.
+//! 1. **Configure:** [`FullConfig::load`](config::FullConfig::load) reads a `zoo.cfg`, overrides, or both.
+//! 2. **Start:** call [`Server::start_with`], and wait for [`Server::ready`]. While the server runs, watch [`Server::failed`]
+//!    and [`Server::gives_way`].
+//! 3. **Stop:** [`Server::shutdown`] transfers leadership, disconnects the clients and closes the log.
+//! 4. **Back up:** [`backup::save()`] writes a running or stopped server's data to one file, which [`backup::restore()`] reads.
+//!
+//! ```no_run
+//! use std::ops::ControlFlow;
+//! use std::path::Path;
+//!
+//! use quorate_server::Server;
+//! use quorate_server::backup::{self, SaveOptions, Source};
+//! use quorate_server::clock::{Clock, SystemClock};
+//! use quorate_server::config::FullConfig;
+//! use quorate_server::environment::Environment;
+//! use quorate_server::offline::Folders;
+//! use quorate_server::peers::Links;
+//!
+//! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+//! let (full, warnings) = FullConfig::load(Some(Path::new("zoo.cfg")), &[])?;
+//! for warning in warnings {
+//!     eprintln!("{warning}");
+//! }
+//! let (data_dir, log_dir) = (full.config.data_dir.clone(), full.config.log_dir.clone());
+//!
+//! let server = Server::start_with(Environment::system(), full, Links::default()).await?;
+//! tokio::select! {
+//!     () = server.ready() => eprintln!("serving clients at {}", server.client_address()),
+//!     reason = server.failed() => return Err(reason.into()),
+//! }
+//!
+//! server.shutdown().await?;
+//!
+//! // These calls block. For a server that is still running, use `Folders::beside_a_server`.
+//! let folders = Folders::lock(&data_dir, &log_dir)?;
+//! let source = Source::open(&folders)?;
+//! let options = SaveOptions { time_ms: SystemClock::new().wall_ms(), force: false };
+//! backup::save(&source, Path::new("backup.tar.zst"), options, &mut |_| ControlFlow::Continue(()))?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! [`repair`] has further operations on a server's files. To run servers in tests, use the `quorate-testing` crate instead.
+//! The other modules are the parts that a [`Server`] is built from, and most programs do not need them.
 
 pub mod admin;
 pub mod clients;

@@ -11,7 +11,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args, FromArgMatches};
-use quorate_server::config::Config;
+use quorate_server::config::{Config, FullConfig};
 use quorate_server::founding::{BootstrapError, write_bootstrap_marker};
 
 use self::endpoint::Status;
@@ -69,8 +69,8 @@ pub(crate) fn run(given: &Bootstrap) -> Result<(), Failure> {
         ([], None) => bootstrap_locally(&container::load(&serve_arguments()?)?.0.config),
         ([file], None) if urls.is_empty() => {
             let overrides = serve::overrides(&serve_arguments()?)?;
-            let (config, _) = Config::load(Some(file), &overrides).or_fail(Exit::Usage)?;
-            bootstrap_locally(&config)
+            let (full, _) = FullConfig::load(Some(file), &overrides).or_fail(Exit::Usage)?;
+            bootstrap_locally(&full.config)
         }
         ([_, ..], Some(token_file)) if urls.len() == given.targets.len() => {
             bootstrap_remotely(&urls, token_file, Duration::from_secs(given.wait.into()))

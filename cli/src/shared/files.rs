@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_protocol::Zxid;
 use quorate_server::clock::{Clock, SystemClock};
-use quorate_server::config::Config;
+use quorate_server::config::{Config, FullConfig};
 use quorate_server::founding::Terms;
 use quorate_server::offline::Folders;
 use quorate_server::random::Randomness;
@@ -64,7 +64,8 @@ impl Places {
     /// `place` is the data directory, or a `zoo.cfg` that names it.
     pub(crate) fn find(place: &Path, log_dir: Option<&Path>) -> Result<Self, Failure> {
         let mut places = if place.is_file() {
-            let (config, _) = Config::load(Some(place), &[]).or_fail(Exit::Usage)?;
+            let (FullConfig { config, .. }, _) =
+                FullConfig::load(Some(place), &[]).or_fail(Exit::Usage)?;
             Self {
                 data: config.data_dir.clone(),
                 log: config.log_dir.clone(),

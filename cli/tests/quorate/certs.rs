@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use quorate_server::config::Config;
+use quorate_server::config::FullConfig;
 use quorate_server::tls::Credentials;
 use tempfile::TempDir;
 
@@ -47,7 +47,8 @@ fn the_lines_that_are_printed_start_a_server() {
         lines.join("\n")
     );
     fs::write(&config, text).expect("it is written");
-    let (config, warnings) = Config::load(Some(&config), &[]).expect("a configuration");
+    let (FullConfig { config, .. }, warnings) =
+        FullConfig::load(Some(&config), &[]).expect("a configuration");
     assert!(warnings.is_empty(), "{warnings:?}");
     for settings in [config.tls.client, config.tls.peers] {
         let credentials = Credentials::load(&settings.expect("TLS is asked for"));

@@ -480,6 +480,8 @@ view! {
 
 impl Config {
     /// Like [`FullConfig::load`], without the settings of [`ExtraConfig`]. Setting one of those causes a warning.
+    ///
+    /// Prefer [`FullConfig::load`], which keeps all settings.
     pub fn load(
         file: Option<&Path>,
         overrides: &[Override],

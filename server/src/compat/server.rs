@@ -33,6 +33,8 @@ impl Server {
 
     /// Starts a server with only the settings of [`Config`].
     ///
+    /// Prefer [`Server::start_with`], which applies all settings.
+    ///
     /// # Errors
     ///
     /// As [`Server::start_with`].
@@ -41,6 +43,8 @@ impl Server {
     }
 
     /// Like [`Server::start`], for a configuration that was loaded from `file`.
+    ///
+    /// Prefer [`Server::start_with`], which applies all settings.
     ///
     /// With `reconfigEnabled=true`, the server records members that a `reconfig` adds in `<file>.members`. If it loses
     /// its data directory, it finds them there and rejoins.
@@ -58,6 +62,8 @@ impl Server {
 
     /// Like [`Server::start`], with links to the peers that the caller can cut.
     ///
+    /// Prefer [`Server::start_with`], which applies all settings.
+    ///
     /// # Errors
     ///
     /// As [`Server::start_with`].
@@ -66,6 +72,8 @@ impl Server {
     }
 
     /// Like [`Server::start_linked`], with the caller's clock, randomness, network and disk.
+    ///
+    /// Prefer [`Server::start_with`], which applies all settings.
     ///
     /// # Errors
     ///

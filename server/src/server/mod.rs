@@ -57,7 +57,7 @@ const TRANSFER_PATIENCE: Duration = Duration::from_secs(2);
 /// How often a server that cannot serve asks its peers whether it is still a member.
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A running server.
+/// A running server. [`Server::start_with`] creates one, and [`Server::shutdown`] stops it.
 pub struct Server {
     pub(crate) node: Arc<Node>,
     /// What [`Server::services`] returns.
@@ -444,7 +444,7 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// As [`Server::start`].
+    /// As [`Server::start_with`].
     pub async fn begin_anew(self) -> Result<Self, StartError> {
         let mut origin = self.origin.clone();
         origin.config.etcd.listens_before_bootstrap = true;

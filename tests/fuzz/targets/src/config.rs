@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
 
 use quorate_client::ConnectString;
-use quorate_server::config::{Config, Member, Override};
+use quorate_server::config::{FullConfig, Member, Override};
 use quorate_server::consensus::membership::plan::{ReconfigRequest, plan};
 use quorate_server::consensus::types::Membership;
 use rustix::fs::{MemfdFlags, memfd_create};
@@ -51,8 +51,8 @@ pub fn zoo_cfg(input: &[u8]) {
         setting("dataDir", "/dev/null"),
         setting("clientPortAddress", "127.0.0.1"),
     ];
-    match Config::load(Some(&path), &overrides) {
-        Ok((config, warnings)) => {
+    match FullConfig::load(Some(&path), &overrides) {
+        Ok((FullConfig { config, .. }, warnings)) => {
             assert!(config.session_timeout_min_ms <= config.session_timeout_max_ms);
             assert!(config.request_bytes_outstanding_max >= u64::from(config.frame_bytes_max));
             assert!(config.outbox_bytes_max >= u64::from(config.frame_bytes_max));
