@@ -151,6 +151,28 @@ fn without_tests(source: &str) -> &str {
         .unwrap_or_default()
 }
 
+/// Returns the lines of a source without comments, unit tests, and the re-exports that keep the paths of `compat/` items.
+fn product_code(source: &str) -> impl Iterator<Item = &str> {
+    let mut is_in_export = false;
+    without_tests(source).lines().filter(move |line| {
+        let is_export = is_in_export || line.starts_with("pub use crate::compat::");
+        is_in_export = is_export && !line.ends_with(';');
+        !is_export && !line.trim_start().starts_with("//")
+    })
+}
+
+/// Returns the files of `server/src`, except `lib.rs` and those with only tests, by their path from there.
+fn server_sources() -> impl Iterator<Item = (PathBuf, String)> {
+    let sources = files(".rs").expect("the sources are readable");
+    sources.into_iter().filter_map(|(path, text)| {
+        let path = path.strip_prefix("server/src").ok()?;
+        let is_test = path
+            .iter()
+            .any(|part| part == "tests" || part == "tests.rs");
+        (!is_test && path != Path::new("lib.rs")).then(|| (path.to_owned(), text))
+    })
+}
+
 /// The module name of `consensus/`, the Raft adapter.
 const ADAPTER: &str = "consensus_layer";
 
@@ -181,16 +203,7 @@ const LAYERS: &[&[&str]] = &[
 fn server_directories_use_only_lower_layers_and_only_the_adapter_names_openraft() {
     let layer = |name: &str| LAYERS.iter().position(|layer| layer.contains(&name));
     let mut uses = 0;
-    for (path, text) in &files(".rs").unwrap() {
-        let Ok(path) = path.strip_prefix("server/src") else {
-            continue;
-        };
-        let is_test = path
-            .iter()
-            .any(|part| part == "tests" || part == "tests.rs");
-        if is_test || path == Path::new("lib.rs") {
-            continue;
-        }
+    for (path, text) in server_sources() {
         let own = path
             .iter()
             .next()
@@ -199,8 +212,7 @@ fn server_directories_use_only_lower_layers_and_only_the_adapter_names_openraft(
                 folder => layer(folder),
             });
         let own = own.unwrap_or_else(|| panic!("{} is in no directory of LAYERS", path.display()));
-        let code = without_tests(text).lines();
-        for line in code.filter(|line| !line.trim_start().starts_with("//")) {
+        for line in product_code(&text) {
             let may_name_openraft = Some(own) == layer(ADAPTER);
             assert!(
                 may_name_openraft || !line.contains("openraft"),
@@ -217,6 +229,37 @@ fn server_directories_use_only_lower_layers_and_only_the_adapter_names_openraft(
         }
     }
     assert!(uses > 500, "{uses}");
+}
+
+/// The views are re-exported from lower layers, so the order of the layers does not keep internal code from using them.
+#[test]
+fn no_layer_below_compat_names_a_released_view() {
+    let (compat, lower): (Vec<_>, Vec<_>) =
+        server_sources().partition(|(path, _)| path.starts_with("compat"));
+    let is_separator = |c: char| !c.is_alphanumeric() && c != '_';
+    let views: Vec<&str> = compat
+        .iter()
+        .flat_map(|(_, text)| text.split("pub struct ").skip(1))
+        .filter_map(|rest| rest.split(is_separator).next())
+        .filter(|name| !name.is_empty())
+        .collect();
+    for name in [
+        "Config",
+        "ExtraConfig",
+        "FullConfig",
+        "TlsSettings",
+        "Services",
+    ] {
+        assert!(views.contains(&name), "{name} is not in compat/: {views:?}");
+    }
+    assert!(lower.len() > 200, "{}", lower.len());
+    for (path, text) in &lower {
+        for line in product_code(text) {
+            let own = line.replace("openraft::Config", "");
+            let view = own.split(is_separator).find(|word| views.contains(word));
+            assert_eq!(view, None, "{}: {line}", path.display());
+        }
+    }
 }
 
 /// Whether a code span looks like a test's name: five or more words in snake case, and not a metric.
