@@ -18,7 +18,7 @@ use super::raft::Raft;
 /// Overlapping requests begin at this many even intervals in the time that one takes.
 const STARTS_PER_REQUEST: u32 = 16;
 /// The limit for overlapping requests of one kind.
-pub(crate) const OVERLAPPING_MAX: usize = 2 * STARTS_PER_REQUEST as usize;
+pub(super) const OVERLAPPING_MAX: usize = 2 * STARTS_PER_REQUEST as usize;
 
 /// Returns how long after one request the next may begin while the first is still in flight. On a fast network, requests
 /// end sooner than that, so they never overlap and each one serves many reads.

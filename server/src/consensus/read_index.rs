@@ -13,7 +13,8 @@
 //! requests by which a follower checks that its leader still has a majority. Without a majority
 //! nobody is answered: clients wait until their own timeouts, and then go to another server.
 //!
-//! The queue is bounded by the requests that each connection may have under way.
+//! The ZooKeeper port queues a [`ReadIndexWaiter`] for each request, within each connection's limit. All other reads, such as
+//! those of the etcd API, await a `SharedIndex` and add nothing else to the queue.
 
 mod leader;
 
@@ -26,8 +27,8 @@ use futures_util::stream::FuturesOrdered;
 use openraft::raft::linearizable_read::LinearizerOption;
 use parking_lot::Mutex;
 use quorate_protocol::SessionId;
-use tokio::sync::{Notify, mpsc};
-use tokio::time::{Instant, MissedTickBehavior, sleep_until};
+use tokio::sync::{Notify, SetOnce, mpsc};
+use tokio::time::{Instant, MissedTickBehavior, sleep, sleep_until};
 
 pub(crate) use self::leader::{ReadIndex, ReadIndexLeader};
 
@@ -54,10 +55,15 @@ pub struct ReadIndexWaiter {
     pub sees_state: bool,
 }
 
+/// The read index of one round. Its readers are woken together, so a connection can send their responses in one write.
+type SharedIndex = Arc<SetOnce<u64>>;
+
 /// Clients' requests that share the next read index.
 #[derive(Debug, Default)]
 pub struct ReadIndexQueue {
     waiting: Mutex<Vec<ReadIndexWaiter>>,
+    /// More than one only after rounds have failed.
+    shared: Mutex<Vec<SharedIndex>>,
     asked: Notify,
 }
 
@@ -70,6 +76,32 @@ impl ReadIndexQueue {
         if is_first {
             self.asked.notify_one();
         }
+    }
+
+    /// Returns the future result of a request that begins after this call. Failed requests are retried while it is held.
+    pub(crate) fn next_index(&self) -> SharedIndex {
+        let mut shared = self.shared.lock();
+        if let Some(queued) = shared.last() {
+            return Arc::clone(queued);
+        }
+        let index = SharedIndex::default();
+        shared.push(Arc::clone(&index));
+        drop(shared);
+        self.asked.notify_one();
+        index
+    }
+
+    /// Must be called before the request begins, so that later reads get a later request.
+    fn take_shared(&self) -> Vec<SharedIndex> {
+        std::mem::take(&mut *self.shared.lock())
+    }
+
+    /// Requeues the indexes that still have a reader. Returns true if any index is queued.
+    fn requeue_shared(&self, failed: Vec<SharedIndex>) -> bool {
+        let mut shared = self.shared.lock();
+        shared.extend(failed);
+        shared.retain(|index| Arc::strong_count(index) > 1);
+        !shared.is_empty()
     }
 }
 
@@ -88,6 +120,9 @@ pub(crate) struct ReadIndexes {
 /// The clients whose read index is being requested.
 struct Round {
     waiters: Vec<ReadIndexWaiter>,
+    shared: Vec<SharedIndex>,
+    /// Who led when the request began.
+    leadership: Leadership,
     begun_ms: u64,
     /// Whether the request reports all sessions that were active since the last such request.
     flushes: bool,
@@ -134,6 +169,8 @@ impl ReadIndexes {
         // Both are in the order in which the requests began.
         let (mut rounds, mut requests) = (VecDeque::<Round>::new(), FuturesOrdered::new());
         let mut overlap_at = Instant::now();
+        // Waiters whose session may be expiring. They ask again after a pause, which delays no other read.
+        let (mut late, mut late_retry_at) = (Vec::new(), Instant::now());
         loop {
             let next_round = async {
                 if !rounds.is_empty() {
@@ -148,11 +185,16 @@ impl ReadIndexes {
             let response: Option<Option<ReadIndex>> = tokio::select! {
                 biased;
                 response = requests.next(), if !rounds.is_empty() => response,
+                () = async { sleep_until(late_retry_at).await }, if !late.is_empty() => {
+                    self.requeue(std::mem::take(&mut late), Vec::new());
+                    continue;
+                }
                 () = next_round, if rounds.len() < OVERLAPPING_MAX => None,
             };
             let Some((response, round)) = response.and_then(|it| Some((it, rounds.pop_front()?)))
             else {
                 let waiters = std::mem::take(&mut *self.queue.waiting.lock());
+                let shared = self.queue.take_shared();
                 let begun_ms = clock.monotonic_ms();
                 let mut touched: Vec<SessionId> = waiters.iter().map(|w| w.session).collect();
                 let flushes = begun_ms.saturating_sub(flushed_ms) >= millis(self.flush)
@@ -160,9 +202,12 @@ impl ReadIndexes {
                 if flushes {
                     touched.extend(sessions.touched_since(flushed_ms));
                 }
-                if !waiters.is_empty() || !touched.is_empty() && !self.leader.raft.leads() {
+                let has_readers = !waiters.is_empty() || !shared.is_empty();
+                if has_readers || !touched.is_empty() && !self.leader.raft.leads() {
                     rounds.push_back(Round {
                         waiters,
+                        shared,
+                        leadership: self.leader.raft.leadership(),
                         begun_ms,
                         flushes,
                     });
@@ -174,11 +219,21 @@ impl ReadIndexes {
             let Some(ReadIndex { index, expiring }) = response else {
                 // The later requests went to the same leader.
                 requests = FuturesOrdered::new();
+                let asked = round.leadership;
                 rounds.push_front(round);
-                let waiters = rounds.drain(..).flat_map(|round| round.waiters).collect();
-                self.requeue(waiters).await;
+                let (mut waiters, mut shared) = (Vec::new(), Vec::new());
+                for round in rounds.drain(..) {
+                    waiters.extend(round.waiters);
+                    shared.extend(round.shared);
+                }
+                if self.requeue(waiters, shared) {
+                    self.pause_after_failure(asked).await;
+                }
                 continue;
             };
+            for shared in round.shared {
+                shared.set(index).ok();
+            }
             // Only now: if the request failed, the next one carries these touches.
             if round.flushes {
                 flushed_ms = round.begun_ms;
@@ -187,17 +242,17 @@ impl ReadIndexes {
             let reported = waiters.iter().map(|waiter| waiter.session);
             sessions.on_reported(reported.filter(|it| !expiring.contains(it)), round.begun_ms);
             let came_late = |waiter: &mut ReadIndexWaiter| expiring.contains(&waiter.session);
-            let late: Vec<ReadIndexWaiter> = waiters.extract_if(.., came_late).collect();
-            if confirmed.send((index, waiters)).await.is_err() {
-                return;
+            if late.is_empty() {
+                late_retry_at = Instant::now() + READ_INDEX_PAUSE;
             }
-            if !late.is_empty() {
-                self.requeue(late).await;
+            late.extend(waiters.extract_if(.., came_late));
+            if !waiters.is_empty() && confirmed.send((index, waiters)).await.is_err() {
+                return;
             }
         }
     }
 
-    pub(crate) fn overlap_interval(&self) -> Duration {
+    fn overlap_interval(&self) -> Duration {
         overlap_interval(*self.request_time.lock())
     }
 
@@ -251,28 +306,30 @@ impl ReadIndexes {
         contact.count_applied(|| raft.applied_index());
     }
 
-    /// Requeues waiters for the next read index, unless their connections are gone.
-    async fn requeue(&self, mut waiters: Vec<ReadIndexWaiter>) {
+    /// Requeues reads for the next read index, unless their clients are gone. Returns true if any read is queued.
+    fn requeue(&self, mut waiters: Vec<ReadIndexWaiter>, shared: Vec<SharedIndex>) -> bool {
+        let has_shared = self.queue.requeue_shared(shared);
         waiters.retain(|waiter| {
             let number = waiter.reply.outbox.number();
             self.leader.replica.is_connected(number)
         });
-        let now = self.leader.raft.leadership();
-        {
-            let mut waiting = self.queue.waiting.lock();
-            waiters.append(&mut waiting);
-            *waiting = waiters;
-            if waiting.is_empty() {
-                return;
-            }
+        let mut waiting = self.queue.waiting.lock();
+        waiters.append(&mut waiting);
+        *waiting = waiters;
+        let has_reads = has_shared || !waiting.is_empty();
+        drop(waiting);
+        if has_reads {
+            self.queue.asked.notify_one();
         }
-        self.queue.asked.notify_one();
-        let changed = self.leader.raft.leadership_after(now);
-        // A new leader or a short pause: either may help the next attempt.
-        let _ = tokio::time::timeout(READ_INDEX_PAUSE, changed).await;
-        // A library that has ended reports no changes.
-        if self.leader.raft.leadership() == now {
-            tokio::time::sleep(READ_INDEX_PAUSE).await;
+        has_reads
+    }
+
+    /// Waits briefly, unless the leadership differs from `asked`, under which the failed request began.
+    async fn pause_after_failure(&self, asked: Leadership) {
+        tokio::select! {
+            biased;
+            Some(_) = self.leader.raft.leadership_after(asked) => {}
+            () = sleep(READ_INDEX_PAUSE) => {}
         }
     }
 }
@@ -343,4 +400,33 @@ pub(crate) async fn confirm_leadership(raft: &Raft, contact: &QuorumContact) -> 
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_share_an_index_only_until_its_request_begins() {
+        let queue = ReadIndexQueue::default();
+        let (first, second) = (queue.next_index(), queue.next_index());
+        let round = queue.take_shared();
+        let later = queue.next_index();
+        round[0].set(7).unwrap();
+        assert_eq!(
+            [first.get(), second.get(), later.get()],
+            [Some(&7), Some(&7), None]
+        );
+    }
+
+    #[test]
+    fn a_failed_request_is_retried_only_while_it_has_a_reader() {
+        let queue = ReadIndexQueue::default();
+        let reader = queue.next_index();
+        assert!(queue.requeue_shared(queue.take_shared()));
+        let retry = queue.take_shared();
+        assert!(Arc::ptr_eq(&retry[0], &reader));
+        drop(reader);
+        assert!(!queue.requeue_shared(retry));
+    }
 }

@@ -119,8 +119,8 @@ const _: () = assert!(
 /// How long a leader waits for a majority to confirm a read index. After that it is requested again.
 /// Two measured round trips are added.
 pub(crate) const READ_INDEX_PATIENCE: Duration = heartbeats(20);
-/// Pause after a read index that was not confirmed.
-pub(crate) const READ_INDEX_PAUSE: Duration = ms(20);
+/// The pause before a read index is requested again from the same leader.
+pub(crate) const READ_INDEX_PAUSE: Duration = ms(10);
 /// Read indexes that a follower requests within the time for which it serves without a majority. One or two may fail.
 pub(crate) const READ_INDEXES_PER_LIMIT: u32 = 4;
 /// It requests them as often as every N heartbeats, to notice soon that it makes no progress.

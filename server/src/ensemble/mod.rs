@@ -174,9 +174,11 @@ impl Consensus {
         Some(self.reads.leader.zxids.zxid(index))
     }
 
-    /// Returns how long after one request for a read index the next may begin, if the first is still in flight.
-    pub(crate) fn read_overlap_interval(&self) -> std::time::Duration {
-        self.reads.overlap_interval()
+    /// Returns a zxid that covers everything committed before the call, however long that takes. Cancel safe.
+    pub(crate) async fn next_read_index(&self) -> Zxid {
+        let shared = self.reads.queue.next_index();
+        let index = *shared.wait().await;
+        self.reads.leader.zxids.zxid(index)
     }
 
     /// The same on all its servers.

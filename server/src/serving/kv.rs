@@ -8,14 +8,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::Zxid;
 use quorate_state::internal::Action;
 use quorate_state::kv::{self, Answer, Caller, Note, Request, Secret, Store};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use super::node::Node;
-use super::read_indexes::ReadIndexes;
 use super::room::Writes;
 use super::shared_wait::SharedWait;
 use super::submit::Submission;
@@ -29,8 +27,7 @@ use crate::traffic::fairness::Load;
 
 /// How long a request may wait for a majority, as in etcd.
 const PATIENCE: Duration = Duration::from_secs(7);
-/// How often a request looks whether there is one again, and a server whether the store can be opened.
-const LOOK: Duration = Duration::from_millis(10);
+/// How often a server checks whether the store can be opened.
 const OPEN_LOOK: Duration = Duration::from_millis(200);
 /// Writes that are under way or wait for their turn: so many small ones, or fewer of 256 MiB together.
 const UNITS_MAX: usize = 65_536;
@@ -63,7 +60,6 @@ pub(crate) struct KvShared {
     units: Semaphore,
     /// Commands so far.
     sequence: AtomicU64,
-    read_indexes: ReadIndexes,
     /// The requests that wait until this server has a leader and may serve.
     serving: SharedWait,
     why_not_open: Mutex<String>,
@@ -76,7 +72,6 @@ impl KvShared {
             randomness,
             units: Semaphore::new(UNITS_MAX),
             sequence: AtomicU64::new(0),
-            read_indexes: ReadIndexes::default(),
             serving: SharedWait::default(),
             why_not_open: Mutex::new("this server is waiting for a quorum".to_owned()),
         }
@@ -178,28 +173,7 @@ impl Node {
             .unwrap_or(Err(KvError::TimedOut))
     }
 
-    /// Waits until this server has applied everything that was committed before the call, however long that takes.
-    pub(crate) async fn catch_up(&self) {
-        self.until_it_serves().await;
-        let interval = || self.consensus.read_overlap_interval();
-        let index = self
-            .kv
-            .read_indexes
-            .next(|| self.read_index(), interval)
-            .await;
-        self.replica.reach(index).await;
-    }
-
-    /// Pauses after a failure, because the caller tries again.
-    async fn read_index(&self) -> Option<Zxid> {
-        let index = self.consensus.read_index().await;
-        if index.is_none() {
-            sleep(LOOK).await;
-        }
-        index
-    }
-
-    async fn until_it_serves(&self) {
+    pub(super) async fn until_it_serves(&self) {
         self.kv.serving.until(|| self.has_leader_and_serves()).await;
     }
 

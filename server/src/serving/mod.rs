@@ -14,7 +14,7 @@ pub mod locks;
 pub(crate) mod memory;
 pub(crate) mod node;
 pub(crate) mod peer_traffic;
-mod read_indexes;
+mod read;
 pub mod room;
 pub mod services;
 pub mod session_throttle;

@@ -7,7 +7,7 @@ use quorate_protocol::handshake::ConnectRequest;
 use quorate_protocol::{Password, SessionId};
 use quorate_state::State;
 use quorate_state::internal::Action;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::clients::shared::Shared;
 use crate::replica::outbox::{Disconnect, OpenSession};
@@ -16,8 +16,6 @@ use crate::serving::room::Writes;
 
 /// The shortest time that a handshake waits for this replica to catch up with the leader, however short a tick is.
 const CATCH_UP_TIMEOUT_MIN: Duration = Duration::from_secs(2);
-/// The pause before a failed read index is requested again.
-const CATCH_UP_RETRY: Duration = Duration::from_millis(20);
 /// With no more connections than this, low memory refuses no session: an operator needs one to delete data.
 const CONNECTIONS_ALWAYS_ADMITTED: usize = 64;
 
@@ -102,16 +100,8 @@ async fn current_timeout_ms(
     if let Some(timeout_ms) = server.replica.inspect(timeout_of) {
         return Ok(Some(timeout_ms));
     }
-    let catch_up = async {
-        loop {
-            match server.consensus.read_index().await {
-                Some(zxid) => return server.replica.reach(zxid).await,
-                None => sleep(CATCH_UP_RETRY).await,
-            }
-        }
-    };
     let limit = shared.settings.behind_patience.max(CATCH_UP_TIMEOUT_MIN);
-    let caught_up = timeout(limit, catch_up).await;
+    let caught_up = timeout(limit, server.catch_up()).await;
     caught_up.map_err(|_| Disconnect::ServerBehind)?;
     Ok(server.replica.inspect(timeout_of))
 }
