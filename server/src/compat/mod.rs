@@ -5,6 +5,7 @@
 mod commands;
 pub(crate) mod config;
 pub(crate) mod configured;
+mod consensus;
 pub(crate) mod metrics;
 mod new_server;
 pub(crate) mod served;

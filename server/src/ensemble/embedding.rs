@@ -61,11 +61,6 @@ impl Consensus {
         self.raft.trigger().elect(true).await.ok();
     }
 
-    /// Resolves when `zxid` has been applied here. Cancel safe.
-    pub async fn reach(&self, zxid: Zxid) {
-        self.replica.reach(zxid).await;
-    }
-
     /// Resolves when this server awaits no vote, or the Raft library has ended. Cancel safe.
     pub async fn voting(&self) {
         let mut changes = self.raft.changes();

@@ -1,11 +1,10 @@
 //! A running server's part in its ensemble: composes the Raft adapter (`consensus/`) with cluster membership (`cluster/`).
 //!
-//! [`Consensus::propose`] queues a write for the log, in order. The replica responds once the entry is applied on the server
+//! `Consensus::propose_with` queues a write for the log, in order. The replica responds once the entry is applied on the server
 //! that the client is connected to. A standalone server is an ensemble of one and runs the same code.
 
 mod backstop;
 mod clock_check;
-mod compat;
 pub(crate) mod copies;
 pub mod digest_check;
 mod embedding;
@@ -84,7 +83,7 @@ pub struct Consensus {
     contact: Arc<QuorumContact>,
     members: Arc<Members>,
     peers: Peers,
-    replica: Arc<Replica>,
+    pub(crate) replica: Arc<Replica>,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
     author: Author,
@@ -106,7 +105,7 @@ pub struct Consensus {
     backstop: Backstop,
     election_pause: Arc<ElectionPause>,
     silence: Silence,
-    progress: Arc<progress::Progress>,
+    pub(crate) progress: Arc<progress::Progress>,
     /// Everything that was committed before the start has been applied.
     settled: watch::Sender<bool>,
     tasks: Tasks,
@@ -122,16 +121,8 @@ impl Consensus {
         self.author.command(connection, sequence, action)
     }
 
-    /// Puts an encoded command, already admitted, on its way to the log, wherever the leader is.
-    /// Commands of one connection get there once each, in the order of the calls. The replica
-    /// answers; without a leader that takes a while.
-    pub fn propose(&self, connection: u64, sequence: u64, command: Bytes) {
-        self.metrics.proposals.fetch_add(1, Relaxed);
-        self.proposals.push(connection, sequence, command);
-    }
-
-    /// Like [`Consensus::propose`], and keeps the ticket until the command is applied or given up. A command with a `caller` is
-    /// not sent, or sent again, once that is dropped.
+    /// Queues an encoded, admitted command for the log, and keeps the ticket until the command is applied or given up. A command
+    /// with a `caller` is not sent, or sent again, once that is dropped.
     pub(crate) fn propose_with(
         &self,
         caller: Option<std::sync::Weak<()>>,

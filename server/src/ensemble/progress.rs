@@ -29,8 +29,8 @@ use crate::consensus_layer::undelivered::{BrokenStreams, Undelivered};
 const FOLLOW_ROUND_TRIPS: u32 = 12;
 
 #[derive(Debug)]
-pub(super) struct Progress {
-    pub(super) interval: Duration,
+pub(crate) struct Progress {
+    pub(crate) interval: Duration,
     probes: Mutex<Probes>,
     pub(super) broken_streams: Arc<BrokenStreams>,
     is_stalled: AtomicBool,
@@ -97,6 +97,25 @@ impl Progress {
         }
     }
 
+    /// Returns the number of probes that have finished.
+    pub(crate) fn finished_probes(&self) -> u64 {
+        self.probes.lock().finished
+    }
+
+    /// Returns true while this server makes no progress although a peer does.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Relaxed)
+    }
+
+    pub(crate) fn set_stalled(&self, is_stalled: bool) {
+        self.is_stalled.store(is_stalled, Relaxed);
+    }
+
+    /// Makes this server count as having no quorum until it has newer contact than `last_contact`.
+    pub(crate) fn set_partitioned(&self, last_contact: Option<Instant>) {
+        *self.partitioned_after.lock() = last_contact;
+    }
+
     /// Returns true if a partition was detected after `last_contact`. Any newer contact with a quorum ends it.
     pub(super) fn is_partitioned(&self, last_contact: Option<Instant>) -> bool {
         last_contact <= *self.partitioned_after.lock()
@@ -104,10 +123,6 @@ impl Progress {
 }
 
 impl Consensus {
-    pub(crate) fn probe_interval(&self) -> Duration {
-        self.progress.interval
-    }
-
     pub(super) fn known_term(&self) -> Option<Term> {
         let (leader, number) = match self.raft.leadership() {
             Leadership::Mine { term } => (self.author.server, term),
@@ -131,11 +146,6 @@ impl Consensus {
         self.progress.probes.lock().current.map(|(probe, _)| probe)
     }
 
-    /// Returns the number of probes that have finished.
-    pub(crate) fn finished_probes(&self) -> u64 {
-        self.progress.probes.lock().finished
-    }
-
     /// Returns how long the last probe took, or the age of the unfinished one if that is longer.
     pub(crate) fn probe_time(&self) -> Duration {
         let age = self.unfinished_probe().map(|probe| probe.begun.elapsed());
@@ -149,15 +159,6 @@ impl Consensus {
             return Duration::ZERO;
         }
         FOLLOW_ROUND_TRIPS * self.peers.traffic_with(term.leader).round_trip()
-    }
-
-    /// Returns true while this server makes no progress although a peer does.
-    pub(crate) fn is_stalled(&self) -> bool {
-        self.progress.is_stalled.load(Relaxed)
-    }
-
-    pub(crate) fn set_stalled(&self, is_stalled: bool) {
-        self.progress.is_stalled.store(is_stalled, Relaxed);
     }
 
     /// Runs one probe for a peer. Returns the current term if it has finished in time.
@@ -192,11 +193,6 @@ impl Consensus {
         self.contact
             .followed_since(&self.raft.view(), Instant::now());
         self.contact.majority_at()
-    }
-
-    /// Makes this server count as having no quorum until it has newer contact than `last_contact`.
-    pub(crate) fn set_partitioned(&self, last_contact: Option<Instant>) {
-        *self.progress.partitioned_after.lock() = last_contact;
     }
 
     pub(crate) fn other_voters(&self) -> BTreeSet<u64> {

@@ -17,7 +17,7 @@ impl Consensus {
     pub fn may_serve(&self) -> bool {
         self.is_settled()
             && self.has_quorum()
-            && !self.is_stalled()
+            && !self.progress.is_stalled()
             && !self.members.others_could_be_an_ensemble()
             && !self.cluster.rollback.is_detected()
     }

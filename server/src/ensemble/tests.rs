@@ -682,7 +682,7 @@ async fn a_server_that_finds_another_leader_hears_of_a_majority_at_once() {
     let servers = ensemble.start_all().await;
     let old = leader_of(&servers);
     let leader = servers[old].consensus();
-    assert_eq!(leader.probe_interval(), Duration::from_secs(60));
+    assert_eq!(leader.progress.interval, Duration::from_secs(60));
     let heard = |one: &Consensus| one.contact.majority_at();
     let all = || servers.iter().map(Server::consensus);
     let before: Vec<_> = all().map(|one| heard(one)).collect();

@@ -360,7 +360,7 @@ impl Server {
 
     /// Resolves when this server has applied `zxid`. Cancel safe.
     pub async fn reach(&self, zxid: Zxid) {
-        self.node.consensus.reach(zxid).await;
+        self.node.replica.reach(zxid).await;
     }
 
     /// Looks at this server's copy of the state, which stands still for as long.

@@ -205,7 +205,7 @@ fn cannot_write(server: &Node) -> Option<String> {
         None if !consensus.has_space() => {
             Some(format!("{FULL}: free some space; the server resumes automatically"))
         }
-        None if consensus.is_stalled() => Some(super::stalls::STALLED.to_owned()),
+        None if consensus.progress.is_stalled() => Some(super::stalls::STALLED.to_owned()),
         None if members.others_could_be_an_ensemble() => Some(
             "the server.N lines list servers that have not joined yet: the server's log shows what it is waiting for"
                 .to_owned(),

@@ -41,7 +41,7 @@ pub(crate) const STALLED: &str = "this server cannot reach the leader or keep up
 pub(crate) async fn watch(server: Arc<Node>) {
     let consensus = &server.consensus;
     consensus.settled().await;
-    let step = consensus.probe_interval() / CHECKS_PER_PROBE;
+    let step = consensus.progress.interval / CHECKS_PER_PROBE;
     let watcher = Watcher {
         server: &server,
         consensus,
@@ -95,10 +95,10 @@ impl Watcher<'_> {
                 () = self.peer_stays_ahead() => {}
             }
             if consensus.unfinished_probe() == Some(probe) {
-                consensus.set_stalled(true);
+                consensus.progress.set_stalled(true);
                 self.send_clients_away(STALLED);
                 self.stall_ends(probe).await;
-                consensus.set_stalled(false);
+                consensus.progress.set_stalled(false);
             }
         }
     }
@@ -125,7 +125,7 @@ impl Watcher<'_> {
                     return;
                 }
             }
-            sleep(consensus.probe_interval()).await;
+            sleep(consensus.progress.interval).await;
         }
     }
 
@@ -135,7 +135,10 @@ impl Watcher<'_> {
     async fn stall_ends(&self, stalled: Probe) {
         let consensus = self.consensus;
         loop {
-            let (awaited, finished) = (consensus.unfinished_probe(), consensus.finished_probes());
+            let (awaited, finished) = (
+                consensus.unfinished_probe(),
+                consensus.progress.finished_probes(),
+            );
             let peer = consensus.first_serving_peer().await;
             for _ in 0..CHECKS_PER_PROBE {
                 sleep(self.step).await;
@@ -144,12 +147,13 @@ impl Watcher<'_> {
                     Some(peer) => {
                         unfinished != Some(stalled)
                             && consensus.probe_time() < self.allowance(peer) + peer.took
-                            && consensus.members().writing_for() < Some(consensus.probe_interval())
+                            && consensus.members().writing_for() < Some(consensus.progress.interval)
                     }
                     // An undelivered write also stops counting when the leader is lost, which is no recovery.
                     None => {
                         unfinished.is_none()
-                            || unfinished != awaited && consensus.finished_probes() > finished
+                            || unfinished != awaited
+                                && consensus.progress.finished_probes() > finished
                     }
                 };
                 if has_recovered {
@@ -170,7 +174,7 @@ impl Watcher<'_> {
                 () = self.quorum_is_out_of_reach() => {}
             }
             if !is_renewed() {
-                consensus.set_partitioned(contact);
+                consensus.progress.set_partitioned(contact);
                 self.send_clients_away(
                     "this server cannot reach the hosts of a quorum, which may be serving without it: check the network",
                 );
