@@ -86,6 +86,8 @@ pub mod metrics {
 /// The items that Quorate's own crates share. They have no stable API and may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    #[cfg(feature = "fuzzing")]
+    pub use crate::config::lookup::disable_name_lookups;
     pub use crate::repair::offline::contents::{Contents, read as read_entry};
 }
 

@@ -1,13 +1,24 @@
 //! Name resolution for listen addresses, the only network access made while loading a configuration.
-#![expect(unexpected_cfgs, reason = "cargo-fuzz sets `fuzzing`")]
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
+#[cfg(feature = "fuzzing")]
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// Resolves a host and port. In a fuzzer's build, only the numeric addresses that callers parse themselves work, so
-/// generated names never reach a DNS server.
+/// The feature alone must not disable lookups: a build of the whole workspace enables it for the `quorate` binary too.
+#[cfg(feature = "fuzzing")]
+static IS_DISABLED: AtomicBool = AtomicBool::new(false);
+
+/// Makes this process accept only numeric listen addresses, so that generated names never reach a DNS server.
+#[cfg(feature = "fuzzing")]
+pub fn disable_name_lookups() {
+    IS_DISABLED.store(true, Relaxed);
+}
+
+/// Resolves a host and port. Callers parse numeric addresses themselves.
 pub(super) fn addresses(name: impl ToSocketAddrs) -> io::Result<impl Iterator<Item = SocketAddr>> {
-    if cfg!(fuzzing) {
+    #[cfg(feature = "fuzzing")]
+    if IS_DISABLED.load(Relaxed) {
         return Err(io::Error::other("name lookups are disabled while fuzzing"));
     }
     name.to_socket_addrs()

@@ -25,7 +25,7 @@ mod java_format;
 pub(crate) mod kerberos;
 mod keys;
 mod kind;
-mod lookup;
+pub(crate) mod lookup;
 mod member;
 mod monitoring;
 mod my_id;

@@ -28,8 +28,9 @@ fn fill(file: &mut File, contents: &[u8]) -> PathBuf {
 
 /// `zoo.cfg`, and after the first NUL the `dynamicConfigFile` it points to.
 ///
-/// An override ensures that no `myid` is found. The fuzzer's build of the server resolves no host names.
+/// An override ensures that no `myid` is found. No host name is resolved.
 pub fn zoo_cfg(input: &[u8]) {
+    quorate_server::internal::disable_name_lookups();
     let mut files = FILES.lock().unwrap_or_else(|held| held.into_inner());
     let [main, dynamic] = &mut *files;
     let (text, dynamic_text) = match input.iter().position(|byte| *byte == 0) {

@@ -160,3 +160,18 @@ fn every_target_has_a_binary_and_no_binary_is_without_a_target() {
     let targets: Vec<&str> = ALL.iter().map(|target| target.name).collect();
     assert_eq!(binaries, targets);
 }
+
+#[test]
+fn the_zoo_cfg_target_disables_name_lookups() {
+    quorate_fuzz_targets::config::zoo_cfg(b"");
+    let directory = tempfile::tempdir().expect("it can be created");
+    let file = directory.path().join("zoo.cfg");
+    let loads = |host: &str| {
+        let data = directory.path().display();
+        let text = format!("dataDir={data}\nclientPort=2181\nclientPortAddress={host}\n");
+        fs::write(&file, text).expect("it can be written");
+        quorate_server::config::FullConfig::load(Some(&file), &[]).is_ok()
+    };
+    assert!(loads("127.0.0.1"));
+    assert!(!loads("localhost"));
+}
