@@ -27,7 +27,15 @@ impl State {
                 identities,
                 ..
             } => Some((*session, identities.clone())),
-            _ => None,
+            Action::OpenSession { .. }
+            | Action::AttachSession { .. }
+            | Action::CloseSession { .. }
+            | Action::ExpireSession { .. }
+            | Action::Reap { .. }
+            | Action::Marker { .. }
+            | Action::Admit { .. }
+            | Action::Kv(_)
+            | Action::CompactImport(_) => None,
         };
         let applied = self.run(zxid, command);
         if !applied.changes.is_empty() {

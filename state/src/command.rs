@@ -356,7 +356,9 @@ impl Command {
         sender: Option<(IpAddr, u64)>,
     ) -> Result<Bytes, CommandError> {
         let mut out = Vec::with_capacity(OVERHEAD_BYTES + payload_bytes);
-        out.put_u8(self.action.version());
+        let version = self.action.version();
+        debug_assert!(version <= VERSION_MAX, "decoding would reject this version");
+        out.put_u8(version);
         out.put_i64_le(self.time_ms);
         let (origin, rules) = (&self.origin, &self.rules);
         if let Some(stored) = legacy::stored_form(&self.action) {

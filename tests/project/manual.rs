@@ -262,6 +262,31 @@ fn no_layer_below_compat_names_a_released_view() {
     }
 }
 
+/// Each use of a released command costs a conversion, and fails for a command that is newer than the release.
+#[test]
+fn only_compatibility_code_imports_the_released_commands() {
+    let is_separator = |c: char| !c.is_alphanumeric() && c != '_';
+    let mut imports = 0;
+    for (path, text) in server_sources() {
+        // `maker.rs` is compiled only for tests.
+        if path.starts_with("compat") || path.ends_with("compat.rs") || path.ends_with("maker.rs") {
+            continue;
+        }
+        for rest in without_tests(&text).split("use quorate_state::").skip(1) {
+            let import = rest.split(';').next().unwrap();
+            if import.starts_with("internal::") || import.starts_with("kv::") {
+                continue;
+            }
+            imports += 1;
+            let released = import
+                .split(is_separator)
+                .find(|word| ["Action", "Command", "CommandDecoder"].contains(word));
+            assert_eq!(released, None, "{}: {import}", path.display());
+        }
+    }
+    assert!(imports > 30, "{imports}");
+}
+
 /// Whether a code span looks like a test's name: five or more words in snake case, and not a metric.
 fn is_test_name(name: &str) -> bool {
     let is_snake_case = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';

@@ -90,7 +90,12 @@ impl Actor {
                     _ => Self::Server,
                 }
             }
-            _ => Self::Server,
+            Action::OpenSession { .. }
+            | Action::AttachSession { .. }
+            | Action::Reap { .. }
+            | Action::Marker { .. }
+            | Action::Admit { .. }
+            | Action::CompactImport(_) => Self::Server,
         }
     }
 

@@ -154,8 +154,12 @@ impl<'a> Observers<'a> {
                 .on_changes(changes);
         }
         if let Some(witness) = &replica.witness {
-            let command = before.command.and_then(|it| it.try_into().ok());
-            witness.on_apply(zxid, term, command, None, state);
+            let command = before.command.map(TryInto::try_into).transpose();
+            debug_assert!(
+                command.is_ok(),
+                "the simulator would miss this command: extend `Witness`"
+            );
+            witness.on_apply(zxid, term, command.ok().flatten(), None, state);
         }
     }
 

@@ -36,6 +36,25 @@ fn every_setting_survives_a_round_trip_through_the_views() {
 }
 
 #[test]
+fn the_views_answer_as_the_settings_do() {
+    let mut all = variants();
+    for standalone in [true, false] {
+        let lines = format!("server.1=127.0.0.1:2888:3888\nstandaloneEnabled={standalone}\n");
+        all.push(Files::with(&lines).load().unwrap().0);
+    }
+    assert!(all.iter().any(Settings::is_ensemble));
+    for settings in all {
+        let config = view(&settings).config;
+        assert_eq!(config.is_ensemble(), settings.is_ensemble());
+        assert_eq!(config.this_member(), settings.this_member());
+        assert_eq!(
+            config.tls.certificates_are_asked_for(),
+            settings.tls.certificates_are_asked_for()
+        );
+    }
+}
+
+#[test]
 fn an_edit_of_any_public_field_reaches_the_settings() {
     // TLS is off in the second one, so that the edit also enables it.
     let origins = [load("").unwrap(), Settings::default()];

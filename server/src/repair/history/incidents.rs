@@ -76,7 +76,15 @@ pub(super) fn client_of(stored: &[u8], command: &Command) -> Option<Client> {
                 None => (format!("{user} (on server {server})"), false),
             }
         }
-        _ => return None,
+        Action::OpenSession { .. }
+        | Action::AttachSession { .. }
+        | Action::CloseSession { .. }
+        | Action::ExpireSession { .. }
+        | Action::Reap { .. }
+        | Action::Marker { .. }
+        | Action::Admit { .. }
+        | Action::Kv(_)
+        | Action::CompactImport(_) => return None,
     };
     Some(Client {
         name,

@@ -149,7 +149,13 @@ impl Draft {
             Action::CloseSession { session } | Action::ExpireSession { session, .. } => {
                 Some(draft(session, None, Asked::End))
             }
-            _ => None,
+            Action::OpenSession { .. }
+            | Action::AttachSession { .. }
+            | Action::Reap { .. }
+            | Action::Marker { .. }
+            | Action::Admit { .. }
+            | Action::Kv(_)
+            | Action::CompactImport(_) => None,
         }
     }
 }

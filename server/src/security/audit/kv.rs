@@ -25,7 +25,15 @@ impl AuditLog {
         let (caller, request) = match &command.action {
             Action::Kv(it) if !is_chore(&it.request) => (&it.caller, &it.request as &dyn Display),
             Action::CompactImport(it) => (&it.caller, it as &dyn Display),
-            _ => return None,
+            Action::OpenSession { .. }
+            | Action::AttachSession { .. }
+            | Action::CloseSession { .. }
+            | Action::ExpireSession { .. }
+            | Action::Write { .. }
+            | Action::Reap { .. }
+            | Action::Marker { .. }
+            | Action::Admit { .. }
+            | Action::Kv(_) => return None,
         };
         let is_ours = command.origin.connection.server == server;
         (self.is_on() && is_ours && !self.has_written(zxid, command.time_ms)).then(|| Record {
