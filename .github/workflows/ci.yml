@@ -42,6 +42,8 @@ jobs:
         with:
           go-version: stable
           cache: false
+      # The image lacks rustfmt and clippy.
+      - run: rustup toolchain install
       - run: .ci/run
       - if: failure()
         uses: actions/upload-artifact@v4
