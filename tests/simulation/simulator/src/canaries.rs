@@ -6,6 +6,7 @@
 //! notices is a hole in the checks, and fails the command.
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::panic;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -294,7 +295,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let begun = Instant::now();
     let next = AtomicUsize::new(0);
     let masked = AtomicUsize::new(0);
-    // The seconds that each took.
+    // The name of each detected mutation, and the seconds that it took.
     let caught = Mutex::new(Vec::new());
     thread::scope(|scope| {
         for _ in 0..arguments.threads.max(1) {
@@ -315,18 +316,24 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
                     };
                     println!("{canary:?}: caught after {seconds:.0} s, by seed {seed}: {what}");
                     let mut caught = caught.lock().unwrap_or_else(PoisonError::into_inner);
-                    caught.push(seconds);
+                    caught.push((format!("{canary:?}"), seconds));
                 }
             });
         }
     });
     let caught = caught.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let slowest = caught.iter().copied().fold(0.0, f64::max);
+    let slowest = caught
+        .iter()
+        .map(|(_, seconds)| *seconds)
+        .fold(0.0, f64::max);
+    // A mutation can have several searches, all of which must succeed. It counts once.
+    let planted: BTreeSet<String> = chosen.iter().map(|(it, _)| format!("{it:?}")).collect();
+    let detected: BTreeSet<&String> = caught.iter().map(|(name, _)| name).collect();
     let masked = masked.into_inner();
     println!(
         "canaries: {} planted, {} caught, {masked} masked, slowest {slowest:.0} s",
-        chosen.len(),
-        caught.len()
+        planted.len(),
+        detected.len()
     );
     let missed = chosen.len() - caught.len() - masked;
     #[expect(clippy::cast_precision_loss, reason = "there are a few dozens")]
@@ -336,9 +343,9 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         seconds: begun.elapsed().as_secs_f64(),
         note: format!(
             "of {} planted, {masked} masked; the slowest took {slowest:.0} s",
-            chosen.len()
+            planted.len()
         ),
-        ..Figure::new("canaries", caught.len() as f64, "planted mistakes caught")
+        ..Figure::new("canaries", detected.len() as f64, "planted mistakes caught")
     };
     exit_code(record([figure], arguments.record.as_deref()) && missed == 0)
 }
