@@ -40,7 +40,9 @@ fn the_views_answer_as_the_settings_do() {
     let mut all = variants();
     for standalone in [true, false] {
         let lines = format!("server.1=127.0.0.1:2888:3888\nstandaloneEnabled={standalone}\n");
-        all.push(Files::with(&lines).load().unwrap().0);
+        let files = Files::with(&lines);
+        files.write("data/myid", b"1");
+        all.push(files.load().unwrap().0);
     }
     assert!(all.iter().any(Settings::is_ensemble));
     for settings in all {
