@@ -27,6 +27,8 @@ mod linux {
 
     /// Whether all descendants of a process can be found and stopped, even after their parent has exited.
     pub(crate) const TRACKS_DESCENDANTS: bool = true;
+    /// Whether a file can be evicted from the page cache, so that reading it back verifies the disk's copy.
+    pub(crate) const VERIFIES_FROM_DISK: bool = true;
     /// The clock of leases, which keeps running while the machine is suspended. It must be the client library's.
     pub(crate) const LEASE_CLOCK: ClockId = ClockId::Boottime;
     /// The flags for receiving a file descriptor.
@@ -101,6 +103,7 @@ mod other {
     use rustix::time::ClockId;
 
     pub(crate) const TRACKS_DESCENDANTS: bool = false;
+    pub(crate) const VERIFIES_FROM_DISK: bool = false;
     pub(crate) const LEASE_CLOCK: ClockId = ClockId::Monotonic;
     pub(crate) const RECEIVE_DESCRIPTOR: RecvFlags = RecvFlags::empty();
     /// `OPEN_MAX` of macOS, whose hard limit is usually unlimited, but whose `setrlimit` can reject a higher soft limit.

@@ -69,7 +69,7 @@ mod apple {
 
     pub(super) const LIMITATIONS: &[&str] = &[
         "macOS has no TCP_USER_TIMEOUT, so a connection to an unreachable peer can take longer to fail and be replaced",
-        "the memory limit cannot be read on macOS, so 4 GiB is assumed: set quorate.memoryBudgetBytes to suit this machine",
+        "the memory limit cannot be read on macOS, so 4 GiB is assumed and low memory is not detected: set quorate.memoryBudgetBytes to suit this machine",
         "files cannot be evicted from the page cache on macOS, so snapshots and backups are verified from memory, not from the disk",
     ];
 

@@ -12,6 +12,7 @@ use quorate_server::storage::StorageError;
 
 use super::{Backup, Words};
 use crate::online::Auth;
+use crate::platform::VERIFIES_FROM_DISK;
 use crate::shared::admin_port::AdminPort;
 use crate::shared::backups::not_saved;
 use crate::shared::files::{self, Form, Place};
@@ -107,6 +108,9 @@ pub(super) fn run(given: &Save) -> Result<(), Failure> {
             .map(drop)
             .map_err(not_saved),
         };
+    }
+    if !VERIFIES_FROM_DISK {
+        print::error("warning: on this platform, the backup is verified from the page cache, not from the disk".to_owned());
     }
     let options = SaveOptions {
         time_ms,

@@ -194,7 +194,12 @@ impl Guard {
             };
         }
         if !is_told {
-            say("the lock-guard process was killed, so the command was terminated");
+            say(match TRACKS_DESCENDANTS {
+                true => "the lock-guard process was killed, so the command was terminated",
+                false => {
+                    "the lock-guard process was killed, and the command may still be running without the lock: stop it yourself"
+                }
+            });
         }
         Ended {
             code: 128 + 9,
