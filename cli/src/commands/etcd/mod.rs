@@ -3,6 +3,7 @@
 //! [`flags`] reads them, [`settings`] translates them into the keys of `zoo.cfg`, and [`members`] works out the `server.N`
 //! lines. The server itself is that of `quorate serve`.
 
+mod admin_port;
 mod flags;
 mod force;
 mod log;
@@ -80,6 +81,9 @@ fn serve_or_check(flags: &Flags) -> Result<Exit, Failure> {
     )?;
     let mut translated = settings::translate(flags, scratch.as_ref().map(TempDir::path))?;
     translated.overrides.extend(serve::overrides(&given)?);
+    translated
+        .notes
+        .extend(admin_port::restrict(&mut translated.overrides));
     let _flush = match is_check {
         true => logging::filter(&given.log).map(|_| None)?,
         false => Some(logging::start(&given.log)?),

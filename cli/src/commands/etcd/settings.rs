@@ -28,14 +28,6 @@ const DEFAULTS: [(&str, &str); 9] = [
     ("syncLimit", "3"),
 ];
 
-/// Unless `--set` names `admin.enableServer`, the admin port serves only local commands such as `quorate limits`, which find it
-/// through the data directory. A fixed port could be in use, and etcd's operators do not expect an open one.
-const PRIVATE_ADMIN_PORT: [(&str, &str); 3] = [
-    ("admin.serverPort", "0"),
-    ("quorate.adminKeyOnly", "true"),
-    ("quorate.console", "false"),
-];
-
 /// The range of `quorate.heartbeatMs`.
 const HEARTBEAT_MS: (i64, i64) = (20, 200);
 const DEFAULT_PEER_PORT: u16 = 2380;
@@ -235,15 +227,7 @@ pub(super) fn translate(flags: &Flags, key_dir: Option<&Path>) -> Result<Transla
         links: Vec::new(),
         self_signed: Vec::new(),
     };
-    // An address alone must not open the port beyond loopback.
-    let admin_keys = ["admin.enableServer=", "admin.serverAddress="];
-    let names_admin_port = flags.settings.iter().any(|it| {
-        admin_keys
-            .iter()
-            .any(|key| it.trim_start().starts_with(key))
-    });
-    let admin_port = PRIVATE_ADMIN_PORT.into_iter().filter(|_| !names_admin_port);
-    for (key, value) in DEFAULTS.into_iter().chain(admin_port) {
+    for (key, value) in DEFAULTS {
         translation.set(key, value, "quorate etcd".to_owned());
     }
     translation.set("dataDir", data_dir, flags.source("data-dir"));
