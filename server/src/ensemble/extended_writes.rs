@@ -17,10 +17,9 @@ use crate::consensus_layer::leadership::Leadership;
 use crate::consensus_layer::timings::ANSWER_PATIENCE;
 use crate::peers::{PeerError, PeerRequest, PeerResponse};
 
-/// How often it is looked who is a member. One that has said nothing yet is asked each time.
-const LOOK: Duration = Duration::from_millis(500);
-/// After so many looks all are asked again: one may have gone back to an earlier release.
-const LOOKS_PER_ROUND: u32 = 10;
+/// How often all members are asked. A member that was rolled back to an earlier release must be noticed before the operator
+/// has rolled back the next one, because a write that neither can apply would stop a majority.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What is known of each server, this one included.
 #[derive(Debug, Default)]
@@ -58,7 +57,7 @@ impl Consensus {
         let mut refusing = None;
         // The peers that have confirmed `Message::Advances` to this server.
         let advancing = Mutex::new(BTreeSet::new());
-        for look in (0..LOOKS_PER_ROUND).cycle() {
+        loop {
             let (others, is_member) = {
                 let now = self.raft.view();
                 // A server that joins does not know yet who the others are.
@@ -83,9 +82,6 @@ impl Consensus {
             };
             conclude();
             if self.leadership() != Leadership::Unknown {
-                let due = others
-                    .iter()
-                    .filter(|server| look == 0 || said(server).is_none());
                 let ask = async |server: &u64| {
                     let request = PeerRequest::KnowExtendedWrites;
                     let answer = self.peers.ask(*server, request, ANSWER_PATIENCE).await;
@@ -104,7 +100,7 @@ impl Consensus {
                         conclude();
                     }
                 };
-                join_all(due.map(ask)).await;
+                join_all(others.iter().map(ask)).await;
             }
             let now = others
                 .iter()
@@ -122,7 +118,7 @@ impl Consensus {
             }
             refusing = now;
             tokio::select! {
-                () = sleep(LOOK) => {}
+                () = sleep(POLL_INTERVAL) => {}
                 () = self.raft.new_leader() => {}
             }
         }
