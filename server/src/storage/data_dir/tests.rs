@@ -109,7 +109,12 @@ fn a_folder_on_a_full_disk_is_locked_all_the_same() {
 #[test]
 fn a_server_whose_folder_is_deleted_moved_or_replaced_by_a_copy_ends() {
     let harms: [fn(&Path); 4] = [
-        |folder| fs::remove_dir_all(folder).unwrap(),
+        |folder| {
+            // The log may be creating its next segment.
+            while let Err(error) = fs::remove_dir_all(folder) {
+                assert_eq!(error.kind(), io::ErrorKind::DirectoryNotEmpty);
+            }
+        },
         |folder| fs::rename(folder, folder.with_extension("old")).unwrap(),
         |folder| {
             let identity = folder.join(IDENTITY_FILE);
