@@ -39,7 +39,9 @@ fn every_setting_survives_a_round_trip_through_the_views() {
 fn the_views_answer_as_the_settings_do() {
     let mut all = variants();
     for standalone in [true, false] {
-        let lines = format!("server.1=127.0.0.1:2888:3888\nstandaloneEnabled={standalone}\n");
+        let lines = format!(
+            "initLimit=10\nsyncLimit=5\nserver.1=127.0.0.1:2888:3888\nstandaloneEnabled={standalone}\n"
+        );
         let files = Files::with(&lines);
         files.write("data/myid", b"1");
         all.push(files.load().unwrap().0);
