@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -251,6 +251,18 @@ fn a_server_with_a_full_disk_stops_in_order_and_starts_again() {
     node.kill();
 }
 
+fn newest_chunk(archive: &Path) -> Option<PathBuf> {
+    let list = |directory: &Path| {
+        fs::read_dir(directory)
+            .unwrap()
+            .map(|it| it.unwrap().path())
+    };
+    let files = list(archive).flat_map(|ensemble| list(&ensemble));
+    files
+        .filter(|path| path.extension().is_some_and(|it| it == "chunk"))
+        .max()
+}
+
 #[test]
 #[ignore = "CI tier: needs root, to mount a tmpfs"]
 fn history_and_an_archive_on_the_data_disk_shrink_oldest_first_and_no_write_fails() {
@@ -271,13 +283,24 @@ fn history_and_an_archive_on_the_data_disk_shrink_oldest_first_and_no_write_fail
         node.start();
         let mut client = node.connect_for(60_000);
         client.ask(&create("/x", b"", 0));
-        let write = |_| {
+        let mut write = |_| {
             let reply = client.ask(&set_data("/x", &[7; 50_000], -1));
             assert_eq!(reply.code(), 0, "{}", node.log());
             reply.stat().unwrap().mzxid.0
         };
         // 75 MB, of which the last 10 must be left.
-        let zxids: Vec<i64> = (0..1_500).map(write).collect();
+        let mut zxids: Vec<i64> = (0..1_200).map(&mut write).collect();
+        // At full speed, the server can purge its log before the archiver has read it.
+        while zxids.len() < 1_500 {
+            let before = newest_chunk(&archive);
+            zxids.extend((0..10).map(&mut write));
+            until(
+                || match *source != archive || newest_chunk(&archive) > before {
+                    true => Ok(()),
+                    false => Err(node.log()),
+                },
+            );
+        }
         let export = |zxid: i64| {
             let mut export = Command::new(node.command().get_program());
             export.arg("export").arg(source);
