@@ -32,7 +32,7 @@ fn servers_that_follow_in_any_order_go_on_from_the_last_acknowledged_write() {
     require(&[ZOOKEEPER]);
     let mut ensemble = zookeeper();
     let mut client = Connection::open(ensemble.address(1), SESSION_MS).unwrap();
-    assert_eq!(client.ask(&create("/before", b"", 0)).code(), 0);
+    assert_eq!(client.ask_with_pings(&create("/before", b"", 0)).code(), 0);
     // The others elect another leader, and go on.
     ensemble.stop(3).unwrap();
     keep_data(&ensemble, 3);
@@ -40,7 +40,7 @@ fn servers_that_follow_in_any_order_go_on_from_the_last_acknowledged_write() {
     let mut client = Connection::open(ensemble.address(1), SESSION_MS).unwrap();
     let session = client.session();
     let mut write = |path: &str, flags| {
-        let written = client.ask(&create(path, b"data", flags));
+        let written = client.ask_with_pings(&create(path, b"data", flags));
         assert_eq!(written.code(), 0, "{path}");
         client.last_zxid
     };
@@ -98,7 +98,10 @@ fn servers_that_follow_in_any_order_go_on_from_the_last_acknowledged_write() {
         let resumed = Connection::resume(ensemble.address(2), &session, seen).unwrap();
         let mut client = resumed.expect("the session lives");
         if writes {
-            assert_eq!(client.ask(&create("/meanwhile", b"", 0)).code(), 0);
+            assert_eq!(
+                client.ask_with_pings(&create("/meanwhile", b"", 0)).code(),
+                0
+            );
             tree = of_server(ensemble.address(2));
         }
         until(|| {

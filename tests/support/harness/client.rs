@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use quorate_protocol::frame::{FrameCodec, write_frame};
@@ -208,6 +208,31 @@ impl Connection {
     pub fn ask(&mut self, request: &Request) -> Reply {
         let answer = self.call(request);
         answer.unwrap_or_else(|error| panic!("{:?}: {error}", request.op()))
+    }
+
+    /// Like [`Connection::ask`], and pings while it waits. Only for Apache ZooKeeper, whose version 3.8.0 can withhold a
+    /// reply until the next request arrives (ZOOKEEPER-4537).
+    #[track_caller]
+    pub fn ask_with_pings(&mut self, request: &Request) -> Reply {
+        let deadline = Instant::now() + SILENCE;
+        let xid = self.send(request).expect("cannot send");
+        self.set_silence(Duration::from_secs(1))
+            .expect("cannot set a timeout");
+        let reply = loop {
+            match self.receive() {
+                Ok(Message::Reply(reply)) if reply.xid == xid => break reply,
+                Ok(Message::Reply(_)) => {}
+                Ok(Message::Event(event)) => self.events.push_back(event),
+                Err(error)
+                    if error.kind() == io::ErrorKind::WouldBlock && Instant::now() < deadline =>
+                {
+                    self.send(&Request::Ping).expect("cannot send");
+                }
+                other => panic!("{:?}: {other:?}", request.op()),
+            }
+        };
+        self.set_silence(SILENCE).expect("cannot set a timeout");
+        reply
     }
 
     /// Sends requests in one piece and waits for all replies; nothing else may come.
