@@ -21,8 +21,8 @@ impl Consensus {
 
     /// The former name of [`Consensus::library_silence`].
     #[deprecated(note = "renamed to `library_silence`")]
-    pub async fn engine_silence(&self, patience: Duration) -> Option<Duration> {
-        self.library_silence(patience).await
+    pub async fn engine_silence(&self, timeout: Duration) -> Option<Duration> {
+        self.library_silence(timeout).await
     }
 }
 

@@ -209,10 +209,8 @@ impl Consensus {
                 PeerResponse::Done
             }
             PeerRequest::Reconfig(asked) => {
-                let (request, requester, patience) = ReconfigRequest::from_wire(asked);
-                self.members
-                    .serve_change(request, requester, patience)
-                    .await
+                let (request, requester, timeout) = ReconfigRequest::from_wire(asked);
+                self.members.serve_change(request, requester, timeout).await
             }
             PeerRequest::HandOver { to } => self.serve_hand_over(to).await,
             PeerRequest::Members => self.tell_member_states(),
@@ -253,12 +251,12 @@ impl Consensus {
         self.cluster.rivals.superseded().await;
     }
 
-    /// Whether the log has room. If not, writes are refused and reads go on.
+    /// Returns true if the log has free disk space. Otherwise writes are rejected and reads continue.
     pub fn has_space(&self) -> bool {
         self.members.has_space()
     }
 
-    /// Resolves when consensus has stopped by itself: its storage failed, an entry could not be applied, or a leader
+    /// Resolves when consensus has stopped on an error: its storage failed, an entry could not be applied, or a leader
     /// has contradicted committed entries. Cancel safe.
     pub async fn failed(&self) -> String {
         // All metrics change with every batch; these change only with a role, or end with the library.

@@ -168,7 +168,7 @@ impl Consensus {
         let last = shared.zxids.zxid(last.map_or(0, |last| last.index));
         let begun = begin(&raft, &inputs, last).await;
         if !matches!(begun, Ok(Ok(_))) {
-            // The library would go on writing to files that are about to change hands.
+            // Otherwise the Raft library would keep writing to files that the caller is about to reuse.
             raft.shutdown().await.ok();
         }
         let alone = match begun.map_err(ConsensusError::Library)? {

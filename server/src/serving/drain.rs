@@ -141,9 +141,9 @@ impl Node {
         }
     }
 
-    /// Waits until nothing is left to do, or until `patience` is over.
-    pub(crate) async fn drained(&self, patience: Duration) -> Left {
-        let deadline = Instant::now() + patience;
+    /// Waits until nothing is left to do, or until `timeout` is over.
+    pub(crate) async fn drained(&self, timeout: Duration) -> Left {
+        let deadline = Instant::now() + timeout;
         loop {
             let left = self.left_to_drain();
             if left.is_nothing() || Instant::now() >= deadline {

@@ -1,7 +1,7 @@
 //! The admin port under `quorate etcd`.
 //!
 //! etcd's operators do not expect an open port. Unless they set `admin.enableServer`, it serves only local commands such as
-//! `quorate limits`, which find it through the data directory.
+//! `quorate limits`, which find it through the data directory. `quorate.adminKeyOnly=false` admits other local programs too.
 
 use quorate_server::config::Override;
 

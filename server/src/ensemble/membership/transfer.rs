@@ -17,18 +17,18 @@ use crate::ensemble::hand_over::HandOverError;
 impl Members {
     /// Makes another server the leader if this one leads, before it stops. Returns whether it no
     /// longer leads.
-    pub async fn transfer_leadership_to_stop(&self, patience: Duration) -> bool {
+    pub async fn transfer_leadership_to_stop(&self, timeout: Duration) -> bool {
         // Two transfers at a time would undo each other.
         let _transferring = self.transferring.lock().await;
-        self.try_successors(patience).await;
+        self.try_successors(timeout).await;
         !self.raft.leads()
     }
 
     /// Makes another server the leader if this one leads. Returns whether it no longer leads.
-    pub(in crate::ensemble) async fn transfer_leadership(&self, patience: Duration) -> bool {
+    pub(in crate::ensemble) async fn transfer_leadership(&self, timeout: Duration) -> bool {
         let _transferring = self.transferring.lock().await;
-        let patience = patience + self.longest_transfer_delays();
-        if self.try_successors(patience).await && self.raft.leads() {
+        let timeout = timeout + self.longest_transfer_delays();
+        if self.try_successors(timeout).await && self.raft.leads() {
             self.suspend_heartbeats().await;
         }
         !self.raft.leads()
@@ -124,8 +124,8 @@ impl Members {
 
     /// Tries one candidate after the other. Returns whether a transfer was begun, so that the
     /// Raft library takes no writes.
-    async fn try_successors(&self, patience: Duration) -> bool {
-        let deadline = Instant::now() + patience;
+    async fn try_successors(&self, timeout: Duration) -> bool {
+        let deadline = Instant::now() + timeout;
         let mut tried = BTreeSet::new();
         while let now @ Leadership::Mine { .. } = self.raft.leadership() {
             let left = deadline.saturating_duration_since(Instant::now());
