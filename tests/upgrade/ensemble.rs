@@ -9,7 +9,7 @@ use quorate_tests::this_test::until;
 use quorate_protocol::extension::{ExtendedWrite, Subtree};
 use quorate_protocol::{ErrorCode, Request};
 use quorate_state::Numbers;
-use quorate_tests::client::Connection;
+use quorate_tests::client::{Connection, get_data};
 use quorate_tests::ensemble::Ensemble;
 
 use super::released;
@@ -193,6 +193,46 @@ fn extended_writes_begin_with_the_last_released_server_gone_and_there_is_a_way_b
     write(&ensemble, 1, "/gone");
 }
 
+/// Asks a server to raise the counter of `/queue` in one write, and returns the error code.
+fn advance(ensemble: &Ensemble, id: u64) -> i32 {
+    let request = Request::SetData(Numbers::new(0, 0, 1_000).request("/queue"));
+    let mut client = Connection::open(ensemble.address(id), 10_000).unwrap();
+    client.ask(&request).code()
+}
+
+/// Waits until a server reports this value of `advances`, without proposing an advance.
+fn until_advances(ensemble: &Ensemble, id: u64, expected: bool) {
+    let mut client = Connection::open(ensemble.address(id), 10_000).unwrap();
+    until(|| {
+        let reply = client.ask(&get_data("/zookeeper/ensemble", false));
+        let facts: serde_json::Value = serde_json::from_slice(reply.data().unwrap()).unwrap();
+        match facts["advances"] == expected {
+            true => Ok(()),
+            false => Err(format!("server {id} reports {facts}")),
+        }
+    });
+}
+
+#[test]
+#[ignore = "CI tier: needs a released binary"]
+fn servers_stop_raising_counters_in_one_write_after_a_member_is_rolled_back() {
+    let released = released();
+    let mut ensemble = ensemble(3);
+    ensemble.launch(3).program = Some(released.clone());
+    ensemble.start().unwrap();
+    write(&ensemble, 1, "/queue");
+    restart_as(&mut ensemble, 3, None);
+    for id in [1, 2] {
+        until_advances(&ensemble, id, true);
+    }
+    restart_as(&mut ensemble, 3, Some(&released));
+    for id in [1, 2] {
+        until_advances(&ensemble, id, false);
+        assert_eq!(advance(&ensemble, id), ErrorCode::NoNode.code());
+    }
+    all_serve(&mut ensemble, &["/queue"]);
+}
+
 #[test]
 #[ignore = "CI tier: needs a released binary"]
 fn a_counter_is_raised_in_one_write_only_after_the_last_upgrade_and_there_is_a_way_back() {
@@ -201,18 +241,13 @@ fn a_counter_is_raised_in_one_write_only_after_the_last_upgrade_and_there_is_a_w
     ensemble.launch(3).program = Some(released.clone());
     ensemble.start().unwrap();
     write(&ensemble, 1, "/queue");
-    let advance = |ensemble: &Ensemble| {
-        let request = Request::SetData(Numbers::new(0, 0, 1_000).request("/queue"));
-        let mut client = Connection::open(ensemble.address(1), 10_000).unwrap();
-        client.ask(&request).code()
-    };
     if has_etcd_and_extensions(&released).unwrap() {
         until_offered(&ensemble, 1);
     }
-    assert_eq!(advance(&ensemble), ErrorCode::NoNode.code());
+    assert_eq!(advance(&ensemble, 1), ErrorCode::NoNode.code());
     write(&ensemble, 3, "/still-applying");
     restart_as(&mut ensemble, 3, None);
-    until(|| match advance(&ensemble) {
+    until(|| match advance(&ensemble, 1) {
         0 => Ok(()),
         code => Err(format!("error {code}")),
     });

@@ -2,6 +2,7 @@
 
 mod books;
 mod distance;
+mod extended_writes;
 mod failover;
 mod founding;
 mod gray;
