@@ -52,6 +52,19 @@ run_suite() {
     [[ $result == ok ]]
 }
 
+# start_in_background COMMAND...: runs a command at the lowest priority, and sets `background` to its process ID. It gets a
+# process group, which is ended when the script exits.
+start_in_background() {
+    set -m
+    (
+        renice -n 19 "$BASHPID" >/dev/null
+        "$@"
+    ) &
+    background=$!
+    set +m
+    trap 'kill -- "-$background" 2>/dev/null || true' EXIT
+}
+
 # Prints the part of a failed suite's log that is most likely to explain the failure.
 explain_failure() {
     echo "== $1"

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 const MOCK_SUITES: &str = r#"#!/bin/sh
 printf '%s ' "$1" >>../ran
 [ "$1" != edits ] || echo edited >>source
-[ "$1" != fails ]
+[ "$1" != "${FAILING:-fails}" ]
 "#;
 
 const COMMIT: &str =
@@ -40,6 +40,12 @@ impl Repository {
     /// Runs a shell command, and checks its exit code and the suites that it ran.
     #[track_caller]
     fn check(&self, command: &str, code: i32, suites: &str) {
+        assert_eq!(self.run(command, code).trim_end(), suites);
+    }
+
+    /// Runs a shell command, checks its exit code, and returns the suites that it ran.
+    #[track_caller]
+    fn run(&self, command: &str, code: i32) -> String {
         let ran = self.0.path().join("ran");
         fs::write(&ran, "").unwrap();
         let output = Command::new("sh")
@@ -51,7 +57,7 @@ impl Repository {
             .output()
             .unwrap();
         assert_eq!(output.status.code(), Some(code), "{output:?}");
-        assert_eq!(fs::read_to_string(ran).unwrap().trim_end(), suites);
+        fs::read_to_string(ran).unwrap()
     }
 }
 
@@ -67,6 +73,17 @@ mod ci_tier {
         let clone = format!("echo released >CHANGELOG.md && {COMMIT} && git clone -q . ../clone");
         repository.check(&clone, 0, "");
         repository.check("../clone/.ci/full --record a a-b fails c", 1, "a fails");
+    }
+
+    #[test]
+    #[ignore = "CI tier: needs git and bash"]
+    fn a_failure_in_any_list_fails_the_whole_tier_and_only_that_suite_is_repeated() {
+        for failing in ["smoke", "simulation", "fuzz-campaign"] {
+            let repository = Repository::new();
+            let ran = repository.run(&format!("FAILING={failing} .ci/full"), 1);
+            assert!(ran.ends_with("performance-guard "), "{ran}");
+            repository.check(".ci/full", 0, failing);
+        }
     }
 
     #[test]
