@@ -24,6 +24,7 @@ mod probe;
 mod run;
 mod servers;
 mod session;
+mod snapshots;
 mod stages;
 mod strain;
 mod stream;

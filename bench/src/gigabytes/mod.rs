@@ -3,7 +3,6 @@
 //! The servers use their default snapshot rules, under which a snapshot is due when a large load ends.
 
 mod phase;
-mod snapshots;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -21,6 +20,7 @@ use crate::etcd::channel::Channel;
 use crate::etcd::fill::fill;
 use crate::etcd::{RANGE, STATUS, prefix_end, requests};
 use crate::servers::{Programs, Servers, System};
+use crate::snapshots;
 use crate::table::markdown;
 use crate::{machine, print, report_progress};
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use tokio::time::{sleep, timeout};
 
-use super::snapshots;
 use crate::bystander::Bystander;
 use crate::etcd;
 use crate::machine::{self, Memory};
 use crate::servers::Servers;
+use crate::snapshots;
 use crate::table::{failure, percentile, show};
 
 pub(super) const COLUMNS: &str = "Phase | Duration (s) | Elections | New snapshots | Probe p99 (ms) | Longest wait (ms) \

@@ -24,7 +24,7 @@ use crate::etcd::channel::Channel;
 use crate::etcd::list::PAGE_KEYS;
 use crate::servers::{Programs, Servers, System};
 use crate::table::{failure, markdown};
-use crate::{parse_positive_seconds, report_progress};
+use crate::{parse_positive_seconds, report_progress, snapshots};
 
 const WRITE_P99_LIMIT: Duration = Duration::from_millis(50);
 const LADDER: &str = "2500,5000,10000,15000,20000,30000,45000,60000,80000,100000,150000";
@@ -135,7 +135,7 @@ async fn climb(args: &KubernetesArgs, mut servers: Servers) -> Result<Vec<Step>>
             cluster
                 .grow(&Channel::connect(leader).await?, nodes)
                 .await?;
-            wait_until_quiet(slice::from_ref(&servers)).await?;
+            settle(&mut servers).await?;
             step::measure(&servers, &mut cluster, span, args.page_keys).await
         };
         let figures = match measure.await {
@@ -157,6 +157,15 @@ async fn climb(args: &KubernetesArgs, mut servers: Servers) -> Result<Vec<Step>>
         }
     }
     Ok(steps)
+}
+
+/// Waits for the background work that loading has caused, which is not part of the workload.
+async fn settle(servers: &mut Servers) -> Result<()> {
+    // Quorate is idle for a second or two before it begins the snapshot that follows a bulk load.
+    snapshots::wait(servers).await?;
+    // Otherwise the kernel may write back the files of a build or an earlier run during the step.
+    rustix::fs::sync();
+    wait_until_quiet(slice::from_ref(servers)).await
 }
 
 fn largest_sustained(steps: &[Step]) -> String {

@@ -22,13 +22,13 @@ const QUIET_SPAN: Duration = Duration::from_secs(4);
 type Files = BTreeSet<(PathBuf, Option<SystemTime>)>;
 
 /// Returns the complete snapshots of all servers.
-pub(super) fn complete(servers: &Servers) -> Files {
+pub(crate) fn complete(servers: &Servers) -> Files {
     files(servers, COMPLETE)
 }
 
 /// Waits until the servers have stopped writing snapshots. Returns the time from the start of the first snapshot to the
 /// end of the last, which is zero if none was due.
-pub(super) async fn wait(servers: &mut Servers) -> Result<Duration> {
+pub(crate) async fn wait(servers: &mut Servers) -> Result<Duration> {
     let (mut first, mut last) = (None, Instant::now());
     while last.elapsed() < QUIET_SPAN {
         servers.check_running()?;
