@@ -1,6 +1,6 @@
 //! The largest Kubernetes cluster whose load a system sustains, for Quorate and etcd.
 //!
-//! The systems run sequentially. Each climbs a ladder of cluster sizes on one growing store, and stops at the
+//! The systems take turns. Each run climbs a ladder of cluster sizes on one growing store, and stops at the
 //! first size at which the write p99 reaches 50 ms or a request fails. A wrong response ends the whole benchmark.
 
 mod cluster;
@@ -23,12 +23,12 @@ use crate::error::WrongAnswer;
 use crate::etcd::channel::Channel;
 use crate::etcd::list::PAGE_KEYS;
 use crate::servers::{Programs, Servers, System};
-use crate::table::{failure, markdown};
+use crate::table::{failure, markdown, percentile};
 use crate::{parse_positive_seconds, report_progress, snapshots};
 
 const WRITE_P99_LIMIT: Duration = Duration::from_millis(50);
 const LADDER: &str = "2500,5000,10000,15000,20000,30000,45000,60000,80000,100000,150000";
-const COLUMNS: &str = "System | Nodes | Pods | Writes/s | Write p50 (ms) | Write p99 (ms) | List (s) \
+const COLUMNS: &str = "System | Run | Nodes | Pods | Writes/s | Write p50 (ms) | Write p99 (ms) | List (s) \
                        | Server CPU (cores) | Generator CPU (cores) | Peak memory (MiB) | Result";
 
 #[derive(Args, Debug)]
@@ -39,6 +39,9 @@ pub(crate) struct KubernetesArgs {
     /// Seconds to measure each size; a list that takes longer extends the step
     #[arg(long, default_value_t = 15.0, value_parser = parse_positive_seconds)]
     seconds: f64,
+    /// Runs of each system, each on new servers; the report gives the median and range of the largest sustained size
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
+    runs: u32,
     /// Servers of each system
     #[arg(long, default_value_t = 1, value_parser = PossibleValuesParser::new(["1", "3"]).try_map(|count| count.parse::<usize>()))]
     servers: usize,
@@ -66,9 +69,10 @@ impl Step {
         matches!(self.figures, Ok(figures) if figures.write_p99 < WRITE_P99_LIMIT)
     }
 
-    fn row(&self, system: System) -> Vec<String> {
+    fn row(&self, system: System, run: u32) -> Vec<String> {
         let mut row = vec![
             system.to_string(),
+            run.to_string(),
             self.nodes.to_string(),
             cluster::pods(self.nodes).to_string(),
             format!("{:.0}", cluster::writes_per_second(self.nodes)),
@@ -108,24 +112,32 @@ pub(crate) async fn kubernetes(args: &KubernetesArgs) -> Result<String> {
         args.seconds, args.pod_bytes, args.page_keys
     )?;
     report_progress(COLUMNS);
-    let (mut rows, mut summary) = (Vec::new(), String::new());
-    for system in &systems {
-        let steps = climb(
-            args,
-            Servers::start(&programs, *system, args.servers).await?,
-        )
-        .await?;
-        rows.extend(steps.iter().map(|step| step.row(*system)));
-        writeln!(summary, "- {system}: {}", largest_sustained(&steps))?;
+    let (mut rows, mut sustained) = (Vec::new(), vec![Vec::new(); systems.len()]);
+    for run in 1..=args.runs {
+        for (system, counts) in systems.iter().zip(&mut sustained) {
+            let servers = Servers::start(&programs, *system, args.servers).await?;
+            let steps = climb(args, servers, run).await?;
+            rows.extend(steps.iter().map(|step| step.row(*system, run)));
+            counts.push(steps.iter().filter(|step| step.is_sustained()).count());
+        }
     }
     let table = markdown(COLUMNS, &rows);
-    Ok(format!(
-        "{report}{table}\nLargest cluster with a write p99 under {WRITE_P99_LIMIT:?}:\n\n{summary}"
-    ))
+    writeln!(
+        report,
+        "{table}\nLargest cluster with a write p99 under {WRITE_P99_LIMIT:?}:\n"
+    )?;
+    for (system, counts) in systems.iter().zip(sustained) {
+        writeln!(
+            report,
+            "- {system}: {}",
+            largest_sustained(&args.nodes, counts)
+        )?;
+    }
+    Ok(report)
 }
 
 /// Measures each size, up to and including the first that is not sustained.
-async fn climb(args: &KubernetesArgs, mut servers: Servers) -> Result<Vec<Step>> {
+async fn climb(args: &KubernetesArgs, mut servers: Servers, run: u32) -> Result<Vec<Step>> {
     let (system, span) = (servers.system, Duration::from_secs_f64(args.seconds));
     let mut cluster = Cluster::empty(args.pod_bytes as usize);
     let mut steps = Vec::new();
@@ -149,7 +161,7 @@ async fn climb(args: &KubernetesArgs, mut servers: Servers) -> Result<Vec<Step>>
             report_progress(&format!("{system} with {nodes} nodes: {error:#}"));
         }
         let step = Step { nodes, figures };
-        report_progress(&step.row(system).join(" | "));
+        report_progress(&step.row(system, run).join(" | "));
         let is_sustained = step.is_sustained();
         steps.push(step);
         if !is_sustained {
@@ -168,11 +180,19 @@ async fn settle(servers: &mut Servers) -> Result<()> {
     wait_until_quiet(slice::from_ref(servers)).await
 }
 
-fn largest_sustained(steps: &[Step]) -> String {
-    match steps.iter().take_while(|step| step.is_sustained()).count() {
-        0 => "none of these sizes".to_owned(),
-        count if count == steps.len() => format!("at least {} nodes", steps[count - 1].nodes),
-        count => format!("{} nodes", steps[count - 1].nodes),
+/// Formats the median and range of the largest sustained size. `counts` has the number of `sizes` that each run sustained.
+///
+/// The median of an even number of runs is the lower of the middle two, so that it is a size that was measured.
+fn largest_sustained(sizes: &[u32], mut counts: Vec<usize>) -> String {
+    counts.sort_unstable();
+    let [least, median, most] = [0, 50, 100].map(|percent| match percentile(&counts, percent) {
+        0 => format!("fewer than {}", sizes[0]),
+        count if count == sizes.len() => format!("at least {}", sizes[count - 1]),
+        count => sizes[count - 1].to_string(),
+    });
+    match counts.len() {
+        1 => format!("{median} nodes (a single run)"),
+        runs => format!("{median} nodes (median of {runs} runs; range: {least} to {most})"),
     }
 }
 
@@ -193,8 +213,22 @@ mod tests {
             nodes: 10,
             figures: Err(anyhow::anyhow!("refused")),
         };
-        assert_eq!(largest_sustained(&[step(10, 49), step(20, 50)]), "10 nodes");
-        assert!(largest_sustained(&[step(10, 1), step(20, 49)]).contains("least 20"));
-        assert!(largest_sustained(&[failed]).contains("none"));
+        assert!(step(10, 49).is_sustained());
+        assert!(!step(10, 50).is_sustained());
+        assert!(!failed.is_sustained());
+    }
+
+    #[test]
+    fn the_summary_has_the_median_and_range_and_marks_the_ends_of_the_ladder() {
+        let summary = |counts: &[usize]| largest_sustained(&[10, 20, 30], counts.to_vec());
+        assert_eq!(summary(&[1]), "10 nodes (a single run)");
+        assert_eq!(
+            summary(&[3, 2, 0, 2, 1]),
+            "20 nodes (median of 5 runs; range: fewer than 10 to at least 30)"
+        );
+        assert_eq!(
+            summary(&[2, 1]),
+            "10 nodes (median of 2 runs; range: 10 to 20)"
+        );
     }
 }
