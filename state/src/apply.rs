@@ -45,6 +45,19 @@ impl State {
         applied
     }
 
+    /// Loads the znodes that these commands set into the processor's cache, so that applying the commands takes less time.
+    #[doc(hidden)]
+    pub fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a Command>) {
+        let writes = commands.filter_map(|command| match &command.action {
+            Action::Write {
+                write: Write::SetData(request),
+                ..
+            } => Some(request),
+            _ => None,
+        });
+        self.tree.prefetch(&writes.collect::<Vec<_>>());
+    }
+
     /// Returns the reply that applying a write would give now, if the write fails before it has passed a permission to
     /// change the tree. `None` does not mean that it would succeed.
     #[doc(hidden)]

@@ -16,6 +16,9 @@ use super::outbox::Disconnect;
 use super::{CommittedEntry, Outcome, Replica};
 use crate::metrics::Tally;
 
+/// A smaller batch has too few cache misses to overlap.
+const PREFETCHED_ENTRIES_MIN: usize = 4;
+
 impl Replica {
     /// Applies committed entries in log order, and records the outcomes of this server's own commands in `outcome`.
     pub(crate) fn apply_entries(
@@ -28,6 +31,10 @@ impl Replica {
         let entries: Vec<CommittedEntry> = entries.into_iter().collect();
         let mut observers = Observers::new(self, &entries, now_us);
         let mut tally = Tally::default();
+        if entries.len() >= PREFETCHED_ENTRIES_MIN {
+            let commands = entries.iter().flat_map(|entry| &entry.command);
+            self.read_state().prefetch(commands);
+        }
         let mut state = self.state.write();
         let mut watches = self.lock_watches();
         observers.begin(&state);

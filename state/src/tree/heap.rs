@@ -7,6 +7,8 @@
 //! A chunk whose last record goes is given back at once. One that keeps a few records keeps its
 //! memory, as with any allocator.
 
+use std::hint::black_box;
+
 use triomphe::Arc;
 
 use crate::pages::{Indexes, Pages};
@@ -166,6 +168,15 @@ impl Heap {
                 self.free(chunks, id);
                 self.store(chunks, head, data)
             }
+        }
+    }
+
+    /// Loads the start of a record into the processor's cache, and the bookkeeping that [`Self::replace`] reads.
+    pub(super) fn prefetch(&self, chunks: &Chunks, id: RecordId) {
+        black_box(chunks.get(id).first().copied());
+        if let Place::Small { chunk, .. } = id.place() {
+            // A chunk's first byte is next to its reference count.
+            black_box((self.uses[chunk].size, chunks.chunks[chunk].first().copied()));
         }
     }
 

@@ -72,6 +72,12 @@ impl Index {
             .copied()
     }
 
+    /// Returns the first znode that [`Self::find`] would compare, without reading its slot. It may have another path.
+    pub(super) fn candidate(&self, place: u64) -> Option<NodeId> {
+        let key = key(place);
+        self.shards[shard(key)].find(spread(key), |_| true).copied()
+    }
+
     /// The znode's slot has its key already, and it is among its parent's children.
     pub(crate) fn insert(&mut self, nodes: &Nodes, id: NodeId) {
         let key = nodes.slot(id).key;

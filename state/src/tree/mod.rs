@@ -24,6 +24,7 @@ mod index;
 mod journal;
 mod multi;
 pub(crate) mod nodes;
+mod prefetch;
 mod quota;
 pub(crate) mod rebuild;
 mod refusal;

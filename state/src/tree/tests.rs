@@ -103,3 +103,19 @@ fn an_acl_is_kept_as_long_as_a_znode_has_it() {
     assert!(tree.nodes.acls.get(first).is_empty());
     assert_eq!(create(&mut tree, "/c"), first);
 }
+
+#[test]
+fn prefetch_finds_existing_znodes_and_skips_other_paths() {
+    let mut tree = DataTree::new();
+    let existing = numbered(&mut tree, "/n");
+    let id = tree.find(&existing).expect("it was created").id;
+    for path in [existing.as_str(), "", "/", "//", "relative", "/missing"] {
+        let candidate = tree.index.candidate(digest::path(path));
+        assert_eq!(candidate, (path == existing).then_some(id), "{path}");
+        tree.prefetch(&[&quorate_protocol::request::SetData {
+            path: path.to_owned(),
+            data: Some(vec![0; 5_000].into()),
+            version: -1,
+        }]);
+    }
+}
