@@ -46,8 +46,26 @@ impl Fingerprint {
 
     /// The bytes and how many there are.
     pub(crate) fn bytes(self, bytes: &[u8]) -> Self {
+        self.bytes_from(bytes, 0)
+    }
+
+    /// Computes [`Self::bytes`] for two inputs. Each multiplication of a hash waits for the previous one, so two hashes in one
+    /// loop take little longer than one.
+    pub(crate) fn bytes_of_both(first: (Self, &[u8]), second: (Self, &[u8])) -> (Self, Self) {
+        let ((mut a, a_bytes), (mut b, b_bytes)) = (first, second);
+        let (a_pairs, b_pairs) = (a_bytes.as_chunks::<16>().0, b_bytes.as_chunks::<16>().0);
+        for (a_pair, b_pair) in a_pairs.iter().zip(b_pairs) {
+            a.0 = fold_pair(a.0, a_pair);
+            b.0 = fold_pair(b.0, b_pair);
+        }
+        let hashed = a_pairs.len().min(b_pairs.len()) * 16;
+        (a.bytes_from(a_bytes, hashed), b.bytes_from(b_bytes, hashed))
+    }
+
+    /// Continues [`Self::bytes`] after the first `hashed` bytes, a multiple of 16.
+    fn bytes_from(self, bytes: &[u8], hashed: usize) -> Self {
         let mut state = self.0;
-        let (pairs, rest) = bytes.as_chunks::<16>();
+        let (pairs, rest) = bytes[hashed..].as_chunks::<16>();
         for pair in pairs {
             state = fold_pair(state, pair);
         }
@@ -149,11 +167,24 @@ pub(crate) fn fold(a: u64, b: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use super::{Fact, Fingerprint, Streamed};
+
+    #[test]
+    fn two_hashes_in_one_loop_equal_the_separate_hashes() {
+        let [a, b] = [1, 2].map(|identity| Fingerprint::of(Fact::Znode, identity));
+        let bytes = Vec::from_iter(1..=140_u8);
+        for (a_len, b_len) in (0..=70).flat_map(|a_len| (0..=70).map(move |it| (a_len, it))) {
+            let (a_bytes, b_bytes) = (&bytes[..a_len], &bytes[70..][..b_len]);
+            let both = Fingerprint::bytes_of_both((a, a_bytes), (b, b_bytes));
+            assert_eq!(both.0.finish(), a.bytes(a_bytes).finish());
+            assert_eq!(both.1.finish(), b.bytes(b_bytes).finish());
+        }
+    }
+
     #[test]
     fn a_streamed_hash_equals_that_of_the_whole() {
         use std::io::Write as _;
 
-        use super::{Fact, Fingerprint, Streamed};
         let (start, bytes) = (Fingerprint::of(Fact::Store, 0), Vec::from_iter(1..=70_u8));
         for (length, piece) in (0..=70).flat_map(|length| [1, 7, 16, 40].map(|it| (length, it))) {
             let mut streamed = Streamed::after(start);

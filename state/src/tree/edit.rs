@@ -110,11 +110,12 @@ impl DataTree {
         change(&mut new);
         new.encode_head(&mut head);
         let acls = &self.nodes.acls;
-        self.totals.digest = self
-            .totals
-            .digest
-            .wrapping_sub(old.fingerprint(place, acls.fingerprint(old.acl)))
-            .wrapping_add(new.fingerprint(place, acls.fingerprint(new.acl)));
+        let (before, after) = Znode::fingerprints(
+            place,
+            (&old, acls.fingerprint(old.acl)),
+            (&new, acls.fingerprint(new.acl)),
+        );
+        self.totals.digest = self.totals.digest.wrapping_sub(before).wrapping_add(after);
         self.totals.bytes = self.totals.bytes - old.data_len() as u64 + new.data_len() as u64;
         let (old_acl, new_acl) = (old.acl, new.acl);
         let stat = self.nodes.stat_of(id, &new);

@@ -164,6 +164,21 @@ impl<'a> Znode<'a> {
     /// This znode's part of the digest. It names no id that another replica might have given
     /// otherwise: the place is the hash of the path, the ACL that of its entries.
     pub(crate) fn fingerprint(&self, place: u64, acl: u64) -> u64 {
+        let (metadata, data) = self.hashed_metadata_and_data(place, acl);
+        metadata.bytes(data).finish()
+    }
+
+    /// Computes [`Self::fingerprint`] for two versions of a znode, each with the hash of its ACL, in one pass over their data.
+    pub(crate) fn fingerprints(place: u64, old: (&Self, u64), new: (&Self, u64)) -> (u64, u64) {
+        let (old, new) = Fingerprint::bytes_of_both(
+            old.0.hashed_metadata_and_data(place, old.1),
+            new.0.hashed_metadata_and_data(place, new.1),
+        );
+        (old.finish(), new.finish())
+    }
+
+    /// Returns the hash of everything but the data, and the data that remains to be hashed.
+    fn hashed_metadata_and_data(&self, place: u64, acl: u64) -> (Fingerprint, &'a [u8]) {
         let (kind, detail) = match self.kind {
             Kind::Persistent => (0, 0),
             Kind::Ephemeral(owner) => (EPHEMERAL, owner.get()),
@@ -171,7 +186,7 @@ impl<'a> Znode<'a> {
             Kind::Ttl(ttl_ms) => (TTL, ttl_ms),
         };
         let null = if self.data.is_none() { NULL } else { 0 };
-        Fingerprint::of(Fact::Znode, place)
+        let metadata = Fingerprint::of(Fact::Znode, place)
             .number(self.czxid)
             .number(self.mzxid)
             .number(self.ctime)
@@ -179,9 +194,8 @@ impl<'a> Znode<'a> {
             .number((i64::from(self.version) << 32) ^ i64::from(self.aversion.cast_unsigned()))
             .number(detail)
             .word(u64::from(kind | null))
-            .word(acl)
-            .bytes(self.data.unwrap_or_default())
-            .finish()
+            .word(acl);
+        (metadata, self.data.unwrap_or_default())
     }
 }
 
