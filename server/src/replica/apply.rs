@@ -12,12 +12,21 @@ use quorate_state::{Applied, Connection, Origin, Reply, SessionEvent, State};
 use super::checkpoints::Checkpoints;
 use super::events::{EVENTS_AT_ONCE, Watches};
 use super::observers::Observers;
-use super::outbox::Disconnect;
+use super::outbox::{Disconnect, Outbox};
 use super::{CommittedEntry, Outcome, Replica};
 use crate::metrics::Tally;
 
 /// A smaller batch has too few cache misses to overlap.
 const PREFETCHED_ENTRIES_MIN: usize = 4;
+
+/// The responses that one batch has queued.
+#[derive(Default)]
+struct Responses {
+    tally: Tally,
+    /// The outbox of each run of responses to one connection. Waking a task can take a system call, so these are signalled
+    /// after the state is released.
+    outboxes: Vec<Arc<Outbox>>,
+}
 
 impl Replica {
     /// Applies committed entries in log order, and records the outcomes of this server's own commands in `outcome`.
@@ -30,7 +39,7 @@ impl Replica {
         let now_us = self.clock.monotonic_us();
         let entries: Vec<CommittedEntry> = entries.into_iter().collect();
         let mut observers = Observers::new(self, &entries, now_us);
-        let mut tally = Tally::default();
+        let mut queued = Responses::default();
         if entries.len() >= PREFETCHED_ENTRIES_MIN {
             let commands = entries.iter().flat_map(|entry| &entry.command);
             self.read_state().prefetch(commands);
@@ -72,7 +81,14 @@ impl Replica {
             }
             self.fire(&mut watches, zxid, &applied.changes);
             let locked = (&*state, &mut *watches);
-            self.reply(locked, zxid, origin.connection, applied, now_us, &mut tally);
+            self.reply(
+                locked,
+                zxid,
+                origin.connection,
+                applied,
+                now_us,
+                &mut queued,
+            );
         }
         self.handshake_facts.update(&state);
         self.kv.publish(&state);
@@ -80,7 +96,10 @@ impl Replica {
             self.events_pending.notify_one();
         }
         drop(watches);
-        observers.unlock_and_finish(state, &tally);
+        observers.unlock_and_finish(state, &queued.tally);
+        for outbox in queued.outboxes {
+            outbox.signal(&mut outbox.lock());
+        }
         self.applied.notify_waiters();
     }
 
@@ -110,7 +129,7 @@ impl Replica {
         origin: Connection,
         applied: Applied,
         now_us: u64,
-        tally: &mut Tally,
+        Responses { tally, outboxes }: &mut Responses,
     ) {
         if let Some(event) = applied.session {
             self.on_session_event(event, origin);
@@ -118,19 +137,23 @@ impl Replica {
         if origin.server != self.server || origin.number == 0 {
             return;
         }
-        let Some(outbox) = self
-            .outboxes
-            .get(&origin.number)
-            .map(|entry| Arc::clone(&entry))
-        else {
+        let is_origin = |outbox: &&Arc<Outbox>| outbox.number() == origin.number;
+        if outboxes.last().filter(is_origin).is_none() {
+            let registered = self.outboxes.get(&origin.number);
+            outboxes.extend(registered.map(|entry| Arc::clone(&entry)));
+        }
+        let Some(outbox) = outboxes.last().filter(is_origin) else {
             return;
         };
-        let mut responder = self.responder(state, Some(watches), &outbox, now_us, tally);
+        let mut responder = self.responder(state, Some(watches), outbox, now_us, tally);
         responder.give_reply(zxid, applied.reply);
         responder.give_ready_replies();
-        outbox.signal(&mut responder.inner);
+        // An outbox that is filling up must drain during the batch.
+        if responder.inner.holds_back_replies() {
+            outbox.signal(&mut responder.inner);
+        }
         drop(responder);
-        self.limit_overflow(&outbox);
+        self.limit_overflow(outbox);
     }
 
     fn on_session_event(&self, event: SessionEvent, origin: Connection) {
