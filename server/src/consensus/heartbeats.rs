@@ -87,7 +87,7 @@ impl Heartbeats {
             let round = *rounds.borrow();
             self.send(lane, request.clone(), round).await?;
         }
-        // A follower with a slow disk takes `SLOW_SYNC` for each heartbeat.
+        // A follower with a slow disk can take `SLOW_SYNC` for a heartbeat.
         let timeout = interval.max(2 * SLOW_SYNC);
         let deadline = Instant::now() + timeout;
         let mut newest = None;

@@ -23,9 +23,11 @@ pub(crate) fn failed(error: impl std::fmt::Display) -> ServiceError {
 
 /// Answers a leader that sends no entries.
 ///
-/// The Raft library answers once all that it has accepted is on disk, also what came before. While the disk is slow, it
-/// is enough that this server follows the leader, and has on disk what the leader takes it to have: or the slow disks
-/// of a majority would cost the leader its leadership.
+/// The Raft library responds once everything that it has accepted is on disk, including later entries than the request names.
+/// It is enough that this server follows the leader and has the named entry on disk. Otherwise every read index would wait for
+/// the writes in flight, and slow disks on a majority would cost the leader its leadership.
+///
+/// Until this server has stored an entry of the leader's term, it first gives the library `SLOW_SYNC` to respond.
 pub(crate) async fn hear_leader(
     raft: &Raft,
     log: &Log,
@@ -34,10 +36,14 @@ pub(crate) async fn hear_leader(
     let (leader, previous) = (request.vote, request.prev_log_id);
     let answer = raft.append_entries(request);
     tokio::pin!(answer);
-    if let Ok(answer) = timeout(SLOW_SYNC, &mut answer).await {
+    // The vote reaches the disk before any entry of its term.
+    let is_established = previous
+        .map(to_entry_id)
+        .is_some_and(|id| id.term == leader.leader_id.term && log.is_durable(id));
+    if !is_established && let Ok(answer) = timeout(SLOW_SYNC, &mut answer).await {
         return answer.map_err(failed);
     }
-    // The Raft library takes questions in order, so it has seen the request by then.
+    // The Raft library handles calls in order, and `answer` is polled first, so it has seen the request by then.
     let follows = raft.with_raft_state(move |state| *state.vote_ref() == leader);
     let follows = tokio::select! {
         biased;
