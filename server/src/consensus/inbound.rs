@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::timeout;
 
 use super::log_store::to_entry_id;
@@ -44,16 +44,25 @@ pub(crate) async fn hear_leader(
         return answer.map_err(failed);
     }
     // The Raft library handles calls in order, and `answer` is polled first, so it has seen the request by then.
-    let follows = raft.with_raft_state(move |state| *state.vote_ref() == leader);
     let follows = tokio::select! {
         biased;
         answer = &mut answer => return answer.map_err(failed),
-        follows = follows => follows.map_err(failed)?,
+        follows = is_following(raft, leader) => follows,
     };
     if follows && previous.is_none_or(|previous| log.is_durable(to_entry_id(previous))) {
         return Ok(AppendEntriesResponse::Success);
     }
     answer.await.map_err(failed)
+}
+
+/// Returns true if the Raft library is running and follows `leader`. Cancel safe, unlike the library's `with_raft_state`, which
+/// logs an error if its caller has stopped waiting.
+async fn is_following(raft: &Raft, leader: Vote) -> bool {
+    let (sender, follows) = oneshot::channel();
+    let request = raft.external_request(move |state| {
+        sender.send(*state.vote_ref() == leader).ok();
+    });
+    request.await.is_ok() && follows.await.unwrap_or(false)
 }
 
 /// A snapshot file that is being received.
