@@ -1,7 +1,7 @@
 //! Serves one HTTP/2 connection, with all of its calls on the connection's task.
 //!
 //! With a task for each call, threads would contend for the connection's lock, and each response would be written
-//! separately.
+//! separately. Here the responses that are ready together share one write ([`coalesced`]).
 //!
 //! This module uses h2 directly, because hyper cannot take a frame from h2 without also reopening the flow control window.
 //! A gRPC client sends one small frame per message. h2 keeps about 256 bytes for each unread frame, and by default closes
@@ -9,6 +9,7 @@
 //! round reads a limited number of bytes ([`paced`]), and then moves every frame into its call's compact [`inbox`]. A client
 //! that respects flow control is therefore slowed down, but never disconnected.
 
+mod coalesced;
 mod inbox;
 mod paced;
 mod rounds;
@@ -35,6 +36,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
+use self::coalesced::Coalesced;
 use self::paced::{Pace, Paced};
 use self::rounds::Rounds;
 use crate::budget::Account;
@@ -64,7 +66,8 @@ pub(crate) async fn serve<F: Future<Output = Response<Body>>>(
     leave: &CancellationToken,
 ) -> io::Result<()> {
     let pace = Pace::default();
-    let handshake = builder().handshake::<_, Bytes>(Paced::new(io, &pace));
+    let socket = Coalesced::new(Paced::new(io, &pace));
+    let handshake = builder().handshake::<_, Bytes>(&socket);
     let mut connection = handshake.await.map_err(io_error)?;
     let mut unresponsive = pin!(until_unresponsive(connection.ping_pong(), &pace));
     let (mut leaving, mut has_left) = (pin!(leave.cancelled()), false);
@@ -89,6 +92,10 @@ pub(crate) async fn serve<F: Future<Output = Response<Body>>>(
                 Some(response) => calls.push(respond_with(Box::pin(response), respond)),
                 None => respond.send_reset(Reason::REFUSED_STREAM),
             }
+        }
+        // h2 writes only in `poll_accept`. A full socket wakes the connection when it has capacity again.
+        if let Poll::Ready(Err(error)) = socket.poll_send(context) {
+            return Poll::Ready(Err(error));
         }
         if unresponsive.as_mut().poll(context).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
