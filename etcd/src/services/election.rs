@@ -3,7 +3,6 @@
 //! Most clients make the same keys by themselves, and both kinds exclude each other.
 
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_server::tasks;
@@ -11,7 +10,6 @@ use quorate_state::kv::{
     Answer, Compare, Delete, Done, Error, Keys, Op, Pair, Put, Range, Relation, Request, Sort,
     SortBy, Target, Txn,
 };
-use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::kv::key_value;
@@ -27,8 +25,6 @@ use crate::wire::{
 const TTL_S: i64 = 60;
 /// What a call that waits in line holds beyond an ordinary call: its state, two watches and HTTP/2's buffers.
 const WAITER_BYTES: usize = 10 << 10;
-/// For how long a call's own write shows that this server is up to date: a quarter of the shortest lease.
-const WRITE_CONFIRMS_FOR: Duration = Duration::from_millis(500);
 
 pub(super) async fn lock(call: Call, request: LockRequest) -> Result<LockResponse, Status> {
     let (revision, own) = win(&call, &request.name, request.lease, Bytes::new())
@@ -154,11 +150,7 @@ pub(super) async fn observe(
     }
 }
 
-/// Queues the caller's key, and waits until it is the oldest. Returns a revision at which that is so, and the key.
-///
-/// The grant is linearizable without a read index, because its revision is committed and includes this call's write. But a
-/// lagging server could grant a lock whose lease ended long ago. So a call that has waited for [`WRITE_CONFIRMS_FOR`] also
-/// awaits a read index.
+/// Gets in line, and waits until nobody is before. Returns a revision at which that is so, and the caller's key.
 async fn win(
     call: &Call,
     name: &[u8],
@@ -186,7 +178,7 @@ async fn win(
         .concat(),
     );
     // In a task, so that a key which is made after the caller has gone is deleted as well.
-    let (waits, queued_at) = (Arc::new(()), Instant::now());
+    let waits = Arc::new(());
     let entering = tasks::spawn(call.server().outside_pauses(Place::take(
         call.clone(),
         Arc::downgrade(&waits),
@@ -218,11 +210,11 @@ async fn win(
             .filter(|own| own.create_revision == place.created_at);
         let own = own.ok_or_else(|| Status::unknown("mutex: session is expired"))?;
         match ahead {
-            None if is_current || queued_at.elapsed() < WRITE_CONFIRMS_FOR => {
+            None if is_current => {
                 place.is_left = false;
                 return Ok((revision, own));
             }
-            // This server may lag, and the caller's lease may have ended.
+            // This server may be behind, and the caller's lease over by now.
             None => call.catch_up().await?,
             Some(ref ahead) => {
                 let watcher = call.api().watches.watcher();
