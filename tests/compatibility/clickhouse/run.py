@@ -69,7 +69,7 @@ def play(has_flags):
             server.terminate()
             server.wait()
         log = subprocess.check_output([QUORATE, "log", "dump", f"{folder}/data"], text=True)
-    assert "and all below it" not in log, "ClickHouse sent a recursive delete, which fails for a large subtree"
+    assert " recursively, " not in log, "ClickHouse sent a recursive delete, which fails for a large subtree"
     return [row.split("\t") for row in said.splitlines()]
 
 
