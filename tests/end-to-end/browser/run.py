@@ -100,8 +100,7 @@ class Scene:
             time.sleep(0.02)
 
     def hold(self, verb, path, name, *more):
-        options = {"stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL}
-        return self.spawn(QUORATE, verb, path, "--id", name, "-s", SERVERS, *more, **options)
+        return self.spawn(QUORATE, verb, path, "--id", name, "-s", SERVERS, *more, stdout=subprocess.PIPE)
 
     def upgrade_badly(self) -> None:
         """Leaves /leader/search with a planned hand-over, a failure, a kill and a penalized candidate."""
@@ -160,7 +159,8 @@ class Scene:
         self.leader = self.hold("elect", "/leader/billing", "billing-1")
         self.leader.stdout.readline()
         self.hold("elect", "/leader/billing", "billing-2")
-        self.hold("lock", "/locks/backup", "cron-1").stdout.readline()
+        # Unlike a candidate, this holder exits if a stall costs it the lease.
+        self.hold("lock", "/locks/backup", "cron-1", "--session-timeout", "30s").stdout.readline()
         for name in ("download-1", "download-2", "download-3", "download-4"):
             self.hold("lock", "/limits/downloads", name, "--limit", "2")
         workers = {name: self.kazoo() for name in ("worker-1", "worker-2", "worker-3")}
