@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use quorate_tests::scene::play;
-use quorate_tests::server::{has_etcd_and_extensions, is_first_release};
+use quorate_tests::server::{has_etcd_and_extensions, is_first_release, raises_counters};
 use quorate_tests::this_test::until;
 
 use quorate_protocol::extension::{ExtendedWrite, Subtree};
@@ -226,9 +226,12 @@ fn servers_stop_raising_counters_in_one_write_after_a_member_is_rolled_back() {
         until_advances(&ensemble, id, true);
     }
     restart_as(&mut ensemble, 3, Some(&released));
+    let is_supported = raises_counters(&released).unwrap();
     for id in [1, 2] {
-        until_advances(&ensemble, id, false);
-        assert_eq!(advance(&ensemble, id), ErrorCode::NoNode.code());
+        until_advances(&ensemble, id, is_supported);
+        if !is_supported {
+            assert_eq!(advance(&ensemble, id), ErrorCode::NoNode.code());
+        }
     }
     all_serve(&mut ensemble, &["/queue"]);
 }
@@ -244,9 +247,11 @@ fn a_counter_is_raised_in_one_write_only_after_the_last_upgrade_and_there_is_a_w
     if has_etcd_and_extensions(&released).unwrap() {
         until_offered(&ensemble, 1);
     }
-    assert_eq!(advance(&ensemble, 1), ErrorCode::NoNode.code());
-    write(&ensemble, 3, "/still-applying");
-    restart_as(&mut ensemble, 3, None);
+    if !raises_counters(&released).unwrap() {
+        assert_eq!(advance(&ensemble, 1), ErrorCode::NoNode.code());
+        write(&ensemble, 3, "/still-applying");
+        restart_as(&mut ensemble, 3, None);
+    }
     until(|| match advance(&ensemble, 1) {
         0 => Ok(()),
         code => Err(format!("error {code}")),

@@ -103,3 +103,9 @@ pub fn has_etcd_and_extensions(binary: &Path) -> io::Result<bool> {
     let help = crate::process::succeed(Command::new(binary).args(["serve", "--help"]))?;
     Ok(help.stdout.contains("--etcd-port"))
 }
+
+/// Returns true if this Quorate can raise a znode's counter in one write, which releases before 0.3.0 cannot.
+pub fn raises_counters(binary: &Path) -> io::Result<bool> {
+    let version = crate::process::succeed(Command::new(binary).arg("--version"))?.stdout;
+    Ok(!version.starts_with("quorate 0.1.") && !version.starts_with("quorate 0.2."))
+}
