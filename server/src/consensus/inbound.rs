@@ -27,7 +27,8 @@ pub(crate) fn failed(error: impl std::fmt::Display) -> ServiceError {
 /// It is enough that this server follows the leader and has the named entry on disk. Otherwise every read index would wait for
 /// the writes in flight, and slow disks on a majority would cost the leader its leadership.
 ///
-/// Until this server has stored an entry of the leader's term, it first gives the library `SLOW_SYNC` to respond.
+/// Until this server has stored an entry of the leader's term, it first gives the library `SLOW_SYNC` to respond. It does the
+/// same during a slow sync, which paces the requests: the library keeps a response for each until the sync ends.
 pub(crate) async fn hear_leader(
     raft: &Raft,
     log: &Log,
@@ -40,7 +41,10 @@ pub(crate) async fn hear_leader(
     let is_established = previous
         .map(to_entry_id)
         .is_some_and(|id| id.term == leader.leader_id.term && log.is_durable(id));
-    if !is_established && let Ok(answer) = timeout(SLOW_SYNC, &mut answer).await {
+    let is_disk_slow = log.stats().writing_for.is_some_and(|it| it >= SLOW_SYNC);
+    if (!is_established || is_disk_slow)
+        && let Ok(answer) = timeout(SLOW_SYNC, &mut answer).await
+    {
         return answer.map_err(failed);
     }
     // The Raft library handles calls in order, and `answer` is polled first, so it has seen the request by then.

@@ -156,7 +156,7 @@ pub(crate) const APPEND_PAUSE: Duration = ms(2);
 pub(crate) const COMMIT_WAIT: Duration = ms(1);
 /// A follower that has forwarded a write within this time is told of commits at once.
 pub(crate) const FORWARDING: Duration = heartbeats(2);
-/// A disk that takes longer is not waited for by heartbeats.
+/// The longest that a heartbeat waits for later entries than it names to reach the disk.
 /// Acknowledgements of entries always wait for the disk.
 pub(crate) const SLOW_SYNC: Duration = ms(20);
 
