@@ -53,7 +53,7 @@ run_suite() {
 }
 
 # start_in_background COMMAND...: runs a command at the lowest priority, and sets `background` to its process ID. It gets a
-# process group, which is ended when the script exits.
+# process group, which is ended if the script exits before `await_background` has returned.
 start_in_background() {
     set -m
     (
@@ -63,6 +63,11 @@ start_in_background() {
     background=$!
     set +m
     trap 'kill -- "-$background" 2>/dev/null || true' EXIT
+}
+
+await_background() {
+    wait "$background"
+    trap - EXIT
 }
 
 # Prints the part of a failed suite's log that is most likely to explain the failure.
