@@ -13,16 +13,27 @@ fn a_released_server_keeps_the_api_closed_and_is_refused_once_that_has_opened() 
     let released = released();
     let mut ensemble = ensemble(3);
     ensemble.launch(3).program = Some(released.clone());
-    ensemble.start().unwrap();
-    let one = Gateway::of(&ensemble, 1);
     if has_etcd_and_extensions(&released).unwrap() {
         // A release that has the API serves it together with this one.
-        let three = Gateway::of(&ensemble, 3);
+        ensemble.start().unwrap();
+        let [one, three] = [1, 3].map(|id| Gateway::of(&ensemble, id));
         one.until_healthy();
         three.until_healthy();
         assert_eq!((one.put("a", "1"), three.put("a", "2")), (2, 3));
         return;
     }
+    // The released server must be a member first: it cannot take part in this version's bootstrap.
+    for id in [1, 2] {
+        ensemble.launch(id).program = Some(released.clone());
+    }
+    ensemble.start().unwrap();
+    for id in [1, 2] {
+        ensemble.stop(id).unwrap();
+        ensemble.launch(id).program = None;
+        ensemble.spawn(id).unwrap();
+        ensemble.wait_until_all_serve().unwrap();
+    }
+    let one = Gateway::of(&ensemble, 1);
     until(|| match http::get(one.address, "/health") {
         Ok(answer) if answer.body.contains("server 3") && answer.body.contains("upgrade") => Ok(()),
         other => Err(format!("{other:?}")),
