@@ -52,7 +52,7 @@ impl Cluster {
     }
 
     /// Whether a line names `server`.
-    pub(super) fn is_listed(&self, server: u64) -> bool {
+    pub(crate) fn is_listed(&self, server: u64) -> bool {
         self.lines.borrow().get(server).is_some()
     }
 

@@ -28,9 +28,7 @@ impl Consensus {
             // The server may have been without a leader for only a moment.
             sleep(EXPLAIN_AFTER).await;
             while !self.serves() {
-                let why = match self.cluster.has_members()
-                    && self.members.others_could_be_an_ensemble()
-                {
+                let why = match self.waits_for_listed_servers() {
                     false => Some(self.why_not_serving().await),
                     // A leader logs by itself what it waits for.
                     true if self.raft.leads() => None,
@@ -58,6 +56,17 @@ impl Consensus {
     /// Whether clients are served, or another message says why not.
     fn serves(&self) -> bool {
         self.may_serve() || self.members.out_of_service().is_some()
+    }
+
+    /// Returns true if the reason to report is that most servers in the `server.N` lines are not members.
+    ///
+    /// Only a quorum can add them. So if the lines list all voters, a follower or learner reports a missing quorum instead.
+    fn waits_for_listed_servers(&self) -> bool {
+        let voters = self.raft.view().voters();
+        let lists_voters = voters.iter().all(|id| self.cluster.is_listed(*id));
+        self.cluster.has_members()
+            && self.members.others_could_be_an_ensemble()
+            && (self.raft.leads() || self.has_quorum() || !lists_voters)
     }
 
     async fn why_not_serving(&self) -> String {

@@ -29,7 +29,7 @@ impl Consensus {
         up_ms >= self.contact.isolation_limit.as_millis() && !self.has_quorum()
     }
 
-    fn has_quorum(&self) -> bool {
+    pub(super) fn has_quorum(&self) -> bool {
         self.reads.count_applied();
         self.contact.is_kept(&self.raft.view(), Instant::now())
             && !self.progress.is_partitioned(self.contact.majority_at())
