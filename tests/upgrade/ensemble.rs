@@ -1,7 +1,9 @@
 //! Rolling upgrades, rollbacks and membership changes in ensembles that have servers of a released version.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use quorate_tests::http;
 use quorate_tests::scene::play;
 use quorate_tests::server::{has_etcd_and_extensions, is_first_release, raises_counters};
 use quorate_tests::this_test::until;
@@ -55,14 +57,25 @@ fn join(programs: [Option<PathBuf>; 3]) {
     ensemble.spawn(2).unwrap();
     ensemble.wait_until_all_serve().unwrap();
     write(&ensemble, 2, "/before");
+    let is_current = ensemble.launch(3).program.is_none();
+    let admin = SocketAddr::new(ensemble.address(3).ip(), 8080);
+    if is_current {
+        ensemble.set("admin.enableServer", "true");
+        ensemble.set("admin.serverAddress", &admin.ip().to_string());
+    }
     ensemble.spawn(3).unwrap();
     all_serve(&mut ensemble, &["/before"]);
-    // It serves as soon as it has the data, and votes a moment later.
-    let leader = ensemble.wait_for_leader(&[1, 2]).unwrap();
-    match ensemble.launch(leader).program.clone() {
-        Some(released) if is_first_release(&released).unwrap() => {}
-        _ => wait_for_vote(&ensemble, leader, 3),
+    // Server 3 serves before it votes. Not every release reports votes, so query a server of this version.
+    if is_current {
+        until(|| match http::get(admin, "/readyz?voting") {
+            Ok(answer) if answer.status == 200 => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+    } else {
+        wait_for_vote(&ensemble, 2, 3);
     }
+    // The vote is reported before that change is committed. A later write commits it.
+    write(&ensemble, 2, "/voting");
     ensemble.kill(1);
     ensemble.wait_for_leader(&[2, 3]).unwrap();
 }

@@ -417,10 +417,16 @@ impl Ensemble {
         }
     }
 
-    /// A server that has missed the founding by a moment serves before it has its vote, and the others cannot do
-    /// without the leader until then. True where the leader does not know `peer`.
+    /// Returns true once all participants vote. A server that has just missed the bootstrap serves before it votes, and
+    /// until then the ensemble tolerates no failure. Always true for ZooKeeper.
     fn all_vote(&self, leader: u64) -> bool {
         let text = self.peers(leader);
+        if !text.starts_with("server_id") && self.server(leader).launch.program.is_some() {
+            // The oldest releases lack `peer`, but their learners report the role of an observer.
+            return self.awake().into_iter().all(|id| {
+                self.server(id).is_observer || self.role(id).is_some_and(|it| it != "observer")
+            });
+        }
         let members = text.lines().filter(|it| it.starts_with("server."));
         let heard = members.filter(|it| !it.contains("\tsilent\t"));
         // All have the entry that gives it.
