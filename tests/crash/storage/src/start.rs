@@ -2,7 +2,7 @@
 //! must hold of what it finds.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorate_server::consensus::snapshot_io;
@@ -46,6 +46,8 @@ pub fn options() -> LogOptions {
 /// A storage that was started.
 pub struct Started {
     pub log: Arc<Log>,
+    /// The failure that the log has reported to its fatal hook, which would stop a server.
+    pub fatal: Arc<OnceLock<StorageError>>,
     pub snapshots: SnapshotStore,
     pub folders: DataDir,
     /// Whether the folders were nobody's.
@@ -66,7 +68,11 @@ pub struct Started {
 ///
 /// Those of a start.
 pub fn start(disk: Arc<dyn Disk>) -> Result<Started, StorageError> {
-    let ignore: FatalHook = Arc::new(|_: &StorageError| {});
+    let fatal = Arc::new(OnceLock::new());
+    let reported = Arc::clone(&fatal);
+    let on_fatal: FatalHook = Arc::new(move |error: &StorageError| {
+        reported.get_or_init(|| error.clone());
+    });
     let mut folders = DataDir::open_on(disk, folder(), folder())?;
     folders.check_server(IDENTITY.server)?;
     let is_new = folders.identity().is_none();
@@ -75,7 +81,7 @@ pub fn start(disk: Arc<dyn Disk>) -> Result<Started, StorageError> {
     }
     let snapshots = folders.open_snapshots()?;
     let load = |purged| snapshot_io::load_newest(&snapshots, purged);
-    let (log, loaded) = folders.open_log_after(options(), ignore, load)?;
+    let (log, loaded) = folders.open_log_after(options(), on_fatal, load)?;
     let applied = loaded.last_applied.map(|id| EntryId {
         term: id.leader_id.term,
         index: id.index,
@@ -87,6 +93,7 @@ pub fn start(disk: Arc<dyn Disk>) -> Result<Started, StorageError> {
     Ok(Started {
         overruled: (last != found.last).then_some(last),
         log: Arc::new(log),
+        fatal,
         snapshots,
         folders,
         is_new,

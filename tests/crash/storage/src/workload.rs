@@ -90,6 +90,8 @@ struct Worker {
     tally: Tally,
     /// `None` while it is down.
     storage: Option<Started>,
+    /// What a stopped log has reported to its fatal hook. A failure in the background just before a kill reaches no caller.
+    fatal: Option<StorageError>,
     /// The log as it was asked to be, from index 0 on. What was purged is there as well.
     branch: Vec<Held>,
     /// The state after the last committed entry.
@@ -139,12 +141,15 @@ pub async fn live(seed: u64, operations: u64, fault: Option<Fault>) -> Result<Li
     if ended.is_ok() {
         ended = worker.wait_for_all().await;
     }
+    worker.stop().await;
+    if let (Ok(()), Some(error)) = (&ended, worker.fatal) {
+        ended = Err(End::Failed(error));
+    }
     let failure = match ended {
         Ok(()) => None,
         Err(End::Failed(error)) if fault.is_some() => Some(error),
         Err(end) => return Err(end.to_string()),
     };
-    worker.stop().await;
     Ok(Life {
         ops: worker.disk.take_ops(),
         oracle: worker.oracle,
@@ -201,6 +206,7 @@ impl Worker {
             oracle,
             tally: Tally::default(),
             storage: None,
+            fatal: None,
             branch: Vec::new(),
             state: State::new(),
             term: 0,
@@ -585,9 +591,12 @@ impl Worker {
     }
 
     async fn stop(&mut self) {
-        self.storage = None;
+        let fatal = self.storage.take().map(|started| started.fatal);
         // The log's workers notice, and end.
         tokio::time::sleep(Duration::from_millis(1)).await;
+        if let Some(error) = fatal.as_ref().and_then(|fatal| fatal.get()) {
+            self.fatal = Some(error.clone());
+        }
         self.pending.clear();
     }
 

@@ -6,7 +6,7 @@ use quorate_proof::crash_disk::CrashDisk;
 use quorate_proof::flips::{self, Sample};
 use quorate_proof::host;
 use quorate_proof::points::{self, Plan};
-use quorate_proof::recording::{Op, RecordingDisk};
+use quorate_proof::recording::{Op, RecordingDisk, Risk};
 use quorate_proof::start::{judge, start};
 use quorate_proof::workload::live;
 use rand::SeedableRng;
@@ -47,6 +47,17 @@ fn after_a_sync_has_failed_nothing_more_is_acknowledged_and_nothing_is_lost() {
     let outcome = outcome.expect("it runs");
     assert_eq!(outcome.violations, [""; 0]);
     assert!(outcome.faults >= 20, "{outcome:?}");
+}
+
+/// In this workload, the process is killed or ends before any call could return these failures.
+#[test]
+fn a_sync_that_fails_in_the_background_is_reported_to_the_fatal_hook() {
+    let seed = 15_081_911;
+    for number in [50, 283] {
+        let life = host::run(seed, live(seed, 300, Some((Risk::Sync, number))));
+        let life = life.expect("it runs").expect("nothing is lost");
+        assert!(life.failure.is_some(), "sync {number}");
+    }
 }
 
 #[test]
