@@ -27,7 +27,11 @@ fn a_log_file_never_outgrows_its_bound_and_the_oldest_goes() {
     let server = Server::start(&folder.path().join("data"), &flags);
     let old = |age: u32| folder.path().join(format!("quorate.log.{age}"));
     until("there are two old files", || old(2).exists());
+    assert_eq!(server.end().code(), Some(0));
     let oldest = fs::read(old(2)).expect("a log file");
+    // An idle server logs nothing, but a start fills many files. With a new file, it handles signals before the first rotation.
+    fs::remove_file(&file).ok();
+    let server = Server::start(&folder.path().join("data"), &flags);
     until("the oldest is replaced", || {
         fs::read(old(2)).is_ok_and(|now| now != oldest)
     });
