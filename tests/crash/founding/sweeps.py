@@ -1,10 +1,8 @@
 """Kills a program after each change that it makes to a data directory, and checks what the next start finds."""
 
 import itertools
-import re
 import shutil
 from collections.abc import Callable, Sequence
-from functools import partial
 from pathlib import Path
 
 from .entry_points import ENTRY_POINTS
@@ -12,6 +10,7 @@ from .lab import Lab, kill, start
 from .processes import CURRENT, RELEASED, Process, Step, files, note, require, run
 from .servers import ORIGINAL, EtcdMember, Server, ZooServer
 from .sources import source
+from .two_ensembles import Founders, repair
 
 # The exit code for a data directory that cannot be used.
 REFUSED = 3
@@ -19,8 +18,6 @@ REFUSED = 3
 NO_DATA = {"myid", "lock", "unusable.tmp"}
 # How long a mixed ensemble gets to found itself. It need not succeed, but whatever it acknowledges must last.
 MIXED_S = 6
-# Release 0.2.0 logs this, with the voters of the other ensemble, before it sets its own data aside.
-YIELDING = re.compile(r"has data of ensemble (\w+) \(members \[([\d, ]+)\].*: yielding to that ensemble")
 
 # Kills at the given step and checks the result. Returns the outcome, or None if there are fewer steps.
 Trial = Callable[[Lab, int], str | None]
@@ -110,8 +107,6 @@ def start_and_kill(
         f"{victim} reaches step {step}, or all vote",
         lambda: victim.process.was_killed or is_stuck() or all(it.votes() for it in servers),
     )
-    if is_stuck():
-        lab.within(MIXED_S, lambda: victim.process.was_killed)
     was_reached = victim.process.was_killed
     victim.kill()
     return was_reached
@@ -145,34 +140,6 @@ def first_start(entry_point: str, size: int, victim: int) -> Trial:
     return trial
 
 
-def stranded_by_mutual_yield(servers: Sequence[Server]) -> Server | None:
-    """Returns the third server if the other two have each yielded to the other's ensemble since their last start."""
-    yields = {it: match for it in servers if (match := YIELDING.search(it.process.output()))}
-    if len(servers) != 3 or len(yields) != 2:
-        return None
-    (one, of_one), (other, of_other) = yields.items()
-    is_mutual = str(other.number) in of_one[2].split(", ") and str(one.number) in of_other[2].split(", ")
-    return next(it for it in servers if it not in yields) if is_mutual and of_one[1] != of_other[1] else None
-
-
-def upgrade_after_mutual_yield(lab: Lab, servers: Sequence[Server], stranded: Server) -> str:
-    """Starts the upgraded servers, and repairs them as docs/guides/upgrade.md describes unless all of them serve."""
-    start(servers)
-    outcome = "opened"
-    if not lab.within(MIXED_S, lambda: None not in [lab.read(it) for it in servers]):
-        outcome = "recovered after a mutual yield"
-        kill(servers)
-        run(CURRENT, "recover", stranded.target(), "--yes")
-        others = [it for it in servers if it is not stranded]
-        for server in others:
-            server.wipe()
-        stranded.start()
-        lab.until(f"{stranded} accepts its peers", stranded.responds)
-        start(others)
-    lab.converge(servers)
-    return outcome
-
-
 def left_by_release(entry_point: str, size: int, victim: int, not_upgraded: Sequence[int]) -> Trial:
     """All servers of the last release are killed when one reaches a step. Some are upgraded first, the others later."""
 
@@ -183,13 +150,20 @@ def left_by_release(entry_point: str, size: int, victim: int, not_upgraded: Sequ
     def trial(lab: Lab, step: int) -> str | None:
         servers = ENTRY_POINTS[entry_point].prepare(lab, size, RELEASED)
         use(RELEASED, servers)
-        find_stranded = partial(stranded_by_mutual_yield, servers)
-        is_founded = not start_and_kill(lab, servers, servers[victim - 1], step, is_stuck=find_stranded)
+        founders, killed = Founders(servers), servers[victim - 1]
+        has_stalled = False
+
+        def is_stuck() -> bool:
+            # The release usually resolves a conflict within seconds.
+            nonlocal has_stalled
+            has_stalled = not lab.within(MIXED_S, lambda: killed.process.was_killed or not founders.have_conflict())
+            return has_stalled
+
+        is_founded = not start_and_kill(lab, servers, killed, step, is_stuck) and not has_stalled
         kill(servers)
-        if stranded := find_stranded():
-            use(CURRENT, servers)
-            return upgrade_after_mutual_yield(lab, servers, stranded)
-        old = [it for it in servers if it.number in not_upgraded]
+        has_conflict = founders.have_conflict()
+        # The repair begins with an upgrade of all servers.
+        old = [] if has_conflict else [it for it in servers if it.number in not_upgraded]
         use(CURRENT, [it for it in servers if it not in old])
         start(servers)
         outcome = "opened"
@@ -200,8 +174,12 @@ def left_by_release(entry_point: str, size: int, victim: int, not_upgraded: Sequ
                 has_served = lab.within(MIXED_S, lambda: len(lab.writers) == size)
             outcome = "served mixed" if has_served else "served after the upgrade"
             kill(old)
+            # A server of the release can bootstrap the second ensemble during the mixed phase.
+            has_conflict = founders.have_conflict()
             use(CURRENT, old)
             start(old)
+        if has_conflict:
+            outcome = repair(lab, servers)
         lab.converge(servers)
         return None if is_founded else outcome
 
