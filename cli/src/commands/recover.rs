@@ -34,7 +34,7 @@ use crate::{Exit, Failure};
     0  success\n  \
     1  you declined at the prompt\n  \
     2  invalid arguments or configuration, or no terminal and no --yes; nothing was changed\n  \
-    3  the files are unusable, in use, or older than ZooKeeper's data; nothing was changed")]
+    3  the files are unusable, in use, without data, or older than ZooKeeper's data; nothing was changed")]
 pub(crate) struct Recover {
     #[command(flatten)]
     place: Place,
@@ -102,6 +102,7 @@ pub(crate) fn run(given: &Recover) -> Result<(), Failure> {
         let (_, found) = summarize(Legacy::read_with(&places.lock()?, policy))?;
         show(&found, is_json)?;
         refuse_old(given, &places, &found.holdings)?;
+        refuse_empty(&found.holdings)?;
         if given.dry_run {
             return Ok(());
         }
@@ -117,6 +118,7 @@ pub(crate) fn run(given: &Recover) -> Result<(), Failure> {
         show(&found, false)?;
     }
     refuse_old(given, &places, &found.holdings)?;
+    refuse_empty(&found.holdings)?;
     if !is_sure && !ask()? {
         bail!(Other: "nothing was changed");
     }
@@ -166,6 +168,16 @@ fn refuse_old(given: &Recover, places: &Places, holdings: &Holdings) -> Result<(
     }
     let unless = "; to recover without ZooKeeper's newer writes, pass --ignore-zookeeper-data";
     files::refuse_old_unless(places, Some(Zxid(holdings.zxid)), unless)
+}
+
+/// Files with neither a zxid nor members hold no entry of their ensemble. Recovering them would replace it with an empty one.
+fn refuse_empty(holdings: &Holdings) -> Result<(), Failure> {
+    if holdings.zxid == 0 && holdings.members.is_empty() {
+        bail!(DataDirectory: "{} has no data to recover: the server had not yet received any from its ensemble, or its \
+            log is lost or in another directory; recover from another server or a backup, or specify the zoo.cfg that \
+            names the dataLogDir", holdings.data_dir.display());
+    }
+    Ok(())
 }
 
 fn refuse(error: RenewError) -> Failure {

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 
 use quorate_client::{Client, SessionTicket};
+use quorate_server::storage::log::LogOptions;
+use quorate_server::storage::{DataDir, Identity};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -106,6 +108,26 @@ fn a_folder_of_nobody_is_no_place_to_recover_from_and_one_that_is_not_there_is_n
     let nowhere = folder.path().join("nowhere");
     said(&recover(&nowhere, &["--yes"]), 3);
     assert!(!nowhere.exists());
+}
+
+#[test]
+fn a_server_that_has_joined_but_received_nothing_is_not_recovered_as_an_empty_ensemble() {
+    let folder = TempDir::new().expect("a folder");
+    let identity = Identity {
+        cluster: 5,
+        server: 1,
+        incarnation: 9,
+    };
+    let mut data_dir = DataDir::open(folder.path(), folder.path()).expect("it is opened");
+    let initialized = data_dir.initialize(identity, &LogOptions::default());
+    initialized.expect("it is initialized");
+    drop(data_dir);
+    let old = files(folder.path());
+    for flag in ["--dry-run", "--yes"] {
+        let refused = said(&recover(folder.path(), &[flag]), 3);
+        assert_names(&refused, &[text(folder.path())]);
+    }
+    assert!(files(folder.path()) == old);
 }
 
 #[test]
