@@ -66,7 +66,11 @@ pub(crate) async fn tell(job: &Job<'_>, is_etcd: bool) -> Result<Outcome> {
         true => tell_at_etcd(job).await?,
         false => tell_by_events(job).await?,
     };
-    outcome.elapsed = Duration::from_secs_f64(outcome.seconds_waited());
+    // An operation that began during the warm-up has no latency. If it is the only one, the whole span counts.
+    let waited = outcome.seconds_waited();
+    if waited > 0.0 {
+        outcome.elapsed = Duration::from_secs_f64(waited);
+    }
     Ok(outcome)
 }
 
