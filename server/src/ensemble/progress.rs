@@ -23,6 +23,7 @@ use super::messages::{Message, NoFields};
 use crate::consensus_layer::leadership::Leadership;
 use crate::consensus_layer::timings::RESPONSE_TIMEOUT;
 use crate::consensus_layer::undelivered::{BrokenStreams, Undelivered};
+use crate::peers::PeerError;
 
 /// The round trips that a follower may need to follow a new leader. Both sides connect, perhaps with TLS, and the leader finds
 /// the end of the follower's log, sends entries and commits them.
@@ -175,7 +176,17 @@ impl Consensus {
     pub(crate) async fn first_serving_peer(&self) -> Option<ServingPeer> {
         let begun = Instant::now();
         let message = Message::CanServe(NoFields {});
-        let ask = |server| message.send(&self.peers, server, RESPONSE_TIMEOUT);
+        let send = |server| message.send(&self.peers, server, RESPONSE_TIMEOUT);
+        let ask = |server| async move {
+            match send(server).await {
+                // A connection from before the peer lost power fails at its first use. Without a second request, that peer
+                // would be asked again only after the request to an unreachable one has timed out.
+                Err(PeerError::Lost { .. }) if begun.elapsed() < self.progress.interval => {
+                    send(server).await
+                }
+                response => response,
+            }
+        };
         let mut responses: FuturesUnordered<_> =
             self.raft.view().others().into_iter().map(ask).collect();
         while let Some(response) = responses.next().await {

@@ -51,6 +51,19 @@ fn a_leader_that_cannot_commit_is_replaced_although_one_server_has_a_slow_disk()
 }
 
 #[test]
+fn a_follower_with_a_cut_link_moves_its_clients_although_its_other_peer_has_just_lost_power() {
+    let everywhere = |ms| Delay { ms, server: None };
+    let verdict = run_plan(Plan {
+        seed: 695_688_029_973,
+        servers: 3,
+        sync: everywhere(1),
+        round_trip: everywhere(14),
+        faults: vec![Fault::LeaderLosesPower, Fault::LinkCut],
+    });
+    assert_eq!(verdict.violations, Vec::<String>::new());
+}
+
+#[test]
 fn concurrent_syncs_wait_for_one_round_trip_to_each_server_on_their_path() {
     for round_trip_ms in [20, 200] {
         let latency_ms = (round_trip_ms / 2, round_trip_ms / 2);
