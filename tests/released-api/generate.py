@@ -4,7 +4,8 @@
 Usage: generate.py JSON_DIRECTORY > OUTPUT
 
 JSON_DIRECTORY has the rustdoc JSON of the last release, which `.ci/semver` builds.
-Each line of the output checks one item.
+Each line of the output checks one item. The module `internal` and hidden methods are skipped, because they have no
+stable API: see "Public API" in CONTRIBUTING.md. All other hidden items are checked.
 """
 
 import gc
@@ -14,11 +15,13 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
-from rustdoc import Crate, Json, Printer, Unnameable, identifier, kind_of, named_parameters
+from rustdoc import Crate, Json, Printer, Unnameable, identifier, is_hidden, kind_of, named_parameters
 
 NO_GENERICS: Json = {"params": [], "where_predicates": []}
 # Unstable traits cannot be named, and users cannot rely on `Drop` as a bound.
 IGNORED_TRAITS = {"Drop", "Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
+# Hidden methods have no stable API, except those that were released before that rule.
+STABLE_HIDDEN_METHODS = {"<quorate_client::TlsOptions>::for_rustls"}
 
 
 def scoped(items: str) -> str:
@@ -114,10 +117,10 @@ def check_methods(printer: Printer, block: Json) -> Iterator[str]:
         if member["visibility"] != "public":
             continue
         path = f"<{owner}>::{identifier(member['name'])}"
-        if kind_of(member) == "function":
-            yield check_function(printer, path, member["inner"]["function"], block["generics"])
-        else:
+        if kind_of(member) != "function":
             yield check_constant(printer, path, member["inner"]["assoc_const"], block["generics"])
+        elif not is_hidden(member) or path in STABLE_HIDDEN_METHODS:
+            yield check_function(printer, path, member["inner"]["function"], block["generics"])
 
 
 def check_constant(printer: Printer, path: str, constant: Json, generics: Json = NO_GENERICS) -> str:

@@ -71,6 +71,10 @@ def kind_of(item: Json) -> str:
     return next(iter(item["inner"]))
 
 
+def is_hidden(item: Json) -> bool:
+    return {"other": "#[doc(hidden)]"} in item["attrs"]
+
+
 def identifier(name: str) -> str:
     return f"r#{name}" if name in KEYWORDS else name
 
@@ -85,7 +89,7 @@ def foreign_path(defined: list[str]) -> str:
 
 
 class Crate:
-    """One crate's items, with every path by which other crates can name them."""
+    """One crate's items, with every path by which other crates can name them, except through the module `internal`."""
 
     def __init__(self, file: Path) -> None:
         document = json.loads(file.read_bytes())
@@ -100,9 +104,9 @@ class Crate:
     def _exports(self, module: int, prefix: str, ancestors: set[int]) -> Iterator[tuple[str, int]]:
         for child in self.index[module]["inner"]["module"]["items"]:
             item = self.index[child]
-            if item["visibility"] != "public":
-                continue
             name = item["name"]
+            if item["visibility"] != "public" or (name == "internal" and is_hidden(item)):
+                continue
             if use := item["inner"].get("use"):
                 if use["is_glob"]:
                     yield from self._exports(use["id"], prefix, ancestors)

@@ -4,7 +4,7 @@ The cases are named scenario/NAME, kill/NAME/PART, release/NAME/PART and schedul
 network namespaces, which have only the loopback interface. Requires root, iproute2, nftables, strace and ZooKeeper.
 
   QUORATE_BIN          the server (default: target/debug/quorate)
-  QUORATE_RELEASED     the last release, for the cases release/...
+  QUORATE_RELEASED     a released server, for the cases release/...
   QUORATE_ETCD_TOOLS   a directory with etcd, etcdctl and etcdutl
   QUORATE_PATIENCE_S   the limit of each wait (default: 120)
 """

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from functools import cache
 
 from .lab import Lab, kill, start
 from .processes import CURRENT, RELEASED, note, require, run
@@ -37,6 +38,12 @@ def all_ensemble_ids(servers: Sequence[Server]) -> set[int]:
     return ensemble_ids(servers) | ensemble_ids(servers, "set-aside-*/identity")
 
 
+@cache
+def is_release_affected() -> bool:
+    """Returns false for releases after 0.2.0. If one of those bootstraps two ensembles, no repair may hide that."""
+    return run(RELEASED, "--version").startswith("quorate 0.2.")
+
+
 class Founders:
     """Records the ensembles that the release bootstraps. Create it before the servers first start."""
 
@@ -46,10 +53,12 @@ class Founders:
         self._founded: dict[Server, set[int]] = {it: set() for it in servers}
 
     def have_conflict(self) -> bool:
-        """Returns true if the release has bootstrapped two ensembles, and they have not become one.
+        """Returns true if release 0.2.0 has bootstrapped two ensembles, and they have not become one.
 
         Only servers that are not upgraded yet add evidence of a bootstrap, so call this before each upgrade.
         """
+        if not is_release_affected():
+            return False
         abandoned: set[int] = set()
         for server, founded in self._founded.items():
             # A server logs that it joins before it writes its identity, so the log is read last.
