@@ -4,6 +4,7 @@ use std::io;
 use std::net::TcpListener;
 
 use quorate_tests::ensemble::{Ensemble, copy_folder};
+use quorate_tests::this_test::until;
 
 use super::{all_serve, are_one_ensemble, has, spawn, stop, three_with, write};
 use crate::ensemble::load::Load;
@@ -72,12 +73,15 @@ fn a_second_process_with_the_data_of_one_server_is_turned_away_and_both_are_name
     let status = second.wait_exit(copied).unwrap();
     assert_eq!(status.code(), Some(3), "{}", second.log(copied));
     wait_for_line(&second, copied, &is_said);
-    // By whichever of the others it asked.
-    let logs: String = [1, 2, 3].map(|id| ensemble.log(id)).concat();
-    let mut lines = logs.lines();
-    let line = lines.find(|line| line.contains("a server was refused"));
-    let line = line.unwrap_or_default();
-    assert!(is_said.iter().all(|part| line.contains(part)), "{logs}");
+    // By whichever of the others it asked. Its log is written by a thread of its own, so the line may come later.
+    let line = until(|| {
+        let logs: String = [1, 2, 3].map(|id| ensemble.log(id)).concat();
+        let mut lines = logs.lines();
+        let line = lines.find(|line| line.contains("a server was refused"));
+        line.map(str::to_owned)
+            .ok_or_else(|| format!("no refusal in {logs}"))
+    });
+    assert!(is_said.iter().all(|part| line.contains(part)), "{line}");
     load.writes(50);
     ensemble.wait_until_all_serve().unwrap();
     load.end();
