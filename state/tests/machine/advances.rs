@@ -234,7 +234,7 @@ fn the_stored_marker_still_matches_an_imported_acl() {
 fn the_fifth_version_of_a_command_stays_as_it_is() {
     let (mut scene, numbers) = (Scene::new(), Numbers::new(451, 2, 9));
     let command = scene.propose(created_with("/q", Perms::ALL, numbers), true);
-    let stored = include_bytes!("formats/command-5.bin");
+    let stored = include_bytes!("../formats/command-5.bin");
     assert_eq!(
         (stored[0], command.encode(0).unwrap()),
         (5, stored[..].into())
@@ -251,7 +251,7 @@ fn the_sender_follows_a_command_without_changing_it() {
     });
     let command = command(1, Action::Kv(kv::Command::of_server(Request::Op(delete))));
     let sender = (IpAddr::from([192, 0, 2, 7]), 17);
-    let stored = include_bytes!("formats/command-2-sender.bin");
+    let stored = include_bytes!("../formats/command-2-sender.bin");
     assert_eq!(command.encode_from(0, Some(sender)).unwrap(), &stored[..]);
     let plain = command.encode(0).unwrap();
     assert!(stored.starts_with(&plain));

@@ -87,13 +87,13 @@ fn the_third_versions_of_command_and_snapshot_stay_as_they_are() {
     assert!(state.stat("/a/b").is_some());
     let mut snapshot = Vec::new();
     state.view().write(&mut snapshot).unwrap();
-    let stored = include_bytes!("formats/command-3.bin");
+    let stored = include_bytes!("../formats/command-3.bin");
     assert_eq!(
         (stored[0], Command::decode(stored).unwrap()),
         (3, command.clone())
     );
     assert_eq!(command.encode(0).unwrap(), &stored[..]);
-    let stored = include_bytes!("formats/snapshot-3.bin");
+    let stored = include_bytes!("../formats/snapshot-3.bin");
     assert_eq!(
         State::load(&mut &stored[..]).unwrap().digest(),
         state.digest()

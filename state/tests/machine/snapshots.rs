@@ -253,7 +253,7 @@ fn a_failed_multi_leaves_no_trace() {
 /// the format needs a new version.
 #[test]
 fn version_1_is_read_and_gives_the_digest_it_always_had() {
-    let stored = include_bytes!("formats/snapshot-1.bin");
+    let stored = include_bytes!("../formats/snapshot-1.bin");
     let loaded = load(stored).expect("it loads");
     let state = rich_state();
     assert_eq!(loaded.digest(), state.digest());

@@ -1,0 +1,8 @@
+//! Tests of the state machine from outside its crate. They share one binary, so that they compile once and run concurrently.
+
+mod advances;
+mod extensions;
+mod partial;
+mod quotas;
+mod released_commands;
+mod snapshots;
