@@ -222,20 +222,15 @@ fn a_server_takes_huge_pages_once_it_has_grown() {
     let huge = huge.and_then(|kib| kib.split_whitespace().next()?.parse::<u32>().ok());
     // The allocator has begun before we could say so.
     assert!(huge <= Some(4096), "{memory}");
-    let large = folder.path().join("large");
-    fs::write(&large, vec![b'd'; 900_000]).expect("a file");
-    let address = format!("127.0.0.1:{port}");
-    for number in 0..310 {
-        let path = format!("/{number}");
-        let done = quorate(&[
-            "create",
-            &path,
-            "--file",
-            text(&large),
-            "--server",
-            &address,
-        ]);
-        assert!(done.status.success(), "{done:?}");
-    }
+    let large = vec![b'd'; 900_000];
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    runtime.block_on(async {
+        let client = quorate_client::Client::connect(&format!("127.0.0.1:{port}")).await;
+        let client = client.expect("the server accepts a session");
+        for number in 0..310 {
+            let created = client.create(&format!("/{number}"), &large).await;
+            created.expect("the server stores the znode");
+        }
+    });
     until("huge pages", || takes(&process, "1"));
 }

@@ -592,10 +592,27 @@ async fn play(
 fn exit_code_0_means_equal_to_an_independent_copy_and_any_other_names_each_difference() {
     let number = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let (first, rounds) = (number("QUORATE_SEED", 1), number("QUORATE_ROUNDS", 40));
+    // Each round has its own server. On one thread, this test would outlast all others of its binary.
+    let threads = [
+        ("first half", first..first + rounds / 2),
+        ("second half", first + rounds / 2..first + rounds),
+    ]
+    .map(|(name, seeds)| {
+        let thread = std::thread::Builder::new().name(name.to_owned());
+        thread.spawn(move || play_seeds(name, seeds)).unwrap()
+    });
+    let results = threads.map(std::thread::JoinHandle::join);
+    let seen: BTreeSet<_> = results.into_iter().flat_map(Result::unwrap).collect();
+    // Each disturbance, an ambiguous time, and both ends.
+    assert!(rounds < 40 || seen.len() == 8, "only {seen:?} happened");
+}
+
+/// Plays one round for each seed, and returns the situations that occurred.
+fn play_seeds(thread: &str, seeds: std::ops::Range<u64>) -> BTreeSet<&'static str> {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut seen = BTreeSet::new();
-    for seed in first..first + rounds {
-        println!("QUORATE_SEED={seed}");
+    for seed in seeds {
+        println!("{thread}: QUORATE_SEED={seed}");
         let mut random = StdRng::seed_from_u64(seed);
         let kind = (random.random_bool(0.35), random.random_bool(0.7));
         let round = play(random, kind, async |round, clock| {
@@ -604,8 +621,7 @@ fn exit_code_0_means_equal_to_an_independent_copy_and_any_other_names_each_diffe
         let round = async { tokio::time::timeout(Duration::from_secs(300), round).await };
         runtime.block_on(round).unwrap();
     }
-    // Each disturbance, an ambiguous time, and both ends.
-    assert!(rounds < 40 || seen.len() == 8, "only {seen:?} happened");
+    seen
 }
 
 /// Writes a value of the largest size, replaces it, and deletes it. Returns the first value and the flag for its moment.
