@@ -1,6 +1,6 @@
 //! The `quorate` binary: arguments in, an exit code out.
 //!
-//! This file is the one place that knows exit codes ([`Exit`]) and prints errors: one line on
+//! This file is the one place that knows exit codes (`Exit`) and prints errors: one line on
 //! standard error, `quorate: what is wrong: what to do`. A user's mistake never shows a backtrace.
 //! Standard output is for what was asked for, help and version; log lines go to standard error.
 
