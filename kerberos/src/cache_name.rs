@@ -4,6 +4,7 @@ use std::env;
 use std::path::PathBuf;
 
 use crate::krb5_conf::Krb5Conf;
+use crate::platform;
 
 /// Returns `KRB5CCNAME`, or else `default_ccache_name`. As in MIT Kerberos, only the latter has parameters.
 pub(crate) fn default_cache(conf: &Krb5Conf) -> PathBuf {
@@ -27,10 +28,8 @@ fn expand(name: &str, value_of: impl Fn(&str) -> Option<String>) -> String {
 
 fn value_of(parameter: &str) -> Option<String> {
     match parameter {
-        #[cfg(unix)]
-        "uid" | "USERID" => Some(rustix::process::getuid().as_raw().to_string()),
-        #[cfg(unix)]
-        "euid" => Some(rustix::process::geteuid().as_raw().to_string()),
+        "uid" | "USERID" => Some(platform::user_id()?.to_string()),
+        "euid" => Some(platform::effective_user_id()?.to_string()),
         "username" => {
             let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
             // Accounts from a directory service are not in the file.

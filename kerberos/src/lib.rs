@@ -26,6 +26,7 @@ mod keytab;
 mod krb5_conf;
 mod messages;
 mod names;
+mod platform;
 mod principal;
 mod replay;
 #[cfg(test)]

@@ -7,6 +7,9 @@ pub(crate) use self::apple::*;
 #[cfg(not(target_vendor = "apple"))]
 pub(crate) use self::linux::*;
 
+/// Whether a listener on a wildcard address takes its port on all addresses of both families.
+pub(crate) const WILDCARD_IS_EXCLUSIVE: bool = cfg!(target_os = "linux");
+
 /// Logs a warning for each protection that this platform lacks, once per process.
 pub(crate) fn report_limitations() {
     static REPORTED: std::sync::Once = std::sync::Once::new();

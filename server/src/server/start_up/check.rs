@@ -13,6 +13,7 @@ use crate::config::{ListenAddress, PeerAddress, Settings};
 use crate::security::tls::ServerTls;
 use crate::storage::StorageError;
 use crate::system::network::unix::PEER_PREFIX;
+use crate::system::platform::WILDCARD_IS_EXCLUSIVE;
 
 /// Checks that the certificates load, that the addresses can be bound together, and that the directories are writable.
 pub(crate) fn check(config: &Settings) -> Result<(), StartError> {
@@ -68,8 +69,7 @@ pub(crate) fn check(config: &Settings) -> Result<(), StartError> {
 
 /// `taken` are the other addresses of this server.
 fn check_address(address: SocketAddr, taken: &[SocketAddr]) -> io::Result<()> {
-    // On Linux, a wildcard takes its port on the addresses of both families.
-    let covers = |it: &SocketAddr| cfg!(target_os = "linux") && it.ip().is_unspecified();
+    let covers = |it: &SocketAddr| WILDCARD_IS_EXCLUSIVE && it.ip().is_unspecified();
     let overlaps = |other: &&SocketAddr| {
         other.port() == address.port() && (**other == address || covers(other) || covers(&address))
     };
