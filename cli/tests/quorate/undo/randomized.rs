@@ -612,7 +612,7 @@ fn play_seeds(thread: &str, seeds: std::ops::Range<u64>) -> BTreeSet<&'static st
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut seen = BTreeSet::new();
     for seed in seeds {
-        println!("{thread}: QUORATE_SEED={seed}");
+        eprintln!("{thread}: QUORATE_SEED={seed}");
         let mut random = StdRng::seed_from_u64(seed);
         let kind = (random.random_bool(0.35), random.random_bool(0.7));
         let round = play(random, kind, async |round, clock| {
