@@ -37,6 +37,8 @@ const ANSWER_BYTES_MAX: u64 = 1 << 16;
 
 /// The name of the original.
 pub(crate) const SCRIPT: &str = "zkServer.sh";
+/// The program name in the command line of a server that `start` has launched.
+const SERVER_NAME: &str = "quorate";
 
 /// Start, stop or query a server like ZooKeeper's zkServer.sh
 #[derive(clap::Args)]
@@ -194,8 +196,10 @@ impl Place {
         };
         let program = env::current_exe().or_fail(Exit::Other)?;
         let open = || OpenOptions::new().append(true).create(true).open(output);
-        let mut process = Process::new(program);
+        let mut process = Process::new(&program);
         process
+            // The file may have any name, such as `quorate-0.3.1`, but `running` must recognize the process.
+            .arg0(program.with_file_name(SERVER_NAME))
             .args(self.arguments())
             .stdin(Stdio::null())
             .stdout(open().map_err(fail)?)
@@ -348,7 +352,7 @@ fn running(pid_file: &Path) -> Option<Pid> {
     let command = crate::platform::command_line(pid)?;
     let command = String::from_utf8_lossy(&command);
     let program = Path::new(command.split('\0').next()?).file_name()?;
-    let is_server = program == "quorate"
+    let is_server = program == SERVER_NAME
         || program == SCRIPT
         // Apache ZooKeeper, before the first start of this one.
         || command.contains("QuorumPeerMain");

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
 use quorate_ports::reserve_port;
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::run::{assert_names, quorate, said, text, until};
@@ -92,6 +93,29 @@ fn a_server_is_started_looked_at_and_stopped_as_by_zookeepers_script() {
     );
     assert!(!pid_file.exists());
     assert!(said(&installed.run(&["stop"]), 0).contains("no zookeeper to stop"));
+}
+
+#[test]
+fn stop_ends_a_server_whose_binary_has_another_name() {
+    // A hard link needs the binary's file system.
+    let directory = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
+    for name in ["quorate-1.2.3", "zkServer.sh", "etcd"] {
+        let binary = directory.path().join(name);
+        fs::hard_link(env!("CARGO_BIN_EXE_quorate"), &binary).expect("a hard link");
+        let installed = Installed::new();
+        fs::remove_file(installed.path("zkServer.sh")).expect("the link exists");
+        symlink(&binary, installed.path("zkServer.sh")).expect("a link");
+        said(&installed.run(&["start"]), 0);
+        let pid = fs::read_to_string(installed.path("data/zookeeper_server.pid"));
+        let pid = pid.ok().and_then(|pid| Pid::from_raw(pid.parse().ok()?));
+        until("it serves", || installed.run(&["status"]).status.success());
+
+        said(&installed.run(&["stop"]), 0);
+        if installed.run(&["status"]).status.success() {
+            kill_process(pid.expect("a pid file"), Signal::KILL).expect("the server is running");
+            panic!("{name} still serves after stop");
+        }
+    }
 }
 
 /// After a power cut the file is still there, and its number may be anybody's.
