@@ -88,6 +88,25 @@ mod ci_tier {
 
     #[test]
     #[ignore = "CI tier: needs git and bash"]
+    fn a_failure_revokes_a_pass_in_the_other_progress_file() {
+        for (passed, failed) in [("", "--record"), ("--record", "")] {
+            let repository = Repository::new();
+            repository.check(&format!(".ci/full {passed} a b"), 0, "a b");
+            repository.check(&format!("FAILING=a .ci/full {failed} a"), 1, "a");
+            repository.check(&format!("FAILING=a .ci/full {passed} a b"), 1, "a");
+        }
+    }
+
+    #[test]
+    #[ignore = "CI tier: needs git and bash"]
+    fn several_names_in_one_argument_are_rejected() {
+        let repository = Repository::new();
+        repository.check(".ci/full a", 0, "a");
+        repository.check(".ci/full 'a\nb'", 2, "");
+    }
+
+    #[test]
+    #[ignore = "CI tier: needs git and bash"]
     fn any_change_of_the_sources_repeats_a_suite() {
         let repository = Repository::new();
         repository.check(
