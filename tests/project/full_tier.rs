@@ -99,6 +99,14 @@ mod ci_tier {
 
     #[test]
     #[ignore = "CI tier: needs git and bash"]
+    fn both_spellings_of_a_suite_share_one_result() {
+        let repository = Repository::new();
+        repository.check(".ci/full a_b", 0, "a-b");
+        repository.check(".ci/full a-b", 0, "");
+    }
+
+    #[test]
+    #[ignore = "CI tier: needs git and bash"]
     fn several_names_in_one_argument_are_rejected() {
         let repository = Repository::new();
         repository.check(".ci/full a", 0, "a");
