@@ -27,7 +27,7 @@ macro_rules! say {
         crate::print::error(format!($($words)+))
     };
     (std: $($words:tt)+) => {{
-        // Whoever does not read it is no reason to fail.
+        // A failed write, such as to a closed pipe, does not fail the command.
         let _ = writeln!(std::io::stdout(), $($words)+);
     }};
     ($out:ident: $($words:tt)+) => {
@@ -148,7 +148,7 @@ impl Failure {
         }
     }
 
-    /// Whoever read the output has gone away, and has seen enough: the command ends, and nothing is wrong.
+    /// The reader closed standard output (a broken pipe), so the command exits with code 0.
     fn no_reader() -> Self {
         Self::new(Exit::Graceful, "")
     }
@@ -314,7 +314,7 @@ fn answer_or_refuse(verb: &str, error: &clap::Error) -> Result<Exit, Failure> {
     let exit = match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => Exit::Graceful,
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => Exit::Usage,
-        // Whoever runs a command by these would take 2 for the command's own code.
+        // A caller would mistake exit code 2 for the exit code of the wrapped command.
         _ if matches!(verb, "lock" | "elect") => {
             return Err(Failure::new(Exit::Command(125), one_line(verb, error)));
         }
