@@ -41,6 +41,7 @@ mod work;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::command::{Action, Command, CommandDecoder, ImportCompaction};
+    pub use crate::footprint::LEASE_MEMORY_BYTES;
     pub use crate::partial::{OutOfScope, PartialState, Scope};
 }
 

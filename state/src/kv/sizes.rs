@@ -4,7 +4,7 @@
 
 use super::versions::{TOMBSTONE_BYTES, VERSION_BYTES};
 use super::{LEASE_BYTES, Store};
-use crate::footprint::Footprint;
+use crate::footprint::{Footprint, LEASE_MEMORY_BYTES};
 
 /// The least that etcd stores for a version beside its key and value: an element of a bbolt page (16), the revision and a
 /// deletion mark (18), and the key's field header (2).
@@ -30,9 +30,10 @@ impl Store {
     }
 
     pub(crate) fn footprint(&self) -> Footprint {
-        let key_lists = self.lease_keys.len() as u64 * KEY_LIST_BYTES;
+        let leases = self.leases.len() as u64 * LEASE_MEMORY_BYTES;
+        let key_lists = self.lease_keys.len() as u64 * KEY_LIST_BYTES + self.leased_bytes;
         Footprint {
-            stored_bytes: self.bytes() + key_lists + self.leased_bytes + self.auth_bytes,
+            stored_bytes: self.versions.bytes() + leases + key_lists + self.auth_bytes,
             deletion_bytes: self.key_count() * TOMBSTONE_BYTES + 2 * self.auth_bytes,
         }
     }

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use quorate_etcd_files::{Census, is_data_dir};
+use quorate_state::internal::LEASE_MEMORY_BYTES;
 
 const VERSION_BYTES: u64 = 128;
-const LEASE_BYTES: u64 = 128;
 /// What a lease's list of keys takes: for its first key, and for each key.
 const KEY_LIST_BYTES: u64 = 384;
 const LEASED_KEY_BYTES: u64 = 100;
@@ -39,7 +39,7 @@ pub(super) fn describe(data_dir: &Path) -> String {
 fn stored_bytes(census: Census) -> u64 {
     census.data_bytes
         + census.versions * VERSION_BYTES
-        + census.leases * LEASE_BYTES
+        + census.leases * LEASE_MEMORY_BYTES
         + census.leases.min(census.leased_versions) * KEY_LIST_BYTES
         + census.leased_versions * LEASED_KEY_BYTES
 }

@@ -3,6 +3,7 @@
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::{Id, SessionId};
+use quorate_state::internal::LEASE_MEMORY_BYTES;
 use quorate_state::kv::{AuthChange, Import, Request, Step};
 use quorate_state::{State, Write};
 
@@ -19,11 +20,11 @@ pub(crate) fn of_kv_request(request: &Request) -> u64 {
     // With the two copies that `Footprint::deletion_bytes` keeps free.
     let of_auth = |bytes: usize| 3 * (OPERATION_BYTES + bytes as u64);
     match request {
-        Request::Grant { .. } => OPERATION_BYTES,
+        Request::Grant { .. } => LEASE_MEMORY_BYTES,
         Request::Import(Import {
             step: Step::Leases(leases),
             ..
-        }) => leases.len() as u64 * OPERATION_BYTES,
+        }) => leases.len() as u64 * LEASE_MEMORY_BYTES,
         Request::Auth(
             AddUser { user: name, .. } | AddRole { role: name } | GrantRole { role: name, .. },
         ) => of_auth(name.len()),
