@@ -1,5 +1,7 @@
 //! Compares what a server counts for each kind of object with the resident memory that many of them take.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
 use quorate_protocol::{AclEntry, Perms};
 use quorate_tests::client::{EPHEMERAL, PERSISTENT, create, create_record, exists};
 use quorate_tests::this_test::{say, until};
@@ -22,15 +24,40 @@ fn scene() -> Scene {
     ))
 }
 
+/// The server's anonymous resident memory, without the stacks of its threads.
+///
+/// An idle thread of the blocking pool exits after ten seconds, which releases up to 700 KiB of stack in a debug build.
+/// Whether that happens between two readings depends on the speed of the machine.
+fn heap_bytes(scene: &Scene) -> usize {
+    const GUARD_KIB_MAX: usize = 64;
+    let path = format!("/proc/{}/smaps", scene.ensemble.pid(1).unwrap());
+    let smaps = std::fs::read_to_string(path).unwrap();
+    let (mut total_kib, mut size_kib, mut follows_guard) = (0, 0, false);
+    for line in smaps.lines() {
+        let (field, value) = line.split_once(' ').unwrap();
+        let kib = || {
+            value
+                .trim_matches([' ', 'k', 'B'])
+                .parse::<usize>()
+                .unwrap()
+        };
+        match field {
+            "Size:" => size_kib = kib(),
+            "Anonymous:" if !follows_guard => total_kib += kib(),
+            // The last field of a mapping. Each stack follows a small mapping that cannot be read.
+            "VmFlags:" => follows_guard = size_kib <= GUARD_KIB_MAX && !value.contains("rd"),
+            _ => {}
+        }
+    }
+    total_kib << 10
+}
+
 /// `make` returns the bytes that are charged for its objects, apart from `quorate_stored_bytes`.
 fn assert_charged(scene: &Scene, make: impl FnOnce() -> usize) {
-    let (stored, used) = (
-        scene.metric("quorate_stored_bytes"),
-        scene.memory("RssAnon"),
-    );
+    let (stored, used) = (scene.metric("quorate_stored_bytes"), heap_bytes(scene));
     let charged = make() + scene.metric("quorate_stored_bytes") - stored;
     // Buffers are released a moment after their last use.
-    let measured = until(|| match scene.memory("RssAnon").saturating_sub(used) {
+    let measured = until(|| match heap_bytes(scene).saturating_sub(used) {
         measured if measured <= charged * 5 / 4 => Ok(measured),
         measured => Err(format!(
             "{measured} bytes are used, but only {charged} are charged"
@@ -174,12 +201,12 @@ fn keys_of_one_lease() {
     assert_stored(&scene, 30_000, |numbers| scene.put_all(numbers, leased));
 }
 
-fn grant_all(scene: &Scene, numbers: Range<usize>) {
+fn grant_all(scene: &Scene, numbers: Range<usize>, id_of: fn(usize) -> i64) {
     scene.runtime.block_on(async {
         for first in numbers.clone().step_by(100) {
             let mut calls = tokio::task::JoinSet::new();
             for number in first..numbers.end.min(first + 100) {
-                let (client, id) = (scene.client.clone(), lease_of(number));
+                let (client, id) = (scene.client.clone(), id_of(number));
                 let request = LeaseGrantRequest {
                     ttl: LEASE_SECONDS,
                     id,
@@ -193,22 +220,33 @@ fn grant_all(scene: &Scene, numbers: Range<usize>) {
     });
 }
 
-/// Scattered, as the IDs that a server picks.
+/// Pseudorandom, like the IDs that a server picks. Evenly spaced IDs would split all nodes of a B-tree at the same time.
 fn lease_of(number: usize) -> i64 {
-    ((number as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 1).cast_signed()
+    (BuildHasherDefault::<DefaultHasher>::new().hash_one(number) >> 1).cast_signed()
 }
 
 #[test]
 fn leases() {
     let scene = scene();
-    assert_stored(&scene, 40_000, |numbers| grant_all(&scene, numbers));
+    assert_stored(&scene, 40_000, |numbers| {
+        grant_all(&scene, numbers, lease_of)
+    });
+}
+
+/// Ascending IDs, which etcd assigns, leave the nodes of a B-tree half empty.
+#[test]
+fn leases_with_ascending_ids() {
+    let scene = scene();
+    assert_stored(&scene, 40_000, |numbers| {
+        grant_all(&scene, numbers, |n| i64::try_from(n + 1).unwrap());
+    });
 }
 
 #[test]
 fn keys_with_leases_of_their_own() {
     let scene = scene();
     assert_stored(&scene, 12_000, |numbers| {
-        grant_all(&scene, numbers.clone());
+        grant_all(&scene, numbers.clone(), lease_of);
         scene.put_all(numbers, |n| PutRequest {
             lease: lease_of(n),
             ..put(n, 24, 13)
