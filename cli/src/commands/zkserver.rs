@@ -212,9 +212,18 @@ impl Place {
     }
 
     fn stop(&self) -> Result<Exit, Failure> {
-        let pid_file = pid_file(&self.config()?);
+        let config = self.config()?;
+        let pid_file = pid_file(&config);
         print("Stopping zookeeper ... ");
         let Some(pid) = running(&pid_file) else {
+            // It gets no signal, because both files may have been written in another PID namespace.
+            if let Some(pid) = read_pid(&pid_file).filter(|pid| has_locked(*pid, &config.data_dir))
+            {
+                say!(std: "FAILED TO STOP");
+                let directory = config.data_dir.display();
+                bail!(Other: "process {pid} still uses {directory}, but its program is not named {SERVER_NAME}: \
+                    check that it is the server, and run `kill {pid}`");
+            }
             match pid_file.exists() {
                 true => say!(std: "no zookeeper to stop: the process has already exited"),
                 false => {
@@ -346,9 +355,23 @@ fn pid_file(config: &Config) -> PathBuf {
     named.unwrap_or_else(|| config.data_dir.join("zookeeper_server.pid"))
 }
 
+fn read_pid(file: &Path) -> Option<i32> {
+    fs::read_to_string(file).ok()?.trim().parse().ok()
+}
+
+/// Returns true if this process holds the lock of the data directory, and is not exiting.
+fn has_locked(pid: i32, data_dir: &Path) -> bool {
+    let path = data_dir.join("lock");
+    let is_locked =
+        |file: fs::File| matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock));
+    read_pid(&path) == Some(pid)
+        && crate::platform::command_line(pid).is_some_and(|command| !command.is_empty())
+        && fs::File::open(&path).is_ok_and(is_locked)
+}
+
 /// The server that a pid file names. Another process may have got the number since.
 fn running(pid_file: &Path) -> Option<Pid> {
-    let pid = fs::read_to_string(pid_file).ok()?.trim().parse().ok()?;
+    let pid = read_pid(pid_file)?;
     let command = crate::platform::command_line(pid)?;
     let command = String::from_utf8_lossy(&command);
     let program = Path::new(command.split('\0').next()?).file_name()?;

@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::symlink;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
@@ -116,6 +117,37 @@ fn stop_ends_a_server_whose_binary_has_another_name() {
             panic!("{name} still serves after stop");
         }
     }
+}
+
+#[test]
+fn stop_fails_and_keeps_the_pid_file_of_a_running_server_that_it_does_not_recognize() {
+    let installed = Installed::new();
+    let mut server = Command::new(env!("CARGO_BIN_EXE_quorate"))
+        .arg0("quorate-1.2.3")
+        .args(["serve", text(&installed.path("zoo.cfg"))])
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .expect("the server starts");
+    until("it serves", || installed.run(&["status"]).status.success());
+    let (pid, pid_file) = (
+        server.id().to_string(),
+        installed.path("data/zookeeper_server.pid"),
+    );
+    fs::write(&pid_file, &pid).expect("a file");
+
+    let stopped = installed.run(&["stop"]);
+    server.kill().expect("the server is running");
+    server.wait().expect("the server exits");
+    assert!(said(&stopped, 1).contains(&pid));
+    assert!(pid_file.exists());
+
+    // After a reboot, both files can name an unrelated process.
+    for file in [&pid_file, &installed.path("data/lock")] {
+        fs::write(file, std::process::id().to_string()).expect("a file");
+    }
+    said(&installed.run(&["stop"]), 0);
+    assert!(!pid_file.exists());
 }
 
 /// After a power cut the file is still there, and its number may be anybody's.
