@@ -24,6 +24,8 @@ pub struct Census {
     pub data_bytes: u64,
     /// The versions that have a lease.
     pub leased_versions: u64,
+    /// The size of the keys of those versions.
+    pub leased_key_bytes: u64,
     pub leases: u64,
 }
 
@@ -47,7 +49,10 @@ impl Census {
             let stored = KeyValue::decode(value).map_err(|error| bolt.damaged(error))?;
             census.versions += 1;
             census.data_bytes += (stored.key.len() + stored.value.len()) as u64;
-            census.leased_versions += u64::from(stored.lease != 0);
+            if stored.lease != 0 {
+                census.leased_versions += 1;
+                census.leased_key_bytes += stored.key.len() as u64;
+            }
             Ok(())
         })?;
         bolt.for_each(LEASES, |_, _| {

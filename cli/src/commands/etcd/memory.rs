@@ -6,9 +6,9 @@ use quorate_etcd_files::{Census, is_data_dir};
 use quorate_state::internal::LEASE_MEMORY_BYTES;
 
 const VERSION_BYTES: u64 = 128;
-/// What a lease's list of keys takes: for its first key, and for each key.
+/// What a lease's list of keys takes: for its first key, and for each key in addition to a copy of it.
 const KEY_LIST_BYTES: u64 = 384;
-const LEASED_KEY_BYTES: u64 = 100;
+const LEASED_KEY_BYTES: u64 = 72;
 const BASE_MIB: u64 = 200;
 
 /// Returns a line for the operator.
@@ -42,4 +42,5 @@ fn stored_bytes(census: Census) -> u64 {
         + census.leases * LEASE_MEMORY_BYTES
         + census.leases.min(census.leased_versions) * KEY_LIST_BYTES
         + census.leased_versions * LEASED_KEY_BYTES
+        + census.leased_key_bytes
 }
