@@ -26,6 +26,8 @@ const RESPONSES_BYTES: u64 = 32 << 20;
 const WARNING_PERCENT: u64 = 80;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+/// Below this `ulimit -d`, the address space that the allocator maps and never uses can exceed the reserve.
+const DATA_LIMIT_MIB_MIN: u64 = 256;
 
 /// All sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,6 +134,12 @@ pub(crate) async fn watch(server: Arc<Node>) {
         tracing::warn!(
             "etcd.quotaBytes allows more keys than fit the {data_mib} MiB that the memory limit leaves for data: lower it, \
              or add memory"
+        );
+    }
+    if process::data_space_bytes().is_some_and(|(_, limit)| limit >> 20 < DATA_LIMIT_MIB_MIN) {
+        tracing::warn!(
+            "`ulimit -d` is so low that the server may abort before it rejects writes: raise it to at least \
+             {DATA_LIMIT_MIB_MIN} MiB, or limit memory with a cgroup instead"
         );
     }
     tokio::join!(backstop::measure(&server), warn_of_shortage(&server));

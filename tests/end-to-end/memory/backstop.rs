@@ -16,8 +16,12 @@ const LIMIT_BYTES: usize = 256 * MIB;
 const REFUSED: i32 = -125;
 
 /// Limits server 1 only.
-fn limited(mut ensemble: Ensemble) -> Ensemble {
-    let script = format!("ulimit -d {}; exec \"$@\"", LIMIT_BYTES >> 10);
+fn limited(ensemble: Ensemble) -> Ensemble {
+    limited_to(LIMIT_BYTES, ensemble)
+}
+
+fn limited_to(bytes: usize, mut ensemble: Ensemble) -> Ensemble {
+    let script = format!("ulimit -d {}; exec \"$@\"", bytes >> 10);
     ensemble.launch(1).wrapper = ["sh", "-c", &script, "sh"].map(str::to_owned).into();
     ensemble
 }
@@ -46,6 +50,15 @@ fn until_accepted(mut code: impl FnMut() -> i32) {
 }
 
 #[test]
+fn a_server_warns_of_a_limit_that_is_too_low_for_the_backstop() {
+    let ensemble = started(limited_to(LIMIT_BYTES - MIB, servers(1)));
+    until(|| {
+        let log = ensemble.log(1);
+        log.contains("ulimit -d").then_some(()).ok_or(log)
+    });
+}
+
+#[test]
 fn growth_is_refused_near_the_limit_while_sessions_reads_and_releases_continue() {
     const DATA_BYTES: usize = 300_000;
     let scene = Scene::new(limited(servers(1)));
@@ -62,6 +75,7 @@ fn growth_is_refused_near_the_limit_while_sessions_reads_and_releases_continue()
     let code = first_refusal(100, |n| scene.write(PUT, &put(n, 8, MIB)));
     assert_eq!(code, Code::ResourceExhausted);
     assert!(scene.metric("quorate_memory_rejected_total") >= 2);
+    assert!(!scene.ensemble.log(1).contains("ulimit -d"));
 
     let release = vec![
         MultiOp::Delete(delete_record("/lock/holder", -1)),
