@@ -185,7 +185,8 @@ fn small_keys() {
 #[test]
 fn large_keys() {
     let scene = scene();
-    assert_stored(&scene, 8_000, |numbers| {
+    // With large requests, readings vary by about 2 MB. The data must be large enough to make that negligible.
+    assert_stored(&scene, 24_000, |numbers| {
         scene.put_all(numbers, |n| put(n, 24, 1_000 + n % 3_000));
     });
 }
@@ -220,7 +221,7 @@ fn grant_all(scene: &Scene, numbers: Range<usize>, id_of: fn(usize) -> i64) {
     });
 }
 
-/// Pseudorandom, like the IDs that a server picks. Evenly spaced IDs would split all nodes of a B-tree at the same time.
+/// Pseudorandom, like the IDs that a server picks.
 fn lease_of(number: usize) -> i64 {
     (BuildHasherDefault::<DefaultHasher>::new().hash_one(number) >> 1).cast_signed()
 }
