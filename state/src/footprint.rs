@@ -12,8 +12,8 @@ const SESSION_BYTES: u64 = 80;
 
 /// The memory of a lease without keys: its entry in the store, and the server's timer and expiry queue entry for it.
 ///
-/// All three are in B-trees, so a lease takes about 165 bytes with random IDs and 195 with ascending IDs. The quota counts
-/// less, and cannot change, because replicas must agree on it.
+/// All three are in B-trees, so a lease takes about 165 bytes with random IDs and 195 with ascending IDs. The quota's
+/// charge per lease is lower, and cannot change, because replicas must agree on it.
 pub const LEASE_MEMORY_BYTES: u64 = 184;
 
 /// An estimate of memory, in bytes.
