@@ -152,8 +152,10 @@ impl Place {
         let pid_file = pid_file(&config);
         refuse_as_root(&config)?;
         print("Starting zookeeper ... ");
-        if let Some(pid) = running(&pid_file) {
-            say!(std: "already running as process {}.", pid.as_raw_nonzero());
+        let recognized =
+            running(&pid_file, self.zoo_cfg.as_deref()).map(|pid| pid.as_raw_nonzero().get());
+        if let Some(pid) = recognized.or_else(|| lock_holder(&pid_file, &config.data_dir)) {
+            say!(std: "already running as process {pid}.");
             return Ok(Exit::Other);
         }
         let output = output_file()?;
@@ -215,10 +217,8 @@ impl Place {
         let config = self.config()?;
         let pid_file = pid_file(&config);
         print("Stopping zookeeper ... ");
-        let Some(pid) = running(&pid_file) else {
-            // It gets no signal, because both files may have been written in another PID namespace.
-            if let Some(pid) = read_pid(&pid_file).filter(|pid| has_locked(*pid, &config.data_dir))
-            {
+        let Some(pid) = running(&pid_file, self.zoo_cfg.as_deref()) else {
+            if let Some(pid) = lock_holder(&pid_file, &config.data_dir) {
                 say!(std: "FAILED TO STOP");
                 let directory = config.data_dir.display();
                 bail!(Other: "process {pid} still uses {directory}, but its program is not named {SERVER_NAME}: \
@@ -236,7 +236,7 @@ impl Place {
         kill_process(pid, Signal::TERM)
             .map_err(|error| failure!(Other: "process {pid:?}: {error}"))?;
         let asked = Instant::now();
-        while running(&pid_file).is_some() {
+        while running(&pid_file, self.zoo_cfg.as_deref()).is_some() {
             if asked.elapsed() > STOP_LIMIT {
                 say!(std: "STILL STOPPING");
                 return Ok(Exit::Other);
@@ -359,26 +359,33 @@ fn read_pid(file: &Path) -> Option<i32> {
     fs::read_to_string(file).ok()?.trim().parse().ok()
 }
 
-/// Returns true if this process holds the lock of the data directory, and is not exiting.
-fn has_locked(pid: i32, data_dir: &Path) -> bool {
-    let path = data_dir.join("lock");
-    let is_locked =
-        |file: fs::File| matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock));
-    read_pid(&path) == Some(pid)
-        && crate::platform::command_line(pid).is_some_and(|command| !command.is_empty())
-        && fs::File::open(&path).is_ok_and(is_locked)
+/// Returns the ID in `pid_file` if that process holds the lock of the data directory, and is not exiting.
+///
+/// It is not safe to signal: the PID file and the lock file may both have been written in another PID namespace.
+fn lock_holder(pid_file: &Path, data_dir: &Path) -> Option<i32> {
+    let (pid, path) = (read_pid(pid_file)?, data_dir.join("lock"));
+    if read_pid(&path)? != pid || crate::platform::command_line(pid)?.is_empty() {
+        return None;
+    }
+    let locked = fs::File::open(&path).ok()?.try_lock_shared();
+    matches!(locked, Err(fs::TryLockError::WouldBlock)).then_some(pid)
 }
 
 /// The server that a pid file names. Another process may have got the number since.
-fn running(pid_file: &Path) -> Option<Pid> {
+fn running(pid_file: &Path, zoo_cfg: Option<&Path>) -> Option<Pid> {
     let pid = read_pid(pid_file)?;
     let command = crate::platform::command_line(pid)?;
     let command = String::from_utf8_lossy(&command);
     let program = Path::new(command.split('\0').next()?).file_name()?;
-    let is_server = program == SERVER_NAME
+    let mut arguments = command.split('\0').skip(1);
+    let serves_zoo_cfg = matches!(arguments.next(), Some("serve" | "container"))
+        && arguments.any(|argument| Some(Path::new(argument)) == zoo_cfg);
+    let is_server = serves_zoo_cfg
+        || program == SERVER_NAME
         || program == SCRIPT
         // Apache ZooKeeper, before the first start of this one.
-        || command.contains("QuorumPeerMain");
+        || command.contains("QuorumPeerMain")
+        || command.contains("ZooKeeperServerMain");
     Pid::from_raw(pid).filter(|_| is_server)
 }
 

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 
 use quorate_ports::reserve_port;
 use rustix::process::{Pid, Signal, kill_process};
@@ -119,26 +119,45 @@ fn stop_ends_a_server_whose_binary_has_another_name() {
     }
 }
 
-#[test]
-fn stop_fails_and_keeps_the_pid_file_of_a_running_server_that_it_does_not_recognize() {
-    let installed = Installed::new();
-    let mut server = Command::new(env!("CARGO_BIN_EXE_quorate"))
+/// Starts a server under another program name and writes its PID file, as an operator's own script would.
+fn start_renamed(installed: &Installed, zoo_cfg: &str) -> (Child, PathBuf) {
+    let server = Command::new(env!("CARGO_BIN_EXE_quorate"))
         .arg0("quorate-1.2.3")
-        .args(["serve", text(&installed.path("zoo.cfg"))])
+        .args(["serve", zoo_cfg])
+        .current_dir(installed.folder.path())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
         .expect("the server starts");
     until("it serves", || installed.run(&["status"]).status.success());
-    let (pid, pid_file) = (
-        server.id().to_string(),
-        installed.path("data/zookeeper_server.pid"),
-    );
-    fs::write(&pid_file, &pid).expect("a file");
+    let pid_file = installed.path("data/zookeeper_server.pid");
+    fs::write(&pid_file, server.id().to_string()).expect("a file");
+    (server, pid_file)
+}
 
+#[cfg(target_os = "linux")]
+#[test]
+fn stop_recognizes_a_server_by_its_configuration_file() {
+    let installed = Installed::new();
+    let (mut server, _) = start_renamed(&installed, text(&installed.path("zoo.cfg")));
+    let stopped = installed.run(&["stop"]);
+    let status = installed.run(&["status"]);
+    server.kill().expect("the server is a child");
+    server.wait().expect("the server exits");
+    said(&stopped, 0);
+    said(&status, 1);
+}
+
+#[test]
+fn start_and_stop_fail_and_keep_the_pid_file_of_an_unrecognized_server() {
+    let installed = Installed::new();
+    let (mut server, pid_file) = start_renamed(&installed, "zoo.cfg");
+    let pid = server.id().to_string();
+    let started = installed.run(&["start"]);
     let stopped = installed.run(&["stop"]);
     server.kill().expect("the server is running");
     server.wait().expect("the server exits");
+    assert!(said(&started, 1).contains(&pid));
     assert!(said(&stopped, 1).contains(&pid));
     assert!(pid_file.exists());
 
