@@ -266,8 +266,11 @@ fn a_census_counts_a_database_that_etcd_has_locked() {
         let bytes = versions.iter().map(|it| it.key.len() + it.value.len());
         assert_eq!(census.versions, versions.len() as u64);
         assert_eq!(census.data_bytes, bytes.sum::<usize>() as u64);
-        let leased = versions.iter().filter(|it| it.lease != 0);
-        let key_bytes: usize = leased.map(|it| it.key.len()).sum();
+        let leased = store(&state)
+            .leases()
+            .keys()
+            .flat_map(|id| store(&state).keys_of(*id));
+        let key_bytes: usize = leased.map(|key| key.len()).sum();
         assert!(key_bytes > 0);
         assert_eq!(census.leased_key_bytes, key_bytes as u64);
         assert_eq!(census.leases, store(&state).leases().len() as u64);
