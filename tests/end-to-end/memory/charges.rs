@@ -230,7 +230,7 @@ fn lease_of(number: usize) -> i64 {
 fn leases() {
     let scene = scene();
     assert_stored(&scene, 40_000, |numbers| {
-        grant_all(&scene, numbers, lease_of)
+        grant_all(&scene, numbers, lease_of);
     });
 }
 
