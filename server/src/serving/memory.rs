@@ -27,7 +27,7 @@ const WARNING_PERCENT: u64 = 80;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 /// Below this `ulimit -d`, the address space that the allocator maps and never uses can exceed the reserve.
-const DATA_LIMIT_MIB_MIN: u64 = 256;
+const DATA_LIMIT_MIB_MIN: u64 = 512;
 
 /// All sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,7 +138,7 @@ pub(crate) async fn watch(server: Arc<Node>) {
     }
     if process::data_space_bytes().is_some_and(|(_, limit)| limit >> 20 < DATA_LIMIT_MIB_MIN) {
         tracing::warn!(
-            "`ulimit -d` is so low that the server may abort before it rejects writes: raise it to at least \
+            "`ulimit -d` is so low that the server may abort when it is nearly full: raise it to at least \
              {DATA_LIMIT_MIB_MIN} MiB, or limit memory with a cgroup instead"
         );
     }

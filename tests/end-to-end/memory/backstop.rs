@@ -51,11 +51,13 @@ fn until_accepted(mut code: impl FnMut() -> i32) {
 
 #[test]
 fn a_server_warns_of_a_limit_that_is_too_low_for_the_backstop() {
-    let ensemble = started(limited_to(LIMIT_BYTES - MIB, servers(1)));
+    let ensemble = started(limited_to(511 * MIB, servers(1)));
     until(|| {
         let log = ensemble.log(1);
         log.contains("ulimit -d").then_some(()).ok_or(log)
     });
+    let ensemble = started(limited_to(512 * MIB, servers(1)));
+    assert!(!ensemble.log(1).contains("ulimit -d"));
 }
 
 #[test]
@@ -75,7 +77,6 @@ fn growth_is_refused_near_the_limit_while_sessions_reads_and_releases_continue()
     let code = first_refusal(100, |n| scene.write(PUT, &put(n, 8, MIB)));
     assert_eq!(code, Code::ResourceExhausted);
     assert!(scene.metric("quorate_memory_rejected_total") >= 2);
-    assert!(!scene.ensemble.log(1).contains("ulimit -d"));
 
     let release = vec![
         MultiOp::Delete(delete_record("/lock/holder", -1)),
