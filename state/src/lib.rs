@@ -42,6 +42,8 @@ mod work;
 pub mod internal {
     pub use crate::command::{Action, Command, CommandDecoder, ImportCompaction};
     pub use crate::footprint::LEASE_MEMORY_BYTES;
+    pub use crate::kv::sizes::{KEY_LIST_BYTES, LEASED_KEY_BYTES};
+    pub use crate::kv::versions::VERSION_BYTES;
     pub use crate::partial::{OutOfScope, PartialState, Scope};
 }
 

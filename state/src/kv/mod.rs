@@ -14,12 +14,12 @@ mod notes;
 pub(crate) mod partial;
 mod reading;
 mod request;
-mod sizes;
+pub(crate) mod sizes;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 mod txn;
-mod versions;
+pub(crate) mod versions;
 mod words;
 mod work;
 

@@ -13,9 +13,9 @@ const ETCD_VERSION_BYTES: u64 = 36;
 const ETCD_LEASE_BYTES: u64 = 28;
 
 /// An entry in the list of a lease's keys, apart from the copy of the key.
-const LEASED_KEY_BYTES: u64 = 72;
+pub const LEASED_KEY_BYTES: u64 = 72;
 /// That list's first node, less one entry.
-const KEY_LIST_BYTES: u64 = 384;
+pub const KEY_LIST_BYTES: u64 = 384;
 
 pub(super) fn leased_bytes(key: &[u8]) -> u64 {
     LEASED_KEY_BYTES + key.len() as u64

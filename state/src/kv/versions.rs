@@ -18,7 +18,7 @@ use crate::pages::{Indexes, Pages};
 use crate::runs::{Place, Runs};
 
 /// About what a version takes in memory beside key and value.
-pub(super) const VERSION_BYTES: u64 = 128;
+pub const VERSION_BYTES: u64 = 128;
 
 /// What a deletion takes in memory: a slot, an event, and a short key or the reference count of a shared one.
 pub(super) const TOMBSTONE_BYTES: u64 = 120;

@@ -3,12 +3,10 @@
 use std::path::Path;
 
 use quorate_etcd_files::{Census, is_data_dir};
-use quorate_state::internal::LEASE_MEMORY_BYTES;
+use quorate_state::internal::{
+    KEY_LIST_BYTES, LEASE_MEMORY_BYTES, LEASED_KEY_BYTES, VERSION_BYTES,
+};
 
-const VERSION_BYTES: u64 = 128;
-/// What a lease's list of keys takes: for its first key, and for each key in addition to a copy of it.
-const KEY_LIST_BYTES: u64 = 384;
-const LEASED_KEY_BYTES: u64 = 72;
 const BASE_MIB: u64 = 200;
 
 /// Returns a line for the operator.
@@ -43,4 +41,21 @@ fn stored_bytes(census: Census) -> u64 {
         + census.leases.min(census.leased_versions) * KEY_LIST_BYTES
         + census.leased_versions * LEASED_KEY_BYTES
         + census.leased_key_bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_leased_keys_are_estimated_as_in_the_sizing_guide() {
+        let mut census = Census::default();
+        (census.leases, census.versions, census.leased_versions) = (1, 10, 10);
+        (census.data_bytes, census.leased_key_bytes) = (10 * 2_005, 10 * 2_000);
+        let (version, list_entry) = (128 + 2_005, 72 + 2_000);
+        assert_eq!(
+            stored_bytes(census),
+            184 + 384 + 10 * (version + list_entry)
+        );
+    }
 }
