@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::symlink;
-use std::os::unix::process::CommandExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 
@@ -167,6 +167,34 @@ fn start_and_stop_fail_and_keep_the_pid_file_of_an_unrecognized_server() {
     }
     said(&installed.run(&["stop"]), 0);
     assert!(!pid_file.exists());
+}
+
+#[test]
+fn stop_ends_apache_zookeeper_with_either_main_class() {
+    for class in ["quorum.QuorumPeerMain", "ZooKeeperServerMain"] {
+        let installed = Installed::new();
+        // Only the command line matters. The shell waits until its input is closed.
+        let mut java = Command::new("sh")
+            .args([
+                "-c",
+                "read line",
+                &format!("org.apache.zookeeper.server.{class}"),
+            ])
+            .stdin(Stdio::piped())
+            .spawn()
+            .expect("the shell starts");
+        let pid_file = installed.path("pid");
+        until("the process is stopped", || {
+            fs::write(&pid_file, java.id().to_string()).expect("a file");
+            let stopped = installed
+                .command(&["stop"])
+                .env("ZOOPIDFILE", &pid_file)
+                .output();
+            said(&stopped.expect("the script runs"), 0).contains("STOPPED")
+        });
+        let status = java.wait().expect("the shell exits");
+        assert_eq!(status.signal(), Some(Signal::TERM.as_raw()));
+    }
 }
 
 /// After a power cut the file is still there, and its number may be anybody's.
