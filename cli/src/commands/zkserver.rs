@@ -361,7 +361,7 @@ fn read_pid(file: &Path) -> Option<i32> {
 
 /// Returns the ID in `pid_file` if that process holds the lock of the data directory, and is not exiting.
 ///
-/// It is not safe to signal: the PID file and the lock file may both have been written in another PID namespace.
+/// Do not signal that process: the PID file and the lock file may both have been written in another PID namespace.
 fn lock_holder(pid_file: &Path, data_dir: &Path) -> Option<i32> {
     let (pid, path) = (read_pid(pid_file)?, data_dir.join("lock"));
     if read_pid(&path)? != pid || crate::platform::command_line(pid)?.is_empty() {
