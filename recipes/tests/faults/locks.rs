@@ -445,16 +445,14 @@ async fn closing_the_client_waits_until_what_was_dropped_is_given_back_in_order(
     }
 }
 
-/// How many requests a server has received.
-async fn received(server: &TestServer) -> u64 {
+/// Sends a four-letter word, and returns the number that follows `label` in the response.
+async fn statistic(server: &TestServer, word: &str, label: &str) -> usize {
     let mut stream = TcpStream::connect(server.address()).await.unwrap();
-    stream.write_all(b"srvr").await.unwrap();
+    stream.write_all(word.as_bytes()).await.unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();
-    let line = answer
-        .lines()
-        .find_map(|line| line.strip_prefix("Received: "));
-    line.unwrap().parse().unwrap()
+    let (_, rest) = answer.split_once(label).unwrap();
+    rest.split_whitespace().next().unwrap().parse().unwrap()
 }
 
 /// Requests that a hand-over takes, on average over some, with so many in the line.
@@ -476,33 +474,32 @@ async fn requests_per_hand_over(contenders: usize) -> f64 {
                 told.send(guard).unwrap();
             });
         }
+        // After it has created its znode, a contender still reads the queue and sets a watch. Those requests are not
+        // part of a handover.
+        until("a watch on each contender's predecessor", async || {
+            statistic(&server, "wchs", "connections watching").await == waiting.len()
+        })
+        .await;
     }
-    until("the line", async || {
-        let stat = admin.exists("/lock").await.unwrap().unwrap();
-        usize::try_from(stat.num_children).unwrap() == contenders + 1
-    })
-    .await;
     holder.release().await.unwrap();
     let mut holder = soon("the first", order.recv()).await.unwrap();
-    // All of them have read the line by now, and wait.
-    for _ in 0..3 {
-        holder.release().await.unwrap();
-        holder = soon("the next", order.recv()).await.unwrap();
-    }
-    let before = received(&server).await;
+    let received = || statistic(&server, "srvr", "Received:");
+    let before = received().await;
     for _ in 0..HAND_OVERS {
         holder.release().await.unwrap();
         holder = soon("the next", order.recv()).await.unwrap();
     }
     // Read before the word itself is counted.
-    let count = received(&server).await - before;
+    let count = received().await - before;
     waiting.abort_all();
     #[expect(clippy::cast_precision_loss, reason = "a few hundred")]
     let count = count as f64;
     count / f64::from(HAND_OVERS)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// This test runs on one thread, because otherwise a release can overtake the request with which a holder watches its
+/// own znode, and the count varies.
+#[tokio::test]
 async fn a_hand_over_takes_as_many_requests_among_a_thousand_as_among_a_few() {
     let few = requests_per_hand_over(40).await;
     let many = requests_per_hand_over(1000).await;
@@ -697,11 +694,12 @@ async fn whoever_stands_in_its_own_way_is_told() {
 async fn who_does_not_wait_does_not_wait_for_a_server_either() {
     let (server, client) = start().await;
     server.refuse_connections(true).await;
+    let cut = server.cut_before_next(Which::Any);
     // While it is asked for, and before.
     for _ in 0..2 {
         let lock = Mutex::new(&client, "/lock");
         let tried = tokio::spawn(lock.acquire().try_now().into_future());
-        server.cut_connections();
+        cut.happened().await.unwrap();
         let mut states = client.states();
         while client.state().is_connected() {
             soon("the loss of the connection", states.next()).await;
