@@ -160,10 +160,10 @@ async fn a_server_that_lets_in_and_then_says_nothing_for_ever_is_not_waited_for_
 #[tokio::test]
 async fn an_answer_that_is_late_but_in_time_is_taken() {
     let fake = Fake::start(async |_, mut peer: Peer| {
-        peer.greet().await?;
+        peer.grant(SESSION, 6_000).await?;
         let asked = peer.asked().await?;
         // Pings go on meanwhile, and are answered before: they were sent after.
-        sleep(TIMEOUT / 4).await;
+        sleep(Duration::from_secs(6) / 4).await;
         peer.answer(&asked).await?;
         peer.serve_well().await
     });
@@ -176,10 +176,11 @@ async fn an_answer_that_is_late_but_in_time_is_taken() {
 #[tokio::test]
 async fn an_answer_to_a_connection_that_was_given_up_reaches_nobody() {
     let fake = Fake::start(async |number, mut peer: Peer| {
-        peer.greet().await?;
         if number > 1 {
+            peer.grant(SESSION, LONG_TIMEOUT_MS).await?;
             return peer.serve_well().await;
         }
+        peer.greet().await?;
         let asked = peer.asked().await?;
         sleep(TIMEOUT).await;
         peer.answer(&asked).await
@@ -651,12 +652,14 @@ async fn states_of_a_storm_of_reconnects_never_hide_the_latest() {
 
 #[test]
 fn a_client_whose_runtime_has_gone_fails_and_does_not_wait() {
+    static RECEIVED: Notify = Notify::const_new();
     let runtime = || tokio::runtime::Runtime::new().unwrap();
     let servers = runtime();
     let inside = servers.enter();
     let fake = Fake::start(async |_, mut peer: Peer| {
-        peer.greet().await?;
+        peer.grant(SESSION, LONG_TIMEOUT_MS).await?;
         peer.asked().await?;
+        RECEIVED.notify_one();
         peer.fall_silent().await
     });
     drop(inside);
@@ -664,8 +667,7 @@ fn a_client_whose_runtime_has_gone_fails_and_does_not_wait() {
     let client = first.block_on(fake.client());
     let mut states = client.states();
     let sent = client.set("/a", b"").send();
-    // Where it is known to have been sent.
-    first.block_on(async { sleep(Duration::from_millis(100)).await });
+    first.block_on(within(RECEIVED.notified()));
     first.shutdown_timeout(LIMIT);
     let second = runtime();
     let error = second.block_on(within(sent)).unwrap_err();

@@ -139,7 +139,7 @@ async fn the_next_runner_goes_on_where_one_was_cut_off_and_a_late_one_does_nothi
         let builder = builder.tick(Duration::from_millis(500));
         let ensemble = builder.start().await.unwrap();
         ensemble.wait_for_leader().await.unwrap();
-        let cut_off = connect_for(ensemble.server(1), Duration::from_millis(1200)).await;
+        let cut_off = connect_for(ensemble.server(1), Duration::from_secs(4)).await;
         let other = connect_for_good(ensemble.server(2)).await;
         let parts = Arc::new(Mutex::new(Vec::new()));
         let held = Arc::new(Mutex::new(None));
@@ -202,7 +202,7 @@ async fn a_process_that_stood_still_changes_nothing_of_what_another_has_done() {
             let runtime = { runtime }.enable_all().build().unwrap();
             runtime.block_on(async {
                 let builder = Client::builder(&address).on_expiry(OnExpiry::NewSession);
-                let client = builder.session_timeout(Duration::from_secs(1)).connect();
+                let client = builder.session_timeout(Duration::from_secs(4)).connect();
                 let job = PeriodicJob::new(&client.await.unwrap(), PATH).identity("first");
                 let mut still = Some(still);
                 let work = |run: JobRun| {

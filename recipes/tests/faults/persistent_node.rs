@@ -30,9 +30,9 @@ async fn a_kept_znode_is_there_once_and_then_gone_wherever_the_connection_breaks
 async fn a_dropped_handle_leaves_no_znode_wherever_the_connection_breaks() {
     at_every_request(async |playing: &Playing<'_>| {
         let client = playing.client().await;
-        let node = PersistentNode::new(&client, "/a/node").keep();
-        // As far as it comes.
+        // Set the watch first, so that it cannot miss the create.
         let (_, watch) = client.exists("/a/node").watch().await.unwrap();
+        let node = PersistentNode::new(&client, "/a/node").keep();
         watch.changed().await.unwrap();
         drop(node);
         while let (Some(_), watch) = client.exists("/a/node").watch().await.unwrap() {
@@ -165,7 +165,7 @@ async fn a_znode_that_is_closed_without_a_server_goes_when_there_is_one_again() 
     within(async {
         let ensemble = Ensemble::start(1).await.unwrap();
         let server = ensemble.server(1);
-        let client = connect_for(server, Duration::from_secs(1)).await;
+        let client = connect_for(server, Duration::from_secs(4)).await;
         let observer = connect(server).await;
         let node = PersistentNode::new(&client, "/node").keep();
         node.present().await.unwrap();

@@ -73,7 +73,9 @@ async fn what_may_not_be_read_is_told_and_not_taken_for_absent() {
 }
 
 /// It was off the queue, and nobody has it: it may not be given up because of a refusal.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+///
+/// This test runs on one thread, so that the delete cannot complete between the two polls of the `select!`.
+#[tokio::test]
 async fn an_item_that_may_not_be_put_back_now_is_put_back_later() {
     within(async {
         let (server, client) = start().await;

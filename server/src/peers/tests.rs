@@ -609,15 +609,15 @@ async fn a_server_that_falls_silent_is_dialled_again() {
     let patience = Duration::from_millis(50);
     let begun = Instant::now();
     // None of these is answered. After a while they are sent on a new connection.
-    loop {
-        let unanswered = call(&mut lane, 0, patience).await;
-        assert_eq!(unanswered, Err(late(patience)));
-        if begun.elapsed() > dialer::SILENCE_MAX {
-            break;
+    for reconnects in 1..=2_u8 {
+        let mut waited = Duration::ZERO;
+        while *host.policy.handshakes.lock() <= usize::from(reconnects) {
+            assert!(waited < dialer::SILENCE_MAX, "the lane did not reconnect");
+            assert_eq!(call(&mut lane, 0, patience).await, Err(late(patience)));
+            waited += patience;
         }
+        assert!(begun.elapsed() >= dialer::SILENCE_MAX / 2 * u32::from(reconnects));
     }
-    let connections = *host.policy.handshakes.lock();
-    assert!((2..6).contains(&connections), "{connections} connections");
 }
 
 #[tokio::test]

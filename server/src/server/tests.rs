@@ -208,14 +208,15 @@ async fn the_leader_finds_a_broken_link_between_its_followers_until_it_heals() {
 /// The state of one server is changed behind the log's back: that one stops serving, nobody else.
 async fn one_differs(pick: impl Fn(usize) -> usize, many: bool) {
     let (_folder, servers) = three().await;
-    let leads = leader(&servers).await;
-    let wrong = pick(leads);
     // A comparison finds nothing while nothing is wrong.
-    write(&servers[leads]).await;
+    write(&servers[leader(&servers).await]).await;
     sleep(Duration::from_secs(4)).await;
     for server in &servers {
         assert_eq!(server.consensus().members().out_of_service(), None);
     }
+    // On a busy machine, the leader may have changed during the sleep.
+    let leads = leader(&servers).await;
+    let wrong = pick(leads);
     servers[wrong].consensus().members().corrupt();
     // Enough to pass a checkpoint while more are written, or one and then silence.
     let writes = if many { 5000 } else { 1 };

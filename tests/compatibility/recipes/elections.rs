@@ -144,7 +144,10 @@ fn leadership_goes_where_it_is_sent_and_candidates_stand_again_by_themselves() {
             tokens.extend(soon("the end", run).await.unwrap().unwrap());
         }
         assert_eq!(tokens.len(), 1, "one was told to end while it led");
-        assert!(observer.candidates().await.unwrap().is_empty());
+        let remaining = observer.candidates().await.unwrap();
+        assert!(remaining.iter().all(|it| it.identity != "a"));
+        // Candidates that were not leading delete their znodes in the background.
+        soon("the withdrawals", in_line(0, || observer.candidates())).await;
     });
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_client::{Client, Reason};
-use quorate_recipes::{MultiLock, Mutex, StopReason};
+use quorate_recipes::{Error, MultiLock, Mutex, StopReason};
 use quorate_tests::client_scene::against_both;
 
 use crate::recipes::{in_line, soon};
@@ -42,10 +42,18 @@ fn several_locks_are_held_together_or_not_at_all() {
             if path == "/locks/b" && holder == "other");
         soon("nothing is left", free("a")).await;
         let patience = Duration::from_millis(200);
-        let waited = all.acquire().wait_at_most(patience).await;
-        // A machine may be so slow that it was still at the first.
+        let waited = soon("a wait for the second lock", async {
+            loop {
+                match all.acquire().wait_at_most(patience).await {
+                    // On a slow machine, the limit can expire while the first lock is being acquired.
+                    Err(Error::TimedOut { .. }) => free("a").await,
+                    waited => break waited,
+                }
+            }
+        })
+        .await;
         assert_refused!(waited, HeldByAnother { path, waited, .. }
-            if ["/locks/a", "/locks/b"].contains(&path.as_str()) && *waited == patience);
+            if path == "/locks/b" && *waited == patience);
         soon("nothing is left", free("a")).await;
         // Dropped while it waits for the second.
         let mut waiting = Box::pin(all.acquire().into_future());

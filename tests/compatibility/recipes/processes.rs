@@ -20,6 +20,7 @@ const PATH: &str = "/locks/a";
 const SERVER: &str = "QUORATE_TEST_HOLDER_SERVER";
 const BLOCKS: &str = "QUORATE_TEST_HOLDER_BLOCKS";
 const LASTS: &str = "QUORATE_TEST_HOLDER_LASTS";
+const PAUSES: &str = "QUORATE_TEST_HOLDER_PAUSES";
 const TIMEOUT: Duration = Duration::from_millis(2_400);
 /// Of a session that is not to end: a busy machine may take a second for an answer.
 const LONG_TIMEOUT: Duration = Duration::from_secs(4);
@@ -57,7 +58,15 @@ fn a_holder() {
         let guard = lock.acquire().await.unwrap();
         let lease = guard.lease().clone();
         say(&format!("held {}", lease.token()));
-        let ended = guard.run(|lease| work(lease, blocks)).await;
+        let pause = async {
+            if std::env::var(PAUSES).is_ok() {
+                in_line(2, || lock.contenders()).await;
+                // Blocks the runtime between two steps, so that SIGSTOP cannot separate a step from its lease check.
+                say("paused");
+                std::io::stdin().read_line(&mut String::new()).unwrap();
+            }
+        };
+        let (ended, ()) = tokio::join!(guard.run(|lease| work(lease, blocks)), pause);
         say(&format!("ended {ended:?}"));
         let other = Client::connect(&server).await.unwrap();
         let late = other.transaction().held_by(&lease).set("/store", b"late");
@@ -103,7 +112,7 @@ impl Holder {
             ])
             .env(SERVER, scene.connect_string())
             .envs(variables.iter().map(|(name, value)| (name, value)))
-            .stdin(Stdio::null())
+            .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let stdout = BufReader::new(child.stdout.take().unwrap());
@@ -193,14 +202,15 @@ fn no_step_is_done_by_a_process_whose_lock_may_be_anothers() {
 }
 
 async fn stopped_and_continued(scene: &Scene) {
-    let holder = Holder::start(scene, &[]);
+    let mut holder = Holder::start(scene, &[(PAUSES.to_owned(), "1".to_owned())]);
     let waiting = next_in_line(scene).await;
+    let (paused, _) = holder.line("paused");
     holder.signal(Signal::STOP);
     let (let_in, guard) = soon("the next", waiting).await.unwrap();
     assert!(guard.token().get() > holder.token);
-    // It has stood still since; all that it had said is here.
-    let said: Vec<_> = holder.lines.try_iter().collect();
-    assert!(last_step(&said).is_some_and(|at| at < let_in));
+    assert!(paused < let_in);
+    // Closing its standard input ends the pause.
+    drop(holder.child.stdin.take());
     holder.signal(Signal::CONT);
     let mut rest: Vec<(Instant, String)> = Vec::new();
     while rest

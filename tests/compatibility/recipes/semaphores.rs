@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_recipes::{Kind, Mutex, Semaphore, StopReason};
 use quorate_tests::client_scene::against_both;
 
-use crate::recipes::{in_line, soon};
+use crate::recipes::{has_children, in_line, soon};
 
 #[test]
 fn so_many_hold_a_permit_at_a_time_in_the_order_of_arrival() {
@@ -35,6 +35,12 @@ fn so_many_hold_a_permit_at_a_time_in_the_order_of_arrival() {
         let patience = Duration::from_millis(30);
         let late = semaphore("late").acquire().wait_at_most(patience).await;
         assert_refused!(late, HeldByAnother);
+        // Permits are granted in the order of the znodes in `leases`, which a waiter creates after it has queued.
+        let queued = async |count| {
+            in_line(count, || view.contenders()).await;
+            has_children(count, &client, "/limits/a/leases").await;
+        };
+        soon("the withdrawal", queued(2)).await;
 
         let (told, mut order) = tokio::sync::mpsc::unbounded_channel();
         for (name, count) in ["p3", "p4", "p5"].into_iter().zip(3..) {
@@ -43,7 +49,7 @@ fn so_many_hold_a_permit_at_a_time_in_the_order_of_arrival() {
                 let guard = waiting.acquire().await.unwrap();
                 told.send((name, guard)).unwrap();
             });
-            in_line(count, || view.contenders()).await;
+            soon(name, queued(count)).await;
         }
         let mut last = second.token();
         let mut held = VecDeque::from([second, first]);
