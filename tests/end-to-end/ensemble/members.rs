@@ -221,7 +221,7 @@ fn a_server_joins_and_leaves_while_clients_work() {
         let srvr = ensemble.word(4, "srvr").unwrap();
         assert_has(&srvr, "not currently serving");
         assert_has(&srvr, "removed");
-        assert_has(&ensemble.log(4), "removed from the ensemble");
+        wait_for_line(&ensemble, 4, &["removed from the ensemble"]);
         // It comes back with what it has, before it is forgotten or after.
         let joins = join_and_leave(&ensemble.member_line(4), "", -1);
         until_accepted(&mut admin, &joins);
@@ -593,6 +593,8 @@ fn without_reconfig_enabled_nobody_changes_the_members() {
 #[test]
 fn a_leader_that_is_told_to_stop_hands_over_first() {
     let Some(mut ensemble) = ours(3) else { return };
+    // A busy machine must not cause an election.
+    ensemble.set("quorate.heartbeatMs", "200");
     let mut leader = ensemble.start().unwrap();
     for round in 0..3 {
         let rest = ensemble.others(leader);

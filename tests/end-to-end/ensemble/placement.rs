@@ -75,9 +75,10 @@ fn leadership_returns_to_the_preferred_server_without_a_failed_write() {
         until_done(&ensemble, 2, "move-leader", &["--to", "1"]);
         until_leader(&ensemble, 2);
         let preferred = |line: &&str| line.contains("quorate.leaderPriority");
-        let log = ensemble.log(1);
-        let last = log.lines().rfind(preferred).unwrap();
-        assert!(last.contains("to=2"), "{last}");
+        until(|| match ensemble.log(1).lines().rfind(preferred) {
+            Some(last) if last.contains("to=2") => Ok(()),
+            last => Err(format!("the last transfer is {last:?}")),
+        });
 
         until_done(&ensemble, 3, "undrain", &[]);
         until_leader(&ensemble, 3);

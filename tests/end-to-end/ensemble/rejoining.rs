@@ -7,11 +7,11 @@ use std::time::Duration;
 use quorate_tests::client::{Connection, get_data, set_data};
 use quorate_tests::ensemble::Ensemble;
 use quorate_tests::scene::Scene;
-use quorate_tests::this_test::{assert_has, say, until};
+use quorate_tests::this_test::{say, until};
 use rand::Rng;
 
 use crate::ensemble::members::{CONFIG, text};
-use crate::ensemble::scene::{faults, ours, wait_for_role};
+use crate::ensemble::scene::{faults, ours, wait_for_line, wait_for_role};
 
 /// What it says when it asks the leader.
 const ASKS: &str = "requesting to rejoin the ensemble";
@@ -83,5 +83,5 @@ fn a_server_that_led_from_the_beginning_comes_back_without_its_data_as_a_newcome
     ensemble.wait_for_leader(&others).unwrap();
     ensemble.spawn(leader).unwrap();
     wait_for_role(&ensemble, leader, Some("follower"));
-    assert_has(&ensemble.log(leader), ASKS);
+    wait_for_line(&ensemble, leader, &[ASKS]);
 }

@@ -103,6 +103,17 @@ fn a_tls_connection_keeps_no_copy_of_a_chunk_that_it_has_sent() {
         let session = ClientConnection::new(config.clone(), address.ip().into()).unwrap();
         StreamOwned::new(session, connect(address))
     };
+    // The etcd API becomes available after the ZooKeeper port.
+    until(|| {
+        let (mut stream, mut status) = (connect_tls(), String::new());
+        stream.write_all(b"GET /health HTTP/1.1\r\nHost: test\r\n\r\n")?;
+        stream.flush()?;
+        BufReader::new(stream).read_line(&mut status)?;
+        match status.starts_with("HTTP/1.1 200") {
+            true => Ok(()),
+            false => Err(std::io::Error::other(status)),
+        }
+    });
     let value = base64("x".repeat(1_000_000));
     let put = json!({ "key": base64("key"), "value": value });
     Chunks::post(connect_tls(), "kv/put", &put);

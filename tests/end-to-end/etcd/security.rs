@@ -9,6 +9,8 @@ use quorate_tests::http;
 use quorate_tests::this_test::{assert_has, until};
 use serde_json::json;
 
+use crate::ensemble::scene::wait_for_line;
+
 #[test]
 fn the_metrics_on_the_etcd_port_name_no_znode_and_no_key() {
     let mut ensemble = ensemble(1).with("admin.enableServer", "true");
@@ -61,7 +63,7 @@ fn check_and_startup_warn_about_the_port_that_is_open() {
     let mut ensemble = ensemble(1).with("enforce.auth.enabled", "true");
     ensemble.set("enforce.auth.schemes", "digest");
     let mut ensemble = started(ensemble);
-    assert_has(&ensemble.log(1), "etcd.tls");
+    wait_for_line(&ensemble, 1, &["etcd.tls"]);
     let checked = ensemble.quorate(1, "check", &[]).unwrap();
     assert!(checked.success, "{checked:?}");
     assert_has(&checked.stdout, "etcd.tls");

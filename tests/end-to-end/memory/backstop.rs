@@ -10,6 +10,7 @@ use quorate_tests::client::{
 use quorate_tests::this_test::{assert_has, until};
 
 use super::*;
+use crate::ensemble::scene::wait_for_line;
 
 const LIMIT_BYTES: usize = 256 * MIB;
 /// `QuotaExceeded`.
@@ -130,7 +131,7 @@ fn new_clients_are_refused_near_the_limit_while_the_server_applies_the_writes_of
         }
     });
 
-    assert_has(&scene.ensemble.log(1), "lock contenders");
+    wait_for_line(&scene.ensemble, 1, &["lock contenders"]);
     assert_has(&scene.ensemble.word(1, "peer").unwrap(), "low-memory");
     let etcd_port = scene.gateway.address;
     let probe = |path| http::get(etcd_port, path).unwrap().status;

@@ -8,8 +8,8 @@ use quorate_protocol::multi::{MultiOp, MultiResult, ReadOp};
 use quorate_protocol::request::{PathOnly, Watched};
 use quorate_protocol::{AclEntry, ErrorCode, EventType, Id, Perms, Request, Response, Zxid};
 use quorate_tests::client::{
-    Connection, add_watch, authenticate, create, create_record, create_ttl, delete, delete_record,
-    exists, get_children, get_data, hello, set_acl, sync,
+    Connection, SILENCE, add_watch, authenticate, create, create_record, create_ttl, delete,
+    delete_record, exists, get_children, get_data, hello, set_acl, sync,
 };
 use quorate_tests::this_test::{assert_has, until};
 
@@ -145,6 +145,8 @@ fn a_recursive_delete_takes_ten_thousand_znodes_or_none() {
 #[test]
 fn a_multi_read_that_would_look_at_millions_of_children_to_name_none_is_refused() {
     let (_node, mut client) = Node::new().connected();
+    // An unoptimized server needs several seconds of CPU time to reach the limit.
+    client.set_silence(SILENCE * 2).unwrap();
     plant(&mut client, "/p", 10_000);
     let ephemerals = ReadOp::Extended(ExtendedRead::FilteredList(FilteredList {
         path: "/p".to_owned(),

@@ -189,9 +189,9 @@ impl Node {
         self.0.check_running().is_err()
     }
 
-    /// Opens a session of 20 seconds.
+    /// Opens a session with the maximum timeout, because a [`Connection`] sends no pings while a test does other work.
     pub(crate) fn connect(&self) -> Connection {
-        self.connect_for(20_000)
+        self.connect_for(60_000)
     }
 
     pub(crate) fn connect_for(&self, timeout_ms: i32) -> Connection {

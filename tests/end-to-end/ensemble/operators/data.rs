@@ -52,6 +52,8 @@ fn data_that_were_recovered_while_a_majority_runs_serve_nobody_until_that_is_sto
 #[test]
 fn a_server_whose_disk_was_put_back_to_an_older_state_comes_back_and_nothing_is_lost() {
     let mut ensemble = ensemble(3);
+    // A busy machine must not cause an election.
+    ensemble.set("quorate.heartbeatMs", "200");
     ensemble.start().unwrap();
     let load = Load::start(&ensemble.connect_string());
     let restored = ensemble.follower().unwrap();

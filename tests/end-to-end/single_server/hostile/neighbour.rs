@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_protocol::Request;
 use quorate_tests::client::{Connection, create, get_children, get_data, set_data};
+use quorate_tests::this_test::until;
 
 use crate::single_server::harness::Node;
 
@@ -22,7 +23,8 @@ impl Neighbour {
     /// Starts a server, and has somebody work on it.
     pub(super) fn beside(node: Node) -> (Node, Self) {
         let node = node.started();
-        let mut client = node.connect_for(10_000);
+        // A short handshake timeout can expire while the session is being committed.
+        let mut client = until(|| Connection::open(node.address(), 10_000));
         client.ask(&create(FOLDER, b"", 0));
         for number in 0..ZNODES {
             let ephemeral = i32::from(number % 2 == 0);
