@@ -173,9 +173,12 @@ fn a_server_that_was_paused_expires_nobody_who_went_on_talking() {
         let mut client = node.connect_for(1_600);
         client.ask(&create(&format!("/paused{number}"), b"", EPHEMERAL));
         clients.push(client);
-        // The others talk on, however long this takes.
+        // The pings are concurrent, because 40 sequential round trips can outlast a session on a busy machine.
         for client in &mut clients {
-            client.ask(&Request::Ping);
+            client.send(&Request::Ping).unwrap();
+        }
+        for client in &mut clients {
+            client.reply();
         }
     }
     for _ in 0..3 {

@@ -53,9 +53,10 @@ fn a_copy_of_all_data_with_lines_of_its_own_never_calls_the_original_and_both_se
 
 #[test]
 fn a_second_process_with_the_data_of_one_server_is_turned_away_and_both_are_named() {
-    let mut ensemble = ensemble(3);
+    // The original must not become the leader: a copy of the leader is rejected too, but does not exit.
+    let copied = 3;
+    let mut ensemble = ensemble(3).with("quorate.leaderPriority", "3:0");
     ensemble.start().unwrap();
-    let copied = ensemble.follower().unwrap();
     ensemble.stop(copied).unwrap();
     let mut second = crate::ensemble::scene::ensemble(3);
     copy_folder(&ensemble.data_dir(copied), &second.data_dir(copied)).unwrap();
