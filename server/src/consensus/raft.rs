@@ -65,6 +65,7 @@ impl View {
             (ServerState::Shutdown, _) => Role::Stopped,
             (ServerState::Learner, _) => Role::Observer,
             (_, Leadership::Mine { .. }) => Role::Leader,
+            _ if self.is_being_promoted(self.server) => Role::Observer,
             (_, Leadership::Other { .. }) => Role::Follower,
             (_, Leadership::Unknown) => Role::Candidate,
         }
@@ -87,6 +88,12 @@ impl View {
     pub(crate) fn has_vote(&self, server: u64) -> bool {
         let sets = self.voter_sets();
         !sets.is_empty() && sets.iter().all(|voters| voters.contains(&server))
+    }
+
+    /// Returns true if `server` is only among the new voters of a joint configuration. It cannot yet replace a voter that
+    /// fails, so it is still reported as a learner.
+    pub(crate) fn is_being_promoted(&self, server: u64) -> bool {
+        matches!(self.voter_sets(), [old, new] if new.contains(&server) && !old.contains(&server))
     }
 
     /// The voters; during a change the old ones and the new ones, and a majority of each is needed.

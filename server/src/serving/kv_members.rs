@@ -35,7 +35,7 @@ const SERVER_ID_MAX: u8 = 254;
 #[non_exhaustive]
 pub struct KvMember {
     pub server: u64,
-    /// Empty for a member that has not started yet.
+    /// Empty for a member that has not started yet, or that was added as a voter and does not vote yet.
     pub name: String,
     pub peer_url: Option<String>,
     pub client_url: Option<String>,
@@ -161,9 +161,12 @@ impl Node {
                 return self.describe_members(&members);
             }
         }
-        let listed = self.consensus.members().listed().into_iter();
+        let mut listed = self.consensus.members().listed();
+        for member in &mut listed {
+            member.votes &= !self.consensus.members().is_being_promoted(member.server);
+        }
         self.inspect_kv(|store| {
-            let members = listed.map(|member| KvMember {
+            let members = listed.into_iter().map(|member| KvMember {
                 server: member.server,
                 name: name_of(store, member.server),
                 peer_url: member.address.map(|it| format!("quorate://{it}")),
@@ -188,15 +191,17 @@ impl Node {
         self.inspect_kv(|store| {
             let describe = |member: &Member| {
                 let server = u64::from(member.id);
-                let client_url = client_url(store, server);
+                let is_observer = member.role == Role::Observer;
+                let awaits_vote = is_observer && store.note(Note::AwaitsVote(member.id)).is_some();
+                // Tools count a started member that is not a learner towards the quorum.
+                let client_url = client_url(store, server).filter(|_| !awaits_vote);
                 let name = client_url.as_ref().map(|_| name_of(store, server));
                 KvMember {
                     server,
                     name: name.unwrap_or_default(),
                     peer_url: member.addresses.first().map(peer_url),
                     client_url,
-                    is_learner: member.role == Role::Observer
-                        && store.note(Note::AwaitsVote(member.id)).is_none(),
+                    is_learner: is_observer && !awaits_vote,
                 }
             };
             members.iter().map(describe).collect()

@@ -266,6 +266,28 @@ fn members_are_added_promoted_moved_and_removed() {
 }
 
 #[test]
+fn a_new_member_that_is_listed_as_started_counts_towards_the_quorum() {
+    for kind in [Etcd, Quorate] {
+        let [mut a, mut b, mut c] = ["a", "b", "c"].map(Member::new);
+        let flags = cluster(&[&a, &b]);
+        a.start(kind, &flags);
+        b.start(kind, &flags);
+        put(&a, "before");
+        // etcd refuses this until its members have been connected for 5 s.
+        a.insist("cluster/member/add", &json!({ "peerURLs": [c.peer_url] }));
+        until_listed(&b, &["", "a", "b"]);
+        let flags = format!(
+            "{} --initial-cluster-state=existing",
+            cluster(&[&a, &b, &c])
+        );
+        c.start(kind, &flags);
+        until_listed(&a, &["a", "b", "c"]);
+        b.kill();
+        put(&a, "after");
+    }
+}
+
+#[test]
 fn a_member_that_has_lost_its_disk_rejoins_with_its_original_flags() {
     let ([a, mut b, _c], flags) = three(Quorate);
     put(&a, "key");

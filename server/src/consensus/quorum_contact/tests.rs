@@ -5,6 +5,7 @@ use std::sync::Arc;
 use openraft::ServerState;
 
 use super::*;
+use crate::consensus_layer::Role;
 use crate::consensus_layer::types::{LogId, Membership, PeerNode, StoredMembership, Vote};
 
 const LIMIT: Duration = Duration::from_secs(10);
@@ -202,4 +203,17 @@ fn a_restarted_follower_knows_its_leader_from_a_read_index_before_the_first_hear
     contact.count_applied(|| Some(5));
     assert!(contact.is_kept(&raft, now));
     assert_eq!(contact.leadership(&raft, now), FOLLOWS);
+}
+
+#[test]
+fn a_new_voter_reports_itself_as_an_observer_until_the_joint_configuration_ends() {
+    let role = |leadership, halves: &[&[u64]]| view(leadership, halves).role(leadership);
+    let promotion: &[&[u64]] = &[&[2, 3], &[1, 2, 3]];
+    assert_eq!(role(FOLLOWS, promotion), Role::Observer);
+    assert_eq!(role(Leadership::Unknown, promotion), Role::Observer);
+    assert_eq!(role(LEADS, promotion), Role::Leader);
+    assert_eq!(role(FOLLOWS, &[&[1, 2, 3]]), Role::Follower);
+    // An old voter is needed until the change ends, whether it stays or leaves.
+    assert_eq!(role(FOLLOWS, &[&[1, 2], &[1, 2, 3]]), Role::Follower);
+    assert_eq!(role(FOLLOWS, &[&[1, 2, 3], &[2, 3]]), Role::Follower);
 }

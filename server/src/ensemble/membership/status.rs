@@ -45,6 +45,11 @@ impl Members {
         listed.collect()
     }
 
+    /// Returns true if [`Self::listed`] shows `server` as a voter, but its promotion is not complete.
+    pub(crate) fn is_being_promoted(&self, server: u64) -> bool {
+        self.raft.view().is_being_promoted(server)
+    }
+
     /// The traffic with each of the other members.
     pub(crate) fn traffic(&self) -> Vec<(u64, Arc<PeerTraffic>)> {
         let others = self.raft.view().others().into_iter();
