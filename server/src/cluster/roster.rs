@@ -253,7 +253,7 @@ impl Roster {
                 .is_some_and(|id| self.log.is_durable(id))
     }
 
-    pub(super) fn is_joining(&self) -> bool {
+    pub(crate) fn is_joining(&self) -> bool {
         self.is_joining.load(Ordering::Relaxed)
     }
 

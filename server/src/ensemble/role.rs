@@ -22,8 +22,13 @@ impl Consensus {
 
     /// What this server is to the others, by the same judgement.
     pub fn role(&self) -> Role {
+        // A server that has lost its data replays old memberships, in which its previous data directory voted.
+        let is_replaying = self.cluster.roster.is_joining() && !self.is_settled();
         let now = self.raft.view();
-        now.role(self.contact.leadership(&now, Instant::now()))
+        match now.role(self.contact.leadership(&now, Instant::now())) {
+            Role::Follower | Role::Candidate if is_replaying => Role::Observer,
+            role => role,
+        }
     }
 }
 

@@ -56,6 +56,17 @@ fn until_listed(member: &Member, expected: &[&str]) -> Vec<Value> {
     })
 }
 
+fn until_voter(member: &Member) {
+    until(|| {
+        let status = member.insist("maintenance/status", &json!({}));
+        status
+            .get("isLearner")
+            .is_none()
+            .then_some(())
+            .ok_or(status)
+    });
+}
+
 #[test]
 fn replacing_members_one_by_one_keeps_the_writes_that_the_first_has_missed() {
     let ([mut a, mut b, mut c], flags) = three(Etcd);
@@ -232,14 +243,7 @@ fn members_are_added_promoted_moved_and_removed() {
     c.until_logged("etcdctl member add");
     let done = b.etcdctl(&format!("member add c --peer-urls={}", c.peer_url));
     assert_has(&done.stdout, &format!("c={}", c.peer_url));
-    until(|| {
-        let status = c.insist("maintenance/status", &json!({}));
-        status
-            .get("isLearner")
-            .is_none()
-            .then_some(())
-            .ok_or(status)
-    });
+    until_voter(&c);
     let members = until_listed(&a, &["a", "b", "c"]);
 
     b.kill();
@@ -285,6 +289,22 @@ fn a_new_member_that_is_listed_as_started_counts_towards_the_quorum() {
         b.kill();
         put(&a, "after");
     }
+}
+
+#[test]
+fn a_rejoining_member_reports_itself_as_a_learner_until_it_counts_towards_the_quorum() {
+    let ([a, mut b, mut c], flags) = three(Quorate);
+    // While b replays these entries, its newest membership is the one in which its lost disk voted.
+    let large = json!({ "key": base64("key"), "value": base64("x".repeat(500_000)) });
+    for _ in 0..40 {
+        a.insist("kv/put", &large);
+    }
+    b.kill();
+    fs::remove_dir_all(b.path("data")).unwrap();
+    b.start(Quorate, &flags);
+    until_voter(&b);
+    c.kill();
+    put(&a, "after");
 }
 
 #[test]

@@ -89,7 +89,7 @@ impl Members {
             if !logs.caught_up(*id) {
                 continue;
             }
-            if membership.voter_ids().any(|voter| voter == *id) {
+            if membership.voter_ids().any(|voter| voter == *id) && !now.is_being_promoted(*id) {
                 followers.synced_voters += 1;
             } else if node.observer {
                 followers.synced_observers += 1;
