@@ -38,8 +38,9 @@ impl Check {
             Self::LinearizableRead => problem(&api.server, true, false).await,
             // Where etcd's clients do not manage the members, an observer is a permanent server.
             Self::NonLearner => {
-                let is_learner =
-                    api.options().reconfig_enabled && api.server.consensus.role() == Role::Observer;
+                let consensus = &api.server.consensus;
+                let is_learner = consensus.awaits_vote()
+                    || (api.options().reconfig_enabled && consensus.role() == Role::Observer);
                 is_learner.then(|| "this member is a learner".to_owned())
             }
         }

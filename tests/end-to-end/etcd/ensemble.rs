@@ -355,3 +355,21 @@ fn servers_with_keys_alone_keep_them_beside_one_that_went_on_and_no_recovery_rep
         "etcdserver: invalid auth token"
     );
 }
+
+#[test]
+fn a_rejoining_server_is_not_ready_until_it_counts_towards_the_quorum() {
+    let mut ensemble = started(ensemble(3));
+    for _ in 0..3 {
+        let lost = ensemble.follower().unwrap();
+        let gateway = Gateway::of(&ensemble, lost);
+        ensemble.kill(lost);
+        ensemble.lose_data(lost).unwrap();
+        ensemble.spawn(lost).unwrap();
+        let is_ready = |_| http::get(gateway.address, "/readyz").is_ok_and(|it| it.status == 200);
+        // The promotion takes only milliseconds, so poll in bursts.
+        until(|| (0..200).any(is_ready).then_some(()).ok_or("not ready"));
+        let status = gateway.succeed("maintenance/status", &json!({}));
+        assert!(status.get("isLearner").is_none(), "{status}");
+        ensemble.wait_until_all_serve().unwrap();
+    }
+}
