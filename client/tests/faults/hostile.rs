@@ -162,7 +162,7 @@ async fn an_answer_that_is_late_but_in_time_is_taken() {
     let fake = Fake::start(async |_, mut peer: Peer| {
         peer.grant(SESSION, 6_000).await?;
         let asked = peer.asked().await?;
-        // Pings go on meanwhile, and are answered before: they were sent after.
+        // The delay is the input of this test: a quarter of the session timeout.
         sleep(Duration::from_secs(6) / 4).await;
         peer.answer(&asked).await?;
         peer.serve_well().await

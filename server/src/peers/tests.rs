@@ -606,15 +606,18 @@ async fn a_hung_server_costs_a_deadline_and_no_more() {
 async fn a_server_that_falls_silent_is_dialled_again() {
     let (host, peers) = host_and_peers().await;
     let mut lane = peers.lane(2, Lane::Heartbeat);
-    let patience = Duration::from_millis(50);
+    let call_timeout = Duration::from_millis(50);
     let begun = Instant::now();
     // None of these is answered. After a while they are sent on a new connection.
     for reconnects in 1..=2_u8 {
         let mut waited = Duration::ZERO;
         while *host.policy.handshakes.lock() <= usize::from(reconnects) {
             assert!(waited < dialer::SILENCE_MAX, "the lane did not reconnect");
-            assert_eq!(call(&mut lane, 0, patience).await, Err(late(patience)));
-            waited += patience;
+            assert_eq!(
+                call(&mut lane, 0, call_timeout).await,
+                Err(late(call_timeout))
+            );
+            waited += call_timeout;
         }
         assert!(begun.elapsed() >= dialer::SILENCE_MAX / 2 * u32::from(reconnects));
     }

@@ -41,10 +41,10 @@ fn several_locks_are_held_together_or_not_at_all() {
         assert_refused!(tried, WouldBlock { path, holder }
             if path == "/locks/b" && holder == "other");
         soon("nothing is left", free("a")).await;
-        let patience = Duration::from_millis(200);
+        let wait_limit = Duration::from_millis(200);
         let waited = soon("a wait for the second lock", async {
             loop {
-                match all.acquire().wait_at_most(patience).await {
+                match all.acquire().wait_at_most(wait_limit).await {
                     // On a slow machine, the limit can expire while the first lock is being acquired.
                     Err(Error::TimedOut { .. }) => free("a").await,
                     waited => break waited,
@@ -53,7 +53,7 @@ fn several_locks_are_held_together_or_not_at_all() {
         })
         .await;
         assert_refused!(waited, HeldByAnother { path, waited, .. }
-            if path == "/locks/b" && *waited == patience);
+            if path == "/locks/b" && *waited == wait_limit);
         soon("nothing is left", free("a")).await;
         // Dropped while it waits for the second.
         let mut waiting = Box::pin(all.acquire().into_future());
