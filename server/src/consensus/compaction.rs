@@ -249,7 +249,7 @@ impl Compaction {
             match self.compact().await {
                 Ok(()) => {}
                 Err(CompactError::Write(error @ WriteError::NoSpace(_))) => {
-                    tracing::error!(%error, "cannot compact the log, which keeps growing: free disk space in dataDir");
+                    tracing::error!(%error, "cannot compact the log, which keeps growing");
                     if let Some(kept) = self.kept_without_history() {
                         let missing = disk_pressure::headroom(&self.log, &self.replica);
                         self.shrink(kept, missing).await;

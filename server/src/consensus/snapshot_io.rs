@@ -156,8 +156,8 @@ pub(super) async fn newest_up_to(
 /// Why no snapshot was written.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
-    /// The disk is full. Old snapshots stay, and a later attempt may succeed.
-    #[error("no disk space for a snapshot: {0}")]
+    /// The disk is full, or no file descriptor is free. Old snapshots stay, and a later attempt may succeed.
+    #[error("cannot write a snapshot now: {0}")]
     NoSpace(String),
     /// The disk can no longer be trusted.
     #[error("cannot write a snapshot: {0}")]

@@ -522,7 +522,9 @@ impl Log {
 
     /// Gives back what is kept back on the disk, if that is full. Returns whether there was any.
     pub fn give_back(&self) -> bool {
-        let is_full = self.shared.inner.lock().full.is_some();
+        let lacks_space =
+            |inner: &Inner| inner.full.as_ref().is_some_and(StorageError::is_no_space);
+        let is_full = lacks_space(&self.shared.inner.lock());
         is_full && self.shared.give_back()
     }
 
@@ -652,7 +654,15 @@ impl Shared {
 
     /// Publishes whether there is space, if that has changed.
     fn publish_space(&self, inner: &Inner) {
-        let is_short = inner.full.is_some() && inner.remaining < self.options.reserve_bytes;
+        // A file descriptor may become free at any moment, so most of the current segment is used up first.
+        let reserve_bytes = |error: &StorageError| match error.is_no_space() {
+            true => self.options.reserve_bytes,
+            false => self.options.reserve_bytes / 64,
+        };
+        let is_short = inner
+            .full
+            .as_ref()
+            .is_some_and(|error| inner.remaining < reserve_bytes(error));
         let space = !is_short && !inner.lacks_room && !inner.reserve.is_given_back();
         self.space
             .send_if_modified(|known| std::mem::replace(known, space) != space);

@@ -263,10 +263,17 @@ impl Preparer {
             Err(StorageError::Closed) => return Ok(()),
             Err(error) if error.is_no_space() || error.is_out_of_descriptors() => {
                 // What follows from that is said by those who serve clients.
-                if inner.full.is_none() {
-                    tracing::warn!(%error, "no disk space for the next log segment");
+                match (&inner.full, error.is_no_space()) {
+                    (None, true) => {
+                        tracing::warn!(%error, "no disk space for the next log segment")
+                    }
+                    (None, false) => tracing::warn!(%error, "cannot prepare the next log segment"),
+                    (Some(_), _) => {}
                 }
-                inner.full = Some(error);
+                // A disk stays full until a segment has been made.
+                if error.is_no_space() || inner.full.is_none() {
+                    inner.full = Some(error);
+                }
             }
             Err(error) => return Err(error),
         }
@@ -315,6 +322,10 @@ impl Preparer {
         }
         let synced = shared.disk.sync_folder(&shared.folder);
         shared.space_changes.send_replace(());
-        synced.map_err(StorageError::during("sync", &shared.folder))
+        match synced.map_err(StorageError::during("sync", &shared.folder)) {
+            // The directory could not be opened. Its next sync covers these removals.
+            Err(error) if error.is_out_of_descriptors() => Ok(()),
+            synced => synced,
+        }
     }
 }
