@@ -324,6 +324,7 @@ impl Peers {
         let stall_max = known.target.with_round_trips(FORWARD_STALL_MAX);
         Ok(ForwardStream {
             server,
+            term,
             connection,
             stall_max,
         })

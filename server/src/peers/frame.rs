@@ -228,7 +228,7 @@ impl From<WireError> for io::Error {
 #[derive(Debug)]
 pub struct Frame {
     pub kind: Kind,
-    /// The number of the request.
+    /// The number of the request; for [`Kind::Forward`], the term, or 0.
     pub call: u64,
     pub body: BytesMut,
 }

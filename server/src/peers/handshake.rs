@@ -71,7 +71,7 @@ pub struct Hello {
     pub from: PeerIdentity,
     /// The server that is meant.
     pub to: u64,
-    /// The term of the leader that forwarded writes are meant for; 0 on other lanes.
+    /// The term of the leader that forwarded writes are meant for, unless their frames name a later one; 0 on other lanes.
     pub term: u64,
 }
 

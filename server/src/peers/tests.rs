@@ -1,10 +1,13 @@
 //! Both sides of the peer port on one machine: refusals, waiting, and failures.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_ports::reserve_port;
 use tokio::net::{TcpListener, TcpStream};
@@ -15,7 +18,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::listener::PeerPort;
 use super::wire::{FrameReader, FrameWriter, Hello, Kind, Standing, VERSIONS, send_first_frame};
 use super::*;
-use crate::system::network::{Listener, SystemNetwork};
+use crate::system::network::{Listener, Network, Stream, SystemNetwork};
 
 /// Enough time for anything on one machine.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -232,7 +235,10 @@ async fn host_not_open() -> Host {
 
 /// With peers, it checks who answers at the address of a server that connects.
 async fn host_with(links: Links, peers: Option<Peers>) -> Host {
-    let policy = TestPolicy::of(2);
+    host_as(TestPolicy::of(2), links, peers).await
+}
+
+async fn host_as(policy: Arc<TestPolicy>, links: Links, peers: Option<Peers>) -> Host {
     let mut port = PeerPort::new(Arc::<TestPolicy>::clone(&policy), 2, links);
     if let Some(peers) = peers {
         port = port.with_peers(peers);
@@ -718,6 +724,98 @@ async fn forwarded_writes_arrive_in_order_with_their_term() {
         let (from, term, commands) = host.forwarded.recv().await.unwrap();
         assert_eq!((from, term), (1, 8));
         assert_eq!(commands, [number.to_string().as_bytes(), b"x"]);
+    }
+}
+
+#[tokio::test]
+async fn a_spare_connection_forwards_writes_for_a_later_term_but_not_for_an_earlier_one() {
+    for (term, expected_handshakes) in [(8, 1), (10, 1), (7, 2)] {
+        let (mut host, peers) = host_and_peers().await;
+        peers.dial_ahead(2, Lane::Forward, 8);
+        while peers.traffic_with(2).identity().is_none() {
+            tokio::task::yield_now().await;
+        }
+        peers.dial_ahead(2, Lane::Forward, term.max(8));
+        let mut stream = peers.open_forward(2, term, PATIENCE).await.unwrap();
+        stream.send(&[Bytes::from_static(b"x")]).await.unwrap();
+        assert_eq!(host.forwarded.recv().await.unwrap().1, term);
+        assert_eq!(*host.policy.handshakes.lock(), expected_handshakes);
+    }
+}
+
+/// Resolves every name to one address until its name server fails. Connections reach `machine`.
+#[derive(Debug)]
+struct ReusedAddress {
+    has_name_server: AtomicBool,
+    machine: Mutex<SocketAddr>,
+}
+
+impl Network for ReusedAddress {
+    fn listen(&self, _: SocketAddr, _: u32) -> io::Result<Listener> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn resolve<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        Box::pin(std::future::ready(
+            match self.has_name_server.load(Relaxed) {
+                true => Ok(vec![([127, 0, 0, 1], 1).into()]),
+                false => Err(io::ErrorKind::TimedOut.into()),
+            },
+        ))
+    }
+
+    fn connect(&self, _: SocketAddr) -> BoxFuture<'_, io::Result<Stream>> {
+        SystemNetwork.connect(*self.machine.lock())
+    }
+}
+
+#[tokio::test]
+async fn a_remembered_address_reaches_only_the_data_directory_that_was_met_there() {
+    let met = TestPolicy::of(2).me.unwrap();
+    let fence = Refusal::new(RefusalCode::Cluster, "replaced");
+    let successors = [
+        (Some(PeerIdentity { run: 1, ..met }), None, true),
+        (Some(PeerIdentity { cluster: 2, ..met }), None, false),
+        (
+            Some(PeerIdentity {
+                incarnation: 99,
+                ..met
+            }),
+            None,
+            false,
+        ),
+        (None, None, false),
+        (Some(met), Some(fence), false),
+    ];
+    for (me, refusal, is_reached) in successors {
+        let first = host().await;
+        let network = Arc::new(ReusedAddress {
+            has_name_server: AtomicBool::new(true),
+            machine: Mutex::new(first.address.parse().unwrap()),
+        });
+        let book = AddressBook::new([(2, vec!["peer.test:1".to_owned()])].into());
+        let peers = Peers::new(TestPolicy::of(1), Arc::clone(&network) as _, Arc::new(book));
+        peers.set_members(&BTreeSet::from([2]));
+        peers.test_connection(2).await.unwrap();
+
+        let policy = Arc::new(TestPolicy {
+            me,
+            refuses: Mutex::new(refusal),
+            handshakes: Mutex::default(),
+        });
+        let successor = host_as(policy, Links::default(), None).await;
+        successor.port.open(Arc::clone(&successor.service));
+        *network.machine.lock() = successor.address.parse().unwrap();
+        network.has_name_server.store(false, Relaxed);
+        // The last answer is current for a moment.
+        tokio::time::pause();
+        tokio::time::advance(PATIENCE).await;
+        tokio::time::resume();
+        match peers.test_connection(2).await {
+            Ok(()) => assert!(is_reached, "{me:?}"),
+            Err(PeerError::Unreachable { .. }) => assert!(!is_reached, "{me:?}"),
+            Err(error) => panic!("{me:?}: {error}"),
+        }
     }
 }
 

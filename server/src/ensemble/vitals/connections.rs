@@ -3,6 +3,7 @@
 //! Established connections outlast a firewall rule, a failed name server, an expired certificate and a lack of file
 //! descriptors. Such a fault would show only at the next restart, so each server regularly opens a new connection to its peers.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -75,6 +76,8 @@ impl Members {
         if tested.is_err() && !(self.raft.view().has_vote(server) && is_running().await) {
             return server;
         }
+        let traffic = self.peers.traffic_with(server);
+        traffic.is_irreplaceable.store(tested.is_err(), Relaxed);
         let reason = tested.err().map(|error| match error {
             PeerError::Unreachable { reason, .. } => reason,
             error => error.to_string(),

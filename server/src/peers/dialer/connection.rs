@@ -33,6 +33,8 @@ use crate::system::tasks;
 const CONNECT_PATIENCE: Duration = Duration::from_millis(400);
 /// How long an attempt that has timed out continues, to measure a peer whose distance is not known yet.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(30);
+/// See [`Target::silence_max`]. Requests have timed out by then.
+const IRREPLACEABLE_SILENCE_MAX: Duration = Duration::from_secs(10);
 /// How long the other side may take for its part: it may be busy.
 pub(super) const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(1);
 
@@ -73,6 +75,15 @@ impl Target {
     /// Extends a timeout by the round trips of a handshake.
     pub(super) fn with_round_trips(&self, timeout: Duration) -> Duration {
         self.traffic.with_round_trips(timeout)
+    }
+
+    /// Returns for how long a connection may be silent before it is closed. Closing one that cannot be replaced would turn a
+    /// pause of the peer into a lasting partition.
+    pub(super) fn silence_max(&self, usual: Duration) -> Duration {
+        match self.traffic.is_irreplaceable.load(Relaxed) {
+            true => usual.max(IRREPLACEABLE_SILENCE_MAX),
+            false => self.with_round_trips(usual),
+        }
     }
 
     /// Its addresses in the order to try them.

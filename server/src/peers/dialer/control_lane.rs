@@ -124,7 +124,7 @@ async fn control_connection(
             },
             // Requests whose callers have given up count as well.
             _ = check.tick(), if !open.is_empty() => {
-                if last_sign.elapsed() > target.with_round_trips(SILENCE_MAX) {
+                if last_sign.elapsed() > target.silence_max(SILENCE_MAX) {
                     return "the connection timed out".to_owned();
                 }
             }

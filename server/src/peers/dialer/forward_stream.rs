@@ -16,6 +16,8 @@ pub(super) const FORWARD_STALL_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct ForwardStream {
     pub(super) server: u64,
+    /// Each frame has it as its call number, because a spare connection may be older than the term.
+    pub(super) term: u64,
     pub(super) connection: Connection,
     pub(super) stall_max: Duration,
 }
@@ -31,7 +33,7 @@ impl ForwardStream {
         let lost = |reason: String| PeerError::Lost { server, reason };
         let (writer, patience) = (&mut self.connection.writer, self.stall_max);
         writer
-            .queue(Kind::Forward, 0, &Forward(commands))
+            .queue(Kind::Forward, self.term, &Forward(commands))
             .map_err(|error| lost(error.to_string()))?;
         while !writer.is_empty() {
             timeout(patience, writer.write_some())

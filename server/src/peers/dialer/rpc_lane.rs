@@ -237,7 +237,7 @@ impl RpcLane {
 
     /// Closes the connection if a response has been due for too long, counted from `since`. Returns whether it did.
     pub(crate) fn close_if_silent(&mut self, since: Instant, timeout: Duration) -> bool {
-        let limit = self.target.with_round_trips(timeout.max(SILENCE_MAX / 2));
+        let limit = self.target.silence_max(timeout.max(SILENCE_MAX / 2));
         let is_silent = since.elapsed() >= limit;
         if is_silent {
             self.close();

@@ -1,7 +1,11 @@
 //! Idle connections that are kept open for the next election, at most one for each lane.
 //!
 //! A new leader and its followers then need no handshake, so a failover neither waits for one nor depends on a name server,
-//! a firewall that admits new connections, or a certificate that is still valid.
+//! a firewall that admits new connections, a free file descriptor or a certificate that is still valid.
+//!
+//! A connection for forwarded writes serves the term of its handshake or any later one, which its frames then name. An earlier
+//! release ignores that name, and refuses the writes because it no longer leads the handshake's term. It could still come to
+//! lead a later term, so a connection never serves a term before that of its handshake.
 
 use std::collections::BTreeMap;
 
@@ -49,10 +53,15 @@ impl Spares {
         dial: impl Future<Output = Option<Connection>> + Send + 'static,
     ) {
         let mut spares = self.0.lock();
-        let kept = spares.remove(&lane).filter(|(of, _)| *of == term);
-        let kept = kept.and_then(|(_, spare)| spare.if_usable(peer));
-        let start = || Spare::Dialling(AbortOnDropHandle::new(tasks::spawn(dial)));
-        spares.insert(lane, (term, kept.unwrap_or_else(start)));
+        let kept = spares.remove(&lane).filter(|(of, _)| *of <= term);
+        let kept = kept.and_then(|(of, spare)| Some((of, spare.if_usable(peer)?)));
+        let start = || {
+            (
+                term,
+                Spare::Dialling(AbortOnDropHandle::new(tasks::spawn(dial))),
+            )
+        };
+        spares.insert(lane, kept.unwrap_or_else(start));
     }
 
     /// Replaces the spare connection of a lane that has no term.
@@ -69,7 +78,7 @@ impl Spares {
         peer: &PeerTraffic,
     ) -> Option<Connection> {
         let spare = self.0.lock().remove(&lane);
-        let (_, spare) = spare.filter(|(of, _)| *of == term)?;
+        let (_, spare) = spare.filter(|(of, _)| *of <= term)?;
         match spare.if_usable(peer)? {
             Spare::Dialling(task) => task.await.ok()?,
             Spare::Open(connection) => Some(*connection),

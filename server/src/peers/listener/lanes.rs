@@ -88,7 +88,8 @@ async fn serve_forwards<S: Service>(
     // The old stream ends between two frames, so none of its writes can follow those of the new
     // one.
     let running = running.lock().await;
-    let mut forwarded = service.open_forwarded(from, hello.term);
+    let mut term = hello.term;
+    let mut forwarded = service.open_forwarded(from, term);
     let reason = loop {
         let frame = tokio::select! {
             biased;
@@ -101,6 +102,11 @@ async fn serve_forwards<S: Service>(
         };
         if frame.kind != Kind::Forward {
             return Err(frame.unexpected().into());
+        }
+        // The connection was opened ahead of an election that took more than one term. Earlier releases send 0.
+        if frame.call > term {
+            term = frame.call;
+            forwarded = service.open_forwarded(from, term);
         }
         let commands = wire::decode_forward(frame.body)?;
         if let Err(reason) = forwarded.take(commands).await {
