@@ -5,6 +5,7 @@
 //! receiving entries however slowly, is making progress, and a follower that does not report is no evidence. So a leader stays
 //! when all disks or all links are slow.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -41,11 +42,49 @@ pub(super) struct Lagging {
     pub(super) reported_at: Instant,
 }
 
+/// A follower that lacks entries although its storage is idle.
+#[derive(Debug)]
+struct Stuck {
+    /// As it was at its last progress, with the time of its newest report.
+    follower: Lagging,
+    /// For how long it has made no progress.
+    time: Duration,
+    /// The request that it lacks has been sent a second time.
+    is_resent: bool,
+}
+
+impl Stuck {
+    fn new(follower: Lagging, is_resent: bool) -> Self {
+        Self {
+            follower,
+            time: Duration::ZERO,
+            is_resent,
+        }
+    }
+
+    fn after(mut self, now: Lagging) -> Self {
+        let then = &mut self.follower;
+        if (then.acknowledged, then.report.stored) != (now.acknowledged, now.report.stored) {
+            return Self::new(now, false);
+        }
+        match now.report.receiving_bytes.cmp(&then.report.receiving_bytes) {
+            Ordering::Greater => Self::new(now, self.is_resent),
+            // One connection may break by chance. Later attempts count only once they get further than the second.
+            Ordering::Less if !self.is_resent => Self::new(now, true),
+            Ordering::Less | Ordering::Equal => {
+                let credit = now.reported_at.saturating_duration_since(then.reported_at);
+                then.reported_at = now.reported_at;
+                self.time += credit.min(CREDIT_MAX);
+                self
+            }
+        }
+    }
+}
+
 /// The decisions, without a clock.
 #[derive(Debug, Default)]
 pub(super) struct Delivery {
-    /// Each follower as it was at its last progress, with the time of its newest report, and for how long it has made none.
-    stuck: BTreeMap<u64, (Lagging, Duration)>,
+    stuck: BTreeMap<u64, Stuck>,
     /// The number of recent step-downs, and the time of the last.
     step_downs: Option<(u32, Instant)>,
 }
@@ -58,31 +97,18 @@ impl Delivery {
             if now.report.is_storing || now.report.writing_us > 0 || now.report.is_full {
                 continue;
             }
-            // A request that is sent again counts only once it gets further than before.
-            let unchanged = before.remove(&server).filter(|(then, _)| {
-                (then.acknowledged, then.report.stored) == (now.acknowledged, now.report.stored)
-                    && then.report.receiving_bytes >= now.report.receiving_bytes
-            });
-            let entry = match unchanged {
-                None => (now, Duration::ZERO),
-                Some((then, stuck_for)) => {
-                    let reported_at = now.reported_at;
-                    let credit = reported_at.saturating_duration_since(then.reported_at);
-                    let then = Lagging {
-                        reported_at,
-                        ..then
-                    };
-                    (then, stuck_for + credit.min(CREDIT_MAX))
-                }
+            let stuck = match before.remove(&server) {
+                Some(stuck) => stuck.after(now),
+                None => Stuck::new(now, false),
             };
-            self.stuck.insert(server, entry);
+            self.stuck.insert(server, stuck);
         }
     }
 
     /// For how long each follower has made no progress.
     fn stuck_for(&self) -> BTreeMap<u64, Duration> {
         let stuck = self.stuck.iter();
-        stuck.map(|(server, (_, time))| (*server, *time)).collect()
+        stuck.map(|(server, it)| (*server, it.time)).collect()
     }
 
     /// Returns the followers that have made no progress for their `limit`, which grows with recent step-downs.

@@ -220,7 +220,7 @@ impl Reports {
                          server {to} fails ({reason}): check firewalls, host names, certificates and file descriptors"
                     ),
                     _ if link.failed_tests >= FAILED_TESTS_MIN => {
-                        "small messages arrive, but large ones do not: check the MTU".to_owned()
+                        "small messages arrive, but large ones do not: check the MTU, and whether the link is overloaded".to_owned()
                     }
                     _ if link.loses_entries_ms >= LINK_SETTLED_MS
                         && peer.is_none_or(stores) =>

@@ -3,6 +3,7 @@
 //! Heartbeats and vitals are small, so such a link looks healthy until it has to carry entries. A test sends padding, and the
 //! peer sends it back. A dropped packet blocks everything behind it, so the tests have a connection of their own.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -71,11 +72,25 @@ impl Members {
             // An earlier release rejects the request, which it has therefore received.
             matches!(response.await, Ok(_) | Err(PeerError::Failed { .. }))
         };
+        let before = self.receiving_bytes(server);
         let has_passed = echo(&PADDING).await;
+        // The test may only have been queued behind a large request, which is arriving slowly.
+        let is_saturated = || {
+            let mut ends = self.receiving_bytes(server).into_iter().zip(before);
+            ends.any(|(now, before)| now != before && now >= PADDING.len() as u64)
+        };
         // A failure counts only if a small packet passes on the same kind of connection.
-        if has_passed || echo(&[]).await {
+        if has_passed || echo(&[]).await && !is_saturated() {
             self.vitals.on_link_test(server, has_passed, Instant::now());
         }
         has_passed
+    }
+
+    /// Returns how much of an incomplete request with entries has arrived here, and at `server`.
+    fn receiving_bytes(&self, server: u64) -> [u64; 2] {
+        let report = self.vitals.report(server, Instant::now());
+        let reported = report.and_then(|(it, _)| it.receiving_bytes);
+        let own = self.peers.traffic.receiving_bytes.load(Relaxed);
+        [own, reported.unwrap_or(0)]
     }
 }

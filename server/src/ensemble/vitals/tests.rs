@@ -473,10 +473,11 @@ fn a_follower_is_overdue_only_if_it_is_idle_and_gets_no_further() {
     assert_eq!(after(|_, _| {}), Some(5));
     assert_eq!(
         after(|count, it| it.report.receiving_bytes = Some((count % 2).into())),
-        Some(5),
-        "resent"
+        Some(7),
+        "resent again and again"
     );
-    let progress: [fn(u32, &mut Lagging); 6] = [
+    let progress: [fn(u32, &mut Lagging); 7] = [
+        |count, it| it.report.receiving_bytes = Some((count % 120).into()),
         |_, it| it.report.writing_us = 1,
         |_, it| it.report.is_storing = true,
         |_, it| it.report.is_full = true,
@@ -484,7 +485,7 @@ fn a_follower_is_overdue_only_if_it_is_idle_and_gets_no_further() {
         |count, it| it.report.stored = (count / 3).into(),
         |count, it| it.acknowledged = Some((count / 3).into()),
     ];
-    assert_eq!(progress.map(after), [None; 6]);
+    assert_eq!(progress.map(after), [None; 7]);
 }
 
 #[test]
