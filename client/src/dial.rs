@@ -54,6 +54,9 @@ const WORDS_BYTES_MAX: usize = 256;
 /// Lists of connections and watches are long: these are a few hundred thousand.
 const ANSWER_TO_WORD_BYTES_MAX: u64 = 64 << 20;
 
+/// How often a connected client resolves its host names.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+
 /// No attempt is worth more, and every clock can carry it.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -137,6 +140,14 @@ impl Dialer {
 
     pub(crate) fn hosts(&self) -> &[Host] {
         &self.hosts
+    }
+
+    /// Keeps the addresses of all hosts current, for a reconnection without a name server. Never resolves.
+    pub(crate) async fn refresh_names(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(REFRESH_INTERVAL).await;
+            self.names.refresh(&self.hosts, self.connector.as_ref());
+        }
     }
 
     /// One attempt at one host: resolves, connects, speaks TLS, sends the request, reads the

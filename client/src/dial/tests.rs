@@ -731,3 +731,15 @@ async fn the_address_of_a_name_that_no_longer_exists_is_forgotten() {
         assert_eq!(second_host(&dialer, &request()).await, None);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_connected_client_follows_a_name_that_moves_before_its_name_server_fails() {
+    let (dialer, directory) = connected_by_name(STRANGER).await;
+    let dialer = Arc::new(dialer);
+    *directory.0.lock() = (Duration::ZERO, Ok(OURS));
+    let connected = Arc::clone(&dialer).refresh_names();
+    let ended = tokio::time::timeout(Duration::from_secs(45), connected).await;
+    assert!(ended.is_err());
+    *directory.0.lock() = (Duration::ZERO, Err(io::ErrorKind::TimedOut));
+    assert_eq!(second_host(&dialer, &request()).await, Some(OURS));
+}

@@ -449,7 +449,7 @@ impl Task {
                 self.attempt_timeout(),
                 self.core.timeout() * UNPROBED_TIMEOUTS,
             )),
-            false => Box::pin(std::future::pending()),
+            false => Box::pin(Arc::clone(&self.dialer).refresh_names()),
         };
         let mut room = READ_BYTES_IDLE;
         let mut close_sent = false;
@@ -519,7 +519,7 @@ impl Task {
                         return broken.into();
                     }
                 }
-                () = &mut better, if read_only => return Ended::Better,
+                () = &mut better => return Ended::Better,
             }
         }
     }
