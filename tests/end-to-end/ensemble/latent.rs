@@ -1,14 +1,15 @@
 //! The latent faults that the simulator cannot model, against each trigger: see the simulator's `gray/latent.rs` for the rest.
 //!
-//! `quorate health` is asked first. Writes have to resume after a single failover whatever it said, and a restart has to work
-//! if it found no problem. The simulator checks how soon. `QUORATE_WHOLE_MATRIX=1` runs all cells instead of one for each fault.
+//! `quorate health` has to fail first, and to name the fault if the server can still answer it. After a failover, every running server has to accept a write. Restarts happen
+//! although `health` has warned, and the ensemble has to write afterwards unless all certificates have expired. The simulator checks
+//! how soon. `QUORATE_WHOLE_MATRIX=1` runs all cells instead of one for each fault.
 
 use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use quorate_tests::certificates::Authority;
-use quorate_tests::client::{Connection, PERSISTENT, create, set_data};
+use quorate_tests::client::{Connection, PERSISTENT, SEQUENTIAL, create, set_data};
 use quorate_tests::ensemble::{Ensemble, PATIENCE};
 use quorate_tests::process::{Finished, run, succeed};
 use quorate_tests::scene::CUTS_LOG;
@@ -25,6 +26,7 @@ const SNAPSHOT_INSTALLED: &str = "a snapshot has come from the leader";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Latent {
+    NoDescriptors,
     ExpiredCertificate,
     LowMemory,
 }
@@ -126,20 +128,26 @@ impl Cell {
         cell.transfer(LEADER);
         cell.await_spare_connections();
         match latent {
-            Latent::ExpiredCertificate => clock.set_ahead_ms(2 * 86_400_000).unwrap(),
-            Latent::LowMemory => {
-                let client = cell.clients.iter_mut().find(|(id, _)| *id == affected[0]);
-                let (client, value) = (&mut client.unwrap().1, vec![1; 500_000]);
-                let is_refused = |n| {
-                    client
-                        .ask(&create(&format!("/{n}"), &value, PERSISTENT))
-                        .code()
-                        != 0
-                };
-                assert!((0..600).any(is_refused));
+            Latent::NoDescriptors => {
+                for id in affected {
+                    let pid = cell.ensemble.pid(*id).unwrap().to_string();
+                    succeed(Command::new("prlimit").args(["--pid", &pid, "--nofile=3:"])).unwrap();
+                }
             }
+            Latent::ExpiredCertificate => clock.set_ahead_ms(2 * 86_400_000).unwrap(),
+            Latent::LowMemory => cell.fill(affected[0]),
         }
         Some(cell)
+    }
+
+    /// Stores ever smaller values through server `id`, until it refuses even small ones.
+    fn fill(&mut self, id: u64) {
+        let client = self.clients.iter_mut().find(|(of, _)| *of == id);
+        let client = &mut client.unwrap().1;
+        for bytes in [500_000, 50_000, 5_000] {
+            let write = create("/large", &vec![1; bytes], SEQUENTIAL);
+            assert!((0..10_000).any(|_| client.ask(&write).code() != 0));
+        }
     }
 
     fn transfer(&mut self, to: u64) {
@@ -176,61 +184,70 @@ impl Cell {
         });
     }
 
-    /// Waits for a write at a server other than `failed`.
+    /// Waits for a write at each server other than `failed`.
     fn write_without(&mut self, failed: Option<u64>) {
         self.clients.retain(|(id, _)| Some(*id) != failed);
         let begun = Instant::now();
-        until(|| {
-            let mut clients = self.clients.iter_mut();
-            let writes = |(_, client): &mut (u64, Connection)| {
-                client
-                    .call(&set_data("/data", b"", -1))
-                    .is_ok_and(|reply| reply.code() == 0)
-            };
-            clients.any(writes).then_some(()).ok_or("no write")
-        });
-        say(&format!("a write after {:.1?}", begun.elapsed()));
+        for (id, client) in &mut self.clients {
+            until(|| write(client).map_err(|error| format!("server {id}: {error}")));
+        }
+        say(&format!("writes after {:.1?}", begun.elapsed()));
     }
 
+    /// Restarts a server that has stopped, and waits until it listens. It may be unable to join.
     fn restart(&mut self, id: u64) {
-        self.ensemble.start().unwrap();
-        let address = self.ensemble.address(id);
-        self.clients
-            .push((id, until(|| Connection::open(address, SESSION_MS))));
+        self.clients.retain(|(of, _)| *of != id);
+        self.ensemble.spawn(id).unwrap();
+        until(|| self.ensemble.word(id, "ruok"));
     }
 
-    fn trigger(&mut self, trigger: Trigger, is_promised: bool) {
+    fn write_at(&self, id: u64) -> Result<(), String> {
+        let opened = Connection::open(self.ensemble.address(id), SESSION_MS);
+        write(&mut opened.map_err(|error| error.to_string())?)
+    }
+
+    /// `can_rejoin` are the servers that the fault does not keep out after a restart.
+    fn trigger(&mut self, trigger: Trigger, is_reachable: bool, can_rejoin: &[u64]) {
         match trigger {
             Trigger::LeaderKilled => self.ensemble.kill(LEADER),
             Trigger::LeaderPaused => self.ensemble.freeze(LEADER).unwrap(),
             Trigger::LeaderStopped => drop(self.ensemble.stop(LEADER).unwrap()),
             Trigger::Transfer => {
-                let moved = self
-                    .ensemble
-                    .quorate(LEADER, "move-leader", &["--to", "2"])
-                    .unwrap();
-                assert!(moved.success || !is_promised, "{}", moved.stderr);
+                let moved = self.ensemble.quorate(LEADER, "move-leader", &["--to", "2"]);
+                let moved = moved.unwrap();
+                assert!(moved.success || !is_reachable, "{}", moved.stderr);
                 return self.write_without(None);
             }
             Trigger::RollingRestart => {
-                for id in self.ensemble.ids().into_iter().filter(|_| is_promised) {
+                for id in self.ensemble.ids() {
                     self.ensemble.stop(id).unwrap();
-                    self.write_without(Some(id));
                     self.restart(id);
                 }
-                return self.write_without(None);
+                for id in can_rejoin {
+                    until(|| self.write_at(*id));
+                }
+                return;
             }
             Trigger::Snapshot => {
                 self.ensemble.kill(FOLLOWER);
                 self.write_without(Some(FOLLOWER));
-                if is_promised {
-                    purge_log(&mut self.clients[0].1);
-                    self.restart(FOLLOWER);
+                purge_log(&mut self.clients[0].1);
+                self.restart(FOLLOWER);
+                if is_reachable && [LEADER, FOLLOWER].iter().all(|id| can_rejoin.contains(id)) {
+                    until(|| self.write_at(FOLLOWER));
                 }
                 return self.write_without(None);
             }
         }
         self.write_without(Some(LEADER));
+    }
+}
+
+fn write(client: &mut Connection) -> Result<(), String> {
+    let reply = client.call(&set_data("/data", b"", -1));
+    match reply.map_err(|error| error.to_string())?.code() {
+        0 => Ok(()),
+        code => Err(format!("error {code}")),
     }
 }
 
@@ -260,20 +277,34 @@ fn play(latent: Latent, sample: (Scope, Trigger)) {
         let verdict = until(|| {
             let verdict = health(&cell.ensemble);
             let is_named = match latent {
+                Latent::NoDescriptors => !verdict.success,
                 Latent::ExpiredCertificate => {
-                    !verdict.success && verdict.stdout.contains("expired")
+                    !verdict.success && verdict.stdout.to_lowercase().contains("expired")
                 }
-                // The server accepts writes again once the buffers of the large ones are freed, so either verdict can be true.
-                Latent::LowMemory => true,
+                Latent::LowMemory => verdict.stdout.contains("memory"),
             };
+            // The server accepts writes again once the buffers of the large ones are freed.
+            if latent == Latent::LowMemory && !is_named {
+                cell.fill(affected[0]);
+            }
             match is_named {
                 true => Ok(verdict),
                 false => Err(verdict.stdout),
             }
         });
         say(&verdict.stdout);
-        cell.trigger(trigger, verdict.success);
+        // A leader without file descriptors accepts no connection, of a command or of a restarted peer.
+        let is_reachable = latent != Latent::NoDescriptors || !affected.contains(&LEADER);
+        let mut can_rejoin = cell.ensemble.ids();
+        can_rejoin.retain(|id| latent != Latent::ExpiredCertificate || !affected.contains(id));
+        cell.trigger(trigger, is_reachable, &can_rejoin);
     }
+}
+
+#[test]
+#[ignore = "CI tier: needs prlimit and ss"]
+fn a_failover_needs_no_free_file_descriptor() {
+    play(Latent::NoDescriptors, (Scope::All, Trigger::LeaderKilled));
 }
 
 #[test]

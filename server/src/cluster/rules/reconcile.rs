@@ -111,7 +111,7 @@ pub(crate) enum Step<A> {
         server: u64,
         incarnation: u64,
     },
-    /// Move to this configuration, by joint consensus if its voters differ. It has one set of voters.
+    /// Move to this configuration, by joint consensus if more than one voter changes. It has one set of voters.
     Change(Purpose, Configuration<A>),
     Wait(Obstacle),
 }
@@ -371,7 +371,7 @@ impl<A: Clone + Eq> Observation<'_, A> {
     }
 }
 
-/// Withdraws a server's vote, or removes it if it has none: Raft replicates to a voter until the joint configuration ends.
+/// Withdraws a server's vote, or removes it if it has none: a voter first has to become a learner.
 fn evict<A>(next: &mut Configuration<A>, server: u64) {
     if !next.voters[0].remove(&server) {
         next.seats.remove(&server);

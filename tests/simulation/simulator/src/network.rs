@@ -62,6 +62,8 @@ pub enum NameService {
     Slow(Duration),
     /// Every lookup fails after this time.
     Down(Duration),
+    /// The node's own name resolves to 127.0.1.1, as with Debian's `/etc/hosts`.
+    OwnNameIsLoopback,
 }
 
 /// The address of a node.
@@ -647,9 +649,14 @@ impl Network for Nic {
                     sleep(delay).await;
                     return Err(io::ErrorKind::TimedOut.into());
                 }
-                None => {}
+                Some(NameService::OwnNameIsLoopback) | None => {}
             }
-            Ok(vec![self.look_up(address).ok_or(io::ErrorKind::NotFound)?])
+            let mut found = self.look_up(address).ok_or(io::ErrorKind::NotFound)?;
+            let is_own = found.ip() == address_of(self.node);
+            if is_own && matches!(fault, Some(NameService::OwnNameIsLoopback)) {
+                found.set_ip(Ipv4Addr::new(127, 0, 1, 1).into());
+            }
+            Ok(vec![found])
         })
     }
 

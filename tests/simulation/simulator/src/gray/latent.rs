@@ -1,15 +1,16 @@
 //! The matrix of latent faults: each does nothing in normal operation, and meets a failover, a restart or a catch-up.
 //!
-//! The leader's diagnosis, on which `quorate health` relies, has to name the fault first. Writes then have to resume in time
-//! if it has promised that. A single failover has to work even without the promise, unless disks are full, because etcd's
-//! permanent connections survive all of these faults.
+//! The leader's diagnosis, on which `quorate health` relies, has to name the fault first. Then the trigger fires, whatever the
+//! diagnosis says. After a failover or a transfer, every server has to accept a write within the documented failover time,
+//! because etcd's permanent connections survive all of these faults. So does each server after a restart, unless the
+//! diagnosis has warned of that. Then one server is enough, or none if all have the fault.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures_util::future::select_all;
+use futures_util::future::{join_all, select_all};
 use quorate_server::consensus::vitals::Diagnosis;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::faults::within;
 use super::{Run, overwrite, session_at};
@@ -51,7 +52,6 @@ pub enum Trigger {
     LeaderPaused,
     LeaderStopped,
     Transfer,
-    /// It continues for as long as the diagnosis shows no fault.
     RollingRestart,
     /// A follower restarts after the leader has purged the entries that it lacks.
     Snapshot,
@@ -94,6 +94,16 @@ impl Cell {
     }
 }
 
+/// A cell whose fault has begun.
+struct Setting {
+    cell: Cell,
+    affected: Vec<u64>,
+    /// The failover time without the fault.
+    unaffected_limit: Duration,
+    /// The diagnosis has found no fault, so `quorate health` succeeds.
+    is_promised: bool,
+}
+
 fn has_fault(diagnosis: &Diagnosis) -> bool {
     diagnosis.findings.iter().any(|it| it.is_fault)
 }
@@ -109,6 +119,7 @@ impl Run {
         };
         // The servers have opened their spare connections by then.
         sleep(DIAGNOSED_WITHIN + 10 * self.plan.round_trip.time()).await;
+        let unaffected_limit = self.plan.recovery_limit();
         for id in &affected {
             self.begin_latent(cell.latent, *id);
         }
@@ -126,11 +137,15 @@ impl Run {
         if has_to_be_named && !affected.iter().any(is_named) {
             return Err(format!("the fault is not named: {diagnosis:?}"));
         }
-        if cell.latent != Latent::FullDisk || !has_fault(&diagnosis) {
-            let follower = Some(follower).filter(|id| *id != leader);
-            let follower = follower.unwrap_or(leader % self.plan.servers + 1);
-            self.trigger(cell, leader, follower).await?;
-        }
+        let setting = Setting {
+            cell,
+            affected,
+            unaffected_limit,
+            is_promised: !has_fault(&diagnosis),
+        };
+        let follower = Some(follower).filter(|id| *id != leader);
+        let follower = follower.unwrap_or(leader % self.plan.servers + 1);
+        self.trigger(&setting, leader, follower).await?;
         network.unblock(|_| true);
         self.ensemble.bury();
         for id in ids {
@@ -178,14 +193,47 @@ impl Run {
         Ok((leader, server.services().consensus.diagnosis()))
     }
 
-    /// Waits for a write at any server except `failed`.
-    async fn write_without(&self, failed: Option<u64>) -> Result<(), String> {
-        let ids = self.ensemble.running().into_iter();
-        let ids = ids.filter(|id| Some(*id) != failed);
-        let writes = select_all(ids.map(|id| Box::pin(self.writes.write_at(id, 100))));
-        within(self.plan.recovery_limit(), "a write", writes)
+    /// Waits for a write at each server except `failed`.
+    async fn write_without(&self, setting: &Setting, failed: Option<u64>) -> Result<(), String> {
+        let mut ids = self.ensemble.running();
+        ids.retain(|id| Some(*id) != failed);
+        if setting.cell.latent == Latent::FullDisk && !setting.is_promised {
+            // A server with a full disk sends its clients away, and no write succeeds without a quorum that has space.
+            ids.retain(|id| !setting.affected.contains(id));
+            if ids.len() as u64 <= self.plan.servers / 2 {
+                return Ok(());
+            }
+        }
+        // A slow server that has failed must not stretch the election.
+        let limit = match failed.is_some_and(|id| setting.affected == [id]) {
+            true => setting.unaffected_limit,
+            false => self.plan.recovery_limit(),
+        };
+        let write = async |id| {
+            let what = format!("a write at server {id}");
+            within(limit, &what, self.writes.write_at(id, 100)).await
+        };
+        join_all(ids.into_iter().map(write))
             .await
-            .map(drop)
+            .into_iter()
+            .collect()
+    }
+
+    /// Restarts servers in turn although the diagnosis has warned of that. The ensemble has to write afterwards, unless the
+    /// fault is on all servers.
+    async fn restart_unadvised(&mut self, setting: &Setting, ids: Vec<u64>) -> Result<(), String> {
+        let limit = 3 * self.plan.recovery_limit();
+        for id in ids {
+            self.stop(id).await?;
+            self.ensemble.start(id);
+            timeout(limit, self.writes.write_at(id, 100)).await.ok();
+        }
+        if setting.cell.scope == Scope::All {
+            return Ok(());
+        }
+        let ids = self.ensemble.running().into_iter();
+        let writes = select_all(ids.map(|id| Box::pin(self.writes.write_at(id, 100))));
+        within(limit, "a write", writes).await.map(drop)
     }
 
     async fn stop(&mut self, id: u64) -> Result<(), String> {
@@ -206,8 +254,13 @@ impl Run {
         within(limit, "a restart", self.writes.write_at(id, 100)).await
     }
 
-    async fn trigger(&mut self, cell: Cell, leader: u64, follower: u64) -> Result<(), String> {
-        match cell.trigger {
+    async fn trigger(
+        &mut self,
+        setting: &Setting,
+        leader: u64,
+        follower: u64,
+    ) -> Result<(), String> {
+        match setting.cell.trigger {
             Trigger::LeaderKilled => self.ensemble.kill(leader),
             Trigger::LeaderPaused => self.ensemble.freeze(leader),
             Trigger::LeaderStopped => self.stop(leader).await?,
@@ -220,39 +273,37 @@ impl Run {
                 let transferred =
                     within(self.plan.recovery_limit(), "a transfer", transfer).await?;
                 transferred.map_err(|error| error.to_string())?;
-                return self.write_without(None).await;
+                return self.write_without(setting, None).await;
+            }
+            Trigger::RollingRestart if !setting.is_promised => {
+                return self.restart_unadvised(setting, self.ensemble.ids()).await;
             }
             Trigger::RollingRestart => {
                 for id in self.ensemble.ids() {
-                    if has_fault(&self.diagnose().await?.1) {
-                        break;
-                    }
                     self.stop(id).await?;
-                    self.write_without(Some(id)).await?;
+                    self.write_without(setting, Some(id)).await?;
                     self.restart(id).await?;
                     sleep(DIAGNOSED_WITHIN).await;
                 }
-                return self.write_without(None).await;
+                return self.write_without(setting, None).await;
             }
-            Trigger::Snapshot => return self.catch_up_by_snapshot(cell, leader, follower).await,
+            Trigger::Snapshot => return self.catch_up_by_snapshot(setting, leader, follower).await,
         }
-        self.write_without(Some(leader)).await
+        self.write_without(setting, Some(leader)).await
     }
 
     async fn catch_up_by_snapshot(
         &mut self,
-        cell: Cell,
+        setting: &Setting,
         leader: u64,
         follower: u64,
     ) -> Result<(), String> {
-        let is_promised = !has_fault(&self.diagnose().await?.1);
-        self.ensemble.kill(follower);
-        self.write_without(Some(follower)).await?;
-        // A full disk takes no snapshot.
-        if !is_promised || cell.latent == Latent::FullDisk {
-            self.ensemble.start(follower);
-            return self.write_without(Some(follower)).await;
+        // A full disk takes no snapshot, and no writes that would make one necessary.
+        if setting.cell.latent == Latent::FullDisk {
+            return self.restart_unadvised(setting, vec![follower]).await;
         }
+        self.ensemble.kill(follower);
+        self.write_without(setting, Some(follower)).await?;
         let limit = self.plan.recovery_limit();
         let opened = session_at(&self.ensemble.network, leader);
         let mut raw = within(limit, "a session", opened).await?;
@@ -260,6 +311,11 @@ impl Run {
         for _ in 0..5 {
             overwrite(&mut raw, SNAPSHOT_ENTRIES + 1).await;
             sleep(Duration::from_millis(100) + 6 * self.plan.sync.time()).await;
+        }
+        if !setting.is_promised {
+            self.ensemble.start(follower);
+            sleep(limit).await;
+            return self.write_without(setting, Some(follower)).await;
         }
         let sent = |run: &Self| -> u64 {
             let servers = run.ensemble.running().into_iter();

@@ -31,7 +31,8 @@ quorate_checker::listed! {
         LearnerCatchUp,
         /// The leader has appended the entry that promotes a learner, and has not committed it.
         Promotion,
-        /// A joint configuration is committed, and the final one is not.
+        /// A joint configuration is committed, and the final one is not. A change of one voter needs none, and counts while
+        /// it is not committed.
         JointConfiguration,
         /// A founder has stored a promise in its ledger.
         PromiseStored,
@@ -260,9 +261,15 @@ impl Operator {
             Moment::Promotion => {
                 newcomer(true).filter(|_| is_changing && !trigger.voters.is_empty())
             }
-            Moment::JointConfiguration => (is_changing
-                && joint.contains(&self.machines[leader].disk_id))
-            .then(|| newcomer(true).unwrap_or(leader)),
+            Moment::JointConfiguration => {
+                let listed = members_of(&server).into_iter();
+                let newest: BTreeSet<u64> = listed
+                    .filter_map(|(id, votes)| votes.then_some(id))
+                    .collect();
+                let is_single = newest.symmetric_difference(&trigger.voters).count() == 1;
+                let is_joint = joint.contains(&self.machines[leader].disk_id);
+                (is_changing && (is_single || is_joint)).then(|| newcomer(true).unwrap_or(leader))
+            }
             // No trigger is armed for these: see `watch_founding`.
             Moment::PromiseStored
             | Moment::RecordAccepted

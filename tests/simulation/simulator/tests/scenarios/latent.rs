@@ -10,8 +10,8 @@ use quorate_sim::gray::{
     Cell, Delay, Fault, Latent, Plan, Scope, Trigger, overwrite, run_plan, session_at,
 };
 use quorate_sim::link::LinkFaults;
-use quorate_sim::network::{Way, ways_between};
-use tokio::time::{Instant, sleep};
+use quorate_sim::network::{NameService, Way, ways_between};
+use tokio::time::{Instant, sleep, timeout};
 
 const fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
@@ -49,6 +49,103 @@ fn consecutive_seeds_cover_the_matrix() {
 #[test]
 fn each_latent_fault_is_named_and_survived() {
     play((0..7).map(Cell::numbered));
+}
+
+#[test]
+#[ignore = "full tier: takes several minutes"]
+fn every_cell_of_the_matrix_recovers() {
+    play((0..126).map(Cell::numbered));
+}
+
+#[test]
+fn every_server_forwards_writes_without_new_connections_after_an_election_of_several_terms() {
+    calm::with_ensemble(
+        1,
+        (1, 2),
+        calm::settings(5),
+        async |mut ensemble, leader| {
+            let network = ensemble.network.clone();
+            let term =
+                |ensemble: &Ensemble, id| ensemble.server(id).unwrap().services().consensus.term();
+            let before = term(&ensemble, leader);
+            for id in ensemble.ids() {
+                network.block_new(&ways_of(&ensemble, id));
+            }
+            ensemble.freeze(leader);
+            let candidate = loop {
+                let mut ids = ensemble.ids().into_iter();
+                match ids.find(|id| term(&ensemble, *id) > before) {
+                    Some(id) => break id,
+                    None => sleep(Duration::from_millis(1)).await,
+                }
+            };
+            // Its vote requests are in flight by then, so the others' next election has a later term.
+            sleep(Duration::from_millis(2)).await;
+            ensemble.freeze(candidate);
+            for id in ensemble.ids() {
+                if id != leader && id != candidate {
+                    let write = async { overwrite(&mut session_at(&network, id).await, 1).await };
+                    assert_eq!(timeout(seconds(10), write).await, Ok(true), "server {id}");
+                    assert!(term(&ensemble, id) > before + 1);
+                }
+            }
+        },
+    );
+}
+
+#[test]
+fn a_follower_that_cannot_reconnect_survives_pauses() {
+    with_three(async |mut ensemble, leader| {
+        let (id, network) = (leader % 3 + 1, ensemble.network.clone());
+        network.block_new(&ways_of(&ensemble, id));
+        for _ in 0..3 {
+            sleep(seconds(5)).await;
+            ensemble.freeze(id);
+            sleep(seconds(3)).await;
+            ensemble.thaw(id);
+        }
+        sleep(seconds(15)).await;
+        ensemble.kill(leader);
+        let write = async { overwrite(&mut session_at(&network, id).await, 1).await };
+        assert_eq!(timeout(seconds(3), write).await, Ok(true));
+    });
+}
+
+#[test]
+fn links_that_drop_large_packets_towards_the_leader_are_found_under_load() {
+    with_three(async |ensemble, leader| {
+        let mut client = session_at(&ensemble.network, leader).await;
+        let mut inbound = ways_of(&ensemble, leader);
+        inbound.retain(|(_, to)| *to == node(leader));
+        let small_packets = LinkFaults {
+            segment_bytes_max: Some(1_500),
+            ..LinkFaults::default()
+        };
+        ensemble.network.set_faults(&inbound, small_packets);
+        let load = async {
+            loop {
+                overwrite(&mut client, 10).await;
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::select! {
+            next = next_leader(&ensemble, Some(leader), seconds(15)) => assert!(next.is_some()),
+            () = load => {}
+        }
+    });
+}
+
+#[test]
+fn a_server_joins_although_its_own_name_resolves_to_a_loopback_address() {
+    with_three(async |mut ensemble, leader| {
+        let (id, network) = (leader % 3 + 1, ensemble.network.clone());
+        ensemble.use_names();
+        network.set_name_service(node(id), Some(NameService::OwnNameIsLoopback));
+        ensemble.kill(id);
+        ensemble.start(id);
+        let write = async { overwrite(&mut session_at(&network, id).await, 1).await };
+        assert_eq!(timeout(seconds(10), write).await, Ok(true));
+    });
 }
 
 #[test]
@@ -102,11 +199,11 @@ fn a_leader_that_cannot_reconnect_after_its_followers_disks_have_stalled_is_repl
 }
 
 #[test]
-fn a_leader_stays_while_a_large_write_crosses_equally_thin_links() {
+fn a_leader_stays_and_is_ready_while_a_large_write_crosses_equally_thin_links() {
     with_three(async |ensemble, leader| {
         let mut client = session_at(&ensemble.network, leader).await;
         let thin = LinkFaults {
-            bytes_per_second: Some(200_000),
+            bytes_per_second: Some(120_000),
             is_fair: true,
             ..LinkFaults::default()
         };
@@ -120,8 +217,17 @@ fn a_leader_stays_while_a_large_write_crosses_equally_thin_links() {
             data: Data::from(vec![0; 900_000]),
             version: -1,
         };
-        let outcome = client.call(write, seconds(30)).await;
-        assert!(outcome.is_some_and(|it| it.is_done()) && begun.elapsed() > seconds(4));
+        let stalls = async {
+            let server = ensemble.server(leader).unwrap();
+            while server.services().consensus.commit_stall().is_none() {
+                sleep(Duration::from_millis(100)).await;
+            }
+        };
+        let outcome = tokio::select! {
+            outcome = client.call(write, seconds(30)) => outcome,
+            () = stalls => panic!("the leader is not ready"),
+        };
+        assert!(outcome.is_some_and(|it| it.is_done()) && begun.elapsed() > seconds(7));
         assert_eq!(term(), before);
     });
 }
