@@ -4,7 +4,7 @@ use super::Settings;
 use super::error::{ConfigWarning, Note};
 use super::kind::Value;
 use super::raw::RawSettings;
-use super::tls::TlsPort;
+use super::tls::{ClientAuth, TlsPort, TlsPortSettings};
 
 /// Keys, whether what they ask for is granted, and else what is so instead, with the line that is missing.
 type Wish = (&'static [&'static str], fn(&Settings) -> bool, &'static str);
@@ -20,9 +20,15 @@ const WISHES: &[Wish] = &[
          ssl.quorum.trustStore.location"),
     (&["admin.needClientAuth"], |config| config.admin.is_tls_only,
         "plaintext clients of the admin port need no certificate: add admin.forceHttps=true"),
-    (&["metricsProvider.ssl.keyStore.location", "metricsProvider.ssl.trustStore.location", "metricsProvider.ssl.crlFile"],
+    (&["metricsProvider.ssl.keyStore.location", "metricsProvider.ssl.trustStore.location", "metricsProvider.ssl.crlFile",
+        "metricsProvider.ssl.allowedCommonNames", "metricsProvider.ssl.allowedHostnames"],
         |config| config.metrics_https.is_some(),
         "the metrics port is not encrypted: add metricsProvider.httpsPort"),
+    (&["ssl.crlFile"], |config| !config.admin.tls.as_ref().is_some_and(lacks_revocations),
+        "the admin port has another trust store, so it does not use this list (the client ports do): set ssl.quorum.crlFile"),
+    (&["ssl.crlFile"], |config| !config.metrics_https.as_ref().is_some_and(|it| lacks_revocations(&it.tls)),
+        "the metrics port has another trust store, so it does not use this list (the client ports do): set \
+         metricsProvider.ssl.crlFile"),
     (&["enforce.auth.schemes"], |config| !config.authentication.required_schemes.is_empty(),
         "authentication is not enforced: add enforce.auth.enabled=true"),
     (&["X509AuthenticationProvider.superUser", "ssl.clientIdentity"], |config| config.tls.certificates_are_asked_for(),
@@ -36,6 +42,10 @@ const WISHES: &[Wish] = &[
         "the metrics port is disabled: add \
          metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"),
 ];
+
+fn lacks_revocations(port: &TlsPortSettings) -> bool {
+    port.client_auth != ClientAuth::None && port.crl_file.is_none()
+}
 
 fn admin_uses(config: &Settings, port: TlsPort) -> bool {
     config.admin.tls.as_ref().is_some_and(|it| it.port == port)

@@ -1,6 +1,7 @@
 //! TLS on the admin port and the metrics port, with ZooKeeper's keys.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use super::error::ConfigError;
 use super::monitoring;
@@ -37,6 +38,13 @@ pub(super) fn admin_verifies_with(set: &RawSettings, port: TlsPort) -> bool {
     set.is(NEED_CLIENT_AUTH) && admin_key_store(set).is_some_and(|(own, _)| own == port)
 }
 
+/// Returns the client port's revocation list if `trust_store` is its trust store too. Serial numbers are unique only within a CA.
+fn shared_crl_file(set: &RawSettings, trust_store: Option<&Store>) -> Option<PathBuf> {
+    let of_clients = Store::new(set, "ssl.trustStore")?;
+    set.path("ssl.crlFile")
+        .filter(|_| trust_store.is_some_and(|it| it.path == of_clients.path))
+}
+
 /// Returns `None` if the admin port does not accept TLS.
 pub(super) fn admin(set: &RawSettings) -> Result<Option<TlsPortSettings>, ConfigError> {
     let is_forced = set.is(FORCE_HTTPS) && set.is("admin.enableServer");
@@ -67,6 +75,8 @@ pub(super) fn admin(set: &RawSettings) -> Result<Option<TlsPortSettings>, Config
             port.prefix()
         );
         return missing(NEED_CLIENT_AUTH, what);
+    } else if settings.crl_file.is_none() {
+        settings.crl_file = shared_crl_file(set, settings.trust_store.as_ref());
     }
     Ok(Some(settings))
 }
@@ -101,6 +111,23 @@ impl MetricsHttps {
                 "cannot be enforced, because this port requests no certificates: require them, or remove the setting",
             ));
         }
+        let verified_with = trust_store
+            .as_ref()
+            .filter(|_| client_auth != ClientAuth::None);
+        let crl_file = crl_file.or_else(|| shared_crl_file(set, verified_with));
+        let names = |key: &'static str| {
+            match set.set_text(key) {
+            Some(_) if client_auth != ClientAuth::Need => Err(set.place(key).invalid(
+                "cannot be enforced, because this port does not require certificates: require them, or remove the setting",
+            )),
+            Some(text) if list(text).next().is_none() => {
+                Err(set.place(key).invalid("lists no name: separate names with commas"))
+            }
+            text => Ok(list(text.unwrap_or_default()).collect()),
+        }
+        };
+        let allowed_common_names = names("metricsProvider.ssl.allowedCommonNames")?;
+        let allowed_hosts = names("metricsProvider.ssl.allowedHostnames")?;
         let address = set.address("metricsProvider.httpHost", HTTPS_PORT)?;
         if address.port() != 0 && set.set_number("metricsProvider.httpPort") == Some(address.port())
         {
@@ -115,6 +142,8 @@ impl MetricsHttps {
                 trust_store,
                 client_auth,
                 crl_file,
+                allowed_common_names,
+                allowed_hosts,
                 tls12: versions.is_none_or(|versions| versions.contains(TLS_1_2)),
                 tls13: versions.is_none_or(|versions| versions.contains(TLS_1_3)),
                 cipher_suites: suites.map(|names| list(names).collect()),

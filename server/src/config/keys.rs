@@ -368,6 +368,8 @@ pub(super) const TABLES: &[&[Key]] = &[
         key("metricsProvider.ssl.need.client.auth", Switch, "true", "Scrapers need a trusted certificate."),
         key("metricsProvider.ssl.want.client.auth", Switch, "true",
             "If no certificate is needed but a trust store is set, verify the certificate of a scraper that has one."),
+        key("metricsProvider.ssl.allowedCommonNames metricsProvider.ssl.allowedHostnames", Text, "",
+            "Like the `ssl.` keys of the same names, for scrapers."),
         key("metricsProvider.ssl.enabledProtocols", Of(tls::enabled_protocols), "TLSv1.3,TLSv1.2", "TLS versions to enable."),
         key("metricsProvider.ssl.ciphersuites", Text, "all secure suites", "Comma-separated cipher suites by their Java names."),
         key("metricsProvider.exportJvmInfo", Switch, "true",

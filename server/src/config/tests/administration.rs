@@ -65,3 +65,27 @@ fn sessions_take_a_token_each_unless_weights_are_asked_for() {
     let error = Files::with("connection_throttle_drop_increase=2\n").error();
     has(&error, "from 0 to 1");
 }
+
+#[test]
+fn the_admin_and_metrics_ports_enforce_the_clients_revocation_list_or_warn() {
+    for (trust_store, is_shared) in [("/clients", true), ("/other", false)] {
+        let files = Files::with(&format!(
+            "secureClientPort=2281\nssl.keyStore.location=/k\nssl.trustStore.location=/clients\nssl.crlFile=/crl\n\
+             admin.forceHttps=true\nadmin.needClientAuth=true\n\
+             ssl.quorum.keyStore.location=/k\nssl.quorum.trustStore.location={trust_store}\n\
+             metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n\
+             metricsProvider.httpsPort=7000\nmetricsProvider.ssl.allowedCommonNames=prometheus\n\
+             metricsProvider.ssl.keyStore.location=/k\nmetricsProvider.ssl.trustStore.location={trust_store}\n"
+        ));
+        let (config, warnings) = files.load().unwrap();
+        let (admin, metrics) = (config.admin.tls.unwrap(), config.metrics_https.unwrap().tls);
+        let expected = is_shared.then(|| PathBuf::from("/crl"));
+        assert_eq!([&admin.crl_file, &metrics.crl_file], [&expected; 2]);
+        assert_eq!(metrics.allowed_common_names, ["prometheus"]);
+        assert_eq!(
+            warnings.len(),
+            if is_shared { 0 } else { 2 },
+            "{warnings:?}"
+        );
+    }
+}

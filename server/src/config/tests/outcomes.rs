@@ -155,6 +155,8 @@ metricsProvider.ssl.trustStore.passwordPath=/x => path: "/mt", password: None, p
 metricsProvider.ssl.keyStore.type=BCFKS => NotSupported
 metricsProvider.ssl.trustStore.type=BCFKS => NotSupported
 metricsProvider.ssl.crlFile=/x => crl_file: Some("/x")
+metricsProvider.ssl.allowedCommonNames=a => cannot be enforced
+metricsProvider.ssl.allowedHostnames=a => cannot be enforced
 metricsProvider.ssl.need.client.auth=true => client_auth: Need
 metricsProvider.ssl.want.client.auth=false => client_auth: None
 metricsProvider.ssl.enabledProtocols=TLSv1.3 => tls12: false

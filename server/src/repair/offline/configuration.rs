@@ -68,6 +68,15 @@ pub(crate) fn examine(file: &Path, overrides: &[Override]) -> (Verdict, Option<S
         errors.push(error.to_string());
     }
     errors.extend(HttpTls::load(config).err().map(|error| error.to_string()));
+    let optional = config
+        .admin
+        .tls
+        .as_ref()
+        .filter(|_| !config.admin.is_tls_only);
+    if let Some(Err(error)) = optional.map(HttpTls::of_port) {
+        let warning = format!("admin.portUnification has no effect: {error}");
+        verdict.warnings.push(warning);
+    }
     if let Err(error) = check_folders(config) {
         errors.push(error.to_string());
     }

@@ -56,6 +56,7 @@ pub struct Credentials {
     pub(crate) settings_view: ViewSlot,
     /// Shared by every [`InForce`], so that a revocation applies even if the other files cannot be reloaded.
     restrictions: Arc<Restrictions>,
+    revocations: Mutex<revocation::Loaded>,
     in_force: Mutex<InForce>,
     /// Where others look for this server.
     addresses: Mutex<Addresses>,
@@ -98,13 +99,15 @@ impl Credentials {
             settings.allowed_common_names.clone(),
             settings.allowed_hosts.clone(),
         ));
-        revocation::load(settings, &restrictions)?;
+        let mut revocations = revocation::Loaded::default();
+        revocation::load(settings, &restrictions, &mut revocations)?;
         let in_force = InForce::new(settings, &restrictions, read_files(settings)?)?;
         in_force.warn(settings);
         let credentials = Self {
             settings: settings.clone(),
             settings_view: ViewSlot::default(),
             restrictions,
+            revocations: Mutex::new(revocations),
             in_force: Mutex::new(in_force),
             addresses: Mutex::new(Box::new(move || addresses.clone())),
             reload_failure: Mutex::default(),
@@ -136,7 +139,11 @@ impl Credentials {
     ///
     /// [`TlsError`]; the old ones stay in use.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        let revoked = revocation::load(&self.settings, &self.restrictions);
+        let revoked = revocation::load(
+            &self.settings,
+            &self.restrictions,
+            &mut self.revocations.lock(),
+        );
         let stores = self.reload_stores();
         let outcome = revoked.and_then(|revoked| Ok(revoked | stores?));
         let outcome = outcome.map_err(|error| error.with_keys_of(&self.settings));
@@ -149,9 +156,10 @@ impl Credentials {
         self.reload_failure.lock().clone()
     }
 
-    /// Describes the trust store if a part of it cannot be parsed.
+    /// Describes the revocation list or the trust store if a part of it may be missing.
     pub(crate) fn omission(&self) -> Option<String> {
-        self.in_force.lock().omission.clone()
+        let of_lists = self.revocations.lock().warning.clone();
+        of_lists.or_else(|| self.in_force.lock().omission.clone())
     }
 
     fn reload_stores(&self) -> Result<bool, TlsError> {

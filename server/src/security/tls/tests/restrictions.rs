@@ -79,6 +79,8 @@ async fn a_revoked_certificate_is_rejected_in_both_directions_and_formats() {
         "\n\u{feff}",
         "\u{feff}",
         "\r\nIssuer: CN = ca\r\n",
+        "\n# The intermediate CA\n==========\n",
+        "\nCertificate Revocation List (CRL):\n        Version 2 (0x1)\nRevoked Certificates:\n    Serial Number: 80\n",
     ]
     .map(|joint| format!("{}{joint}{second}", first.trim_end()).into_bytes());
     for bytes in joined.into_iter().chain([list.der().to_vec()]) {
@@ -125,6 +127,13 @@ async fn an_unusable_list_stops_the_start_and_never_replaces_a_good_one() {
         Some(der.repeat(2)),
         Some(format!("{pem}{}", &pem[..pem.len() / 2]).into_bytes()),
         Some(folder.authority.pem.clone().into_bytes()),
+        Some(format!("{pem}404 page not found").into_bytes()),
+        Some(format!("{pem} {{\"errors\":[]}}").into_bytes()),
+        Some(format!("{pem}---").into_bytes()),
+        Some(
+            format!("{pem}Certificate Revocation List (CRL):\n    Serial Number: 01\n")
+                .into_bytes(),
+        ),
         Some([pem.as_bytes(), &der].concat()),
         Some([&der, pem.as_bytes()].concat()),
         Some(format!("{pem}{}", &pem[pem.len() / 2..]).into_bytes()),
@@ -145,6 +154,27 @@ async fn an_unusable_list_stops_the_start_and_never_replaces_a_good_one() {
     folder.revoke(&[1]);
     server.reload().unwrap();
     assert_eq!(server.reload_failure(), None);
+}
+
+#[tokio::test]
+async fn unknown_text_is_reported_and_never_takes_the_place_of_a_loaded_list() {
+    let folder = Folder::new();
+    let peer = folder.peer("peer", &["localhost"], 1);
+    let [root, intermediate] =
+        [7, 1].map(|serial| folder.revocation_list(&[serial]).pem().unwrap());
+    folder.write("crl", &format!("Root CA\n{root}{intermediate}"));
+    let server = folder.with_revocation_list().unwrap();
+    assert!(server.omission().unwrap().contains("Root CA"));
+    assert!(!admits(&server, &peer).await);
+
+    folder.write("crl", &format!("{root}Bad Gateway"));
+    server.reload().unwrap_err();
+    assert!(!admits(&server, &peer).await);
+
+    folder.write("crl", &root);
+    assert!(server.reload().unwrap());
+    assert_eq!(server.omission(), None);
+    assert!(admits(&server, &peer).await);
 }
 
 #[tokio::test]
