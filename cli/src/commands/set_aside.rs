@@ -24,7 +24,7 @@ const UNUSABLE: &str = "unusable";
 /// Precedes the name of the directory, so that a second run continues in it.
 const UNFINISHED: &str = "`quorate set-aside` did not finish: run it again, to complete ";
 /// What a server stores besides its identity, snapshots and log, and the data that it has migrated from.
-const DATA: [&str; 9] = [
+const DATA: [&str; 8] = [
     "founding",
     "initialize",
     "lock-history.json",
@@ -32,7 +32,6 @@ const DATA: [&str; 9] = [
     "taken-over-from-zookeeper",
     "version-2",
     "member",
-    "proxy",
     RECEIVED,
 ];
 
@@ -45,7 +44,7 @@ const DATA: [&str; 9] = [
     rejoins its ensemble, unless you restore a backup first. Only the server's data moves, including any that it \
     migrated from ZooKeeper or etcd: myid and all other files stay. Empty only one server at a time, except for a restore or a recovery.\n\n\
     --purge lists the set-aside directories of this command, of a recovery and of the server itself, and with --yes deletes \
-    them. The server can keep running.\n\n\
+    them. Rename a directory to keep it. The server can keep running.\n\n\
     Exit codes:\n  \
     0  success, also if there was nothing to move\n  \
     2  invalid arguments or configuration\n  \
@@ -53,6 +52,9 @@ const DATA: [&str; 9] = [
 pub(crate) struct SetAside {
     #[command(flatten)]
     place: Place,
+    /// Continue although the server's log is lost
+    #[arg(long, conflicts_with = "purge")]
+    ignore_missing_log: bool,
     /// Leave the current data alone, and list the data that was set aside earlier
     #[arg(long)]
     purge: bool,
@@ -101,10 +103,13 @@ pub(crate) fn run(given: &SetAside) -> Result<(), Failure> {
     if earlier.is_some() && !earlier_log.is_empty() && earlier_log != log {
         bail!(DataDirectory: "an earlier run did not finish, and had another log directory: run it again with --log-dir {earlier_log}");
     }
-    let is_log_named = places.config.is_some() || given.place.log_dir.is_some();
-    if !is_log_named && earlier.is_none() && DataDir::is_used(data) && !DataDir::has_log(data) {
-        bail!(DataDirectory: "{0} has no log, so nothing was moved: name the log directory with --log-dir, or give the \
-            zoo.cfg; if the log is lost, pass --log-dir {0}", data.display());
+    if earlier.is_none() {
+        check_pair(
+            given,
+            data,
+            &directories[directories.len() - 1],
+            places.config.is_some(),
+        )?;
     }
     let name = earlier.map_or_else(|| free_name(&directories), str::to_owned);
     replace(&mark, format!("{UNFINISHED}{name}\n{log}\n").as_bytes()).map_err(failed(&mark))?;
@@ -121,6 +126,32 @@ pub(crate) fn run(given: &SetAside) -> Result<(), Failure> {
     })
 }
 
+/// Refuses directories that hold only half of a server's data, which would keep that server from starting afterwards.
+fn check_pair(
+    given: &SetAside,
+    data: &Path,
+    log: &Path,
+    is_configured: bool,
+) -> Result<(), Failure> {
+    let is_log_named = is_configured || given.place.log_dir.is_some();
+    if log != data && DataDir::is_used(log) {
+        bail!(DataDirectory: "{} is a data directory, not a log directory, so nothing was moved: check --log-dir", log.display());
+    }
+    if DataDir::is_used(data) && !DataDir::has_log(log) && !given.ignore_missing_log {
+        bail!(DataDirectory: "{} has no log, so nothing was moved: name the log directory with --log-dir, and check that its \
+            volume is mounted; if the log is lost, pass --ignore-missing-log", log.display());
+    }
+    // A data directory that has lost its identity still has a snapshot, or the files of an interrupted move.
+    let is_of_data =
+        |name: &str| is_stored_file(name) && !name.contains(".log") && !name.contains("reserve");
+    let has_data = entries(data)?.iter().any(|(_, name)| is_of_data(name));
+    if !is_log_named && !has_data && DataDir::has_log(data) {
+        bail!(DataDirectory: "{0} has only a log, so nothing was moved: name the data directory, with --log-dir {0}; if it is \
+            the data directory too, pass it as both", data.display());
+    }
+    Ok(())
+}
+
 fn entries(directory: &Path) -> Result<Vec<(PathBuf, String)>, Failure> {
     let entry = |entry: io::Result<fs::DirEntry>| {
         entry.map(|it| (it.path(), it.file_name().to_string_lossy().into_owned()))
@@ -133,7 +164,12 @@ fn entries(directory: &Path) -> Result<Vec<(PathBuf, String)>, Failure> {
 
 fn movable(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     let entries = entries(directory)?.into_iter();
-    let moved = entries.filter(|(_, name)| is_stored_file(name) || DATA.contains(&name.as_str()));
+    let is_data = |path: &Path, name: &str| match name {
+        // The file that keeps etcd from starting after a migration. A directory of that name is the operator's.
+        "proxy" => path.is_file(),
+        _ => is_stored_file(name) || DATA.contains(&name),
+    };
+    let moved = entries.filter(|(path, name)| is_data(path, name));
     Ok(moved.map(|(path, _)| path).collect())
 }
 
@@ -161,11 +197,13 @@ fn free_name(directories: &[PathBuf]) -> String {
     free.unwrap_or_default()
 }
 
-/// Returns true for a name such as `set-aside-20261220T100838Z`, which may have a suffix.
+/// Returns true for a name such as `set-aside-20261220T100838Z` or `set-aside-20261220T100838Z-2`.
 fn is_aside(name: &str) -> bool {
     let shape = name.replace(|letter: char| letter.is_ascii_digit(), "0");
-    let time = shape.strip_prefix(PREFIX);
-    time.is_some_and(|it| it.starts_with("00000000T000000Z"))
+    let suffix = shape
+        .strip_prefix(PREFIX)
+        .and_then(|it| it.strip_prefix("00000000T000000Z"));
+    suffix.is_some_and(|it| it.is_empty() || it.trim_end_matches('0') == "-")
 }
 
 fn move_into(aside: &Path, files: &[PathBuf]) -> io::Result<()> {
@@ -181,6 +219,14 @@ fn move_into(aside: &Path, files: &[PathBuf]) -> io::Result<()> {
 }
 
 fn purge(directories: &[PathBuf], deletes: bool) -> Result<(), Failure> {
+    // The name of the directory that an interrupted move is filling is in the mark, or in the name of the old identity.
+    let mut unfinished = fs::read_to_string(directories[0].join(UNUSABLE)).unwrap_or_default();
+    let names = entries(&directories[0])?.into_iter().map(|(_, name)| name);
+    unfinished.extend(names.filter(|name| is_stored_file(name)));
+    if unfinished.contains(PREFIX) {
+        bail!(DataDirectory: "data is still being set aside in {}, so nothing was deleted: run the command without --purge, \
+            or wait for the server to start", directories[0].display());
+    }
     for directory in directories {
         let found = entries(directory)?.into_iter();
         for (path, _) in found.filter(|(path, name)| is_aside(name) && path.is_dir()) {

@@ -1,7 +1,8 @@
 //! `quorate set-aside`, and the commands that restore without a shell.
 
 use std::fs::{self, File};
-use std::process::Command;
+use std::io::Write as _;
+use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
@@ -78,6 +79,7 @@ fn an_interrupted_run_keeps_servers_out_until_it_is_repeated() {
     fs::create_dir_all(data.join("set-aside-1/version-2")).expect("a directory");
     said(&quorate(&["set-aside", text(data)]), 3);
     assert_names(&Server::refused(data), &["set-aside"]);
+    said(&quorate(&["set-aside", text(data), "--purge", "--yes"]), 3);
     fs::remove_dir(data.join("set-aside-1/version-2")).expect("it is empty");
     let other = TempDir::new().expect("a directory");
     let with_other_log = ["set-aside", text(data), "--log-dir", text(other.path())];
@@ -105,11 +107,24 @@ fn only_a_servers_data_is_moved_or_purged_and_never_without_its_log() {
     server.start();
     wait(async { server.client().await.close().await });
     server.stop();
-    let others = ["backups", "certs", "set-aside-photos"].map(|name| data.join(name));
+    let others = [
+        "backups",
+        "proxy",
+        "set-aside-photos",
+        "set-aside-20261220T100838Z.keep",
+    ]
+    .map(|name| data.join(name));
     for other in &others {
         fs::create_dir(other).expect("a directory");
     }
     assert_names(&said(&set_aside(&[]), 3), &["--log-dir"]);
+    let unmounted = TempDir::new().expect("a directory");
+    said(&set_aside(&["--log-dir", text(unmounted.path())]), 3);
+    said(&quorate(&["set-aside", text(&log)]), 3);
+    said(
+        &quorate(&["set-aside", text(&log), "--log-dir", text(&data)]),
+        3,
+    );
     said(&set_aside(&["--log-dir", text(&log)]), 0);
     said(
         &set_aside(&["--log-dir", text(&log), "--purge", "--yes"]),
@@ -124,4 +139,29 @@ fn only_a_servers_data_is_moved_or_purged_and_never_without_its_log() {
         .map(|it| it.expect("an entry").path());
     let left = Vec::from_iter(left.filter(|it| !others.contains(it) && !it.ends_with("lock")));
     assert!(left.is_empty(), "{left:?}");
+}
+
+#[test]
+fn a_restore_that_is_reading_standard_input_keeps_a_second_one_and_a_server_out() {
+    let directory = TempDir::new().expect("a directory");
+    let data = directory.path();
+    let restore = || {
+        let mut restore = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        restore.args(["snapshot", "restore", "-", text(data)]);
+        restore
+    };
+    let mut first = restore().stdin(Stdio::piped()).spawn().expect("it runs");
+    // More than a pipe holds, so the command has begun to read.
+    let input = first.stdin.as_mut().expect("a pipe");
+    input.write_all(&vec![0; 4 << 20]).expect("it reads");
+    said(
+        &restore().stdin(Stdio::null()).output().expect("it runs"),
+        3,
+    );
+    assert!(data.join("standard-input.tmp").exists());
+    first.kill().expect("it is running");
+    first.wait().expect("it exits");
+    assert_names(&Server::refused(data), &["snapshot restore"]);
+    let empty = restore().stdin(Stdio::null()).output().expect("it runs");
+    assert_names(&said(&empty, 3), &["standard input"]);
 }

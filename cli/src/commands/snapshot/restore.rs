@@ -166,7 +166,13 @@ pub(super) fn run(mut given: Restore) -> Result<(), Failure> {
         if let Some(file) = &received {
             given.file = file.path().to_owned();
         }
-        let origin = read(&given)?;
+        let origin = read(&given).map_err(|mut failure| {
+            if received.is_some() {
+                let copy = given.file.display().to_string();
+                failure.message = failure.message.replace(&copy, "standard input");
+            }
+            failure
+        })?;
         let is_from_etcd = matches!(origin, Origin::EtcdSnapshot(_));
         Ok::<_, Failure>((write(&given, origin, &places, data_dir)?, is_from_etcd))
     })?;
