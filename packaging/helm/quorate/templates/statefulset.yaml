@@ -54,9 +54,13 @@ spec:
             - name: QUORATE_MAINTENANCE_FILE
               value: /servers/maintenance
             {{- if ne (include "quorate.hasPlainPort" .) "true" }}
-            # For client commands in `kubectl exec`.
+            # For client commands in `kubectl exec`. Through the Service, each of their connections would reach another pod.
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
             - name: QUORATE_SERVER
-              value: {{ include "quorate.fullname" . }}.{{ .Release.Namespace }}.svc:2281
+              value: $(POD_NAME).{{ include "quorate.headless" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:2281
             - name: QUORATE_CA
               value: /tls/ca.crt
             - name: QUORATE_CERT
