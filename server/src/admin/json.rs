@@ -72,7 +72,8 @@ impl Json {
 
 fn write_text(text: &str, out: &mut fmt::Formatter<'_>) -> fmt::Result {
     // A text always encodes.
-    out.write_str(&serde_json::to_string(text).map_err(|_| fmt::Error)?)
+    let encoded = serde_json::to_string(text).map_err(|_| fmt::Error)?;
+    out.write_str(&crate::system::text::printable(&encoded))
 }
 
 impl Display for Json {

@@ -106,6 +106,11 @@ impl SequenceNumbers {
             self.highest.fetch_max(number, Relaxed);
             return;
         }
+        self.on_nearly_full(directory);
+    }
+
+    /// Also called when a create is refused, because an exhausted directory has no changes by which to find it after a restart.
+    pub(crate) fn on_nearly_full(&self, directory: &str) {
         let mut full = self.full.lock();
         if full.len() < DIRECTORIES_MAX && !full.contains(directory) {
             full.insert(directory.into());

@@ -3,7 +3,8 @@
 use std::fmt::Display;
 use std::path::Path;
 
-use quorate_server::locks::{Cause, HistoryQuery, Kind, Tenure};
+use quorate_server::internal::NODE_ELECTIONS;
+use quorate_server::locks::{Cause, ETCD_PREFIX, HistoryQuery, Kind, Tenure};
 use quorate_server::serving::locks::LockHistory;
 
 use crate::online::cluster::admin;
@@ -137,6 +138,14 @@ pub(super) async fn run(
         Some(place) => of_admin_port(cli, place, &query).await?,
         None => of_client_port(cli, &query).await?,
     };
+    // Node's etcd3 puts a prefix before the name of an election.
+    if let (Some(place), Some(name)) = (place, query.path.strip_prefix(ETCD_PREFIX))
+        && history.tenures.is_empty()
+    {
+        let path = format!("{ETCD_PREFIX}{NODE_ELECTIONS}{name}");
+        let election = HistoryQuery::new(&path, query.since_ms, query.until_ms);
+        history = of_admin_port(cli, place, &election).await?;
+    }
     // Release 0.2.0 ignores the time range.
     history.tenures.retain(|tenure| query.overlaps(tenure));
     for server in &history.missing_servers {

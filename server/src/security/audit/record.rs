@@ -131,8 +131,8 @@ impl Record {
             lost: self.lost,
         };
         // Neither a vector nor these fields can fail.
-        let _ = serde_json::to_writer(&mut *out, &line);
-        let _ = writeln!(out);
+        let encoded = serde_json::to_string(&line).unwrap_or_default();
+        let _ = writeln!(out, "{}", crate::system::text::printable(&encoded));
     }
 }
 

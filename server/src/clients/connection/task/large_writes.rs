@@ -13,7 +13,7 @@ use quorate_state::internal::{Action, Command};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::super::core::Received;
-use super::super::forbidden::Forbidden;
+use super::super::forbidden::{Forbidden, Reason};
 use super::Connection;
 use crate::replica::outbox::Disconnect;
 use crate::system::log_limit::LogLimit;
@@ -57,10 +57,15 @@ impl Connection {
         let Action::Write { write, .. } = action else {
             return None;
         };
-        let replica = &self.shared.server.replica;
-        Forbidden::find(write, |path| {
-            replica.inspect(|it| it.sequence_counter(path))
-        })
+        let server = &self.shared.server;
+        let found = Forbidden::find(write, |path| {
+            server.replica.inspect(|it| it.sequence_counter(path))
+        })?;
+        if let Reason::Exhausted(directory) = &found.reason {
+            let numbers = server.metrics.lock_directories.numbers();
+            numbers.on_nearly_full(directory);
+        }
+        Some(found)
     }
 
     pub(super) fn hold_large_write(&mut self, received: Received, op: OpCode, action: Action) {
