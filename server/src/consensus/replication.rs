@@ -257,7 +257,9 @@ where
                     }
                 }
                 Ok(()) = self.outages.changed() => {
-                    if oldest.at.elapsed() >= OUTAGE && self.unanswered_bytes <= RESEND_BYTES_MAX {
+                    let can_resend = self.unanswered_bytes <= RESEND_BYTES_MAX
+                        && !self.lane.traffic().is_irreplaceable.load(Relaxed);
+                    if oldest.at.elapsed() >= OUTAGE && can_resend {
                         self.lane.close();
                         return Err(PeerError::Lost {
                             server: self.lane.server(),

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::exchange::INTERVAL;
+use crate::consensus_layer::leadership::Leadership;
 use crate::consensus_layer::timings::RESPONSE_TIMEOUT;
 use crate::ensemble::Consensus;
 use crate::ensemble::membership::Members;
@@ -76,8 +77,8 @@ impl Members {
         let has_passed = echo(&PADDING).await;
         // The test may only have been queued behind a large request, which is arriving slowly.
         let is_saturated = || {
-            let mut ends = self.receiving_bytes(server).into_iter().zip(before);
-            ends.any(|(now, before)| now != before && now >= PADDING.len() as u64)
+            let now = self.receiving_bytes(server);
+            now != before && now >= PADDING.len() as u64
         };
         // A failure counts only if a small packet passes on the same kind of connection.
         if has_passed || echo(&[]).await && !is_saturated() {
@@ -86,11 +87,17 @@ impl Members {
         has_passed
     }
 
-    /// Returns how much of an incomplete request with entries has arrived here, and at `server`.
-    fn receiving_bytes(&self, server: u64) -> [u64; 2] {
-        let report = self.vitals.report(server, Instant::now());
-        let reported = report.and_then(|(it, _)| it.receiving_bytes);
-        let own = self.peers.traffic.receiving_bytes.load(Relaxed);
-        [own, reported.unwrap_or(0)]
+    /// Returns how much of an incomplete request with entries has crossed the link to `server`. Only a leader sends those.
+    fn receiving_bytes(&self, server: u64) -> u64 {
+        match self.raft.leadership() {
+            Leadership::Mine { .. } => {
+                let report = self.vitals.report(server, Instant::now());
+                report.and_then(|(it, _)| it.receiving_bytes).unwrap_or(0)
+            }
+            Leadership::Other { leader, .. } if leader == server => {
+                self.peers.traffic.receiving_bytes.load(Relaxed)
+            }
+            _ => 0,
+        }
     }
 }

@@ -80,9 +80,22 @@ impl Target {
     /// Returns for how long a connection may be silent before it is closed. Closing one that cannot be replaced would turn a
     /// pause of the peer into a lasting partition.
     pub(super) fn silence_max(&self, usual: Duration) -> Duration {
+        self.prolonged(self.with_round_trips(usual))
+    }
+
+    /// Extends a timeout that closes a connection, if that cannot be replaced.
+    pub(super) fn prolonged(&self, timeout: Duration) -> Duration {
         match self.traffic.is_irreplaceable.load(Relaxed) {
-            true => usual.max(IRREPLACEABLE_SILENCE_MAX),
-            false => self.with_round_trips(usual),
+            true => timeout.max(IRREPLACEABLE_SILENCE_MAX),
+            false => timeout,
+        }
+    }
+
+    /// Extends the kernel's timeout likewise. Call this before each request.
+    pub(super) fn prolong(&self, writer: &FrameWriter<WriteHalf>) {
+        if self.traffic.is_irreplaceable.load(Relaxed) {
+            // It fails only on a broken connection, which the request then finds.
+            writer.io().give_up_after(IRREPLACEABLE_SILENCE_MAX).ok();
         }
     }
 

@@ -94,6 +94,7 @@ async fn control_connection(
         }
         if let Some(ask) = next.take() {
             calls += 1;
+            target.prolong(&writer);
             if open.is_empty() {
                 last_sign = Instant::now();
             }

@@ -143,6 +143,7 @@ impl RpcLane {
     ) -> Result<(u64, A), PeerError> {
         let server = self.target.server;
         let patience = patience + self.target.traffic.round_trip();
+        let patience = self.target.prolonged(patience);
         loop {
             let LaneState::Open(open) = &mut self.state else {
                 return Err(lost(server, "the connection was closed"));
@@ -201,6 +202,9 @@ impl RpcLane {
                 }
             }
         }
+        if let LaneState::Open(open) = &self.state {
+            self.target.prolong(&open.connection.writer);
+        }
         Ok(())
     }
 
@@ -212,7 +216,7 @@ impl RpcLane {
     fn give_up_when_silent(&mut self, patience: Duration) {
         if let LaneState::Open(open) = &self.state
             && let Some(since) = open.waiting_since
-            && since.elapsed() >= patience.max(SILENCE_MAX / 2)
+            && since.elapsed() >= self.target.prolonged(patience.max(SILENCE_MAX / 2))
         {
             self.close();
         }

@@ -112,6 +112,60 @@ fn a_follower_that_cannot_reconnect_survives_pauses() {
 }
 
 #[test]
+fn a_follower_that_cannot_reconnect_survives_long_pauses_with_entries_in_flight() {
+    with_three(async |mut ensemble, leader| {
+        let (id, network) = (leader % 3 + 1, ensemble.network.clone());
+        network.block_new(&ways_of(&ensemble, id));
+        for _ in 0..2 {
+            sleep(seconds(5)).await;
+            let mut client = session_at(&network, leader).await;
+            ensemble.freeze(id);
+            assert!(overwrite(&mut client, 1).await);
+            sleep(seconds(8)).await;
+            ensemble.thaw(id);
+        }
+        let write = async { overwrite(&mut session_at(&network, id).await, 1).await };
+        assert_eq!(timeout(seconds(5), write).await, Ok(true));
+    });
+}
+
+#[test]
+fn a_link_between_followers_that_drops_large_packets_is_found_while_large_entries_arrive() {
+    with_three(async |ensemble, leader| {
+        let (one, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        let network = &ensemble.network;
+        let mut client = session_at(network, leader).await;
+        let slow = LinkFaults {
+            bytes_per_second: Some(500_000),
+            is_fair: true,
+            ..LinkFaults::default()
+        };
+        network.set_faults(&ways_of(&ensemble, leader), slow);
+        let small_packets = LinkFaults {
+            segment_bytes_max: Some(1_500),
+            ..LinkFaults::default()
+        };
+        network.set_faults(&ways_between(node(one), [node(other)]), small_packets);
+        let ends = Instant::now() + seconds(25);
+        while Instant::now() < ends {
+            let write = client.send(Request::SetData {
+                path: "/".into(),
+                data: vec![0; 400_000].into(),
+                version: -1,
+            });
+            client.answer_to(write.unwrap(), seconds(10)).await.unwrap();
+        }
+        let server = ensemble.server(leader).unwrap();
+        let findings = server.services().consensus.diagnosis().findings;
+        let names_both = |servers: &[u64]| servers.contains(&one) && servers.contains(&other);
+        assert!(
+            findings.iter().any(|it| names_both(&it.servers)),
+            "{findings:?}"
+        );
+    });
+}
+
+#[test]
 fn links_that_drop_large_packets_towards_the_leader_are_found_under_load() {
     with_three(async |ensemble, leader| {
         let mut client = session_at(&ensemble.network, leader).await;
@@ -167,13 +221,13 @@ fn a_leader_that_cannot_reconnect_after_its_followers_disks_have_stalled_is_repl
         outbound.retain(|(from, _)| *from == node(leader));
         ensemble.network.block_new(&outbound);
         // Long enough for the leader to give up its connections for entries, and the spare ones too.
-        let ends = Instant::now() + seconds(21);
+        let ends = Instant::now() + seconds(45);
         for id in ensemble.ids().into_iter().filter(|id| *id != leader) {
             ensemble.disk(id).hang_until(ends);
         }
         let stalls = async {
             assert_eq!(
-                next_leader(&ensemble, Some(leader), seconds(20)).await,
+                next_leader(&ensemble, Some(leader), seconds(44)).await,
                 None
             );
             for id in ensemble.ids() {
@@ -184,7 +238,11 @@ fn a_leader_that_cannot_reconnect_after_its_followers_disks_have_stalled_is_repl
                 );
             }
         };
-        let (is_written, ()) = tokio::join!(overwrite(&mut client, 1), stalls);
+        // This write only puts an entry in flight. Its client does not wait that long.
+        tokio::join!(overwrite(&mut client, 1), stalls);
+        tokio::time::sleep_until(ends).await;
+        let mut client = session_at(&ensemble.network, leader % 3 + 1).await;
+        let is_written = overwrite(&mut client, 1).await;
         assert!(
             is_written && ends.elapsed() < seconds(3),
             "{:?}",
@@ -275,7 +333,7 @@ fn a_preferred_server_leads_only_once_its_link_is_no_longer_congested() {
         network.slow_down(&ways, Some(Duration::from_millis(400)));
         ensemble.start(preferred);
         assert_eq!(
-            next_leader(&ensemble, Some(leader), seconds(25)).await,
+            next_leader(&ensemble, Some(leader), seconds(44)).await,
             None
         );
         network.slow_down(&ways, None);
