@@ -476,7 +476,7 @@ impl ClientBuilder {
             random,
             close_by: None,
         };
-        spawn(&shared.process, task);
+        spawn(&shared.process, task, self.session_timeout);
         Ok(Client::new(shared, chroot, self.frame_bytes_max))
     }
 
@@ -546,6 +546,6 @@ impl ClientBuilder {
 
 /// Apart from `connect`, whose body is compiled by each crate that awaits it: a session's task is large.
 #[inline(never)]
-fn spawn(process: &Process, task: Task) {
-    process.spawn_critical(task.run());
+fn spawn(process: &Process, task: Task, timeout: Duration) {
+    process.spawn_session(task.run(), timeout);
 }

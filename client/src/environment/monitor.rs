@@ -6,6 +6,9 @@
 //! One thread for each runtime solves both by spawning a task at every tick. That wakes a free worker, which polls for I/O
 //! and timers when it goes back to sleep, and which first respawns the tasks that have been ready for a whole tick.
 //!
+//! Each task states the tick that it needs, and the thread sleeps for the shortest. A session needs a long one, so the thread
+//! rarely wakes while no lock is held.
+//!
 //! The thread itself never polls a task. So requests do not cross threads, and a runtime without a free worker stops
 //! pinging and loses its sessions, as a deadlocked process should.
 
@@ -13,14 +16,15 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, Wake, Waker};
-use std::time::Duration;
+use std::thread::Thread;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Id};
 use tokio::task::coop::has_budget_remaining;
 
 /// A stalled task resumes within two ticks.
-const TICK: Duration = Duration::from_millis(50);
+pub(super) const TICK: Duration = Duration::from_millis(50);
 /// The limit for wake-up tasks that a blocked runtime has not run yet. At the limit, ticks are skipped.
 const WAKE_UPS_MAX: usize = 16;
 
@@ -35,14 +39,23 @@ const ENDED: u8 = 3;
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The tasks of each runtime that has a monitor thread.
-static RUNTIMES: Mutex<Vec<(Id, Vec<Weak<Slot>>)>> = Mutex::new(Vec::new());
+static RUNTIMES: Mutex<Vec<Monitored>> = Mutex::new(Vec::new());
+
+/// A runtime that has a monitor thread.
+struct Monitored {
+    runtime: Id,
+    slots: Vec<Weak<Slot>>,
+    thread: Thread,
+    /// The length of the current tick.
+    tick: Duration,
+}
 
 /// Holds a task where another worker can take it. It is also the task's waker.
 struct Slot {
     task: Mutex<Option<Task>>,
     state: AtomicU8,
     runner: OnceLock<Waker>,
+    tick: Duration,
 }
 
 impl Wake for Slot {
@@ -93,11 +106,12 @@ impl Drop for Runner {
 }
 
 /// Spawns `task` on `runtime`, which must be multi-threaded.
-pub(super) fn spawn(runtime: &Handle, task: Task) {
+pub(super) fn spawn(runtime: &Handle, task: Task, tick: Duration) {
     let slot = Arc::new(Slot {
         task: Mutex::new(Some(task)),
         state: AtomicU8::new(READY),
         runner: OnceLock::new(),
+        tick,
     });
     register(runtime, &slot);
     let waker = Waker::from(Arc::clone(&slot));
@@ -106,13 +120,22 @@ pub(super) fn spawn(runtime: &Handle, task: Task) {
 
 fn register(runtime: &Handle, slot: &Arc<Slot>) {
     let mut runtimes = RUNTIMES.lock();
-    if let Some((_, slots)) = runtimes.iter_mut().find(|(id, _)| *id == runtime.id()) {
-        return slots.push(Arc::downgrade(slot));
+    if let Some(known) = runtimes.iter_mut().find(|it| it.runtime == runtime.id()) {
+        if slot.tick < known.tick {
+            known.tick = slot.tick;
+            known.thread.unpark();
+        }
+        return known.slots.push(Arc::downgrade(slot));
     }
     let monitored = runtime.clone();
     let thread = std::thread::Builder::new().name("quorate-monitor".to_owned());
     match thread.spawn(move || monitor(&monitored)) {
-        Ok(_) => runtimes.push((runtime.id(), vec![Arc::downgrade(slot)])),
+        Ok(started) => runtimes.push(Monitored {
+            runtime: runtime.id(),
+            slots: vec![Arc::downgrade(slot)],
+            thread: started.thread().clone(),
+            tick: slot.tick,
+        }),
         Err(error) => tracing::warn!(
             %error,
             "cannot start the monitor thread: one blocked Tokio worker can make the session expire"
@@ -124,7 +147,7 @@ fn register(runtime: &Handle, slot: &Arc<Slot>) {
 fn monitor(runtime: &Handle) {
     let wake_ups = Arc::new(());
     loop {
-        std::thread::sleep(TICK);
+        sleep_for_a_tick(runtime.id());
         let Some(late) = late_slots(runtime.id()) else {
             return;
         };
@@ -138,23 +161,42 @@ fn monitor(runtime: &Handle) {
     }
 }
 
+/// A task that is registered meanwhile can shorten the tick.
+fn sleep_for_a_tick(runtime: Id) {
+    let begun = Instant::now();
+    let left = || {
+        let runtimes = RUNTIMES.lock();
+        let known = runtimes.iter().find(|it| it.runtime == runtime)?;
+        known.tick.checked_sub(begun.elapsed())
+    };
+    while let Some(left) = left() {
+        std::thread::park_timeout(left);
+    }
+}
+
 /// Ages the runtime's slots by one tick and returns the late ones. Unregisters a runtime that has no slots.
 fn late_slots(runtime: Id) -> Option<Vec<Arc<Slot>>> {
     let mut runtimes = RUNTIMES.lock();
-    let at = runtimes.iter().position(|(id, _)| *id == runtime)?;
-    let slots = &mut runtimes[at].1;
-    slots.retain(|slot| {
-        slot.upgrade()
-            .is_some_and(|slot| slot.state.load(SeqCst) != ENDED)
-    });
-    if slots.is_empty() {
+    let at = runtimes.iter().position(|it| it.runtime == runtime)?;
+    let known = &mut runtimes[at];
+    let is_running = |slot: &Arc<Slot>| slot.state.load(SeqCst) != ENDED;
+    known
+        .slots
+        .retain(|slot| slot.upgrade().as_ref().is_some_and(is_running));
+    let mut slots = Vec::from_iter(known.slots.iter().filter_map(Weak::upgrade));
+    let Some(shortest) = slots.iter().map(|slot| slot.tick).min() else {
         runtimes.swap_remove(at);
         return None;
-    }
-    let is_late =
-        |slot: &Arc<Slot>| slot.state.compare_exchange(READY, LATE, SeqCst, SeqCst) == Err(LATE);
-    let slots = slots.iter().filter_map(Weak::upgrade);
-    Some(slots.filter(is_late).collect())
+    };
+    let mut is_any_ready = false;
+    slots.retain(|slot| {
+        let aged = slot.state.compare_exchange(READY, LATE, SeqCst, SeqCst);
+        is_any_ready |= aged.is_ok();
+        aged == Err(LATE)
+    });
+    // A task that may be stalled is checked again soon.
+    known.tick = if is_any_ready { TICK } else { shortest };
+    Some(slots)
 }
 
 /// Moves a late task to a new runner on the calling worker.
@@ -164,7 +206,7 @@ fn respawn(slot: &Slot) {
     if let Some(task) = task.and_then(|mut task| task.take()) {
         // The old runner has to find its slot empty in order to end.
         slot.runner.get().into_iter().for_each(Waker::wake_by_ref);
-        spawn(&Handle::current(), task);
+        spawn(&Handle::current(), task, slot.tick);
     }
 }
 
@@ -188,6 +230,12 @@ mod tests {
     #[test]
     fn a_task_in_the_lifo_slot_of_a_blocked_worker_runs_and_its_timer_fires() {
         let runtime = runtime(2);
+        // The thread has to wake from this task's long tick.
+        spawn(
+            runtime.handle(),
+            Box::pin(std::future::pending()),
+            LIMIT * 2,
+        );
         let blocked = runtime.spawn(async {
             // The worker that this timer wakes was the one that polled for timers.
             tokio::time::sleep(TICK).await;
@@ -196,7 +244,7 @@ mod tests {
                 tokio::time::sleep(TICK).await;
                 done.send(()).unwrap();
             };
-            spawn(&Handle::current(), Box::pin(task));
+            spawn(&Handle::current(), Box::pin(task), TICK);
             is_done.recv_timeout(LIMIT)
         });
         assert_eq!(runtime.block_on(blocked).unwrap(), Ok(()));
@@ -210,12 +258,12 @@ mod tests {
             let _alive = alive;
             tokio::time::sleep(LIMIT * 10).await;
         };
-        spawn(runtime.handle(), Box::pin(task));
+        spawn(runtime.handle(), Box::pin(task), TICK);
         drop(runtime);
         let closed = oneshot::error::TryRecvError::Closed;
         assert_eq!(is_alive.try_recv(), Err(closed));
         let began = std::time::Instant::now();
-        while RUNTIMES.lock().iter().any(|(other, _)| *other == id) {
+        while RUNTIMES.lock().iter().any(|it| it.runtime == id) {
             assert!(
                 began.elapsed() < LIMIT,
                 "the monitor thread is still running"

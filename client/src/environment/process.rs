@@ -4,6 +4,7 @@ use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -95,11 +96,26 @@ impl Process {
     /// One worker that blocks can stall an ordinary task indefinitely; it delays this one by about 100 ms at most. The
     /// task must not block, and [`tokio::task::id`] may change between its polls.
     pub fn spawn_critical(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_monitored(task, monitor::TICK);
+    }
+
+    /// Spawns the task of a session. While no lock is held, it only has to ping in time, so it is checked less often.
+    pub(crate) fn spawn_session(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+        timeout: Duration,
+    ) {
+        // The servers may grant a shorter timeout.
+        const TICK_MAX: Duration = Duration::from_millis(500);
+        self.spawn_monitored(task, (timeout / 24).clamp(monitor::TICK, TICK_MAX));
+    }
+
+    fn spawn_monitored(&self, task: impl Future<Output = ()> + Send + 'static, tick: Duration) {
         let runtime = Handle::current();
         match (runtime.runtime_flavor(), &self.0) {
             (RuntimeFlavor::CurrentThread, _) => drop(self.spawn(task)),
-            (_, None) => monitor::spawn(&runtime, Box::pin(task)),
-            (_, Some(_)) => monitor::spawn(&runtime, Box::pin(self.adopt(task))),
+            (_, None) => monitor::spawn(&runtime, Box::pin(task), tick),
+            (_, Some(_)) => monitor::spawn(&runtime, Box::pin(self.adopt(task)), tick),
         }
     }
 
