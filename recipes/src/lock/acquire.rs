@@ -1,5 +1,6 @@
 //! Acquiring: from a request to a guard, for all locks, permits and elections.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use quorate_client::SessionId;
@@ -8,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::lock::contenders::{Contenders, Place, Position, Rule, after_loss, position};
 use crate::lock::election::Rank;
+use crate::lock::fast_path::FirstLook;
 use crate::lock::guard::{Grant, Guard};
 use crate::lock::held_here;
 use crate::lock::naming::{Naming, Role};
@@ -17,7 +19,7 @@ use crate::lock::semaphore::Permits;
 use crate::lock::successor::Next;
 use crate::lock::timing::{Phase, Schedule};
 use crate::lock::view::Holder;
-use crate::shared::directory::Lifetime;
+use crate::shared::directory::{Kind, Lifetime};
 use crate::shared::waiting::while_connected;
 use crate::{Error, Lease};
 
@@ -226,9 +228,9 @@ impl Acquire {
 
     async fn attempt(&self, since: Instant) -> Result<Guard, Error> {
         loop {
-            let mut place = self.join().await?;
+            let (mut place, look) = self.join().await?;
             let line = self.line();
-            let next = line.wait_until_first(&mut place, self.rule()).await?;
+            let next = line.wait_until_first(&mut place, self.rule(), look).await?;
             match self.options.rank {
                 Some(rank) if line.make_way(&place, rank).await? => {}
                 _ => return self.take(place, next, since).await,
@@ -236,7 +238,12 @@ impl Acquire {
         }
     }
 
-    async fn join(&self) -> Result<Place, Error> {
+    /// Elections and semaphores need further requests in any case.
+    fn has_fast_path(&self) -> bool {
+        matches!(self.options.line.kind, Kind::Lock | Kind::ReadWriteLock)
+    }
+
+    async fn join(&self) -> Result<(Place, Option<FirstLook>), Error> {
         if let Some(permits) = &self.permits {
             permits.agree(&self.options.line).await?;
         }
@@ -246,6 +253,14 @@ impl Acquire {
             role => role,
         };
         let identity = self.options.identity.as_deref();
+        if self.has_fast_path()
+            && let Some(joined) = self
+                .line()
+                .join_and_look(self.options.naming, role, identity)
+                .await?
+        {
+            return Ok(joined);
+        }
         let shown = |rank| {
             if self.is_penalized {
                 Rank::LOWEST
@@ -254,16 +269,30 @@ impl Acquire {
             }
         };
         let naming = (self.options.naming, self.options.rank.map(shown));
-        self.line().join(naming, role, identity).await
+        Ok((self.line().join(naming, role, identity).await?, None))
     }
 
     async fn try_at_once(&self) -> Result<Guard, Error> {
         let since = Instant::now();
-        if !self.has_permit().await? || !self.is_free(None).await? {
+        // A program that polls a taken lock should not write each time.
+        let was_taken = &self.line().was_taken;
+        let looks_first = !self.has_fast_path() || was_taken.load(Relaxed);
+        if looks_first && (!self.has_permit().await? || !self.is_free(None).await?) {
             return Err(self.would_block().await);
         }
-        let place = self.join().await?;
-        if !self.is_free(Some(&place)).await? {
+        let (mut place, look) = match self.join().await {
+            // A quota or an ACL does not matter to a request that would have been refused anyway.
+            Err(error) if !looks_first && is_refusal(&error) && !self.is_free(None).await? => {
+                return Err(self.would_block().await);
+            }
+            joined => joined?,
+        };
+        let is_first = match look {
+            Some(look) => place.accept(&look, self.rule()),
+            None => self.is_free(Some(&place)).await?,
+        };
+        was_taken.store(!is_first, Relaxed);
+        if !is_first {
             drop(place);
             return Err(self.would_block().await);
         }
@@ -296,12 +325,36 @@ impl Acquire {
     }
 
     /// We are first: makes us the holder.
-    async fn take(&self, place: Place, next: Option<Next>, since: Instant) -> Result<Guard, Error> {
+    async fn take(
+        &self,
+        mut place: Place,
+        next: Option<Next>,
+        since: Instant,
+    ) -> Result<Guard, Error> {
         let line = &self.options.line;
         if let Some(permits) = &self.permits {
             return self.take_permit(permits, place, since).await;
         }
-        self.wait_out_lock_delay(&place).await?;
+        let schedule = self.options.schedule()?;
+        if self.options.lock_delay.is_zero()
+            && Contenders::is_granted_by_creation(&place)
+            && self.is_proven(&place, schedule)?
+        {
+            let grant = match place.record.take().filter(|_| self.role != Role::Shared) {
+                Some(seen) => Grant::recorded(
+                    line.record_grant(&place, seen, schedule.session_timeout),
+                    next,
+                ),
+                None => Grant::of(place.created),
+            };
+            return Guard::new(&self.options, place, grant, schedule, since.elapsed());
+        }
+        if !self.options.lock_delay.is_zero() {
+            if self.has_fast_path() {
+                line.mark_lock_delay(&mut place).await?;
+            }
+            self.wait_out_lock_delay(&place).await?;
+        }
         let schedule = self.prove_session(&place).await?;
         let grant = match self.role {
             Role::Shared => Grant::of(line.grant_shared(&place).await?),
@@ -345,28 +398,27 @@ impl Acquire {
         let line = &self.options.line;
         // The session that there is now may be another than when this was begun.
         let schedule = self.options.schedule()?;
-        let ahead = schedule.session_timeout / 24;
-        loop {
-            let Some(end) = line.client.lease_of(place.session) else {
-                return Err(line.displaced());
-            };
-            match schedule.phase(line.client.clock().lease_now(), end) {
-                Phase::Held { left } if left >= ahead => return Ok(schedule),
-                _ => {
-                    line.client.sync(&line.path).await?;
-                    tokio::time::sleep(ahead / 2).await;
-                }
-            }
+        while !self.is_proven(place, schedule)? {
+            line.client.sync(&line.path).await?;
+            tokio::time::sleep(schedule.session_timeout / 48).await;
         }
+        Ok(schedule)
+    }
+
+    fn is_proven(&self, place: &Place, schedule: Schedule) -> Result<bool, Error> {
+        let line = &self.options.line;
+        let end = line.client.lease_of(place.session);
+        let phase = schedule.phase(
+            line.client.clock().lease_now(),
+            end.ok_or_else(|| line.displaced())?,
+        );
+        Ok(matches!(phase, Phase::Held { left } if left >= schedule.session_timeout / 24))
     }
 
     /// Waits for the lock delay if the last holder was lost and did not give it back: requests that
     /// it had sent may still arrive somewhere.
     async fn wait_out_lock_delay(&self, place: &Place) -> Result<(), Error> {
         let (line, delay) = (&self.options.line, self.options.lock_delay);
-        if delay.is_zero() {
-            return Ok(());
-        }
         let Some(seen) = line.read_record().await? else {
             return Ok(());
         };
@@ -425,4 +477,8 @@ impl IntoFuture for Acquire {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(self.acquire())
     }
+}
+
+fn is_refusal(error: &Error) -> bool {
+    matches!(error, Error::Client(quorate_client::Error::Refused { .. }))
 }

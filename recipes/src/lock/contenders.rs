@@ -9,17 +9,20 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
-use quorate_client::operation::Created;
+use quorate_client::operation::{Create, Created};
 use quorate_client::watch::Watcher;
-use quorate_client::{AclEntry, Client, Reason, SessionId};
+use quorate_client::{AclEntry, Client, Reason, SessionId, Stat};
 
 use crate::lock::election::{Rank, RequestWatch};
+use crate::lock::fast_path::FirstLook;
 use crate::lock::grant::StoredRecord;
 use crate::lock::held_here;
 use crate::lock::lease::FencingToken;
 use crate::lock::naming::{self, Child, Naming, Parsed, Role};
+use crate::lock::revocation;
 use crate::lock::successor::Next;
 use crate::shared::directory::{self, Kind, Lifetime};
 use crate::shared::sequence::Number;
@@ -133,6 +136,8 @@ pub(crate) struct Contenders {
     strangers: Arc<Mutex<HashMap<String, bool>>>,
     /// The directory is known to be ours.
     claimed: Arc<Mutex<bool>>,
+    /// The last request that must not wait has found the lock taken.
+    pub(crate) was_taken: Arc<AtomicBool>,
 }
 
 /// A place in the line. Dropping it gives the place up: the znode is deleted in the background, for
@@ -153,6 +158,8 @@ pub(crate) struct Place {
     moving_to: Option<String>,
     /// The record as it was when the place became first: a write of it begins there.
     pub(crate) record: Option<StoredRecord>,
+    /// The lock's stat, if the list that was requested together with the create has shown this place as first.
+    pub(crate) listed: Option<Stat>,
     /// A watch of its znode, which held no request when it was read.
     pub(crate) requests: Option<Watcher>,
     runtime: tokio::runtime::Handle,
@@ -174,6 +181,7 @@ impl Place {
             behind: None,
             moving_to: None,
             record: None,
+            listed: None,
             requests: None,
             runtime: tokio::runtime::Handle::current(),
             is_kept: false,
@@ -186,6 +194,15 @@ impl Place {
 
     pub(crate) fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Returns true, and keeps what the grant needs, if `look` shows this place as first.
+    pub(crate) fn accept(&mut self, look: &FirstLook, rule: Rule) -> bool {
+        let is_first = position(&look.candidates, &self.name, rule) == Position::First;
+        if is_first {
+            (self.record, self.listed) = (Some(look.record.clone()), Some(look.listed));
+        }
+        is_first
     }
 
     /// Returns true if a leader has chosen this place as its successor.
@@ -242,6 +259,7 @@ impl Contenders {
             lifetime: Lifetime::Persistent,
             strangers: Arc::default(),
             claimed: Arc::default(),
+            was_taken: Arc::default(),
         }
     }
 
@@ -269,18 +287,12 @@ impl Contenders {
                 continue;
             };
             self.claim().await?;
-            let prefix = naming::prefix(self.kind, naming, role, session.get());
-            let prefix = rank.map(Rank::label).unwrap_or_default() + &prefix;
-            let identity = identity.map_or_else(|| session.to_string(), str::to_owned);
-            let create = self.client.create(&self.child(&prefix), &identity);
-            let create = create.ephemeral().sequential().acl(self.acl.clone());
-            match create.delete_if_dropped().await {
-                Ok(created) if created.stat.ephemeral_owner == session.get() => {
-                    return Ok(Place::new(self.client.clone(), created, session, &identity));
-                }
-                // The session changed meanwhile; the new one's znode is not what was asked for.
+            let (create, identity) = self.creation(session, (naming, rank), role, identity);
+            match create.await {
                 Ok(created) => {
-                    drop(self.client.delete(&created.path).guaranteed().send());
+                    if let Some(place) = self.place(created, session, &identity) {
+                        return Ok(place);
+                    }
                 }
                 // The directory was deleted.
                 Err(error) if error.is(Reason::NoNode) => self.disclaim(),
@@ -289,9 +301,47 @@ impl Contenders {
         }
     }
 
+    /// Returns the request that creates a contender's znode, and the identity in it.
+    pub(crate) fn creation(
+        &self,
+        session: SessionId,
+        (naming, rank): (Naming, Option<Rank>),
+        role: Role,
+        identity: Option<&str>,
+    ) -> (Create, String) {
+        let prefix = naming::prefix(self.kind, naming, role, session.get());
+        let prefix = rank.map(Rank::label).unwrap_or_default() + &prefix;
+        let identity = identity.map_or_else(|| session.to_string(), str::to_owned);
+        let create = self.client.create(&self.child(&prefix), &identity);
+        let create = create.ephemeral().sequential().acl(self.acl.clone());
+        (create.delete_if_dropped(), identity)
+    }
+
+    /// Returns `None`, and deletes the znode, if a later session than `session` has created it.
+    pub(crate) fn place(
+        &self,
+        created: Created,
+        session: SessionId,
+        identity: &str,
+    ) -> Option<Place> {
+        if created.stat.ephemeral_owner != session.get() {
+            drop(self.client.delete(&created.path).guaranteed().send());
+            return None;
+        }
+        Some(Place::new(self.client.clone(), created, session, identity))
+    }
+
+    pub(crate) fn is_claimed(&self) -> bool {
+        *self.claimed.lock()
+    }
+
+    pub(crate) fn set_claimed(&self, is_claimed: bool) {
+        *self.claimed.lock() = is_claimed;
+    }
+
     /// Makes sure, once, that the directory is there and not another recipe's.
     pub(crate) async fn claim(&self) -> Result<(), Error> {
-        if *self.claimed.lock() {
+        if self.is_claimed() {
             return Ok(());
         }
         directory::claim_as(
@@ -308,13 +358,13 @@ impl Contenders {
             children => children?,
         };
         self.candidates(&names).await?;
-        *self.claimed.lock() = true;
+        self.set_claimed(true);
         Ok(())
     }
 
     /// The directory was missing: the next `claim` checks it again.
     pub(crate) fn disclaim(&self) {
-        *self.claimed.lock() = false;
+        self.set_claimed(false);
     }
 
     /// The contenders among the children. Others are named in the log, once each.
@@ -347,7 +397,9 @@ impl Contenders {
                     continue;
                 }
             };
-            if let Some(found) = parsed.other_recipe(self.kind) {
+            if let Some(found) = parsed.other_recipe(self.kind)
+                && !(found == Kind::ReadWriteLock && self.will_withdraw(name).await?)
+            {
                 return Err(Error::OtherRecipe {
                     path: self.path.clone(),
                     wanted: self.kind,
@@ -365,6 +417,16 @@ impl Contenders {
             candidates.extend(self.ephemeral(numbered).await?);
         }
         Ok(candidates)
+    }
+
+    /// A lock of this library creates its child before it has read the directory. It withdraws when it finds our record there, so
+    /// its mistake must not fail the directory's rightful users.
+    async fn will_withdraw(&self, name: &str) -> Result<bool, Error> {
+        if !revocation::is_ours(name) || self.kind == Kind::Semaphore {
+            return Ok(false);
+        }
+        let record = self.read_record().await?;
+        Ok(record.is_some_and(|it| it.stat.data_length > 0))
     }
 
     /// Fails if the directory has a holder without a place in a line.
@@ -498,6 +560,7 @@ impl Contenders {
         &self,
         place: &mut Place,
         rule: Rule,
+        mut first_look: Option<FirstLook>,
     ) -> Result<Option<Next>, Error> {
         let mut is_told = false;
         let mut requests = RequestWatch::default();
@@ -505,8 +568,16 @@ impl Contenders {
             // Sent together: the grant needs both if we are first. Not for elections, where most
             // candidates wait, and for long. Semaphores have no record.
             let is_soon = matches!(self.kind, Kind::Lock | Kind::ReadWriteLock);
-            let record = is_soon.then(|| self.client.get(&self.path).send());
-            let candidates = self.read().await?;
+            let (record, candidates) = match first_look.take() {
+                Some(look) if place.accept(&look, rule) => {
+                    return Ok(self.next_after(place.name(), &look.candidates));
+                }
+                Some(look) => (None, look.candidates),
+                None => {
+                    let record = is_soon.then(|| self.client.get(&self.path).send());
+                    (record, self.read().await?)
+                }
+            };
             let mut position = position(&candidates, place.name(), rule);
             if let (Position::First, Some(leader)) = (&position, &place.behind)
                 && candidates.iter().any(|other| other.name == *leader)
@@ -558,7 +629,7 @@ impl Contenders {
 
     /// Sets the data of a contender's znode. `false` if it has gone.
     pub(crate) async fn tell(&self, name: &str, data: String) -> Result<bool, Error> {
-        super::revocation::tell(&self.client, &self.child(name), data).await
+        revocation::tell(&self.client, &self.child(name), data).await
     }
 
     pub(crate) fn displaced(&self) -> Error {

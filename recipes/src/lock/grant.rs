@@ -4,6 +4,8 @@
 //! it grows with every grant whatever the order in which the contenders' znodes were created. A
 //! zombie cannot write one: once its session is over its znode is gone, and the check fails.
 //!
+//! A free lock needs no such write before the work begins: see [`fast_path`](super::fast_path).
+//!
 //! Who gives a lock back grants it to the next in line with the same write, and the same check of that one's znode.
 //! The next one learns of it by reading, and begins only while its session is proven, as after a grant of its own.
 
@@ -261,6 +263,9 @@ impl Contenders {
         next: Option<Next>,
         (cause, reason): (Cause, &StopReason),
     ) -> Result<(), Error> {
+        // The write that records a grant by creation may have been lost, and may be repeated at any time.
+        let unconfirmed = Some(granted.record.clone())
+            .filter(|record| self.kind != Kind::Election && record.token.is_some());
         let mut known = Some(granted);
         let mut successor = match next {
             Some(next) => next.known().await,
@@ -276,6 +281,14 @@ impl Contenders {
             };
             let seen = match read {
                 Ok(Some(seen)) if seen.record.node == name => seen,
+                Ok(Some(mut seen)) if !seen.record.is_taken() => {
+                    let Some(mut record) = unconfirmed.clone() else {
+                        break;
+                    };
+                    record.has_lock_delay |= seen.record.has_lock_delay;
+                    seen.record = record;
+                    seen
+                }
                 // The record names another holder, or none: it stays.
                 Ok(_) => break,
                 Err(error) if is_over(&error) => {
@@ -386,6 +399,6 @@ fn is_passing(error: &Error) -> bool {
     matches!(error, Error::Client(error) if error.is_retryable())
 }
 
-fn rounded_up(span: Duration) -> u64 {
+pub(crate) fn rounded_up(span: Duration) -> u64 {
     span.as_secs() + u64::from(span.subsec_nanos() > 0)
 }

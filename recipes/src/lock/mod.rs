@@ -7,6 +7,7 @@ pub(crate) mod acquire;
 pub(crate) mod cause;
 pub(crate) mod contenders;
 pub mod election;
+pub(crate) mod fast_path;
 pub(crate) mod grant;
 pub(crate) mod guard;
 pub(crate) mod hand_over;

@@ -55,6 +55,9 @@ pub(crate) struct Record {
     /// Why it was given back, or that somebody has seen it lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
+    /// A contender with a lock delay has been first in this lock's queue, so every holder has to be recorded before it begins to work.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_lock_delay: bool,
     /// Read it with [`Record::tenure`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tenure: Option<Tenure>,
@@ -100,6 +103,7 @@ impl Record {
             value: None,
             released: true,
             reason: None,
+            has_lock_delay: false,
             tenure: None,
             penalties: Penalties::default(),
             rest: serde_json::Map::new(),

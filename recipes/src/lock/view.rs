@@ -10,6 +10,7 @@ use crate::lock::grant::StoredRecord;
 use crate::lock::lease::FencingToken;
 use crate::lock::naming::{self, Role};
 use crate::lock::revocation::{self, is_asked, revoke_holder};
+use crate::shared::directory::Kind;
 use crate::shared::sequence::Number;
 
 /// Contenders whose znodes are read at a time.
@@ -86,7 +87,8 @@ impl Contenders {
             record.is_taken() && candidates.iter().any(|other| other.name == record.node)
         };
         // Not always the first: the next leader may have the same number.
-        if let Some(seen) = self.read_record().await?.filter(is_there) {
+        let seen = self.read_record().await?;
+        if let Some(seen) = seen.clone().filter(is_there) {
             return Ok(Some(Holder {
                 token: Some(seen.token()),
                 identity: seen.record.holder_identity,
@@ -95,9 +97,11 @@ impl Contenders {
         }
         for first in candidates {
             match self.client.get(&self.child(&first.name)).await {
-                Ok((data, _)) => {
+                Ok((data, stat)) => {
+                    // Otherwise it may have waited, and is yet to record its grant.
+                    let seen = seen.filter(|it| it.stat.pzxid == stat.czxid);
                     return Ok(Some(Holder {
-                        token: None,
+                        token: self.token_by_creation(seen.as_ref(), &first, &data, &stat),
                         identity: String::from_utf8_lossy(&data).into_owned(),
                         node: first.name,
                     }));
@@ -108,6 +112,21 @@ impl Contenders {
             }
         }
         Ok(None)
+    }
+
+    /// Returns the token of a holder that has taken a free lock, and that the record does not name.
+    fn token_by_creation(
+        &self,
+        seen: Option<&StoredRecord>,
+        holder: &Candidate,
+        data: &[u8],
+        stat: &Stat,
+    ) -> Option<FencingToken> {
+        let created = FencingToken::of(stat.czxid);
+        // go-zookeeper has the same names, but stores no identity.
+        let is_ours = revocation::is_ours(&holder.name) && !data.is_empty();
+        let is_lock = matches!(self.kind, Kind::Lock | Kind::ReadWriteLock);
+        (is_lock && is_ours && seen?.admits(created)).then_some(created)
     }
 
     /// Asks the first in line to give it back. `false` if there is none.
@@ -137,11 +156,18 @@ impl Contenders {
         holders: Vec<Candidate>,
     ) -> Result<Vec<Holder>, Error> {
         let mut seen = Vec::with_capacity(holders.len());
+        let record = match self.kind {
+            Kind::ReadWriteLock => self.read_record().await?,
+            _ => None,
+        };
         self.read_all(&holders, |candidate, data, stat| {
-            let token = match naming::goes_ahead(&candidate.name) {
-                true => Some(FencingToken::of(stat.czxid)),
+            let requests = i32::from(is_asked(&String::from_utf8_lossy(data)));
+            let token = match (stat.version.wrapping_sub(requests), requests) {
+                _ if naming::goes_ahead(&candidate.name) => Some(FencingToken::of(stat.czxid)),
+                (0, _) => self.token_by_creation(record.as_ref(), candidate, data, stat),
                 // Written once: that was the grant. A later write hides its zxid.
-                false => (stat.version == 1).then(|| FencingToken::of(stat.mzxid)),
+                (1, 0) => Some(FencingToken::of(stat.mzxid)),
+                _ => None,
             };
             seen.push(Holder {
                 identity: String::from_utf8_lossy(data).into_owned(),

@@ -6,6 +6,7 @@
 
 use std::fmt;
 
+use quorate_client::operation::Create;
 use quorate_client::{AclEntry, Client, Reason};
 
 use crate::Error;
@@ -185,7 +186,7 @@ pub(crate) async fn claim_patiently(
     }
 }
 
-fn mark(kind: Kind) -> Vec<u8> {
+pub(crate) fn mark(kind: Kind) -> Vec<u8> {
     serde_json::json!({ "recipe": kind })
         .to_string()
         .into_bytes()
@@ -204,6 +205,21 @@ pub(crate) async fn create(
     create_as(client, path, data, acl, Lifetime::Persistent).await
 }
 
+/// Returns the request that creates a directory whose parent exists.
+pub(crate) fn creation(
+    client: &Client,
+    path: &str,
+    data: Vec<u8>,
+    acl: &[AclEntry],
+    lifetime: Lifetime,
+) -> Create {
+    let create = match lifetime {
+        Lifetime::Persistent => client.create(path, data),
+        Lifetime::Container => client.create(path, data).container(),
+    };
+    create.acl(acl).idempotent()
+}
+
 async fn create_as(
     client: &Client,
     path: &str,
@@ -215,11 +231,7 @@ async fn create_as(
     if !parent.is_empty() {
         client.ensure_path(parent).await?;
     }
-    let create = match lifetime {
-        Lifetime::Persistent => client.create(path, data),
-        Lifetime::Container => client.create(path, data).container(),
-    };
-    match create.acl(acl).idempotent().await {
+    match creation(client, path, data, acl, lifetime).await {
         Err(error) if error.is(Reason::NodeExists) => Ok(()),
         // Its parent was deleted. Not so the root, which is missing only if it is that of a chroot.
         Err(error) if error.is(Reason::NoNode) && !parent.is_empty() => Ok(()),

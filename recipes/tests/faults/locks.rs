@@ -184,7 +184,7 @@ async fn a_lock_passes_from_one_to_the_next_whichever_answer_never_comes() {
         request += 4;
         assert!(request < STEPS_MAX, "it makes ever more requests");
     }
-    assert!(request >= 8, "{request}");
+    assert!(request >= 4, "{request}");
 }
 
 async fn withheld_at(request: usize) -> bool {
@@ -523,7 +523,10 @@ async fn what_a_server_refuses_is_told_and_leaves_nothing() {
         .create("/zookeeper/quota/q/zookeeper_stats", b"count=0,bytes=0")
         .await
         .unwrap();
-    let lock = Mutex::new(&client, "/q/lock").identity("a");
+    // With a lock delay, the work has to wait for the record.
+    let lock = Mutex::new(&client, "/q/lock")
+        .identity("a")
+        .lock_delay(Duration::from_millis(1));
     // No room for the directory, for a place in the line, for the record.
     for (step, limit) in [quota(1, -1), quota(2, -1), quota(-1, 60)]
         .iter()

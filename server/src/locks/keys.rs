@@ -95,6 +95,8 @@ pub(super) fn contender_of(pair: &Pair, time_ms: i64) -> Option<(String, Contend
         since_ms: time_ms,
         token: Some(pair.create_revision.unsigned_abs()),
         created: pair.create_revision,
+        is_written: false,
+        has_waited: false,
         number: None,
         style: Style::plain(kind),
     };

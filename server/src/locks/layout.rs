@@ -33,7 +33,7 @@ pub struct Record {
     pub(super) released: bool,
     pub(super) reason: Option<String>,
     holder_identity: String,
-    token: Option<u64>,
+    pub(super) token: Option<u64>,
     /// The number of a semaphore's permits.
     pub limit: Option<usize>,
     /// Permits up to this zxid were granted before the limit was changed.
@@ -42,6 +42,13 @@ pub struct Record {
     pub value: Option<String>,
     tenure: Option<Notes>,
     penalties: Vec<Penalty>,
+    has_lock_delay: bool,
+    /// The zxid of the record's last write.
+    #[serde(skip)]
+    written: i64,
+    /// The zxid that had last created or deleted a child when the record was read.
+    #[serde(skip)]
+    children_changed: i64,
     #[serde(skip)]
     granted_ms: Option<i64>,
 }
@@ -87,6 +94,7 @@ impl Record {
     /// Parses the data of a lock's znode. Returns `None` if it is not a record.
     pub fn parse(data: &[u8], stat: &Stat) -> Option<Self> {
         let mut record: Self = serde_json::from_slice(data).ok()?;
+        (record.written, record.children_changed) = (stat.mzxid.0, stat.pzxid.0);
         // The grant's zxid is stored only if a later write hides it.
         if record.token.is_none() {
             record.token = Some(stat.mzxid.0.unsigned_abs());
@@ -143,6 +151,16 @@ impl Record {
         self.tenure.as_ref().filter(|notes| notes.node == self.node)
     }
 
+    /// Returns true if `contender`, once it is first, holds the lock without a write of this record. That is how the recipes
+    /// take a free lock, and the zxid of its creation is its token. If it records a grant after all, that token replaces this one.
+    fn admits(&self, contender: &Contender) -> bool {
+        matches!(self.kind(), Some(Kind::Lock | Kind::ReadWriteLock))
+            && (self.released || self.node.is_empty())
+            && !self.has_lock_delay
+            && !contender.has_waited
+            && self.written < contender.created
+    }
+
     /// Returns true if the lock is granted to `contender`.
     pub fn names(&self, contender: &Contender) -> bool {
         !self.released && self.node == contender.name()
@@ -165,6 +183,10 @@ pub struct Contender {
     pub token: Option<u64>,
     /// The zxid or revision of its creation.
     pub(super) created: i64,
+    /// Its owner has written its znode, as a reader does for a grant.
+    pub(super) is_written: bool,
+    /// It was seen waiting, so it holds the lock only once a write has granted it.
+    pub(super) has_waited: bool,
     pub(super) number: Option<u32>,
     pub(super) style: Style,
 }
@@ -212,11 +234,14 @@ impl Contender {
             None => String::from_utf8_lossy(data).into_owned(),
         };
         // A permit is granted by its creation, and a read lock by the first write to its znode.
+        let is_request = REQUESTS.iter().any(|it| data.starts_with(it.as_bytes()));
         let grant = match (style.library, style.access) {
             (Library::Quorate, Access::Permit) if path.contains("-ahead-lease-") => {
                 Some(stat.czxid)
             }
-            (Library::Quorate, Access::Permit | Access::Shared) if stat.version == 1 => {
+            (Library::Quorate, Access::Permit | Access::Shared)
+                if stat.version == 1 && !is_request =>
+            {
                 Some(stat.mzxid)
             }
             _ => None,
@@ -228,6 +253,8 @@ impl Contender {
             since_ms: stat.ctime,
             token: grant.map(|zxid| zxid.0.unsigned_abs()),
             created: stat.czxid.0,
+            is_written: stat.version > i32::from(is_request),
+            has_waited: false,
             number: name.number,
             style,
         }
@@ -271,6 +298,10 @@ impl Contender {
 
     /// Adds what the record says about this holder.
     pub(super) fn complete(&mut self, record: Option<&Record>) {
+        if !self.is_written && self.uses_recipes(record) && record.is_some_and(|it| it.admits(self))
+        {
+            self.token = Some(self.created.unsigned_abs());
+        }
         let Some(record) = record.filter(|record| record.names(self)) else {
             return;
         };
@@ -325,7 +356,13 @@ pub(super) fn standings(queue: &[&Contender], record: Option<&Record>) -> Vec<St
                 let is_first = (writers | readers) & seen == 0;
                 writers |= family;
                 match record.filter(|_| contender.uses_recipes(record)) {
-                    Some(record) => record.names(contender),
+                    Some(record) if record.names(contender) => true,
+                    // If the last change was a deletion, it has probably waited for that child.
+                    Some(record) => {
+                        is_first
+                            && record.admits(contender)
+                            && queue.iter().any(|it| it.created >= record.children_changed)
+                    }
                     None => is_first,
                 }
             }

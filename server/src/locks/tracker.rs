@@ -520,11 +520,15 @@ impl Tracker {
             self.conflicts.insert(lock.into());
         }
         for (tracked, standing) in queue.contenders.values_mut().zip(standings) {
+            tracked.contender.has_waited |= standing == Standing::Waits && tracked.holds.is_none();
             if standing == Standing::Holds && tracked.holds.is_none() {
                 tracked.holds = Some(kind);
                 tracked.contender.complete(record);
                 tracked.contender.since_ms = tracked.contender.since_ms.max(time_ms);
                 self.changes[usize::from(kind == Kind::Election)] += 1;
+            } else if let Some(record) = record.filter(|it| it.names(&tracked.contender)) {
+                // It was taken for the holder of a free lock, and has recorded a grant with another token.
+                tracked.contender.token = record.token;
             }
         }
     }
@@ -582,7 +586,7 @@ impl Tracked {
         if now.has_request() {
             self.note_request(&now.identity, actor);
         } else {
-            known.token = known.token.or(now.token);
+            (known.token, known.is_written) = (now.token.or(known.token), now.is_written);
             if !now.identity.is_empty() {
                 known.identity.clone_from(&now.identity);
             }

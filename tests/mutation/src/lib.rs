@@ -123,6 +123,8 @@ pub enum Canary {
     // Locks.
     /// A holder goes on with its work though its lease is over.
     HolderGoesOn,
+    /// The zxid that created the first contender is its token, although another was granted the lock since.
+    CreationAlwaysGrants,
     /// A ping is acknowledged before the leader has heard of it: who holds something believes for too
     /// long that its session lives.
     PingNotCounted,

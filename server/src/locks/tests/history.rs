@@ -537,3 +537,20 @@ fn conflicts_and_disruptions_are_counted_while_they_last() {
     );
     assert_eq!(scene.locks.disruptions(scene.state.last_zxid().0 + 1), []);
 }
+
+#[test]
+fn the_holder_of_a_free_lock_has_its_token_even_if_it_dies_before_it_writes_the_record() {
+    let mut scene = Scene::default();
+    let [holder, waiter] = [scene.open(), scene.open()];
+    scene.create(holder, "/e", r#"{"recipe":"lock"}"#, 0);
+    let name = "/e/_c_6b1f0c523f0e4a579d350e6c1f4f2a11-lock-";
+    let node = scene.create(holder, name, "holder", 3);
+    let created = scene.state.stat(&node).unwrap().czxid;
+    scene.create(waiter, &name.replace("6b1f", "7c2e"), "waiter", 3);
+    scene.expire(holder, 0);
+
+    let history = scene.history();
+    // The waiter is first now, but has not been granted the lock.
+    assert_eq!(causes(&history), [("holder", Some(Cause::SessionExpired))]);
+    assert_eq!(history[0].token, Some(created.0.unsigned_abs()));
+}

@@ -219,6 +219,7 @@ const PLANTED: &[(Canary, Weather)] = {
         (C::EventWithoutAcl, W::Drawn),
         (C::RetriedWriteDoneTwice, W::Partitions),
         (C::HolderGoesOn, W::Services),
+        (C::CreationAlwaysGrants, W::Services),
         (C::PingNotCounted, W::ServicesAndPartitions),
         (C::ExpiryTooEarly, W::Services),
         (C::ProgressBeforeEvents, W::Etcd),

@@ -45,6 +45,7 @@ use crate::trace::Trace;
 const ROOT: &str = "/recipes";
 const COUNTER: &str = "/recipes/counter";
 const LOCK: &str = "/recipes/lock";
+const BRIEF: &str = "/recipes/brief";
 const READ_WRITE: &str = "/recipes/read-write";
 const SEMAPHORE: &str = "/recipes/semaphore";
 const ELECTION: &str = "/recipes/election";
@@ -141,11 +142,19 @@ impl Recipes {
             let mut worker = || Worker {
                 number,
                 client: client.clone(),
+                network: network.clone(),
+                links: servers
+                    .iter()
+                    .map(|id| (places[number].0, node(*id)))
+                    .collect(),
                 ledger: ledger.clone(),
                 stop: stop.clone(),
                 random: SmallRng::seed_from_u64(random.random()),
             };
             spawn("the lock", worker(), |worker| Box::pin(worker.lock()));
+            spawn("the brief lock", worker(), |worker| {
+                Box::pin(worker.lock_briefly())
+            });
             spawn("the election", worker(), |worker| Box::pin(worker.lead()));
             spawn("the counter", worker(), |worker| Box::pin(worker.count()));
             spawn("the queue", worker(), |worker| Box::pin(worker.queue()));
@@ -272,7 +281,7 @@ async fn judge_service(service: &Service, judge: &Client) -> Result<(), quorate_
 async fn judge_rest(judge: &Client, ledger: &Ledger) -> Result<(), quorate_recipes::Error> {
     judge.sync(ROOT).await?;
     let permits = ["leases", "locks"].map(|below| format!("{SEMAPHORE}/{below}"));
-    let paths = [LOCK, READ_WRITE, ELECTION, QUEUE, NODES, COUNTER].map(str::to_owned);
+    let paths = [LOCK, BRIEF, READ_WRITE, ELECTION, QUEUE, NODES, COUNTER].map(str::to_owned);
     for path in paths.into_iter().chain(permits) {
         let names = match judge.children(&path).await {
             Ok((names, _)) => names,

@@ -19,12 +19,15 @@ use super::jobs::Jobs;
 use super::ledger::{Ledger, Share};
 use super::trouble::pause;
 use super::{
-    COUNTER, ELECTION, FENCED, LOCK, LOCK_LOST, OUTRANKED, QUEUE, READ_WRITE, SEMAPHORE, TREE,
-    Tree, WORK_STALLED,
+    BRIEF, COUNTER, ELECTION, FENCED, LOCK, LOCK_LOST, OUTRANKED, QUEUE, READ_WRITE, SEMAPHORE,
+    TREE, Tree, WORK_STALLED,
 };
+use crate::network::{SimNetwork, Way};
 
 /// For a lock that others hold.
 const LOCK_PATIENCE: Duration = Duration::from_secs(20);
+/// All services request the brief lock together, at this interval.
+const BURST_MS: u64 = 10_000;
 /// Between two steps under a lock. It is held for long and little is done: what counts is what becomes of
 /// it meanwhile, and every request costs the simulation of a dozen messages.
 const HELD_MS_MAX: u64 = 4_000;
@@ -46,6 +49,9 @@ pub(super) type Running = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub(super) struct Worker {
     pub(super) number: usize,
     pub(super) client: Client,
+    pub(super) network: SimNetwork,
+    /// From its node to each server.
+    pub(super) links: Vec<Way>,
     pub(super) ledger: Ledger,
     pub(super) stop: CancellationToken,
     pub(super) random: SmallRng,
@@ -179,6 +185,39 @@ impl Worker {
                 Err(_) => self.retry().await,
             }
             self.rest().await;
+        }
+    }
+
+    /// Takes a lock that is free or about to be, and releases it immediately. Some requests lose their connection, so that
+    /// other holders come and go between their create and their reads.
+    pub(super) async fn lock_briefly(mut self) {
+        let begun = tokio::time::Instant::now();
+        while self.goes_on() {
+            let since_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(0) % BURST_MS;
+            let due_ms = BURST_MS - since_ms;
+            pause(&mut self.random, &self.stop, due_ms..=due_ms + 2).await;
+            let lock = ReadWriteLock::new(&self.client, BRIEF);
+            let (share, acquire) = match self.random.random_bool(0.3) {
+                true => (Share::Readers, lock.read()),
+                false => (Share::Alone, lock.write()),
+            };
+            let work = Work {
+                steps: 0,
+                pause: Duration::from_millis(1),
+                ..self.work(BRIEF, share)
+            };
+            let is_cut = self.goes_on() && self.random.random_bool(0.25);
+            let cut_after = Duration::from_millis(self.random.random_range(1..10));
+            let cut = async {
+                tokio::time::sleep(cut_after).await;
+                for (own, server) in self.links.iter().filter(|_| is_cut) {
+                    self.network.reset(*own, *server);
+                }
+            };
+            let run = acquire
+                .wait_at_most(LOCK_PATIENCE)
+                .run(|lease| work.run(lease));
+            drop(tokio::join!(run, cut));
         }
     }
 
