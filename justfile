@@ -113,6 +113,7 @@ gray-failures *arguments: zookeeper-jars
 
 # Measure Quorate, etcd and ZooKeeper with 1 ms round trips and 2 ms syncs; needs root: `just zones --only lock`
 zones *arguments: zookeeper-jars
+    go mod download -C bench/free_lock
     cargo build --profile dist -p quorate-cli -p quorate-bench
     bench/zones/run target/dist/quorate-bench --etcd "$(tests/compatibility/etcd/install-etcd)/etcd" --zookeeper-classpath "target/gray-zookeeper/*" {{arguments}}
 

@@ -21,7 +21,7 @@ use crate::servers::{Programs, Servers, System};
 use crate::table::{At, Cell, Samples, compared, markdown, show};
 use crate::tree::fill;
 use crate::workload::Op;
-use crate::{crowd, etcd, lock, parse_seconds, report_progress};
+use crate::{crowd, etcd, free_lock, lock, parse_seconds, report_progress};
 
 /// A server is quiet when it used no more than one tick of processor time (10 ms) in this span.
 const QUIET_SPAN: Duration = Duration::from_millis(100);
@@ -263,6 +263,7 @@ async fn measure(servers: &Servers, cell: &Cell, span: Duration) -> Result<Outco
     let is_etcd = servers.speaks_etcd;
     match cell.run.op {
         Op::Lock => lock::measure(&job, is_etcd).await,
+        Op::FreeLock => free_lock::measure(&job, servers).await,
         Op::Tell => crowd::tell(&job, is_etcd).await,
         Op::Visit => crowd::visits(&job, is_etcd).await,
         _ if is_etcd => etcd::measure(&job).await,

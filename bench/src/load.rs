@@ -102,9 +102,14 @@ pub(crate) struct Tally {
 
 impl Tally {
     pub(crate) fn new(warmup: Duration, stop: Stop) -> Self {
+        Self::starting_at(Instant::now() + warmup, stop)
+    }
+
+    /// `from` is the end of the warm-up.
+    pub(crate) fn starting_at(from: Instant, stop: Stop) -> Self {
         let latency = Histogram::new_with_bounds(1, LATENCY_MAX_NS, 3);
         Self {
-            from: Instant::now() + warmup,
+            from,
             stop,
             begun: 0,
             outcome: Outcome {

@@ -11,6 +11,7 @@ mod error;
 mod etcd;
 mod failover;
 mod floor;
+mod free_lock;
 mod gigabytes;
 mod guard;
 mod isolation;

@@ -39,6 +39,9 @@ pub(crate) enum Op {
     /// Taking a lock and letting it go. This and what follows is nothing to do with one request.
     #[value(skip)]
     Lock,
+    /// Taking and releasing an uncontended lock on a new path.
+    #[value(skip)]
+    FreeLock,
     /// One change, of which all clients are told.
     #[value(skip)]
     Tell,
@@ -58,6 +61,7 @@ impl Display for Op {
             Self::SyncedGet => "sync and get",
             Self::Mixed => "90% get, 10% set",
             Self::Lock => "lock hand-overs",
+            Self::FreeLock => "free locks",
             Self::Tell => "changes told",
             Self::Visit => "sessions",
         })
@@ -136,7 +140,7 @@ fn templates(op: Op, tree: &Tree) -> Result<Vec<Template>> {
             let reply = exactly(4 + parent.len());
             vec![(Request::Sync(PathOnly { path: parent }), reply), get]
         }
-        Op::Lock | Op::Tell | Op::Visit => vec![],
+        Op::Lock | Op::FreeLock | Op::Tell | Op::Visit => vec![],
     };
     let encode = |(request, reply_bytes)| {
         let mut frame = BytesMut::new();

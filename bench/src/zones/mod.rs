@@ -130,6 +130,9 @@ fn cells() -> Vec<Cell> {
         held_lock(At::Follower),
         cell("lock released immediately", Op::Lock, 10, 1, At::All),
         writes(30, 10, At::All),
+        cell("free lock", Op::FreeLock, 1, 1, At::Leader),
+        cell("free lock", Op::FreeLock, 1, 1, At::Follower),
+        cell("free lock", Op::FreeLock, 30, 10, At::All),
     ]
 }
 
