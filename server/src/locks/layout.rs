@@ -161,6 +161,15 @@ impl Record {
             && self.written < contender.created
     }
 
+    /// Returns true if `contender` was taken for the holder of a free lock, and has written this record without taking it. A
+    /// contender with a lock delay does that.
+    pub(super) fn refutes(&self, contender: &Contender) -> bool {
+        contender.style.access == Access::Exclusive
+            && contender.token == Some(contender.created.unsigned_abs())
+            && self.written > contender.created
+            && self.node != contender.name()
+    }
+
     /// Returns true if the lock is granted to `contender`.
     pub fn names(&self, contender: &Contender) -> bool {
         !self.released && self.node == contender.name()

@@ -520,6 +520,11 @@ impl Tracker {
             self.conflicts.insert(lock.into());
         }
         for (tracked, standing) in queue.contenders.values_mut().zip(standings) {
+            if standing == Standing::Waits
+                && record.is_some_and(|it| it.refutes(&tracked.contender))
+            {
+                (tracked.holds, tracked.contender.token) = (None, None);
+            }
             tracked.contender.has_waited |= standing == Standing::Waits && tracked.holds.is_none();
             if standing == Standing::Holds && tracked.holds.is_none() {
                 tracked.holds = Some(kind);

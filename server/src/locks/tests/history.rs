@@ -554,3 +554,20 @@ fn the_holder_of_a_free_lock_has_its_token_even_if_it_dies_before_it_writes_the_
     assert_eq!(causes(&history), [("holder", Some(Cause::SessionExpired))]);
     assert_eq!(history[0].token, Some(created.0.unsigned_abs()));
 }
+
+#[test]
+fn a_contender_that_gives_up_during_its_lock_delay_has_no_tenure() {
+    let mut scene = Scene::default();
+    let session = scene.open();
+    scene.create(session, "/e", r#"{"recipe":"lock"}"#, 0);
+    let name = "/e/_c_6b1f0c523f0e4a579d350e6c1f4f2a11-lock-";
+    let node = scene.create(session, name, "delayed", 3);
+    let mark = SetData {
+        path: "/e".to_owned(),
+        data: Some(r#"{"recipe":"lock","node":"unrecorded","hasLockDelay":true}"#.into()),
+        version: -1,
+    };
+    scene.write(session, Write::SetData(mark));
+    scene.delete(session, node);
+    assert_eq!(causes(&scene.history()), []);
+}
