@@ -179,7 +179,7 @@ const ADAPTER: &str = "consensus_layer";
 /// The modules of `server/src`, from the top layer down. A module may use its own layer and those below it.
 const LAYERS: &[&[&str]] = &[
     &["compat"],
-    &["server", "bootstrap::founder"],
+    &["server", "bootstrap::start", "bootstrap::founder"],
     &["clients"],
     &["admin"],
     &["serving"],

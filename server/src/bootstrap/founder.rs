@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::bootstrap::contact::exchange::{Phase, Report};
 use crate::bootstrap::contact::explain::Situation;
+use crate::bootstrap::contact::formation::{draw_incarnation, zxid_after};
 use crate::bootstrap::contact::survey::{Applicant, Round, Survey};
 use crate::bootstrap::contact::wait_log::WaitLog;
 use crate::bootstrap::files;
@@ -20,7 +21,6 @@ use crate::bootstrap::rules::ballot::{
     Ballot, Observation, Obstacle, Peer, Record, Step, Undecided, next_step, turns_for_busy_peer,
 };
 use crate::bootstrap::rules::origin::{Contents, Kind, Origin, Source};
-use crate::cluster::formation::{draw_incarnation, zxid_after};
 use crate::cluster::peer_admission::PeerAdmission;
 use crate::cluster::rules::voting::{self, Entry};
 use crate::cluster::server_lines::ServerLines;

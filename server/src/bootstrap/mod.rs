@@ -6,9 +6,11 @@
 //! | [`rules`] | The decisions, as pure functions | `cluster` |
 //! | [`contact`] | What servers that share no ensemble report to each other | `cluster` |
 //! | [`files`] | Migration, restore, recovery, markers and the ledger | `repair` |
+//! | [`start`] | Takes a server from its directories to data that Raft can run with | `server` |
 //! | [`founder`] | Executes the steps of a bootstrap | `server` |
 
 pub(crate) mod contact;
 pub mod files;
 pub(crate) mod founder;
 pub(crate) mod rules;
+pub(crate) mod start;

@@ -6,7 +6,6 @@
 pub(crate) mod applied;
 pub mod change;
 pub mod client_reconfig;
-pub mod formation;
 mod from_server_lines;
 mod lines_file;
 pub mod peer_admission;
@@ -36,6 +35,7 @@ use self::roster::Roster;
 pub(crate) use self::seats::configuration;
 use self::server_lines::ServerLines;
 use crate::bootstrap::contact::exchange::Exchange;
+pub use crate::bootstrap::contact::formation;
 use crate::bootstrap::contact::rivals::Rivals;
 use crate::bootstrap::contact::rollback::Rollback;
 use crate::bootstrap::contact::usage::Usage;

@@ -22,9 +22,10 @@ use tokio_util::task::TaskTracker;
 
 use self::environment::Environment;
 use self::replicated::Replicated;
-use self::start_up::step::{Found, Step};
-use self::start_up::{PeerSide, Ready, Start, StartError};
+use self::start_up::StartError;
 use crate::bootstrap::files::first_start::end_permit;
+use crate::bootstrap::start::step::{Found, Step};
+use crate::bootstrap::start::{self, PeerSide, Ready, Start};
 use crate::clients::listener::ClientPort;
 use crate::clients::socket::ClientSockets;
 use crate::clients::startup_port::StartupPort;
@@ -457,9 +458,9 @@ impl Server {
         self.shutdown().await?;
         match rolled_back {
             Some((real, zxid)) => {
-                start_up::leave_rolled_back(&origin.environment, &origin.config, real, Some(zxid))?;
+                start::leave_rolled_back(&origin.environment, &origin.config, real, Some(zxid))?;
             }
-            None => start_up::set_aside_unused(&origin.environment, &origin.config)?,
+            None => start::set_aside_unused(&origin.environment, &origin.config)?,
         }
         Self::starting(origin).await
     }

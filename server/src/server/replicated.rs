@@ -7,7 +7,8 @@ use quorate_state::Rules;
 
 use super::environment::Environment;
 use super::random;
-use super::start_up::{Beginning, PeerSide, StartError};
+use super::start_up::StartError;
+use crate::bootstrap::start::{Beginning, PeerSide};
 use crate::cluster::formation::Misfit;
 use crate::cluster::record::MemberRecord;
 use crate::config::Settings;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 
 use super::exchange;
+use super::formation::ask_status;
 use crate::bootstrap::rules::origin::Kind;
 use crate::cluster::Cluster;
-use crate::cluster::formation::ask_status;
 use crate::cluster::peer_admission::PeerAdmission;
 use crate::cluster::server_lines::ServerLines;
 use crate::config::{Member, Settings};

@@ -14,11 +14,11 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 
+use super::formation::ask_status;
 use crate::bootstrap::rules::ballot::{Seat, Undecided};
 use crate::bootstrap::rules::encounter::{Addresses, Contact, Party, Verdict, judge};
 use crate::bootstrap::rules::origin::Origin;
 use crate::cluster::Cluster;
-use crate::cluster::formation::ask_status;
 use crate::consensus_layer::timings::{ANSWER_PATIENCE, STATUS_PATIENCE};
 use crate::peers::extension::{Download, Reply, Responder};
 use crate::peers::wire::{ServerStatus, StatusAsked};

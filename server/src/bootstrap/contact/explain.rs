@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use super::exchange::{Phase, Response};
+use super::formation::{TWO_ENSEMBLES, describe_server};
 use super::survey::{Applicant, Round};
 use crate::bootstrap::rules::ballot::{Obstacle, Peer};
 use crate::bootstrap::rules::origin::{Conflict, Kind, Source};
-use crate::cluster::formation::{TWO_ENSEMBLES, describe_server};
 use crate::cluster::rules::is_majority;
 use crate::peers::wire::{ServerStatus, Standing};
 use crate::storage::data_dir::Continued;

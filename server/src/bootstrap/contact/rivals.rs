@@ -11,9 +11,9 @@ use tokio::time::sleep;
 
 use super::etcd_history::{cluster_of, origin_query};
 use super::exchange::{self, Request};
+use super::formation::describe_server;
 use crate::bootstrap::rules::encounter::{Contact, Verdict, judge};
 use crate::cluster::Cluster;
-use crate::cluster::formation::describe_server;
 use crate::consensus_layer::timings::RIVAL_INTERVAL;
 use crate::peers::PeerError;
 use crate::peers::wire::StatusAsked;

@@ -17,9 +17,9 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::exchange::{self, ReportedMembership, Request};
+use super::formation::{ask_status, is_ahead};
 use crate::bootstrap::rules::origin::Origin;
 use crate::bootstrap::rules::startup::{Role, Startup};
-use crate::cluster::formation::{ask_status, is_ahead};
 use crate::cluster::server_lines::ServerLines;
 use crate::cluster::{Cluster, Inputs, seats};
 use crate::consensus_layer::timings::{FORMATION_PAUSE, START_REPORT};

@@ -8,12 +8,12 @@ use tokio::time::timeout;
 
 use super::evidence::addresses;
 use super::exchange::{self, Phase, Response};
+use super::formation::{FormationError, describe_server};
 use super::standalone::StandaloneServers;
 use crate::bootstrap::contact::etcd_history::{EtcdHistory, origin_query};
 use crate::bootstrap::rules::ballot::{Member, Peer, Undecided};
 use crate::bootstrap::rules::encounter::{Contact, Party, Verdict, judge};
 use crate::bootstrap::rules::origin::{Conflict, Kind, Origin};
-use crate::cluster::formation::{FormationError, describe_server};
 use crate::cluster::server_lines::ServerLines;
 use crate::consensus_layer::timings::REJOIN_PATIENCE;
 use crate::consensus_layer::types::Membership;

@@ -279,7 +279,7 @@ impl Deployment {
         matches!(verdict, Verdict::Fenced | Verdict::GiveWay).then_some(verdict)
     }
 
-    /// Follows `set_aside_unused` in `server/start_up.rs`, which reads the log again after the server has stopped.
+    /// Follows `set_aside_unused` in `bootstrap/start/mod.rs`, which reads the log again after the server has stopped.
     fn give_way(&self, state: &mut State, server: usize, other: usize) {
         let (Some(own), Some(other)) = (state.servers[server].data(), state.servers[other].data())
         else {

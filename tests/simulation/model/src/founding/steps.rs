@@ -1,6 +1,6 @@
 //! The durable effects of founding steps, of startup with data, and of faults.
 //!
-//! The originals are `server/start_up.rs`, `server/start_up/peer_side.rs`, `bootstrap/founder.rs` and `bootstrap/contact/rollback.rs`.
+//! The originals are `bootstrap/start/`, `bootstrap/founder.rs` and `bootstrap/contact/rollback.rs`.
 
 use super::poll::Move;
 use super::state::{Applicant, Directory, Log, Names, Phase, Record, State, Voter};

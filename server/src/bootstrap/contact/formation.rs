@@ -4,8 +4,8 @@
 
 use quorate_protocol::Zxid;
 
-use super::peer_admission::PeerAdmission;
-use super::server_lines::ServerLines;
+use crate::cluster::peer_admission::PeerAdmission;
+use crate::cluster::server_lines::ServerLines;
 use crate::consensus_layer::timings::STATUS_PATIENCE;
 use crate::consensus_layer::types::Membership;
 use crate::peers::wire::{Probe, ServerStatus, StatusAsked, ZookeeperHistory};

@@ -8,11 +8,13 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::StartError;
 use super::data::Data;
 use super::step::{Found, WentOn};
 use crate::bootstrap::contact::evidence::addresses;
 use crate::bootstrap::contact::exchange::{self, Exchange, Request};
+use crate::bootstrap::contact::formation::{
+    FormationError, TWO_ENSEMBLES, describe_server, draw_incarnation,
+};
 use crate::bootstrap::contact::survey::Applicant;
 use crate::bootstrap::files::first_start::{self, FirstStartError};
 use crate::bootstrap::files::first_zxid;
@@ -22,7 +24,6 @@ use crate::bootstrap::founder::{Local, Outcome, Terms, found};
 use crate::bootstrap::rules::encounter::{Contact, Party, Verdict, judge};
 use crate::bootstrap::rules::origin::Origin;
 use crate::bootstrap::rules::startup::{Rollback, Successor, after_rollback, is_superseded};
-use crate::cluster::formation::{FormationError, TWO_ENSEMBLES, describe_server, draw_incarnation};
 use crate::cluster::peer_admission::{EnsembleView, PeerAdmission};
 use crate::cluster::server_lines::ServerLines;
 use crate::config::Settings;
@@ -34,6 +35,7 @@ use crate::peers::wire::{ServerStatus, Standing, StatusAsked};
 use crate::peers::{AddressBook, Links, PeerPolicy, Peers};
 use crate::server::environment::Environment;
 use crate::server::random;
+use crate::server::start_up::StartError;
 use crate::storage::{DataDir, Identity, Joining};
 use crate::system::network::unix::Acceptor;
 use crate::system::tasks;

@@ -6,8 +6,8 @@
 
 use quorate_protocol::Zxid;
 
+use crate::bootstrap::contact::formation::{Misfit, Plan};
 use crate::bootstrap::rules::startup::LoneStart;
-use crate::cluster::formation::{Misfit, Plan};
 
 /// What a start does next.
 #[derive(Clone, Debug, PartialEq, Eq)]

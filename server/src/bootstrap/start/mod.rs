@@ -1,15 +1,11 @@
 //! How a server starts: [`Step`] says what comes next, and [`Start`] does it.
 
 pub(crate) mod alone;
-pub(crate) mod check;
 pub(crate) mod data;
-mod error;
 mod members;
-mod peer_port;
 mod peer_side;
 pub(crate) mod step;
 
-pub use self::error::StartError;
 pub(crate) use self::peer_side::PeerSide;
 
 use std::sync::Arc;
@@ -19,6 +15,7 @@ use quorate_protocol::Zxid;
 use self::data::Data;
 use self::step::{Found, Outdated, OwnData, WentOn};
 use crate::bootstrap::contact::exchange::{Exchange, ReportedMembership};
+use crate::bootstrap::contact::formation::{FormationError, Misfit, Plan, TWO_ENSEMBLES};
 use crate::bootstrap::files::first_start::check_folders;
 use crate::bootstrap::files::ledger::{LedgerDir, Stored};
 use crate::bootstrap::files::zookeeper::{self, TakeoverError, ZookeeperData};
@@ -26,7 +23,6 @@ use crate::bootstrap::files::{Legacy, is_prepared};
 use crate::bootstrap::founder::{Local, Outcome, Seed};
 use crate::bootstrap::rules::origin::{Kind, Origin};
 use crate::bootstrap::rules::startup::lone_start;
-use crate::cluster::formation::{FormationError, Misfit, Plan, TWO_ENSEMBLES};
 use crate::cluster::record::MemberRecord;
 use crate::cluster::server_lines::is_loopback;
 use crate::config::Settings;
@@ -35,6 +31,7 @@ use crate::peers::Links;
 use crate::repair::offline::Folders;
 use crate::server::environment::Environment;
 use crate::server::random;
+use crate::server::start_up::{StartError, peer_port};
 use crate::storage::data_dir::Continued;
 use crate::storage::{DataDir, StorageError, unusable};
 

@@ -4,9 +4,8 @@
 //! if it has a quorum. A peer that still contacts this server shows that the configuration is a mistake, so the server
 //! waits for as long as any does.
 
-use super::peer_port::bind_for_all;
+use super::open_folders;
 use super::peer_side::PeerSide;
-use super::{StartError, open_folders};
 use crate::bootstrap::files::zookeeper::ZookeeperData;
 use crate::bootstrap::files::{Legacy, Terms};
 use crate::bootstrap::rules::encounter::Descent;
@@ -14,6 +13,8 @@ use crate::config::{ListenAddress, Settings};
 use crate::consensus::timings::QUIET_PERIOD;
 use crate::peers::Links;
 use crate::server::environment::Environment;
+use crate::server::start_up::StartError;
+use crate::server::start_up::peer_port::bind_for_all;
 use crate::storage::log::LogOptions;
 
 /// Makes a new ensemble of this server's data, once no other member connects any more.
