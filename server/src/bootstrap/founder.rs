@@ -582,7 +582,12 @@ impl Founder<'_> {
                     match answer {
                         Ok(identity) => (identity, true),
                         Err(reason) => {
-                            self.log.cannot_rejoin(reason);
+                            self.log.warns(
+                                &reason,
+                                format_args!(
+                                    "this server cannot rejoin the ensemble yet: {reason}"
+                                ),
+                            );
                             return Ok(None);
                         }
                     }

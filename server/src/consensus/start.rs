@@ -63,7 +63,7 @@ fn settings(heartbeat_ms: u64) -> openraft::Config {
         // A restarted leader must not start an election before it has heard its peers.
         enable_leader_restore: Some(false),
         // A server may come back with an older copy of its data. If that is noticed, it loses its
-        // vote (`Step::Compare`). If not, the leader must survive it.
+        // vote (`Start::compare`). If not, the leader must survive it.
         allow_log_reversion: Some(true),
         // `compaction` decides when to take snapshots and cut the log.
         snapshot_policy: SnapshotPolicy::Never,

@@ -24,7 +24,6 @@ use self::environment::Environment;
 use self::replicated::Replicated;
 use self::start_up::StartError;
 use crate::bootstrap::files::first_start::end_permit;
-use crate::bootstrap::start::step::{Found, Step};
 use crate::bootstrap::start::{self, PeerSide, Ready, Start};
 use crate::clients::listener::ClientPort;
 use crate::clients::socket::ClientSockets;
@@ -166,34 +165,12 @@ impl Server {
             member_record,
         } = origin.clone();
         let mut start = Start::new(environment, config, member_record, links);
-        let mut step = Step::Open { is_quiet: false };
         loop {
-            let found = match step {
-                Step::Open { is_quiet } => start.open(is_quiet).await,
-                Step::Listen => start.listen().await,
-                Step::Compare => start.compare().await,
-                Step::Agree => start.agree().await,
-                Step::SetAside(why) => start.set_aside(why).await,
-                Step::GiveWay(went_on) => start.give_way(went_on).await,
-                Step::GoOnAlone => start.go_on_alone().await,
-                Step::Refuse { members } => Err(start.refuse(members)),
-                Step::Run(plan) => match start.hand_over(plan) {
-                    Some(ready) => {
-                        match Self::run(ready, startup_port, client_side, &origin).await? {
-                            Ok(server) => return Ok(server),
-                            Err(misfit) => Ok(start.misfit(misfit)),
-                        }
-                    }
-                    None => Ok(Found::Cleared),
-                },
-            };
-            step = match found {
-                Ok(found) => found.next(),
-                Err(error) => {
-                    start.abandon().await;
-                    return Err(error);
-                }
-            };
+            let ready = start.prepare().await?;
+            match Self::run(ready, startup_port, client_side, &origin).await? {
+                Ok(server) => return Ok(server),
+                Err(misfit) => start.resolve(misfit).await?,
+            }
         }
     }
 

@@ -14,15 +14,16 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quorate_protocol::Zxid;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::exchange::{self, ReportedMembership, Request};
 use super::formation::{ask_status, is_ahead};
+use super::wait_log::WaitLog;
 use crate::bootstrap::rules::origin::Origin;
 use crate::bootstrap::rules::startup::{Role, Startup};
 use crate::cluster::server_lines::ServerLines;
 use crate::cluster::{Cluster, Inputs, seats};
-use crate::consensus_layer::timings::{FORMATION_PAUSE, START_REPORT};
+use crate::consensus_layer::timings::FORMATION_PAUSE;
 use crate::consensus_layer::types::StoredMembership;
 use crate::peers::wire::StatusAsked;
 
@@ -76,7 +77,7 @@ pub(crate) async fn role_at_startup(
     if !facts.is_sole_voter {
         return facts.role();
     }
-    let mut reported_at: Option<Instant> = None;
+    let mut log = WaitLog::new();
     loop {
         let record = parts.member_record;
         let recorded = record.and_then(|it| it.membership(parts.cluster, parts.continued));
@@ -86,14 +87,11 @@ pub(crate) async fn role_at_startup(
         let (Role::Unconfirmed, Some(record)) = (facts.role(), record) else {
             return facts.role();
         };
-        if reported_at.is_none_or(|at| at.elapsed() >= START_REPORT) {
-            tracing::warn!(
-                "not serving clients: this server's data has it as the only voter, but {} records a later membership, so the \
-                 data may be an old copy: start the other members; only if they are permanently lost, delete that file",
-                record.path().display()
-            );
-            reported_at = Some(Instant::now());
-        }
+        log.warns("record", format_args!(
+            "not serving clients: this server's data has it as the only voter, but {} records a later membership, so the \
+             data may be an old copy: start the other members; only if they are permanently lost, delete that file",
+            record.path().display()
+        ));
         sleep(FORMATION_PAUSE).await;
     }
 }

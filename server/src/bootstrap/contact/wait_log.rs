@@ -1,4 +1,6 @@
-//! Logs why an undecided server waits, without repeating itself in every round.
+//! Logs why a starting server waits, without repeating itself in every round.
+
+use std::fmt::Arguments;
 
 use tokio::time::Instant;
 
@@ -9,7 +11,7 @@ use crate::consensus_layer::timings::START_REPORT;
 pub(crate) struct WaitLog {
     begun: Instant,
     waiting: Option<(String, Instant)>,
-    not_readmitted: Option<(String, Instant)>,
+    warned: Option<(String, Instant)>,
 }
 
 fn is_recent(logged: Option<&(String, Instant)>, text: &str) -> bool {
@@ -21,7 +23,7 @@ impl WaitLog {
         Self {
             begun: Instant::now(),
             waiting: None,
-            not_readmitted: None,
+            warned: None,
         }
     }
 
@@ -43,20 +45,21 @@ impl WaitLog {
         self.waiting = Some((words, Instant::now()));
     }
 
+    /// Logs the first request. Its failure for lack of a leader is not logged immediately, because there may be an election.
     pub(crate) fn requests_to_rejoin(&mut self, applicant: &Applicant<'_>) {
-        if self.not_readmitted.is_none() {
+        if self.warned.is_none() {
             tracing::info!(
                 "requesting to rejoin the ensemble: this server is a member, but does not have the ensemble's data"
             );
-            // There may be an election just now.
-            self.not_readmitted = Some((applicant.why_no_leader(), Instant::now()));
+            self.warned = Some((applicant.why_no_leader(), Instant::now()));
         }
     }
 
-    pub(crate) fn cannot_rejoin(&mut self, reason: String) {
-        if !is_recent(self.not_readmitted.as_ref(), &reason) {
-            tracing::warn!("this server cannot rejoin the ensemble yet: {reason}");
-            self.not_readmitted = Some((reason, Instant::now()));
+    /// Logs `message`, unless the last warning was recent and had the same `cause`.
+    pub(crate) fn warns(&mut self, cause: &str, message: Arguments<'_>) {
+        if !is_recent(self.warned.as_ref(), cause) {
+            tracing::warn!("{message}");
+            self.warned = Some((cause.to_owned(), Instant::now()));
         }
     }
 }

@@ -367,38 +367,21 @@ impl Legacy {
 
     /// A past state.
     pub(crate) fn of_past(timeline: &Timeline, past: Past) -> Self {
-        let Past {
-            state,
-            members,
-            time_ms,
-            ..
-        } = past;
-        let holdings = Holdings {
-            written_ms: time_ms,
-            ..Holdings::of(&timeline.place, timeline.identity, &members, &state)
-        };
-        Self {
-            identity: timeline.identity,
-            holdings,
-            last_change: state.last_zxid(),
-            state,
-            members,
-            last_applied: None,
-            members_set_by: None,
-            last_client_write: None,
-            log_from: Zxid(i64::MAX),
-            is_log_complete: false,
-            has_commands: false,
-            damage: None,
-        }
+        let mut legacy =
+            Self::without_log(past.state, &timeline.place, timeline.identity, past.members);
+        legacy.holdings.written_ms = past.time_ms;
+        legacy
     }
 
     /// A state that was loaded from another program's file at `place`.
     pub(crate) fn of_foreign(state: State, place: &Path) -> Self {
-        let members = Membership::default();
+        Self::without_log(state, place, NO_SERVER, Membership::default())
+    }
+
+    fn without_log(state: State, place: &Path, identity: Identity, members: Membership) -> Self {
         Self {
-            identity: NO_SERVER,
-            holdings: Holdings::of(place, NO_SERVER, &members, &state),
+            identity,
+            holdings: Holdings::of(place, identity, &members, &state),
             last_change: state.last_zxid(),
             state,
             members,
@@ -555,7 +538,7 @@ impl Legacy {
             successor.continued = continued.and_fork(old.cluster, successor.first_zxid.0);
         }
         let (identity, first_zxid) = (successor.identity, successor.first_zxid);
-        let aside = data_dir.replace(wall_ms, |next| successor.begin(next, terms))?;
+        let aside = data_dir.replace(wall_ms, |next| successor.begin(next, terms).map(drop))?;
         if data_dir.why_unusable()?.is_some() {
             data_dir.mark_usable()?;
         }
@@ -581,17 +564,10 @@ impl Legacy {
         terms: &Terms<'_>,
     ) -> Result<(Identity, Zxid), RenewError> {
         self.refuse_damage(terms)?;
-        let Self {
-            identity,
-            state,
-            members,
-            ..
-        } = self;
-        let successor = Successor::new(state, &members, identity, continued, copied_ms, terms)
+        let (state, members) = (self.state, &self.members);
+        let successor = Successor::new(state, members, self.identity, continued, copied_ms, terms)
             .with_new_revisions(copied_ms, terms);
-        let begun = (successor.identity, successor.first_zxid);
-        successor.begin(data_dir, terms)?;
-        Ok(begun)
+        Ok(successor.begin(data_dir, terms)?)
     }
 
     /// Like [`Legacy::begin_in`], for data that have every write: the key-value store keeps its revisions and history.
@@ -603,9 +579,7 @@ impl Legacy {
         let (continued, wall_ms) = (Continued::default(), terms.clock.wall_ms());
         let (state, members) = (self.state, &self.members);
         let successor = Successor::new(state, members, self.identity, continued, wall_ms, terms);
-        let begun = (successor.identity, successor.first_zxid);
-        successor.begin(data_dir, terms)?;
-        Ok(begun)
+        successor.begin(data_dir, terms)
     }
 
     fn refuse_damage(&self, terms: &Terms<'_>) -> Result<(), RenewError> {
@@ -632,9 +606,7 @@ pub(crate) fn begin_with(
     let continued = Continued::default();
     let successor = Successor::new(state, &members, NO_SERVER, continued, wall_ms, terms)
         .with_new_revisions(wall_ms, terms);
-    let begun = (successor.identity, successor.first_zxid);
-    successor.begin(data_dir, terms)?;
-    Ok(begun)
+    successor.begin(data_dir, terms)
 }
 
 /// A new ensemble that is not on disk yet.
@@ -706,15 +678,15 @@ impl Successor {
         self
     }
 
-    fn begin(self, data_dir: &mut DataDir, terms: &Terms<'_>) -> Result<(), StorageError> {
+    fn begin(
+        self,
+        data_dir: &mut DataDir,
+        terms: &Terms<'_>,
+    ) -> Result<(Identity, Zxid), StorageError> {
         data_dir.set_continued(self.continued);
-        begin(
-            data_dir,
-            self.identity,
-            &terms.log,
-            self.state,
-            self.members,
-        )
+        let (identity, state) = (self.identity, self.state);
+        begin(data_dir, identity, &terms.log, state, self.members)?;
+        Ok((identity, self.first_zxid))
     }
 }
 

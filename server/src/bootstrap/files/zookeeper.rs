@@ -226,6 +226,14 @@ impl Resumed {
     }
 }
 
+/// ZooKeeper has continued from this server's data.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WentOn {
+    pub(crate) last_zxid: Zxid,
+    /// The last write that was exported, if it was from here.
+    pub(crate) since: Option<Zxid>,
+}
+
 /// ZooKeeper's data, loaded.
 #[derive(Debug)]
 pub(crate) struct Takeover {
@@ -375,22 +383,16 @@ impl ZookeeperData {
         }
     }
 
-    /// Whether this server's own data, which end with `last`, are the latest.
-    ///
-    /// # Errors
-    ///
-    /// [`TakeoverError::WentOn`].
-    pub(crate) fn check_own(&self, last: Zxid) -> Result<(), TakeoverError> {
-        match self {
-            Self::Later { newest, mark } if mark.is_some() || *newest > last => {
-                let given_back = mark.filter(|mark| mark.is_given_back);
-                Err(TakeoverError::WentOn {
-                    last_zxid: *newest,
-                    since: given_back.map(|mark| Zxid(mark.first_new.0 - 1)),
-                })
-            }
-            _ => Ok(()),
-        }
+    /// Returns `None` if this server's own data, which end with `last`, are the latest.
+    pub(crate) fn went_on(&self, last: Zxid) -> Option<WentOn> {
+        let Self::Later { newest, mark } = *self else {
+            return None;
+        };
+        let given_back = mark.filter(|mark| mark.is_given_back);
+        (mark.is_some() || newest > last).then_some(WentOn {
+            last_zxid: newest,
+            since: given_back.map(|mark| Zxid(mark.first_new.0 - 1)),
+        })
     }
 
     /// Where the history begins at the earliest that goes on from these data, here or on another server.
@@ -593,10 +595,7 @@ pub fn gone_on(data: &Path, log: &Path, last: Zxid) -> Result<Option<Zxid>, Take
         Some(Resumed::Abandoned(_)) | None => {}
     }
     let found = ZookeeperData::beside_own(&folders(data, log))?;
-    match found.check_own(last) {
-        Err(TakeoverError::WentOn { last_zxid, .. }) => Ok(Some(last_zxid)),
-        other => other.map(|()| None),
-    }
+    Ok(found.went_on(last).map(|it| it.last_zxid))
 }
 
 /// Loads ZooKeeper's data, unless its log is known to be elsewhere.

@@ -4,27 +4,27 @@
 //! if it has a quorum. A peer that still contacts this server shows that the configuration is a mistake, so the server
 //! waits for as long as any does.
 
+use super::data::log_options;
 use super::open_folders;
 use super::peer_side::PeerSide;
 use crate::bootstrap::files::zookeeper::ZookeeperData;
 use crate::bootstrap::files::{Legacy, Terms};
 use crate::bootstrap::rules::encounter::Descent;
-use crate::config::{ListenAddress, Settings};
+use crate::config::Settings;
 use crate::consensus::timings::QUIET_PERIOD;
 use crate::peers::Links;
 use crate::server::environment::Environment;
 use crate::server::start_up::StartError;
 use crate::server::start_up::peer_port::bind_for_all;
-use crate::storage::log::LogOptions;
 
 /// Makes a new ensemble of this server's data, once no other member connects any more.
 pub(crate) async fn continue_alone(
     environment: &Environment,
     config: &Settings,
-    listen_at: &[ListenAddress],
     links: Links,
 ) -> Result<(), StartError> {
-    let listeners = bind_for_all(&*environment.network, config, listen_at).await?;
+    let listeners =
+        bind_for_all(&*environment.network, config, &config.etcd.peer_listeners).await?;
     let mut dir = open_folders(environment, config)?;
     let mut peer_side = PeerSide::new(
         config,
@@ -53,10 +53,7 @@ pub(crate) async fn continue_alone(
         &Terms {
             clock: &*environment.clock,
             randomness: &*environment.randomness,
-            log: LogOptions {
-                segment_bytes: config.log_segment_bytes,
-                ..LogOptions::default()
-            },
+            log: log_options(config),
             server: None,
             member: config.this_member(),
             past_damage: false,

@@ -166,7 +166,7 @@ impl Data {
     }
 }
 
-fn log_options(config: &Settings) -> LogOptions {
+pub(super) fn log_options(config: &Settings) -> LogOptions {
     LogOptions {
         segment_bytes: config.log_segment_bytes,
         ..LogOptions::default()

@@ -1,10 +1,12 @@
-//! How a server starts: [`Step`] says what comes next, and [`Start`] does it.
+//! Takes a server from its directories to data that Raft can run with.
+//!
+//! A start opens the directories, finds or founds an ensemble if they belong to none, and compares the data with the peers'.
+//! Whenever the data have to be set aside, it begins again.
 
-pub(crate) mod alone;
-pub(crate) mod data;
+mod alone;
+mod data;
 mod members;
 mod peer_side;
-pub(crate) mod step;
 
 pub(crate) use self::peer_side::PeerSide;
 
@@ -13,16 +15,15 @@ use std::sync::Arc;
 use quorate_protocol::Zxid;
 
 use self::data::Data;
-use self::step::{Found, Outdated, OwnData, WentOn};
 use crate::bootstrap::contact::exchange::{Exchange, ReportedMembership};
 use crate::bootstrap::contact::formation::{FormationError, Misfit, Plan, TWO_ENSEMBLES};
 use crate::bootstrap::files::first_start::check_folders;
 use crate::bootstrap::files::ledger::{LedgerDir, Stored};
-use crate::bootstrap::files::zookeeper::{self, TakeoverError, ZookeeperData};
+use crate::bootstrap::files::zookeeper::{self, TakeoverError, WentOn, ZookeeperData};
 use crate::bootstrap::files::{Legacy, is_prepared};
 use crate::bootstrap::founder::{Local, Outcome, Seed};
 use crate::bootstrap::rules::origin::{Kind, Origin};
-use crate::bootstrap::rules::startup::lone_start;
+use crate::bootstrap::rules::startup::{LoneStart, lone_start};
 use crate::cluster::record::MemberRecord;
 use crate::cluster::server_lines::is_loopback;
 use crate::config::Settings;
@@ -44,19 +45,27 @@ pub(crate) struct Start {
     /// With the [members](members::to_contact) that a server without data also contacts.
     config: Settings,
     links: Links,
-    opened: Option<Opened>,
+    /// It has just waited until no peer called.
+    is_quiet: bool,
     /// What peers report about the data that were compared last, with their ensemble's id.
     compared: Option<(Arc<Exchange>, u64)>,
 }
 
-/// What is held open from one step to the next.
+/// What is held open while the data are examined.
 struct Opened {
     peer_side: PeerSide,
     /// Holds the lock on the directories.
     dir: DataDir,
     zookeeper: ZookeeperData,
-    /// `None` before there are any.
-    data: Option<Data>,
+}
+
+/// What to do with the data that a start has examined.
+enum Next {
+    Run(Plan),
+    /// Set them aside: the server has acknowledged more than its disk has.
+    Refetch,
+    /// Set them aside for ZooKeeper's, unless clients have written to both.
+    GiveWay(WentOn),
 }
 
 /// What the steps before leave to a server that runs.
@@ -95,20 +104,56 @@ impl Start {
             compared: None,
             config,
             links,
-            opened: None,
+            is_quiet: false,
         }
     }
 
-    /// [`Step::Open`](step::Step::Open).
-    pub(crate) async fn open(&mut self, is_quiet: bool) -> Result<Found, StartError> {
+    /// Returns once there are data to run Raft with.
+    pub(crate) async fn prepare(&mut self) -> Result<Ready, StartError> {
+        loop {
+            let mut opened = self.open().await?;
+            let (data, went_on) = match self.examine(&mut opened).await {
+                Ok((data, Next::Run(plan))) => return Ok(self.hand_over(opened, data, plan)),
+                Ok((data, Next::Refetch)) => (data, None),
+                Ok((data, Next::GiveWay(went_on))) => (data, Some(went_on)),
+                Err(error) => {
+                    opened.peer_side.close().await;
+                    return Err(error);
+                }
+            };
+            // The next attempt must find the files complete, and the port free.
+            opened.peer_side.close().await;
+            data.log.finish().await?;
+            drop(opened);
+            match went_on {
+                Some(went_on) => self.give_way(went_on)?,
+                None => self.set_aside(
+                    "the data is older than what this server has acknowledged, as if restored from a copy",
+                )?,
+            }
+        }
+    }
+
+    /// Deals with data that Raft has refused to run with, so that [`Start::prepare`] can be called again.
+    pub(crate) async fn resolve(&mut self, misfit: Misfit) -> Result<(), StartError> {
+        let config = &self.config;
+        let data_dir = config.data_dir.display().to_string();
+        let Misfit::NotListed { members } = misfit else {
+            return self.set_aside(&format!(
+                "the data in {data_dir} is an old copy of this server's disk from when it was the only member, and any writes \
+                 that it has accepted since the rollback remain only in the set-aside directory"
+            ));
+        };
+        if lone_start(config.this_member().is_some(), !config.db_autocreate) == LoneStart::Refuse {
+            return Err(FormationError::NotListed { members, data_dir }.into());
+        }
+        self.is_quiet = true;
+        alone::continue_alone(&self.environment, config, self.links.clone()).await
+    }
+
+    async fn open(&mut self) -> Result<Opened, StartError> {
         self.config = members::to_contact(&self.environment, &self.given, self.record.as_ref())?;
-        let Self {
-            environment,
-            config,
-            links,
-            opened,
-            ..
-        } = self;
+        let (environment, config) = (&self.environment, &self.config);
         let listeners =
             peer_port::bind(&*environment.network, config, &config.etcd.peer_listeners).await?;
         let mut dir = open_folders(environment, config)?;
@@ -134,42 +179,43 @@ impl Start {
             &dir,
             &zookeeper,
             listeners,
-            links.clone(),
+            self.links.clone(),
             environment.clone(),
         );
         if config.etcd.has_random_peer_ports() {
             peer_side.forget_own_address();
         }
-        let opened = opened.insert(Opened {
+        Ok(Opened {
             peer_side,
             dir,
             zookeeper,
-            data: None,
-        });
-        if opened.dir.identity().is_some() {
-            opened.data = Some(Data::open(&opened.dir, config)?);
-        }
-        opened.look(config, is_quiet)
+        })
     }
 
-    /// [`Step::Listen`](step::Step::Listen).
-    pub(crate) async fn listen(&mut self) -> Result<Found, StartError> {
-        let Some(opened) = &self.opened else {
-            return Ok(Found::Cleared);
+    async fn examine(&mut self, opened: &mut Opened) -> Result<(Data, Next), StartError> {
+        let (config, is_quiet) = (&self.config, std::mem::take(&mut self.is_quiet));
+        let own = opened.dir.identity();
+        let own = own.map(|_| Data::open(&opened.dir, config)).transpose()?;
+        let went_on = own
+            .as_ref()
+            .and_then(|it| opened.zookeeper.went_on(it.last_zxid()));
+        let data = match (own, went_on) {
+            (Some(data), Some(went_on)) => return Ok((data, Next::GiveWay(went_on))),
+            (Some(data), None) if !data.is_undecided(&opened.dir, config)? => {
+                opened.resume(&data, config, is_quiet).await?;
+                data
+            }
+            (undecided, _) => match opened.agree(undecided, config).await? {
+                (data, Some(join)) => return Ok((data, Next::Run(join))),
+                (data, None) => data,
+            },
         };
-        let advice = format!("whose data is about to become a separate ensemble: {TWO_ENSEMBLES}");
-        opened.peer_side.until_quiet(&advice).await;
-        opened.look(&self.config, true)
+        let next = self.compare(opened, &data).await?;
+        Ok((data, next))
     }
 
-    /// [`Step::Compare`](step::Step::Compare).
-    pub(crate) async fn compare(&mut self) -> Result<Found, StartError> {
-        let Some(opened) = &self.opened else {
-            return Ok(Found::Cleared);
-        };
-        let Some(data) = &opened.data else {
-            return Ok(Found::Undecided);
-        };
+    /// Asks the peers whether they know more than the data have.
+    async fn compare(&mut self, opened: &Opened, data: &Data) -> Result<Next, StartError> {
         let peer_side = &opened.peer_side;
         self.compared = Some((Arc::clone(peer_side.exchange()), data.identity.cluster));
         // Members without a line here can only call this server. Its clients wait for that, rather than use an old copy.
@@ -188,20 +234,110 @@ impl Start {
         peer_side.compare(data, &joining, is_ignored).await
     }
 
-    /// [`Step::Agree`](step::Step::Agree).
-    pub(crate) async fn agree(&mut self) -> Result<Found, StartError> {
-        let Some(opened) = &mut self.opened else {
-            return Ok(Found::Cleared);
-        };
+    fn set_aside(&mut self, why: &str) -> Result<(), StartError> {
+        tracing::warn!("{why}: setting the data aside and fetching the ensemble's data");
+        let compared = self.compared.take();
+        let reported = compared.and_then(|(exchange, cluster)| exchange.reported(cluster));
+        let real = reported.unwrap_or_default();
+        leave_rolled_back(&self.environment, &self.config, real, None)
+    }
+
+    fn give_way(&self, WentOn { last_zxid, since }: WentOn) -> Result<(), StartError> {
+        let mut dir = open_folders(&self.environment, &self.config)?;
+        if let Some(since) = since {
+            let own = Legacy::of(&dir)?.newest_write();
+            if own > since {
+                return Err(StartError::Takeover(TakeoverError::BothWentOn {
+                    zookeeper: last_zxid,
+                    own,
+                    data_dir: self.config.data_dir.clone(),
+                }));
+            }
+        }
+        tracing::warn!(
+            "ZooKeeper has run on this server's data and written up to zxid {last_zxid}: moving \
+             this server's data aside and importing ZooKeeper's"
+        );
+        dir.set_aside(self.environment.clock.wall_ms())?;
+        Ok(())
+    }
+
+    fn hand_over(&self, opened: Opened, data: Data, plan: Plan) -> Ready {
         let Opened {
             peer_side,
             dir,
             zookeeper,
-            data,
         } = opened;
-        let config = &self.config;
+        peer_side.set_identity(data.identity);
+        // A copy for a test may be meant to be unreachable, so no port is opened for it.
+        let is_unreachable = self.config.this_member().is_none_or(is_loopback);
+        if dir.continued().fenced().next().is_some() && is_unreachable && !peer_side.has_others() {
+            tracing::warn!(
+                "a new ensemble was created from this data; if it is a copy that runs beside the \
+                 old ensemble, no action is needed; if it replaces the old ensemble, give this \
+                 server a server.N line with the host that its former peers know, or they may \
+                 serve their old data when they start"
+            );
+        }
+        Ready {
+            config: self.config.clone(),
+            peer_side,
+            beginning: Beginning {
+                data,
+                plan,
+                continued: dir.continued(),
+                is_given_back: matches!(zookeeper, ZookeeperData::GivenBack),
+                // If in doubt, the server waits to be named before it votes.
+                is_joining: dir.joining().is_so().unwrap_or(true),
+                lost_up_to: dir.joining().lost_up_to().unwrap_or(Some(u64::MAX)),
+            },
+            dir,
+        }
+    }
+}
+
+impl Opened {
+    /// Continues with the data of an ensemble.
+    async fn resume(
+        &self,
+        data: &Data,
+        config: &Settings,
+        is_quiet: bool,
+    ) -> Result<(), StartError> {
+        self.dir.check_server(config.server_id.into())?;
+        let ledger = LedgerDir::of(&self.dir);
+        let is_renewed = !data.has_had_leader() && data.began_alone();
+        if is_renewed {
+            refuse_to_abandon(&ledger, data.identity.incarnation)?;
+        }
+        ledger.remove()?;
+        self.peer_side.publish_member(&self.dir, true);
+        // Without its own line no server could connect to it.
+        let may_be_called = config.this_member().is_some() && !is_quiet;
+        if may_be_called && is_renewed && self.dir.continued().has_other_servers() {
+            let advice =
+                format!("whose data is about to become a separate ensemble: {TWO_ENSEMBLES}");
+            self.peer_side.until_quiet(&advice).await;
+        }
+        Ok(())
+    }
+
+    /// Finds or founds an ensemble, and initialises the directory for it. Returns a plan if the server joins as a learner.
+    async fn agree(
+        &mut self,
+        mut data: Option<Data>,
+        config: &Settings,
+    ) -> Result<(Data, Option<Plan>), StartError> {
+        let Self {
+            peer_side,
+            dir,
+            zookeeper,
+        } = self;
+        if data.as_ref().is_some_and(|it| !it.began_alone()) {
+            dir.check_server(config.server_id.into())?;
+        }
         let cluster = data.as_ref().map_or(0, |data| data.identity.cluster);
-        let local = match data {
+        let local = match &mut data {
             Some(data) => data.take_local(dir, config)?,
             None => Local {
                 spent: zookeeper.check_founding().err().map(|it| it.to_string()),
@@ -224,12 +360,12 @@ impl Start {
         if let Some(replaced) = data.take_if(|_| !is_kept) {
             replaced.log.finish().await?;
         }
-        let found = match outcome {
+        let join = match outcome {
             Outcome::Install(first) => {
                 let starts_short = !config.etcd.listens_before_bootstrap && !peer_side.has_others();
                 data::install(dir, &first, config, starts_short, now_ms)?;
                 zookeeper.note_migrated(dir.places().1)?;
-                Found::Founded
+                None
             }
             Outcome::Join {
                 identity,
@@ -244,184 +380,13 @@ impl Start {
                     }
                     data::begin_to_join(dir, identity, (origin, continued), config)?;
                 }
-                Found::Joining { is_listed }
+                Some(Plan::Join { is_listed })
             }
-            Outcome::Resume => Found::Founded,
+            Outcome::Resume => None,
         };
-        peer_side.publish_member(dir, found == Found::Founded);
+        peer_side.publish_member(dir, join.is_none());
         ledger.remove()?;
-        if data.is_none() {
-            *data = Some(Data::open(dir, config)?);
-        }
-        Ok(found)
-    }
-
-    /// [`Step::SetAside`](step::Step::SetAside).
-    pub(crate) async fn set_aside(&mut self, why: Outdated) -> Result<Found, StartError> {
-        let older = match why {
-            Outdated::LacksEntries => {
-                "the data is older than what this server has acknowledged, as if restored from a \
-                 copy"
-                    .to_owned()
-            }
-            Outdated::OldCopy => format!(
-                "the data in {} is an old copy of this server's disk from when it was the only member, and any writes that it has \
-                 accepted since the rollback remain only in the set-aside directory",
-                self.config.data_dir.display()
-            ),
-        };
-        tracing::warn!("{older}: setting the data aside and fetching the ensemble's data");
-        self.close().await?;
-        let compared = self.compared.take();
-        let reported = compared.and_then(|(exchange, cluster)| exchange.reported(cluster));
-        leave_rolled_back(
-            &self.environment,
-            &self.config,
-            reported.unwrap_or_default(),
-            None,
-        )?;
-        Ok(Found::Cleared)
-    }
-
-    /// [`Step::GiveWay`](step::Step::GiveWay).
-    pub(crate) async fn give_way(&mut self, went_on: WentOn) -> Result<Found, StartError> {
-        let WentOn { last_zxid, since } = went_on;
-        self.close().await?;
-        let mut dir = open_folders(&self.environment, &self.config)?;
-        if let Some(since) = since {
-            let own = Legacy::of(&dir)?.newest_write();
-            if own > since {
-                return Err(StartError::Takeover(TakeoverError::BothWentOn {
-                    zookeeper: last_zxid,
-                    own,
-                    data_dir: self.config.data_dir.clone(),
-                }));
-            }
-        }
-        tracing::warn!(
-            "ZooKeeper has run on this server's data and written up to zxid {last_zxid}: moving \
-             this server's data aside and importing ZooKeeper's"
-        );
-        dir.set_aside(self.environment.clock.wall_ms())?;
-        Ok(Found::Cleared)
-    }
-
-    /// [`Step::GoOnAlone`](step::Step::GoOnAlone).
-    pub(crate) async fn go_on_alone(&mut self) -> Result<Found, StartError> {
-        let listen_at = &self.config.etcd.peer_listeners;
-        alone::continue_alone(
-            &self.environment,
-            &self.config,
-            listen_at,
-            self.links.clone(),
-        )
-        .await?;
-        Ok(Found::Renewed)
-    }
-
-    /// [`Step::Refuse`](step::Step::Refuse).
-    pub(crate) fn refuse(&self, members: usize) -> StartError {
-        let data_dir = self.config.data_dir.display().to_string();
-        FormationError::NotListed { members, data_dir }.into()
-    }
-
-    /// For [`Step::Run`](step::Step::Run). `None` if nothing was opened.
-    pub(crate) fn hand_over(&mut self, plan: Plan) -> Option<Ready> {
-        let Opened {
-            peer_side,
-            dir,
-            zookeeper,
-            data,
-        } = self.opened.take()?;
-        let data = data?;
-        peer_side.set_identity(data.identity);
-        // A copy for a test may be meant to be unreachable, so no port is opened for it.
-        let is_unreachable = self.config.this_member().is_none_or(is_loopback);
-        if dir.continued().fenced().next().is_some() && is_unreachable && !peer_side.has_others() {
-            tracing::warn!(
-                "a new ensemble was created from this data; if it is a copy that runs beside the \
-                 old ensemble, no action is needed; if it replaces the old ensemble, give this \
-                 server a server.N line with the host that its former peers know, or they may \
-                 serve their old data when they start"
-            );
-        }
-        Some(Ready {
-            config: self.config.clone(),
-            peer_side,
-            beginning: Beginning {
-                data,
-                plan,
-                continued: dir.continued(),
-                is_given_back: matches!(zookeeper, ZookeeperData::GivenBack),
-                // If in doubt, the server waits to be named before it votes.
-                is_joining: dir.joining().is_so().unwrap_or(true),
-                lost_up_to: dir.joining().lost_up_to().unwrap_or(Some(u64::MAX)),
-            },
-            dir,
-        })
-    }
-
-    /// What follows where the Raft library does not run with the data.
-    pub(crate) fn misfit(&self, misfit: Misfit) -> Found {
-        let lone_start = lone_start(
-            self.config.this_member().is_some(),
-            !self.config.db_autocreate,
-        );
-        Found::Misfit { misfit, lone_start }
-    }
-
-    /// Gives up what is open, after an error.
-    pub(crate) async fn abandon(&mut self) {
-        if let Some(mut opened) = self.opened.take() {
-            opened.peer_side.close().await;
-        }
-    }
-
-    /// Whoever opens the files next finds them complete, and the port free.
-    async fn close(&mut self) -> Result<(), StorageError> {
-        if let Some(mut opened) = self.opened.take() {
-            opened.peer_side.close().await;
-            if let Some(data) = opened.data {
-                data.log.finish().await?;
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Opened {
-    /// What the data say by themselves.
-    fn look(&self, config: &Settings, is_quiet: bool) -> Result<Found, StartError> {
-        let Some(data) = &self.data else {
-            return Ok(Found::Undecided);
-        };
-        match self.zookeeper.check_own(data.last_zxid()) {
-            Err(TakeoverError::WentOn { last_zxid, since }) => {
-                return Ok(Found::ZookeeperWentOn(WentOn { last_zxid, since }));
-            }
-            checked => checked?,
-        }
-        let is_undecided = data.is_undecided(&self.dir, config)?;
-        if !is_undecided || !data.began_alone() {
-            self.dir.check_server(config.server_id.into())?;
-        }
-        if is_undecided {
-            return Ok(Found::Undecided);
-        }
-        let ledger = LedgerDir::of(&self.dir);
-        if !data.has_had_leader() && data.began_alone() {
-            refuse_to_abandon(&ledger, data.identity.incarnation)?;
-        }
-        ledger.remove()?;
-        self.peer_side.publish_member(&self.dir, true);
-        // Without its own line no server could connect to it.
-        let may_be_called = config.this_member().is_some() && !is_quiet;
-        Ok(Found::Data(OwnData {
-            is_looked_for: may_be_called
-                && self.dir.continued().has_other_servers()
-                && data.began_alone()
-                && !data.has_had_leader(),
-        }))
+        Ok((data.map_or_else(|| Data::open(dir, config), Ok)?, join))
     }
 }
 

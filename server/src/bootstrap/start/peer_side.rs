@@ -8,18 +8,19 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::Next;
 use super::data::Data;
-use super::step::{Found, WentOn};
 use crate::bootstrap::contact::evidence::addresses;
 use crate::bootstrap::contact::exchange::{self, Exchange, Request};
 use crate::bootstrap::contact::formation::{
-    FormationError, TWO_ENSEMBLES, describe_server, draw_incarnation,
+    FormationError, Plan, TWO_ENSEMBLES, describe_server, draw_incarnation,
 };
 use crate::bootstrap::contact::survey::Applicant;
-use crate::bootstrap::files::first_start::{self, FirstStartError};
+use crate::bootstrap::contact::wait_log::WaitLog;
+use crate::bootstrap::files::first_start;
 use crate::bootstrap::files::first_zxid;
 use crate::bootstrap::files::ledger::LedgerDir;
-use crate::bootstrap::files::zookeeper::ZookeeperData;
+use crate::bootstrap::files::zookeeper::{WentOn, ZookeeperData};
 use crate::bootstrap::founder::{Local, Outcome, Terms, found};
 use crate::bootstrap::rules::encounter::{Contact, Party, Verdict, judge};
 use crate::bootstrap::rules::origin::Origin;
@@ -46,8 +47,6 @@ const STATUS_PATIENCE: Duration = Duration::from_millis(500);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often to check whether peers have stopped connecting.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// How often to log who keeps this server waiting.
-const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// This server's connections to the others.
 #[derive(Debug)]
@@ -152,9 +151,9 @@ impl PeerSide {
         if alone.is_some() && !is_begun {
             zookeeper.check_founding()?;
             check_wal()?;
-            match config.is_ensemble() {
-                true => until_permitted(may_found).await,
-                false => may_found()?,
+            // A member of an ensemble waits for the marker instead.
+            if !config.is_ensemble() {
+                may_found()?;
             }
             // The record of the members may be missing, where the configuration is read-only. Peers get a chance to object.
             // etcd's data lists its members itself.
@@ -166,8 +165,7 @@ impl PeerSide {
                     .get_or_init(|| Instant::now() + QUIET_PERIOD);
             } else if may_have_had_peers {
                 tracing::info!(
-                    "the data directory is empty: bootstrapping an ensemble unless a peer connects \
-                     within {} s",
+                    "the data directory is empty: waiting {} s for former peers to connect",
                     QUIET_PERIOD.as_secs()
                 );
                 self.until_quiet("which has no data: give it the server.N lines of all members")
@@ -253,19 +251,14 @@ impl PeerSide {
     /// ensembles for the same clients. Running servers connect several times a second. `advice`
     /// says what to do about one that does.
     pub(crate) async fn until_quiet(&self, advice: &str) {
-        let begun = Instant::now();
-        let mut reported: Option<Instant> = None;
+        let (begun, mut log) = (Instant::now(), WaitLog::new());
         loop {
             match self.peer_admission.connected_within(QUIET_PERIOD) {
                 None if begun.elapsed() >= QUIET_PERIOD => return,
-                Some(server) if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) => {
-                    tracing::warn!(
-                        server,
-                        "a running peer is trying to reach this server, {advice}"
-                    );
-                    reported = Some(Instant::now());
-                }
-                _ => {}
+                None => {}
+                Some(server) => log.warns(advice, format_args!(
+                    "a running peer is trying to reach this server, {advice} (the peer is server {server})"
+                )),
             }
             sleep(CHECK_INTERVAL).await;
         }
@@ -283,12 +276,12 @@ impl PeerSide {
         data: &Data,
         joining: &Joining,
         ignores_zookeeper: bool,
-    ) -> Result<Found, StartError> {
+    ) -> Result<Next, StartError> {
         let identity = data.identity;
         let last = data.log.state().last.map(|last| last.index);
         // The server that continues the data, once it has said so.
         let mut successor: Option<u64> = None;
-        let mut reported: Option<Instant> = None;
+        let mut log = WaitLog::new();
         let mut own = self.exchange().party();
         own.history.last_zxid = data.last_zxid().0;
         let met = loop {
@@ -300,14 +293,11 @@ impl PeerSide {
                 return Err(FormationError::SameId { server, address }.into());
             }
             if let Some((_, status)) = find(Verdict::Fenced) {
-                if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
-                    tracing::warn!(
-                        "not serving clients: this server's ensemble was replaced by `quorate \
-                         recover` or a restore, and {}; {TWO_ENSEMBLES}",
-                        describe_server(status)
-                    );
-                    reported = Some(Instant::now());
-                }
+                log.warns("fenced", format_args!(
+                    "not serving clients: this server's ensemble was replaced by `quorate recover` or a restore, and {}; \
+                     {TWO_ENSEMBLES}",
+                    describe_server(status)
+                ));
                 successor = Some(status.server);
             } else if successor.is_none_or(|id| met.iter().any(|(_, it)| it.server == id)) {
                 break met;
@@ -317,17 +307,16 @@ impl PeerSide {
         let superseded = self.superseding_zxid(&met);
         if let Some(last_zxid) = superseded.filter(|_| !ignores_zookeeper) {
             let since = None;
-            return Ok(Found::ZookeeperWentOn(WentOn { last_zxid, since }));
+            return Ok(Next::GiveWay(WentOn { last_zxid, since }));
         }
         let statuses = || met.iter().map(|(_, status)| status);
         let of_ours = || statuses().filter(|it| it.cluster == identity.cluster);
-        let mut lacks_entries = false;
         if let Some(leader) = of_ours().find(|status| status.acknowledged > last) {
             let is_available = |it: &&ServerStatus| {
                 it.standing == Standing::Settled && leader.voters.contains(&it.server)
             };
             match after_rollback(of_ours().filter(is_available).count(), leader.voters.len()) {
-                Rollback::Replace => lacks_entries = true,
+                Rollback::Replace => return Ok(Next::Refetch),
                 Rollback::CatchUp => {
                     tracing::warn!(
                         "the data is older than what this server has acknowledged, as if restored from a copy, and the \
@@ -338,10 +327,10 @@ impl PeerSide {
                 }
             }
         }
-        Ok(Found::Compared {
-            lacks_entries,
-            is_joining: joining.is_so()?,
-        })
+        Ok(Next::Run(match joining.is_so()? {
+            true => Plan::Join { is_listed: false },
+            false => Plan::Resume,
+        }))
     }
 
     /// Returns ZooKeeper's last zxid if the ensemble has returned to ZooKeeper without this server.
@@ -419,18 +408,6 @@ impl PeerSide {
                 tracing::warn!("the peer port did not shut down cleanly");
             }
         }
-    }
-}
-
-/// Waits for the bootstrap marker, which an operator may write while the server runs.
-async fn until_permitted(may_found: impl Fn() -> Result<(), FirstStartError>) {
-    let mut reported: Option<Instant> = None;
-    while let Err(reason) = may_found() {
-        if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
-            tracing::warn!("waiting for the ensemble: {reason}");
-            reported = Some(Instant::now());
-        }
-        sleep(CHECK_INTERVAL).await;
     }
 }
 
