@@ -167,11 +167,7 @@ impl Founder<'_> {
         loop {
             let refusal = self.refusal();
             let own = self.publish(refusal.is_none());
-            // A single server that repeats its migration is recognized by its origin before it serves, and then rejoins.
-            let callers = || match self.terms.alone.is_some() && self.source.is_some() {
-                true => Vec::new(),
-                false => self.terms.admission.callers(QUIET_PERIOD),
-            };
+            let callers = || self.terms.admission.callers(QUIET_PERIOD);
             let round = survey.poll(&applicant, &own, callers).await?;
             let step = next_step(&Observation {
                 server: applicant.server,
@@ -576,7 +572,7 @@ impl Founder<'_> {
                     let incarnation = incarnation.max(known.saturating_add(1));
                     let answer = match applicant.rejoin(cluster, incarnation).await {
                         // This server's own ensemble may respond later.
-                        Err(refusal) if member.is_stranger => Err(refusal.to_string()),
+                        Err(refusal) if member.is_elsewhere => Err(refusal.to_string()),
                         answer => answer?,
                     };
                     match answer {

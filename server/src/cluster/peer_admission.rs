@@ -31,8 +31,8 @@ use crate::peers::{PeerIdentity, PeerPolicy, Refusal, RefusalCode, StatusExtensi
 use crate::storage::Identity;
 use crate::storage::data_dir::Continued;
 
-/// Ensembles whose last caller is remembered.
-const CALLERS_MAX: usize = 16;
+/// Servers whose last connection is remembered.
+const CALLERS_MAX: usize = 64;
 
 /// What consensus knows that admission depends on. No method waits.
 pub trait EnsembleView: fmt::Debug + Send + Sync {
@@ -115,8 +115,8 @@ pub struct PeerAdmission {
     standing: RwLock<Standing>,
     /// The ensemble that this server supports or has founded.
     founding: RwLock<Option<Founding>>,
-    /// For each ensemble, when one of its servers last connected, and which.
-    callers: Mutex<BTreeMap<u64, (Instant, u64)>>,
+    /// When each server last connected, by its ensemble and id.
+    callers: Mutex<BTreeMap<(u64, u64), Instant>>,
     other_ensemble: Notify,
     view: OnceLock<Weak<dyn EnsembleView>>,
 }
@@ -205,34 +205,30 @@ impl PeerAdmission {
 
     /// The last server with data that has connected, if that was within `span`.
     pub fn connected_within(&self, span: Duration) -> Option<u64> {
-        Some(self.callers(span).pop()?.server)
+        let empty = Party {
+            is_undecided: true,
+            ..Party::default()
+        };
+        let objects = |it: &Party| judge(&empty, it, Contact::Calls) == Verdict::Wait;
+        Some(self.callers(span).into_iter().rfind(objects)?.server)
     }
 
-    /// The servers that have connected within `span`, and keep this one from founding an ensemble. The latest comes last.
+    /// The servers that have connected within `span`. The latest comes last.
     pub(crate) fn callers(&self, span: Duration) -> Vec<Party> {
         let mut calls: Vec<_> = self.callers.lock().clone().into_iter().collect();
-        calls.retain(|(_, (at, _))| at.elapsed() < span);
-        calls.sort_by_key(|(_, call)| *call);
-        let callers = calls.into_iter().map(|(ensemble, (_, server))| Party {
-            server,
-            ensemble,
-            ..Party::default()
-        });
-        let own = Party {
-            is_undecided: true,
-            ..self.exchange.party()
-        };
-        callers
-            .filter(|it| judge(&own, it, Contact::Calls) == Verdict::Wait)
-            .collect()
+        calls.retain(|(_, at)| at.elapsed() < span);
+        calls.sort_by_key(|(_, at)| *at);
+        let party = |((ensemble, server), _)| Party::with_ids(ensemble, server);
+        calls.into_iter().map(party).collect()
     }
 
     fn note_caller(&self, server: u64, cluster: u64) {
         let mut callers = self.callers.lock();
-        callers.insert(cluster, (Instant::now(), server));
-        if callers.len() > CALLERS_MAX {
-            let oldest = callers.values().min().copied();
-            callers.retain(|_, call| Some(*call) != oldest);
+        callers.insert((cluster, server), Instant::now());
+        if callers.len() > CALLERS_MAX
+            && let Some((&oldest, _)) = callers.iter().min_by_key(|(_, at)| **at)
+        {
+            callers.remove(&oldest);
         }
     }
 
@@ -295,14 +291,16 @@ impl PeerPolicy for PeerAdmission {
                 "the server is still starting".to_owned(),
             );
         };
-        if other.cluster != me.cluster {
+        let [own, caller] = [me, other].map(|it| Party::with_ids(it.cluster, it.server));
+        let verdict = judge(&own, &caller, Contact::Calls);
+        if verdict == Verdict::Stranger {
             let reason = format!(
                 "server {server} has data of ensemble {:016x}, and server {} of {:016x}: {TWO_ENSEMBLES}",
                 other.cluster, me.server, me.cluster
             );
             return refuse(RefusalCode::Cluster, reason);
         }
-        if server == me.server {
+        if verdict == Verdict::Twin {
             let reason = format!(
                 "there are two servers with the id {server}: stop the one that is a copy or was \
                  started by mistake, or give it a unique id"
@@ -350,7 +348,7 @@ impl PeerPolicy for PeerAdmission {
             self.other_ensemble.notify_one();
         }
         // A server without data may have the wrong ID and peers, because its member list was lost with the data.
-        if cluster != 0 && self.data_cluster() == 0 {
+        if cluster == 0 || self.data_cluster() == 0 {
             self.note_caller(server, cluster);
         }
     }

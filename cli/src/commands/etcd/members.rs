@@ -449,10 +449,18 @@ impl Search {
     pub(super) async fn once(&self) -> Result<Finding, Failure> {
         let (mut reasons, mut is_running) = (Vec::new(), false);
         let answers = discover_members_with(&self.full.config, &self.full.extra).await;
+        let is_listed = |member: &Member| {
+            let mut listed = self.full.config.members.iter();
+            listed.any(|it| it.addresses == member.addresses)
+        };
         for answer in answers.or_fail(Exit::Usage)? {
+            let is_in_place = answer.iter().flatten().any(is_listed);
             match answer.map(|members| Membership::of(members, &self.own, self.is_new)) {
                 Ok(Some(found)) => return Ok(Finding::Member(found)),
-                Ok(None) => is_running = true,
+                Ok(None) if is_in_place => is_running = true,
+                // The server decides whether that ensemble keeps it from bootstrapping.
+                Ok(None) => reasons
+                    .push("a cluster with other peer URLs responds at a listed address".to_owned()),
                 Err(reason) => reasons.push(reason),
             }
         }

@@ -75,7 +75,7 @@ impl Report {
             origin,
             ancestors: ancestors.collect(),
             addresses: self.addresses.clone(),
-            history: History::default(),
+            ..Party::default()
         }
     }
 }
@@ -92,6 +92,9 @@ impl Response {
         party.ancestors = claims
             .map(|id| claim(id).unwrap_or((*id, Descent::Copy)))
             .collect();
+        let lines = status.lines.as_deref().and_then(ServerLines::parse);
+        party.servers = lines.unwrap_or_default().servers().collect();
+        party.servers.extend(&status.voters);
         let data = status.history.unwrap_or_default();
         let zookeeper = status
             .zookeeper
@@ -99,12 +102,12 @@ impl Response {
         party.history = History {
             is_settled: status.standing == Standing::Settled && status.history.is_some(),
             was_written: !data.unused,
-            is_empty: false,
             has_inherited: status.has_older_znodes == Some(true),
             lists_other: status.member,
             znodes: data.znodes,
-            last_zxid: data.last_zxid,
+            last_zxid: status.history.map(|it| it.last_zxid),
             zookeeper_zxid: zookeeper.map(|it| it.last_zxid),
+            ..History::default()
         };
         party
     }
@@ -118,8 +121,9 @@ impl Cluster {
             is_settled: *self.settled.borrow(),
             was_written: self.usage.was_written(),
             is_empty: self.replica.inspect(State::is_unused),
+            is_blank: self.raft.logs().last() <= Some(1),
             znodes: data.znodes,
-            last_zxid: data.last_zxid,
+            last_zxid: Some(data.last_zxid),
             ..History::default()
         };
         Party {

@@ -21,7 +21,7 @@ use crate::bootstrap::rules::origin::Origin;
 use crate::cluster::Cluster;
 use crate::consensus_layer::timings::{ANSWER_PATIENCE, STATUS_PATIENCE};
 use crate::peers::extension::{Download, Reply, Responder};
-use crate::peers::wire::{ServerStatus, StatusAsked};
+use crate::peers::wire::{ServerStatus, Standing, StatusAsked};
 use crate::peers::{PeerError, Peers};
 use crate::storage::Identity;
 use crate::storage::data_dir::Continued;
@@ -100,6 +100,12 @@ pub(crate) struct Response {
 }
 
 impl Response {
+    /// Returns true for a server that has joined an ensemble, and has received nothing from it.
+    pub(super) fn is_blank_learner(&self) -> bool {
+        let is_member = |it: &Report| matches!(it.phase, Phase::Member { .. });
+        self.status.standing == Standing::New && self.report.as_ref().is_some_and(is_member)
+    }
+
     pub(crate) fn undecided(&self) -> Option<&Undecided> {
         match &self.report.as_ref()?.phase {
             Phase::Undecided(undecided) => Some(undecided),
@@ -288,11 +294,9 @@ impl Exchange {
     ) -> Option<Reply> {
         if let Some(membership) = request.membership {
             let sender = Party {
-                server: asked.server,
-                ensemble: asked.cluster,
                 origin: request.origin,
                 addresses: request.addresses,
-                ..Party::default()
+                ..Party::with_ids(asked.cluster, asked.server)
             };
             self.receive_membership(&sender, membership);
         }
@@ -391,18 +395,22 @@ pub(crate) async fn ask(
     server: u64,
     asked: StatusAsked,
 ) -> Result<Response, PeerError> {
-    match send(peers, server, asked, &Request::default()).await {
-        Err(PeerError::Lost { .. }) => {
-            let status = ask_status(peers, server, asked).await?;
-            let report = None;
-            Ok(Response { status, report })
-        }
-        sent => Ok(sent?.0),
+    let extended = async || Ok(send(peers, server, asked, &Request::default()).await?.0);
+    let status = match extended().await {
+        Err(PeerError::Lost { .. }) => ask_status(peers, server, asked).await?,
+        response => return response,
+    };
+    // Without a report there are no addresses, so a copy would look like a replacement. One lost response must not cause
+    // that: only a server that drops the extended request again counts as an earlier release.
+    let report = None;
+    match extended().await {
+        Err(PeerError::Lost { .. }) => Ok(Response { status, report }),
+        response => response,
     }
 }
 
 /// Sends an extended status request.
-pub(crate) async fn send(
+pub(super) async fn send(
     peers: &Peers,
     server: u64,
     asked: StatusAsked,

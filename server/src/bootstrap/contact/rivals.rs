@@ -10,12 +10,11 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use super::etcd_history::{cluster_of, origin_query};
-use super::exchange::{self, Request};
+use super::exchange;
 use super::formation::describe_server;
 use crate::bootstrap::rules::encounter::{Contact, Verdict, judge};
 use crate::cluster::Cluster;
 use crate::consensus_layer::timings::RIVAL_INTERVAL;
-use crate::peers::PeerError;
 use crate::peers::wire::StatusAsked;
 
 /// Servers of other ensembles, and whether one of those replaces this server's.
@@ -78,22 +77,14 @@ impl Cluster {
                 .flatten(),
             ..self.status_request()
         };
-        let mut response = exchange::ask(&self.peers, server, asked).await.ok()?;
-        // Without a report there are no addresses, so a copy would look like a replacement. One lost response must not
-        // cause that: only a server that drops the extended request again counts as an earlier release.
-        if response.report.is_none() {
-            match exchange::send(&self.peers, server, asked, &Request::default()).await {
-                Ok((extended, _)) => response = extended,
-                Err(PeerError::Lost { .. }) => {}
-                Err(_) => return None,
-            }
-        }
-        let mut own = self.party();
-        // A server that has at most a leader's first entry holds nothing, whatever its ensemble has committed.
-        own.history.is_settled |= response.status.member && self.raft.logs().last() <= Some(1);
+        let response = exchange::ask(&self.peers, server, asked).await.ok()?;
         let other = describe_server(&response.status);
         Some(
-            match judge(&own, &response.party(), Contact::AnswersFor(server)) {
+            match judge(
+                &self.party(),
+                &response.party(),
+                Contact::AnswersFor(server),
+            ) {
                 Verdict::Fenced => format!(
                     "no longer serving: this server's ensemble was replaced by `quorate recover` or a restore, and {other}"
                 ),

@@ -13,7 +13,7 @@ use super::standalone::StandaloneServers;
 use crate::bootstrap::contact::etcd_history::{EtcdHistory, origin_query};
 use crate::bootstrap::rules::ballot::{Member, Peer, Undecided};
 use crate::bootstrap::rules::encounter::{Contact, Party, Verdict, judge};
-use crate::bootstrap::rules::origin::{Conflict, Kind, Origin};
+use crate::bootstrap::rules::origin::Kind;
 use crate::cluster::server_lines::ServerLines;
 use crate::consensus_layer::timings::REJOIN_PATIENCE;
 use crate::consensus_layer::types::Membership;
@@ -50,18 +50,23 @@ pub(crate) struct Round {
 }
 
 impl Round {
-    /// Describes a caller that may have this server as a member, and whose ensemble has not responded at any listed address.
-    fn objection(&self, own: &Undecided, callers: &[Party]) -> Option<String> {
+    /// Describes a caller that keeps `own` from founding an ensemble. One whose ensemble has responded is judged by that response.
+    fn objection(&self, mut own: Party, callers: &[Party]) -> Option<String> {
         let responses = || self.responses.values();
-        let mut founders = responses().filter_map(Response::undecided).chain([own]);
-        // An operator has chosen data that replace the ensemble.
-        if founders.any(|it| it.source.is_some_and(|it| it.origin.kind.is_by_command())) {
-            return None;
-        }
-        let has_responded = |ensemble| responses().any(|it| it.status.cluster == ensemble);
+        // A new record has the origin that an operator has chosen on any server.
+        let sources = responses().filter_map(|it| it.undecided()?.source);
+        let chosen = sources
+            .map(|it| it.origin)
+            .find(|it| it.kind.is_by_command());
+        own.origin = chosen.or(own.origin);
+        let speaks_for =
+            |it: &Response, ensemble| it.status.cluster == ensemble && !it.is_blank_learner();
         let Party {
             server, ensemble, ..
-        } = callers.iter().find(|it| !has_responded(it.ensemble))?;
+        } = callers.iter().find(|caller| {
+            judge(&own, caller, Contact::Calls) == Verdict::Wait
+                && !responses().any(|it| speaks_for(it, caller.ensemble))
+        })?;
         Some(format!(
             "server {server} of ensemble {ensemble:016x} is trying to reach this server, so a new ensemble would be a second \
              one: to rejoin, list that ensemble's current members in the server.N lines or in --initial-cluster, and restart \
@@ -71,21 +76,10 @@ impl Round {
     }
 }
 
-/// Returns true for a peer that is left from a migration which no client has used, and after which ZooKeeper has continued.
-///
-/// A new record needs a majority with the source, so that ensemble cannot have acknowledged a write either.
-fn is_called_off(own: &Undecided, status: &ServerStatus, origin: Option<Origin>) -> bool {
-    let both = own
-        .source
-        .zip(origin.filter(|it| it.kind == Kind::ZooKeeper));
-    status.history.is_some_and(|it| it.unused)
-        && both
-            .is_some_and(|(source, origin)| source.conflict_with(&origin) == Some(Conflict::Newer))
-}
-
 /// A peer that had data when it last responded.
 #[derive(Debug)]
 struct Holder {
+    ensemble: u64,
     description: String,
     /// It held a source and belonged to no ensemble.
     is_undecided: bool,
@@ -109,28 +103,45 @@ impl Survey {
         own: &Undecided,
         callers: impl FnOnce() -> Vec<Party>,
     ) -> Result<Round, FormationError> {
-        let mut round = applicant.ask_all().await?;
+        let mut round = applicant.ask_all(own).await?;
         self.standalone.update(applicant, &round.absent).await;
-        self.observe(applicant, own, &mut round);
-        round.hold = round
-            .hold
-            .take()
-            .or_else(|| round.objection(own, &callers()));
+        self.observe(applicant, own, &callers(), &mut round);
         Ok(round)
     }
 
     /// Derives the peers and the hold of a round from its responses.
-    fn observe(&mut self, applicant: &Applicant<'_>, own: &Undecided, round: &mut Round) {
-        let mut starting = None;
-        for (&server, response) in &round.responses {
-            let peer = applicant.classify(own, response);
+    fn observe(
+        &mut self,
+        applicant: &Applicant<'_>,
+        own: &Undecided,
+        callers: &[Party],
+        round: &mut Round,
+    ) {
+        let (party, mut starting) = (applicant.party(own), None);
+        for (server, response) in std::mem::take(&mut round.responses) {
+            let mut other = response.party();
+            // Servers without data belong together only by their ids.
+            other.has_called = callers.iter().any(|it| {
+                it.ensemble == other.ensemble && (it.ensemble != 0 || it.server == server)
+            });
+            let verdict = judge(&party, &other, Contact::AnswersFor(server));
+            if verdict == Verdict::Stranger {
+                self.holders
+                    .retain(|id, it| (*id, it.ensemble) != (server, other.ensemble));
+                let reason = format!(
+                    "a server of another ensemble responds at the address of server {server}"
+                );
+                round.absent.insert(server, reason);
+                continue;
+            }
+            let peer = applicant.classify(own, &response, verdict);
             let is_loading = matches!(&response.report, Some(it) if it.phase == Phase::Starting)
                 && response.status.standing == Standing::Unsettled;
             let is_undecided = response.undecided().is_some_and(|it| it.source.is_some());
             if is_undecided || is_loading || matches!(peer, Some(Peer::Member(_))) {
-                let description = describe_server(&response.status);
                 let holder = Holder {
-                    description,
+                    ensemble: other.ensemble,
+                    description: describe_server(&response.status),
                     is_undecided,
                 };
                 self.holders.insert(server, holder);
@@ -140,7 +151,9 @@ impl Survey {
             if is_loading {
                 starting = Some(format!("server {server} is loading its data"));
             }
+            let peer = peer.filter(|_| verdict != Verdict::Wait);
             round.peers.extend(peer.map(|peer| (server, peer)));
+            round.responses.insert(server, response);
         }
         let takes_part = |server: &u64| round.peers.contains_key(server);
         let has_source = own.source.is_some() || self.holders.keys().any(takes_part);
@@ -149,7 +162,8 @@ impl Survey {
         let missed = holders.find(|(id, it)| !(takes_part(id) || it.is_undecided && has_source));
         let missed = missed.map(|(server, holder)| match round.responses.contains_key(server) {
             true => format!(
-                "server {server} has data, and different server.N lines from this server: make them identical"
+                "server {server} has data, and different server.N lines from this server: make them identical; if it \
+                 belongs to another ensemble, stop it or correct its address, and restart this server"
             ),
             false => format!(
                 "server {server} is no longer reachable, and last reported: {}; if its data is permanently lost, restart \
@@ -157,7 +171,8 @@ impl Survey {
                 holder.description
             ),
         });
-        round.hold = self.standalone.reason().or(starting).or(missed);
+        let hold = self.standalone.reason().or(starting).or(missed);
+        round.hold = hold.or_else(|| round.objection(party, callers));
     }
 
     /// Why this server should not start at all: ZooKeeper is still running.
@@ -181,7 +196,7 @@ impl Applicant<'_> {
         }
     }
 
-    async fn ask_all(&self) -> Result<Round, FormationError> {
+    async fn ask_all(&self, own: &Undecided) -> Result<Round, FormationError> {
         let mut round = Round::default();
         if self.lines.servers().all(|server| server == self.server) {
             return Ok(round);
@@ -190,32 +205,37 @@ impl Applicant<'_> {
         let ask = async |server| (server, exchange::ask(self.peers, server, asked).await);
         // Including this server's own address, where another process may respond.
         for (server, response) in join_all(self.lines.servers().map(ask)).await {
-            self.add_response(&mut round, server, response)?;
+            self.add_response(&mut round, own, server, response)?;
         }
         Ok(round)
     }
 
-    fn judge(&self, server: u64, response: &Response) -> Verdict {
-        let own = Party {
-            server: self.server,
-            ensemble: self.cluster,
+    /// This server, as [`judge`] takes it.
+    fn party(&self, own: &Undecided) -> Party {
+        let mut party = Party {
             is_undecided: true,
+            origin: own.source.map(|it| it.origin),
+            committed: own.source.unwrap_or_default().committed.0,
             addresses: addresses(self.lines, &Membership::default(), self.server),
-            ..Party::default()
+            servers: self.lines.servers().collect(),
+            ..Party::with_ids(self.cluster, self.server)
         };
-        judge(&own, &response.party(), Contact::AnswersFor(server))
+        party.history.zookeeper_zxid = self.zookeeper_source().map(|it| it.last_zxid);
+        party
     }
 
     fn add_response(
         &self,
         round: &mut Round,
+        own: &Undecided,
         server: u64,
         response: Result<Response, PeerError>,
     ) -> Result<(), FormationError> {
+        let verdict =
+            |it: &Response| judge(&self.party(own), &it.party(), Contact::AnswersFor(server));
         let reason = match response {
             Ok(response)
-                if response.status.run != self.run
-                    && self.judge(server, &response) == Verdict::Twin =>
+                if response.status.run != self.run && verdict(&response) == Verdict::Twin =>
             {
                 let address = self.peers.book().addresses(server).join(" or ");
                 return Err(FormationError::SameId { server, address });
@@ -242,7 +262,7 @@ impl Applicant<'_> {
     }
 
     /// Returns `None` for a peer that takes no part in the decision.
-    fn classify(&self, own: &Undecided, response: &Response) -> Option<Peer> {
+    fn classify(&self, own: &Undecided, response: &Response, verdict: Verdict) -> Option<Peer> {
         let status = &response.status;
         let (origin, seat) = match response.report.as_ref().map(|report| &report.phase) {
             Some(Phase::Starting) => return None,
@@ -260,9 +280,7 @@ impl Applicant<'_> {
             Standing::Founding => {
                 response.report.is_some() || own.provisional == Some(status.cluster)
             }
-            Standing::Unsettled => {
-                !self.has_outdated(status) && !is_called_off(own, status, origin)
-            }
+            Standing::Unsettled => verdict != Verdict::Replaced,
             Standing::Settled => true,
         };
         let is_settled = status.standing == Standing::Settled;
@@ -274,7 +292,7 @@ impl Applicant<'_> {
             Peer::Member(Member {
                 ensemble: status.cluster,
                 origin,
-                is_stranger: self.judge(status.server, response) == Verdict::Stranger,
+                is_elsewhere: verdict == Verdict::Alias,
                 has_inherited: self.has_inherited(status),
                 is_settled,
                 lists_requester: is_settled && (status.member || status.known.is_some()),

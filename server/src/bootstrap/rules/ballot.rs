@@ -81,8 +81,8 @@ pub(crate) struct Member {
     pub(crate) origin: Option<Origin>,
     /// Its data show that they descend from the requester's ZooKeeper or etcd cluster.
     pub(crate) has_inherited: bool,
-    /// Its ensemble has none of the requester's addresses.
-    pub(crate) is_stranger: bool,
+    /// Its ensemble has none of the requester's addresses, but has called it.
+    pub(crate) is_elsewhere: bool,
     /// It is up to date with a quorum.
     pub(crate) is_settled: bool,
     /// It is settled, and its ensemble lists the requester.

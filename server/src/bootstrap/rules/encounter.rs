@@ -8,7 +8,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::origin::{Kind, Origin};
+use super::origin::{Kind, Origin, Position};
 
 /// Digests of the peer addresses in an ensemble's configuration. Empty if they are unknown.
 pub(crate) type Addresses = BTreeSet<u32>;
@@ -32,12 +32,15 @@ pub(crate) struct History {
     /// A client has sent its ensemble a write of any kind.
     pub(crate) was_written: bool,
     pub(crate) is_empty: bool,
+    /// Its log has at most a leader's first entry.
+    pub(crate) is_blank: bool,
     /// It holds the migrated data that the server which it meets began with.
     pub(crate) has_inherited: bool,
     /// It is settled, and its membership has the server which it meets.
     pub(crate) lists_other: bool,
     pub(crate) znodes: u64,
-    pub(crate) last_zxid: i64,
+    /// `None` until it has loaded its data.
+    pub(crate) last_zxid: Option<i64>,
     /// The last zxid of the ZooKeeper data that it has found at its startup.
     pub(crate) zookeeper_zxid: Option<i64>,
 }
@@ -54,8 +57,14 @@ pub(crate) struct Party {
     pub(crate) is_undecided: bool,
     /// From its founding record, or from its source while it is undecided.
     pub(crate) origin: Option<Origin>,
+    /// How far its source is known to be committed, while it is undecided.
+    pub(crate) committed: Position,
     pub(crate) ancestors: Vec<(u64, Descent)>,
     pub(crate) addresses: Addresses,
+    /// The ids in its `server.N` lines and among its voters.
+    pub(crate) servers: BTreeSet<u64>,
+    /// Its ensemble has recently connected to the server which it meets.
+    pub(crate) has_called: bool,
     pub(crate) history: History,
 }
 
@@ -64,7 +73,7 @@ pub(crate) struct Party {
 pub(crate) enum Contact {
     /// Another process has responded at the address of this member.
     AnswersFor(u64),
-    /// It has connected, so its configuration or its membership has this server's address.
+    /// It has connected, so its configuration or its membership has this server's address. Only its ids are known.
     Calls,
     /// It has connected, and sent a committed membership with other voters.
     Reports,
@@ -77,14 +86,16 @@ pub(crate) enum Verdict {
     Peer,
     /// It counts as absent.
     Stranger,
-    /// This server's ensemble has replaced its ensemble. It counts as absent too.
+    /// This server's ensemble or source replaces its ensemble. It counts as absent too.
     Replaced,
     /// Its ensemble is in the same place, and an operator must choose between the two. Keep serving, and refuse it.
     Rival,
-    /// It is this server, already running. Do not start.
+    /// It is this server, already running. Do not start, or refuse it.
     Twin,
-    /// This server may be a member of its ensemble. Do not found another one.
+    /// This server may be, or become, a member of its ensemble. Do not found another one.
     Wait,
+    /// It is configured elsewhere, but reaches this server, perhaps by another name. Join it if no peer offers an ensemble.
+    Alias,
     /// Its ensemble has replaced this one. Stop serving, and keep the data.
     Fenced,
     /// Set the data aside, which loses nothing, and join its ensemble.
@@ -97,18 +108,49 @@ pub(crate) enum Verdict {
 
 /// Decides what `own` does about `other`.
 pub(crate) fn judge(own: &Party, other: &Party, contact: Contact) -> Verdict {
-    let is_ours = other.ensemble != 0 && other.ensemble == own.ensemble;
+    match (own.is_undecided, contact) {
+        (true, Contact::AnswersFor(server)) => judge_response_to_undecided(own, other, server),
+        (true, Contact::Calls | Contact::Reports) => judge_call_to_undecided(own, other),
+        (false, Contact::Calls) if other.ensemble != own.ensemble => Verdict::Stranger,
+        (false, Contact::Calls) if other.server == own.server => Verdict::Twin,
+        (false, Contact::Calls) => Verdict::Peer,
+        (false, _) => judge_as_member(own, other, contact),
+    }
+}
+
+fn judge_call_to_undecided(own: &Party, other: &Party) -> Verdict {
+    match own.origin {
+        _ if other.ensemble == 0 => Verdict::Peer,
+        Some(origin) if origin.kind.is_by_command() => Verdict::Replaced,
+        // A single server that repeats its migration is recognized by its origin before it serves, and then rejoins.
+        Some(_) if own.servers.len() <= 1 => Verdict::Stranger,
+        _ => Verdict::Wait,
+    }
+}
+
+/// `other` has responded at the address of `server`.
+fn judge_response_to_undecided(own: &Party, other: &Party, server: u64) -> Verdict {
+    if !own.shares_ensemble_with(other) && !own.shares_place_with(other) {
+        // An ensemble calls all of its members, so a silent one has this server's id at another address. One that lacks the id
+        // may know its own servers by other names, and be about to add this one.
+        match (other.has_called, other.servers.contains(&own.server)) {
+            (true, _) => Verdict::Alias,
+            (false, true) => Verdict::Stranger,
+            (false, false) => Verdict::Wait,
+        }
+    } else if server == own.server && other.server == own.server {
+        Verdict::Twin
+    } else if !other.history.is_settled && (other.is_behind(own) || other.was_called_off(own)) {
+        Verdict::Replaced
+    } else {
+        Verdict::Peer
+    }
+}
+
+fn judge_as_member(own: &Party, other: &Party, contact: Contact) -> Verdict {
     let is_in_place = own.shares_place_with(other);
     let has_our_seat = contact == Contact::AnswersFor(own.server) && other.server == own.server;
-    if own.is_undecided {
-        return match contact {
-            Contact::Calls | Contact::Reports if other.ensemble != 0 => Verdict::Wait,
-            _ if !is_ours && !is_in_place => Verdict::Stranger,
-            _ if has_our_seat => Verdict::Twin,
-            _ => Verdict::Peer,
-        };
-    }
-    if is_ours {
+    if own.shares_ensemble_with(other) {
         let both = own.incarnation.zip(other.incarnation);
         return match has_our_seat && both.is_none_or(|(own, other)| own == other) {
             true => Verdict::Twin,
@@ -118,7 +160,7 @@ pub(crate) fn judge(own: &Party, other: &Party, contact: Contact) -> Verdict {
     let claim = other.descent_from(own);
     if claim == Some(Descent::Recovery) || claim == Some(Descent::Copy) && is_in_place {
         Verdict::Fenced
-    } else if is_in_place && other.history.zookeeper_zxid > Some(own.history.last_zxid) {
+    } else if is_in_place && own.is_behind(other) {
         Verdict::ZooKeeperIsAhead
     } else if (is_in_place || own.is_migrated())
         && contact == Contact::Reports
@@ -139,6 +181,19 @@ pub(crate) fn judge(own: &Party, other: &Party, contact: Contact) -> Verdict {
 }
 
 impl Party {
+    /// A server of which only the ids are known.
+    pub(crate) fn with_ids(ensemble: u64, server: u64) -> Self {
+        Self {
+            server,
+            ensemble,
+            ..Self::default()
+        }
+    }
+
+    fn shares_ensemble_with(&self, other: &Self) -> bool {
+        self.ensemble != 0 && self.ensemble == other.ensemble
+    }
+
     /// Returns true if the two have a configured address in common, or if one names none, as earlier releases do.
     fn shares_place_with(&self, other: &Self) -> bool {
         let (own, other) = (&self.addresses, &other.addresses);
@@ -159,12 +214,32 @@ impl Party {
         self.origin.is_some_and(|it| it.kind != Kind::Empty) && self.origin == other.origin
     }
 
+    /// Returns true if ZooKeeper has continued from this server's exported data, and has left later data with `other`.
+    fn is_behind(&self, other: &Self) -> bool {
+        let last = self.history.last_zxid;
+        last.is_some() && last < other.history.zookeeper_zxid
+    }
+
+    /// Returns true for a migration that no client has used, and after which ZooKeeper has committed writes that `other` has.
+    ///
+    /// A new record needs a majority with the source, so that migration cannot have acknowledged a write either.
+    fn was_called_off(&self, other: &Self) -> bool {
+        let both = self.zookeeper_origin().zip(other.zookeeper_origin());
+        !self.history.was_written && both.is_some_and(|(own, _)| own.last < other.committed)
+    }
+
+    fn zookeeper_origin(&self) -> Option<Origin> {
+        self.origin.filter(|it| it.kind == Kind::ZooKeeper)
+    }
+
     /// Returns true if nothing is lost with this server's data, and all servers prefer those of `other`.
     fn gives_way_to(&self, other: &Self) -> bool {
         let (own, theirs) = (self.history, other.history);
         let is_origin_kept =
             own.is_empty || theirs.has_inherited || self.descent_from(other) == Some(Descent::Fork);
-        let is_expendable = own.is_settled && !own.was_written && is_origin_kept;
+        // A blank server holds nothing, whatever its ensemble has committed.
+        let is_complete = own.is_settled || own.is_blank && theirs.lists_other;
+        let is_expendable = is_complete && !own.was_written && is_origin_kept;
         let rank = |it: &Self| {
             (
                 it.history.was_written,
@@ -176,8 +251,7 @@ impl Party {
         let is_by_command = other.origin.is_some_and(|it| it.kind.is_by_command());
         let is_awaited = own.is_empty && other.is_undecided && is_by_command;
         // ZooKeeper has continued without this server, and the others have migrated again. It will never have a quorum.
-        let migrated = |it: &Self| it.origin.filter(|it| it.kind == Kind::ZooKeeper);
-        let both = migrated(self).zip(migrated(other));
+        let both = self.zookeeper_origin().zip(other.zookeeper_origin());
         let is_left_behind =
             theirs.lists_other && both.is_some_and(|(own, theirs)| own.last < theirs.last);
         is_left_behind && !own.is_settled && !own.was_written

@@ -82,7 +82,7 @@ impl Existing {
         let rank = |it: &Member| {
             let is_accepted = now.own.has_accepted(it.ensemble);
             (
-                !it.is_stranger,
+                !it.is_elsewhere,
                 it.lists_requester,
                 it.is_settled,
                 is_accepted,

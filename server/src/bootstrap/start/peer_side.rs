@@ -11,7 +11,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::Next;
 use super::data::Data;
 use crate::bootstrap::contact::evidence::addresses;
-use crate::bootstrap::contact::exchange::{self, Exchange, Request};
+use crate::bootstrap::contact::exchange::{self, Exchange};
 use crate::bootstrap::contact::formation::{
     FormationError, Plan, TWO_ENSEMBLES, describe_server, draw_incarnation,
 };
@@ -283,7 +283,7 @@ impl PeerSide {
         let mut successor: Option<u64> = None;
         let mut log = WaitLog::new();
         let mut own = self.exchange().party();
-        own.history.last_zxid = data.last_zxid().0;
+        own.history.last_zxid = Some(data.last_zxid().0);
         let met = loop {
             let met = self.ask_others(&own).await;
             let find = |verdict| met.iter().find(|it| it.0 == verdict);
@@ -365,9 +365,8 @@ impl PeerSide {
         let unlisted = reported.filter(|(id, _)| self.lines.get(*id).is_none());
         let unlisted = unlisted.map(|(id, node)| (id, self.peers.at(id, node.peer_address())));
         let ask = async |(id, peers): (u64, Peers)| {
-            let request = Request::default();
-            let response = exchange::send(&peers, id, asked, &request);
-            let (response, _) = peers.within(id, STATUS_PATIENCE, response).await?.ok()?;
+            let response = exchange::ask(&peers, id, asked);
+            let response = peers.within(id, STATUS_PATIENCE, response).await?.ok()?;
             let verdict = judge(own, &response.party(), Contact::AnswersFor(id));
             let (status, applied) = (response.status, response.report.and_then(|it| it.applied));
             if let Some(index) = applied.filter(|_| status.cluster == own.ensemble) {

@@ -66,14 +66,60 @@ fn undecided(server: u64, source: Option<Source>) -> Response {
 }
 
 fn observe(survey: &mut Survey, applicant: &Applicant<'_>, responses: &[Response]) -> Round {
-    let mut round = Round::default();
+    observe_with_callers(survey, applicant, responses, &[])
+}
+
+fn observe_with_callers(
+    survey: &mut Survey,
+    applicant: &Applicant<'_>,
+    responses: &[Response],
+    callers: &[Party],
+) -> Round {
+    let (mut round, own) = (Round::default(), Undecided::default());
     for response in responses {
-        let added =
-            applicant.add_response(&mut round, response.status.server, Ok(response.clone()));
+        let server = response.status.server;
+        let added = applicant.add_response(&mut round, &own, server, Ok(response.clone()));
         added.unwrap();
     }
-    survey.observe(applicant, &Undecided::default(), &mut round);
+    survey.observe(applicant, &own, callers, &mut round);
     round
+}
+
+/// Server 3 of an ensemble with these ids, and none of this server's addresses.
+fn elsewhere(ids: &[u64]) -> Response {
+    let mut response = plain(3, Standing::Settled);
+    let mut report = Report::default();
+    report.phase = Phase::Member {
+        origin: None,
+        seat: None,
+    };
+    report.addresses = [9].into();
+    response.report = Some(report);
+    (response.status.cluster, response.status.lines) = (0xf, None);
+    response.status.voters = ids.to_vec();
+    response
+}
+
+#[test]
+fn a_stranger_at_a_listed_address_is_absent_unless_it_calls_or_may_add_this_server() {
+    with_applicant(&THREE, |applicant| {
+        let mut survey = Survey::default();
+        let mut observe = |responses: &[Response], callers: &[Party]| {
+            observe_with_callers(&mut survey, &applicant, responses, callers)
+        };
+        let round = observe(&[elsewhere(&[1, 2, 3])], &[Party::with_ids(0xf, 2)]);
+        assert!(matches!(round.peers[&3], Peer::Member(it) if it.is_elsewhere));
+        let round = observe(&[elsewhere(&[1, 2, 3])], &[]);
+        assert!(round.peers.is_empty() && round.hold.is_none() && round.absent.contains_key(&3));
+        assert_eq!(observe(&[], &[]).hold, None, "it has left no trace");
+
+        let round = observe(&[elsewhere(&[3])], &[]);
+        assert!(round.peers.is_empty() && round.hold.is_some());
+
+        // The real server 3 has data, and restarts.
+        observe(&[plain(3, Standing::Settled)], &[]);
+        assert!(observe(&[elsewhere(&[1, 2, 3])], &[]).hold.is_some());
+    });
 }
 
 #[test]
@@ -106,12 +152,12 @@ fn a_peer_with_other_lines_takes_no_part_and_its_source_is_not_founded_over() {
 #[test]
 fn a_server_at_another_servers_address_is_absent_and_a_second_process_is_an_error() {
     with_applicant(&THREE, |applicant| {
-        let mut round = Round::default();
+        let (mut round, own) = (Round::default(), Undecided::default());
         applicant
-            .add_response(&mut round, 2, Ok(undecided(3, None)))
+            .add_response(&mut round, &own, 2, Ok(undecided(3, None)))
             .unwrap();
         assert!(round.responses.is_empty() && round.absent.contains_key(&2));
-        let twin = applicant.add_response(&mut round, 1, Ok(undecided(1, None)));
+        let twin = applicant.add_response(&mut round, &own, 1, Ok(undecided(1, None)));
         assert!(matches!(
             twin,
             Err(FormationError::SameId { server: 1, .. })
@@ -123,30 +169,26 @@ fn a_server_at_another_servers_address_is_absent_and_a_second_process_is_an_erro
 fn a_caller_holds_up_a_bootstrap_unless_its_ensemble_responds_or_a_command_replaces_it() {
     with_applicant(&THREE, |applicant| {
         let objects = |ensemble, response| {
-            let caller = Party {
-                server: 4,
-                ensemble,
-                ..Party::default()
-            };
-            let round = observe(&mut Survey::default(), &applicant, &[response]);
-            round.objection(&Undecided::default(), &[caller]).is_some()
+            let (mut survey, callers) = (Survey::default(), [Party::with_ids(ensemble, 4)]);
+            let round = observe_with_callers(&mut survey, &applicant, &[response], &callers);
+            round.hold.is_some()
         };
         let source = |kind| Some(Source::complete(kind, 9, 1));
         assert!(objects(0xf, undecided(2, None)) && objects(0xf, undecided(2, source(Kind::Etcd))));
         assert!(!objects(0xf, undecided(2, source(Kind::Backup))));
         assert!(!objects(0xe, plain(2, Standing::Founding)));
+        let mut learner = elsewhere(&[]);
+        learner.status.standing = Standing::New;
+        assert!(objects(0xf, learner));
     });
 }
 
 #[test]
 fn data_that_zookeeper_has_continued_from_do_not_count_as_an_ensemble() {
     with_applicant(&THREE, |applicant| {
-        let exported = plain(2, Standing::Unsettled);
-        assert!(
-            applicant
-                .classify(&Undecided::default(), &exported)
-                .is_some()
-        );
+        let exported = [plain(2, Standing::Unsettled)];
+        let peers = |it: &Applicant<'_>| observe(&mut Survey::default(), it, &exported).peers;
+        assert_eq!(peers(&applicant).len(), 1);
         let migrated = Some(ZookeeperHistory {
             last_zxid: 5,
             ..ZookeeperHistory::default()
@@ -155,7 +197,7 @@ fn data_that_zookeeper_has_continued_from_do_not_count_as_an_ensemble() {
             migrated,
             ..applicant
         };
-        assert!(later.classify(&Undecided::default(), &exported).is_none());
+        assert!(peers(&later).is_empty());
     });
 }
 

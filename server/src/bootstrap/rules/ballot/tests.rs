@@ -110,7 +110,7 @@ fn member(origin: Option<Origin>, is_settled: bool, holder: Option<u64>) -> [(u6
         ensemble: ENSEMBLE,
         origin,
         has_inherited: false,
-        is_stranger: false,
+        is_elsewhere: false,
         is_settled,
         lists_requester: is_settled,
         seat: Some(Seat {
@@ -315,8 +315,8 @@ fn an_empty_server_does_not_choose_between_two_ensembles() {
     other.ensemble += 1;
     let step = decide(&empty(3), &[one.clone(), (2, Peer::Member(other))]);
     assert_eq!(step, Step::Wait(Obstacle::SeveralEnsembles));
-    for is_stranger in [false, true] {
-        (other.is_stranger, other.lists_requester) = (is_stranger, is_stranger);
+    for is_elsewhere in [false, true] {
+        (other.is_elsewhere, other.lists_requester) = (is_elsewhere, is_elsewhere);
         let step = decide(&empty(3), &[one.clone(), (2, Peer::Member(other))]);
         assert_eq!(step, Step::Join { via: 1 });
     }

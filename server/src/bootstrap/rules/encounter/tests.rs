@@ -10,11 +10,19 @@ const CONTACTS: [Contact; 4] = [
     Contact::Calls,
     Contact::Reports,
 ];
+const FLAG: [bool; 2] = [false, true];
 
 fn origin(kind: Kind) -> Origin {
     Origin {
         kind,
         ..Origin::default()
+    }
+}
+
+fn migration(zxid: u64) -> Origin {
+    Origin {
+        last: (1, zxid),
+        ..origin(Kind::ZooKeeper)
     }
 }
 
@@ -30,120 +38,252 @@ fn vary<T: Clone>(parties: &mut Vec<Party>, values: &[T], set: impl Fn(&mut Part
     *parties = variants.collect();
 }
 
-/// Servers with id 1 in `ensemble`, which may descend from `other`.
-fn parties(ensemble: u64, other: u64) -> Vec<Party> {
-    let mut all = vec![Party {
-        server: 1,
-        ensemble,
-        incarnation: Some(5),
-        ..Party::default()
-    }];
-    let (descents, flag) = (
-        [Descent::Recovery, Descent::Copy, Descent::Fork],
-        [false, true],
-    );
-    let mut ancestors = descents.map(|it| vec![(other, it)]).to_vec();
-    ancestors.push(Vec::new());
-    vary(&mut all, &ancestors, |it, value| it.ancestors = value);
-    let origins = [Kind::Empty, Kind::Backup].map(origin);
-    vary(&mut all, &origins, |it, value| it.origin = Some(value));
-    vary(&mut all, &flag, |it, value| it.is_undecided = value);
-    vary(&mut all, &flag, |it, value| it.history.is_settled = value);
-    vary(&mut all, &flag, |it, value| it.history.was_written = value);
+/// Variants of `party` with each origin, and with clients' writes and a quorum or without.
+fn histories(party: Party, origins: &[Option<Origin>]) -> Vec<Party> {
+    let mut all = vec![party];
+    vary(&mut all, origins, |it, value| it.origin = value);
+    vary(&mut all, &FLAG, |it, value| it.history.is_settled = value);
+    vary(&mut all, &FLAG, |it, value| it.history.was_written = value);
     all
 }
 
-fn for_all(check: impl Fn(&Party, &Party, Contact, Verdict)) {
-    let flag = [false, true];
-    let mut owns = parties(OURS, THEIRS);
-    vary(&mut owns, &[[1, 2]], |it, at| it.addresses = at.into());
-    vary(&mut owns, &flag, |it, value| it.history.is_empty = value);
-    let mut others = parties(THEIRS, OURS);
-    vary(&mut others, &[0, OURS, THEIRS], |it, id| it.ensemble = id);
-    let identities = [(1, Some(5)), (1, Some(6)), (1, None), (2, Some(5))];
-    vary(&mut others, &identities, |it, value| {
-        (it.server, it.incarnation) = value;
-    });
-    let places = [vec![], vec![2, 3], vec![8, 9]];
-    vary(&mut others, &places, |it, at| {
-        it.addresses = at.into_iter().collect();
-    });
-    let data = [(false, None), (true, None), (false, Some(1))];
-    vary(&mut others, &data, |it, value| {
-        (it.history.has_inherited, it.history.zookeeper_zxid) = value;
-    });
-    for own in &owns {
-        for other in &others {
-            for contact in CONTACTS {
-                check(own, other, contact, judge(own, other, contact));
-            }
-        }
+/// Server 1, at the addresses 1 and 2.
+fn own_party(ensemble: u64) -> Party {
+    Party {
+        incarnation: Some(5),
+        addresses: [1, 2].into(),
+        ..Party::with_ids(ensemble, 1)
     }
 }
 
-#[test]
-fn every_encounter_keeps_the_invariants() {
-    for_all(|own, other, contact, verdict| {
-        let require = |holds: bool, invariant: &str| {
-            assert!(
-                holds,
-                "{invariant}: {verdict:?} for {contact:?}\n{own:?}\n{other:?}"
-            );
-        };
-        let is_foreign = other.ensemble != OURS;
-        let is_elsewhere = other.addresses.contains(&9);
-        let claims = |descent| is_foreign && other.ancestors == [(OURS, descent)];
-        let replaces = claims(Descent::Recovery) || claims(Descent::Copy) && !is_elsewhere;
-        let is_call = matches!(contact, Contact::Calls | Contact::Reports);
-        if own.is_undecided {
-            let waits = verdict == Verdict::Wait;
-            return require(
-                waits == (is_call && other.ensemble != 0),
-                "no founding while a member calls",
-            );
-        }
-        require(
-            replaces == (verdict == Verdict::Fenced),
-            "one ensemble for each command",
-        );
-        let is_harmless = matches!(
-            verdict,
-            Verdict::Peer | Verdict::Stranger | Verdict::Replaced
-        );
-        require(
-            is_harmless || replaces || !(is_foreign && is_elsewhere),
-            "a stranger changes nothing",
-        );
-        let is_copy = !is_foreign && other.server == 1 && other.incarnation != Some(6);
-        let is_twin = is_copy && contact == Contact::AnswersFor(1);
-        require(
-            is_twin == (verdict == Verdict::Twin),
-            "only a copy at this address is a twin",
-        );
-        let is_lossless = own.history.is_settled && !own.history.was_written;
-        require(
-            is_lossless || verdict != Verdict::GiveWay,
-            "no write is given up",
-        );
-        let has_same_source =
-            own.origin == Some(origin(Kind::Backup)) && own.origin == other.origin;
-        if is_foreign && has_same_source && !is_elsewhere && contact == Contact::Reports {
-            require(
-                !is_harmless && verdict != Verdict::Rival,
-                "one ensemble for each source and place",
-            );
-        }
+fn lineages(ancestor: u64) -> Vec<Vec<(u64, Descent)>> {
+    let descents = [Descent::Recovery, Descent::Copy, Descent::Fork];
+    let lineages = descents.into_iter().map(|it| vec![(ancestor, it)]);
+    lineages.chain([Vec::new()]).collect()
+}
+
+/// The servers that server 1 can meet. One that is elsewhere has the address 9.
+fn others() -> Vec<Party> {
+    let origins = [
+        origin(Kind::Empty),
+        origin(Kind::Backup),
+        migration(5),
+        migration(6),
+    ];
+    let mut all = histories(Party::default(), &origins.map(Some));
+    vary(&mut all, &[0, OURS, THEIRS], |it, id| it.ensemble = id);
+    let identities = [(1, Some(5)), (1, Some(6)), (1, None), (2, Some(5))];
+    vary(&mut all, &identities, |it, value| {
+        (it.server, it.incarnation) = value;
     });
+    let places = [vec![], vec![2, 3], vec![8, 9]];
+    vary(&mut all, &places, |it, at| {
+        it.addresses = at.into_iter().collect();
+    });
+    all
+}
+
+/// Checks all encounters with `check`, which returns each invariant and whether it holds. Returns the verdicts that occurred.
+fn for_all<const N: usize>(
+    (owns, others): (&[Party], &[Party]),
+    contacts: &[Contact],
+    check: impl Fn(&Party, &Party, Contact, Verdict) -> [(&'static str, bool); N],
+) -> Vec<Verdict> {
+    let mut seen = Vec::new();
+    for own in owns {
+        for other in others {
+            for &contact in contacts {
+                let verdict = judge(own, other, contact);
+                for (invariant, holds) in check(own, other, contact, verdict) {
+                    assert!(
+                        holds,
+                        "{invariant}: {verdict:?} for {contact:?}\n{own:?}\n{other:?}"
+                    );
+                }
+                if !seen.contains(&verdict) {
+                    seen.push(verdict);
+                }
+            }
+        }
+    }
+    seen
+}
+
+#[test]
+fn every_encounter_of_a_member_keeps_the_invariants() {
+    use Verdict::{Fenced, GiveWay, Peer, Replaced, Rival, SameOrigin, Stranger, Twin};
+    let origins = [origin(Kind::Empty), origin(Kind::Backup), migration(5)];
+    let mut owns = histories(own_party(OURS), &origins.map(Some));
+    vary(&mut owns, &lineages(THEIRS), |it, value| {
+        it.ancestors = value
+    });
+    let contents = [(false, false), (true, false), (true, true)];
+    vary(&mut owns, &contents, |it, value| {
+        (it.history.is_empty, it.history.is_blank) = value;
+        it.history.last_zxid = Some(0);
+    });
+    let mut others = others();
+    vary(&mut others, &lineages(OURS), |it, value| {
+        it.ancestors = value
+    });
+    let facts: [fn(&mut Party); 5] = [
+        |_| {},
+        |it| it.is_undecided = true,
+        |it| it.history.has_inherited = true,
+        |it| it.history.lists_other = true,
+        |it| it.history.zookeeper_zxid = Some(1),
+    ];
+    vary(&mut others, &facts, |it, set| set(it));
+    let contacts = [
+        Contact::AnswersFor(1),
+        Contact::AnswersFor(2),
+        Contact::Reports,
+    ];
+    let seen = for_all(
+        (&owns, &others),
+        &contacts,
+        |own, other, contact, verdict| {
+            let is_foreign = other.ensemble != OURS;
+            let is_elsewhere = other.addresses.contains(&9);
+            let claims = |descent| is_foreign && other.ancestors == [(OURS, descent)];
+            let replaces = claims(Descent::Recovery) || claims(Descent::Copy) && !is_elsewhere;
+            let is_harmless = matches!(verdict, Peer | Stranger | Replaced);
+            let is_copy = !is_foreign && other.server == 1 && other.incarnation != Some(6);
+            let is_twin = is_copy && contact == Contact::AnswersFor(1);
+            let is_migrated = own.origin == Some(migration(5));
+            // A backup may be restored elsewhere any number of times, but a source is migrated once.
+            let has_same_source = is_foreign
+                && contact == Contact::Reports
+                && own.origin == other.origin
+                && (is_migrated || own.origin == Some(origin(Kind::Backup)) && !is_elsewhere);
+            // A server that may have missed writes gives way only to an ensemble that has it as a member.
+            let is_remigrated = is_migrated && other.origin == Some(migration(6));
+            let may_lack_writes =
+                other.history.lists_other && (own.history.is_blank || is_remigrated);
+            let is_lossless =
+                !own.history.was_written && (own.history.is_settled || may_lack_writes);
+            let is_left_behind = is_foreign
+                && !is_elsewhere
+                && !replaces
+                && is_remigrated
+                && other.history.lists_other
+                && !own.history.is_settled
+                && !own.history.was_written;
+            [
+                (
+                    "one ensemble for each command",
+                    replaces == (verdict == Fenced),
+                ),
+                (
+                    "a stranger changes nothing",
+                    is_harmless || replaces || has_same_source || !(is_foreign && is_elsewhere),
+                ),
+                (
+                    "only a copy at this address is a twin",
+                    is_twin == (verdict == Twin),
+                ),
+                ("no write is given up", is_lossless || verdict != GiveWay),
+                (
+                    "one ensemble for each source",
+                    !has_same_source || !is_harmless && verdict != Rival,
+                ),
+                (
+                    "only one source makes one origin",
+                    has_same_source || verdict != SameOrigin,
+                ),
+                (
+                    "a migration that was called off ends",
+                    !is_left_behind || verdict == GiveWay,
+                ),
+            ]
+        },
+    );
+    assert_eq!(seen.len(), 9, "all but Wait and Alias: {seen:?}");
+
+    for_all(
+        (&owns[..1], &others),
+        &[Contact::Calls],
+        |_, other, _, verdict| {
+            let is_member = other.ensemble == OURS && other.server != 1;
+            [(
+                "only another member is admitted",
+                is_member == (verdict == Peer),
+            )]
+        },
+    );
+}
+
+#[test]
+fn every_encounter_of_an_undecided_server_keeps_the_invariants() {
+    use Verdict::{Alias, Peer, Replaced, Stranger, Twin, Wait};
+    let mut owns = vec![own_party(0), own_party(OURS)];
+    let sources = [None, Some(origin(Kind::Backup)), Some(migration(6))];
+    vary(&mut owns, &sources, |it, source| {
+        (it.is_undecided, it.origin) = (true, source);
+        it.committed = source.unwrap_or_default().last;
+        it.history.zookeeper_zxid = (source == Some(migration(6))).then_some(6);
+    });
+    vary(&mut owns, &[1, 3], |it, last| {
+        it.servers = (1..=last).collect()
+    });
+    let mut others = others();
+    vary(&mut others, &FLAG, |it, value| it.has_called = value);
+    vary(&mut others, &[1, 2], |it, first| {
+        it.servers = (first..=3).collect()
+    });
+    vary(&mut others, &[None, Some(5), Some(7)], |it, last| {
+        it.history.last_zxid = last
+    });
+    let seen = for_all(
+        (&owns, &others),
+        &CONTACTS,
+        |own, other, contact, verdict| {
+            let is_call = matches!(contact, Contact::Calls | Contact::Reports);
+            let is_ours = own.ensemble == OURS && other.ensemble == OURS;
+            let is_elsewhere = !is_ours && other.addresses.contains(&9);
+            let is_commanded = own.origin == Some(origin(Kind::Backup));
+            let is_single_migration = own.origin.is_some() && own.servers.len() == 1;
+            let must_wait = other.ensemble != 0 && !is_commanded && !is_single_migration;
+            let is_absent = is_elsewhere && !other.has_called && other.servers.contains(&1);
+            let is_twin = !is_elsewhere && other.server == 1 && contact == Contact::AnswersFor(1);
+            // Either the source continues from its exported data, or it has a migration that no client has used.
+            let is_superseded = own.origin == Some(migration(6))
+                && (other.history.last_zxid == Some(5)
+                    || other.origin == Some(migration(5)) && !other.history.was_written);
+            [
+                (
+                    "no founding while a member calls",
+                    !is_call || must_wait == (verdict == Wait),
+                ),
+                (
+                    "a silent stranger is absent",
+                    is_call || is_absent == (verdict == Stranger),
+                ),
+                (
+                    "only a caller from elsewhere is joined",
+                    is_call
+                        || !is_elsewhere
+                        || verdict != Peer && other.has_called == (verdict == Alias),
+                ),
+                (
+                    "only a server in this place is a twin",
+                    is_twin == (verdict == Twin),
+                ),
+                (
+                    "no write is passed over",
+                    is_call || verdict != Replaced || is_superseded && !other.history.is_settled,
+                ),
+            ]
+        },
+    );
+    assert_eq!(seen.len(), 6, "{seen:?}");
 }
 
 #[test]
 fn a_server_without_a_quorum_or_writes_gives_way_to_a_later_migration_that_lists_it() {
     let migrated = |ensemble, zxid| Party {
         ensemble,
-        origin: Some(Origin {
-            last: (1, zxid),
-            ..origin(Kind::ZooKeeper)
-        }),
+        origin: Some(migration(zxid)),
         ..Party::default()
     };
     for case in 0..16 {

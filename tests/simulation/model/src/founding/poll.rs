@@ -173,7 +173,7 @@ impl Founding {
             has_inherited: source.is_some_and(|it| {
                 !it.kind.is_by_command() && (it.kind, it.id) == (origin.kind, origin.id)
             }),
-            is_stranger: false,
+            is_elsewhere: false,
             is_settled,
             lists_requester: is_settled && seat.is_voter,
             seat: (uptime != Uptime::Opening).then_some(seat),
