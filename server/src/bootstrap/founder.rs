@@ -96,8 +96,10 @@ pub(crate) enum Outcome {
         is_listed: bool,
         origin: Option<Origin>,
         continued: Continued,
+        /// See [`voting::may_vote_early`].
+        joined_at: Option<(u64, u64)>,
     },
-    /// With its provisional ensemble.
+    /// With the ensemble that its directory was initialised for.
     Resume,
 }
 
@@ -543,9 +545,16 @@ impl Founder<'_> {
             return Ok(None);
         };
         let (applicant, cluster) = (self.terms.applicant, member.ensemble);
-        let statuses = round.responses.values().map(|response| &response.status);
-        let statuses = statuses.filter(|status| status.cluster == cluster);
-        let known = statuses.filter_map(|status| status.known).max();
+        let members = || {
+            round
+                .responses
+                .values()
+                .filter(|it| it.status.cluster == cluster)
+        };
+        let known = members().filter_map(|it| it.status.known).max();
+        // A sole voter that a peer contradicts may have been rolled back.
+        let is_single = members().all(|it| it.status.voters.len() <= 1);
+        let joined_at = members().find_map(|it| it.report.as_ref()?.sole_voter_at);
         let is_voter = round.responses[&via]
             .status
             .voters
@@ -600,6 +609,7 @@ impl Founder<'_> {
             is_listed,
             origin,
             continued: report.map(|it| it.continued).unwrap_or_default(),
+            joined_at: joined_at.filter(|_| is_single),
         }))
     }
 

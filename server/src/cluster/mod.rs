@@ -86,6 +86,7 @@ pub(crate) struct Inputs<'a> {
     pub(crate) continued: Continued,
     pub(crate) is_joining: bool,
     pub(crate) lost_up_to: Option<u64>,
+    pub(crate) joined_at: Option<(u64, u64)>,
     pub(crate) member_record: Option<&'a MemberRecord>,
     pub(crate) member_rules: &'a MemberRules,
     pub(crate) exchange: &'a Arc<Exchange>,

@@ -88,6 +88,8 @@ pub(crate) struct Roster {
     is_joining: AtomicBool,
     /// The last entry that this directory has acknowledged and then lost in a rollback; 0 once it has caught up.
     lost_up_to: AtomicU64,
+    /// See [`voting::may_vote_early`].
+    pub(crate) joined_at: Option<(u64, u64)>,
     /// An index that peers reported as committed at startup.
     committed: u64,
 }
@@ -105,6 +107,7 @@ impl Roster {
             new_sighting: Notify::new(),
             is_joining: AtomicBool::new(parts.is_joining),
             lost_up_to: AtomicU64::new(parts.lost_up_to.unwrap_or(0)),
+            joined_at: parts.joined_at,
             committed: parts.exchange.committed(),
         };
         let (last, members) = (

@@ -9,6 +9,7 @@ use quorate_state::internal::{Command, CommandDecoder};
 use tokio::time::Instant;
 
 use super::Consensus;
+use crate::cluster::rules::voting::may_vote_early;
 use crate::consensus_layer::forwarding::{self, Rejections};
 use crate::consensus_layer::inbound::{IncomingSnapshot, failed, hear_leader};
 use crate::consensus_layer::leadership::Leadership;
@@ -27,10 +28,10 @@ impl Consensus {
         let roster = &self.cluster.roster;
         // Term 0 is a leader's probe of this directory. It has no log position, and is never granted.
         let is_probe = asked.candidate.term == 0;
-        let last = asked.last.map(|last| last.index);
-        self.cluster.has_members()
-            && (is_probe || roster.is_long_enough(last))
-            && roster.may_vote().await
+        let last = asked.last.map(|last| (last.term, last.index));
+        (is_probe || roster.is_long_enough(last.map(|(_, index)| index)))
+            && (may_vote_early(roster.joined_at, last)
+                || self.cluster.has_members() && roster.may_vote().await)
     }
 
     /// Connects to a candidate that this server supports, to be able to forward writes as soon as it has won.
@@ -101,6 +102,14 @@ impl Service for Consensus {
 
     async fn pre_vote(&self, asked: VoteAsked) -> Result<Voted, ServiceError> {
         let Ballot { term, server, .. } = asked.candidate;
+        // The leader's probe needs a log position, and this server's log may be empty.
+        if let Some((term, index)) = self.cluster.roster.joined_at.filter(|_| term == 0) {
+            let last = Some(LogPosition { term, index });
+            return Ok(Voted {
+                last,
+                ..self.no_vote()
+            });
+        }
         if !self.may_vote(&asked).await {
             return Ok(self.no_vote());
         }

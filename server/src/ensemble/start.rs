@@ -65,6 +65,8 @@ pub struct Parts {
     pub(crate) is_joining: bool,
     /// The last entry that the directory has acknowledged, if it has lost that in a rollback.
     pub(crate) lost_up_to: Option<u64>,
+    /// The term and index of the last entry of the ensemble's only voter, when the directory began to join it.
+    pub(crate) joined_at: Option<(u64, u64)>,
     pub(crate) member_record: Option<MemberRecord>,
     pub(crate) exchange: Arc<Exchange>,
     pub(crate) placement: Placement,
@@ -117,6 +119,7 @@ impl Parts {
             continued: self.continued,
             is_joining: self.is_joining,
             lost_up_to: self.lost_up_to,
+            joined_at: self.joined_at,
             member_record: self.member_record.as_ref(),
             member_rules: &self.member_rules,
             exchange: &self.exchange,

@@ -61,6 +61,7 @@ impl Replicated {
             is_given_back,
             is_joining,
             lost_up_to,
+            joined_at,
         } = beginning;
         let server = u64::from(config.server_id);
         let metrics = Arc::new(Metrics::new(config.monitoring.lock_directories));
@@ -97,6 +98,7 @@ impl Replicated {
             is_given_back,
             is_joining,
             lost_up_to,
+            joined_at,
             exchange: Arc::clone(peer_side.exchange()),
             placement: config.placements.of(config.server_id),
             member_record,

@@ -19,6 +19,7 @@ use crate::bootstrap::rules::ballot::{Seat, Undecided};
 use crate::bootstrap::rules::encounter::{Addresses, Contact, Party, Verdict, judge};
 use crate::bootstrap::rules::origin::Origin;
 use crate::cluster::Cluster;
+use crate::consensus_layer::leadership::Leadership;
 use crate::consensus_layer::timings::{ANSWER_PATIENCE, STATUS_PATIENCE};
 use crate::peers::extension::{Download, Reply, Responder};
 use crate::peers::wire::{ServerStatus, Standing, StatusAsked};
@@ -86,6 +87,8 @@ pub(crate) struct Report {
     pub(crate) is_busy: bool,
     /// The last entry that it has applied, if the requester is one of its voters.
     pub(crate) applied: Option<u64>,
+    /// The term and index of its last entry, if it leads as the only voter.
+    pub(crate) sole_voter_at: Option<(u64, u64)>,
     /// That of its data directory. Release 0.3.0 sends neither this nor `addresses`.
     pub(crate) incarnation: Option<u64>,
     pub(crate) addresses: Addresses,
@@ -323,6 +326,7 @@ impl Exchange {
                 *seat = cluster.seat_of(asked.server).await;
                 let is_voter = seat.is_some_and(|seat| seat.is_voter);
                 report.applied = cluster.raft.applied_index().filter(|_| is_voter);
+                report.sole_voter_at = cluster.sole_voter_at();
                 if wanted == Some(cluster.id) && is_voter {
                     file = cluster.snapshot_for_voter();
                 }
@@ -371,6 +375,15 @@ impl Cluster {
             self.compaction.request();
         }
         newest
+    }
+
+    fn sole_voter_at(&self) -> Option<(u64, u64)> {
+        let (last, now) = (self.raft.logs().last()?, self.raft.view());
+        let is_sole_voter = now.is_in_force() && now.voters().iter().eq([&self.server]);
+        match now.leadership {
+            Leadership::Mine { term } if is_sole_voter => Some((term, last)),
+            _ => None,
+        }
     }
 
     /// `None` if this server's log cannot tell.

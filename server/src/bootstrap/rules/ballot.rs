@@ -68,7 +68,7 @@ pub(crate) struct Undecided {
     pub(crate) is_former_member: bool,
     /// An ensemble that release 0.2.0 or earlier has bootstrapped here, and that had no leader yet.
     pub(crate) provisional: Option<u64>,
-    /// The ensemble that it has begun to join, and has received nothing from.
+    /// The ensemble that it has begun to join while that had a single voter, and has received nothing from.
     #[serde(default)]
     pub(crate) joining: Option<u64>,
 }
@@ -154,7 +154,7 @@ pub(crate) enum Step {
     Adopt {
         from: u64,
     },
-    /// Start Raft with the provisional ensemble, which a peer is running.
+    /// Start Raft with the provisional ensemble, or the one that it is joining, which a peer is running.
     Resume,
     /// Enter the ensemble of this settled member as a learner.
     Join {

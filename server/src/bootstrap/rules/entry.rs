@@ -47,6 +47,9 @@ pub(super) fn enter_existing(now: &Observation<'_>) -> Option<Step> {
         Step::Adopt { from: peer }
     } else if ensemble.member.is_settled {
         Step::Join { via: peer }
+    } else if own.joining == Some(ensemble.member.ensemble) {
+        // The ensemble may have grown, and need this directory's vote.
+        Step::Resume
     } else {
         Step::Wait(Obstacle::NoQuorum { member: peer })
     })
@@ -130,10 +133,8 @@ impl Existing {
         let Vacancy::Free(seat) = self.vacancy else {
             return false;
         };
-        // The ensemble has either admitted this directory in place of any earlier one, or had no seat for it at the time.
-        let was_admitted = seat.holder.is_none() && own.joining == Some(self.member.ensemble);
         // A voter that was added after the founding cannot have the source.
         let origin = self.origin.filter(|_| !seat.may_be_added);
-        was_admitted || own.may_take(seat.holder, origin.map_or(Kind::Empty, |it| it.kind))
+        own.may_take(seat.holder, origin.map_or(Kind::Empty, |it| it.kind))
     }
 }

@@ -55,7 +55,13 @@ impl Data {
             },
         )?;
         snapshot_io::drop_contradicted(&log, loaded.last_applied)?;
-        raise_term(&log, &loaded, identity.server)?;
+        let snapshot_term = loaded.last_applied.map(|last| last.leader_id.term);
+        let joined_term = dir.joining().joined_at()?.map(|(term, _)| term);
+        raise_term(
+            &log,
+            snapshot_term.max(joined_term).unwrap_or(0),
+            identity.server,
+        )?;
         let last = log.state().last.map_or(0, |last| last.index);
         Ok(Self {
             identity,
@@ -148,7 +154,7 @@ impl Data {
             },
             None => Local {
                 blank: Some(self.identity),
-                joining: dir.joining().is_so()?.then_some(cluster),
+                joining: dir.joining().joined_at()?.map(|_| cluster),
                 spent: dir.joining().is_so()?.then(|| format!(
                     "this server has begun to join ensemble {cluster:016x}: start its members; only if they are permanently \
                      lost, restore a backup, or move all but myid out of dataDir to bootstrap a new ensemble"
@@ -173,9 +179,8 @@ pub(super) fn log_options(config: &Settings) -> LogOptions {
     }
 }
 
-/// Raft's current term is never below that of the last entry, but a directory that began with a peer's snapshot has no vote yet.
-fn raise_term(log: &Log, loaded: &Loaded, server: u64) -> Result<(), StorageError> {
-    let term = loaded.last_applied.map_or(0, |last| last.leader_id.term);
+/// Raft's current term is never below that of the last entry, but a directory that began at a peer's position has no vote yet.
+fn raise_term(log: &Log, term: u64, server: u64) -> Result<(), StorageError> {
     if term <= log.state().vote.map_or(0, |vote| vote.term) {
         return Ok(());
     }
@@ -222,10 +227,11 @@ pub(crate) fn begin_to_join(
     dir: &mut DataDir,
     identity: Identity,
     (origin, continued): (Option<Origin>, Continued),
+    joined_at: Option<(u64, u64)>,
     config: &Settings,
 ) -> Result<(), StorageError> {
     // Before there are any data that the server could take for the whole log.
-    dir.joining().set(true)?;
+    dir.joining().begin(joined_at)?;
     // Servers of a replaced ensemble may reach only this member.
     dir.set_continued(continued);
     dir.set_origin(origin.map(Origin::to_stored));

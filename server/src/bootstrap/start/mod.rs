@@ -88,6 +88,8 @@ pub(crate) struct Beginning {
     pub(crate) is_joining: bool,
     /// See [`Parts::lost_up_to`](crate::consensus::Parts).
     pub(crate) lost_up_to: Option<u64>,
+    /// See [`Parts::joined_at`](crate::consensus::Parts).
+    pub(crate) joined_at: Option<(u64, u64)>,
 }
 
 impl Start {
@@ -290,6 +292,7 @@ impl Start {
                 // If in doubt, the server waits to be named before it votes.
                 is_joining: dir.joining().is_so().unwrap_or(true),
                 lost_up_to: dir.joining().lost_up_to().unwrap_or(Some(u64::MAX)),
+                joined_at: dir.joining().joined_at().unwrap_or(None),
             },
             dir,
         }
@@ -372,13 +375,14 @@ impl Opened {
                 is_listed,
                 origin,
                 continued,
+                joined_at,
             } => {
                 if !is_kept {
                     zookeeper.note_migrated(dir.places().1)?;
                     if dir.identity().is_some() {
                         dir.set_aside(now_ms)?;
                     }
-                    data::begin_to_join(dir, identity, (origin, continued), config)?;
+                    data::begin_to_join(dir, identity, (origin, continued), joined_at, config)?;
                 }
                 Some(Plan::Join { is_listed })
             }

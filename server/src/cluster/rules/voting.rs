@@ -4,7 +4,8 @@
 //! the log names the incarnation of each member. Two checks keep quorums intersecting:
 //!
 //! - The counting side accepts a vote or an acknowledgement only from the directory that its own log names.
-//! - A directory that joined an existing ensemble stays out of elections until its own log names it.
+//! - A directory that joined an existing ensemble stays out of elections until its own log names it, unless it [joined a single
+//!   voter](may_vote_early).
 //!
 //! The second check covers the seats that a log does not name yet, those of the first membership, and candidates of
 //! earlier releases, which do not make the first.
@@ -56,6 +57,15 @@ impl Expectation {
 /// committed removal of that disk, and so does every candidate whose log is as up to date.
 pub(crate) fn may_vote(is_joining: bool, named: Option<u64>, own: u64) -> bool {
     !is_joining || named == Some(own)
+}
+
+/// Returns true if a joining directory may vote for a candidate whose log ends at `candidate`. Both are a term and an index.
+///
+/// A single server that grows gives all intended voters their vote at once, so one may be needed before it has the log.
+/// `joined_at` is where that server's log ended when the directory was created. No earlier directory had a vote at that point, so
+/// the directory votes as if it had stored that log. It must also have begun in that term, so that it rejects older leaders.
+pub(crate) fn may_vote_early(joined_at: Option<(u64, u64)>, candidate: Option<(u64, u64)>) -> bool {
+    joined_at.is_some() && candidate >= joined_at
 }
 
 /// How a server without data enters an ensemble that exists.

@@ -280,15 +280,17 @@ fn a_voter_that_growth_has_added_takes_its_seat_whatever_the_ensemble_began_with
         unreachable!()
     };
     grown.seat.as_mut().unwrap().may_be_added = true;
-    let adopts =
-        |own: &Undecided| decide(own, &[(peer, Peer::Member(grown))]) == Step::Adopt { from: 1 };
+    let step = |own: &Undecided| decide(own, &[(peer, Peer::Member(grown))]);
     let joining = |ensemble| Undecided {
         joining: Some(ensemble),
         is_former_member: true,
         ..strict(3)
     };
-    assert!(adopts(&empty(3)) && adopts(&joining(ENSEMBLE)));
-    assert!(!adopts(&strict(3)) && !adopts(&joining(ENSEMBLE + 1)));
+    assert_eq!(step(&empty(3)), Step::Adopt { from: 1 });
+    assert_eq!(step(&joining(ENSEMBLE)), Step::Resume);
+    for own in [strict(3), joining(ENSEMBLE + 1)] {
+        assert_eq!(step(&own), Step::Wait(Obstacle::NoQuorum { member: 1 }));
+    }
 }
 
 #[test]
