@@ -27,7 +27,7 @@ use crate::bootstrap::rules::origin::{Kind, Origin, Source};
 use crate::config::Settings;
 use crate::peers::wire::ZookeeperHistory;
 use crate::repair::offline;
-use crate::storage::{DataDir, StorageError, file};
+use crate::storage::{DataDir, Identity, StorageError, file};
 use crate::system::tasks;
 
 /// The mark. It ends with a zxid: files of ZooKeeper's from there on come from data that were given back to it.
@@ -132,7 +132,7 @@ pub(crate) enum ZookeeperData {
     /// No data, or none that anybody has written.
     #[default]
     None,
-    /// Data to go on from.
+    /// Data to go on from. Any data of this server's own stay in place, unused, until an ensemble begins with these.
     Left(Box<Takeover>),
     /// Data that this server once went on from, which makes them old.
     Stale { mark: PathBuf },
@@ -165,7 +165,6 @@ pub(crate) enum Resumed {
     Newer {
         /// The last zxid that the migration included.
         since: Zxid,
-        first_new: Zxid,
         newest: Zxid,
     },
     /// Clients have written to both.
@@ -210,12 +209,7 @@ impl Resumed {
                  and run `quorate serve --data-dir` on the copy; when they are no longer needed, move version-2 away"
             ))
         } else if !legacy.was_written() {
-            let first_new = Zxid(taken_upto.0 + 1);
-            Self::Newer {
-                since,
-                first_new,
-                newest,
-            }
+            Self::Newer { since, newest }
         } else {
             Self::Conflict(TakeoverError::BothWentOn {
                 zookeeper: newest,
@@ -243,7 +237,7 @@ pub(crate) struct Takeover {
 }
 
 impl ZookeeperData {
-    /// Loads ZooKeeper's data, if this server has none of its own.
+    /// Loads ZooKeeper's data, unless this server's own are the latest.
     ///
     /// # Errors
     ///
@@ -266,19 +260,28 @@ impl ZookeeperData {
         );
         let zookeeper = move || match has_own {
             _ if is_ignored => ignore(&folders.data, &folders.logs).map(|()| Self::None),
-            true => {
-                match Resumed::find(&own)? {
-                    // The next step sets this server's data aside.
-                    Some(Resumed::Newer {
-                        since, first_new, ..
-                    }) => note_taken_over(&folders.data, since, first_new)?,
-                    Some(Resumed::Conflict(error)) => return Err(error),
-                    Some(Resumed::Abandoned(note)) => tracing::warn!("{note}"),
-                    None => {}
+            true => match Resumed::find(&own)? {
+                Some(Resumed::Newer { since, .. }) => {
+                    tracing::warn!(
+                        "ZooKeeper has continued since the migration ended at {since}, and no client has written to this \
+                         server's data: migrating again"
+                    );
+                    Self::load_from(&folders, Some(since), is_log_ignored, is_alone)
                 }
-                Self::beside_own(&folders)
+                Some(Resumed::Conflict(error)) => Err(error),
+                Some(Resumed::Abandoned(note)) => {
+                    tracing::warn!("{note}");
+                    Self::beside_own(&folders)
+                }
+                None => Self::beside_own(&folders),
+            },
+            false if is_old(&folders)? => Ok(Self::Stale {
+                mark: folders.data.join(MARK),
+            }),
+            false => {
+                let taken_upto = read_mark(&folders.data)?.and_then(|it| it.taken_upto);
+                Self::load_from(&folders, taken_upto, is_log_ignored, is_alone)
             }
-            false => Self::load_from(&folders, is_log_ignored, is_alone),
         };
         let own_config = config.clone();
         let loaded = tasks::blocking(move || zookeeper()?.or_etcd(&own_config, has_own));
@@ -317,15 +320,13 @@ impl ZookeeperData {
         })
     }
 
+    /// `taken_upto` is where an earlier migration ended.
     fn load_from(
         folders: &Folders,
+        taken_upto: Option<Zxid>,
         is_log_ignored: bool,
         is_alone: bool,
     ) -> Result<Self, TakeoverError> {
-        if is_old(folders)? {
-            let mark = folders.data.join(MARK);
-            return Ok(Self::Stale { mark });
-        }
         let said = Cell::new(0);
         let restored = load_all(folders, is_log_ignored, &|read, all| {
             let quarter = read * 4 / all.max(1);
@@ -347,7 +348,7 @@ impl ZookeeperData {
             Some(restored) if has_history(&restored) => {
                 report(folders, &restored, is_log_ignored);
                 Self::Left(Box::new(Takeover {
-                    source: source_of(&restored, read_mark(&folders.data)?),
+                    source: source_of(&restored, taken_upto),
                     history: ZookeeperHistory {
                         epoch: restored.summary.current_epoch,
                         last_zxid: restored.summary.last_zxid.0,
@@ -359,6 +360,11 @@ impl ZookeeperData {
             }
             _ => Self::None,
         })
+    }
+
+    /// The identity of `dir`, unless these data are to replace what it holds.
+    pub(crate) fn identity_beside(&self, dir: &DataDir) -> Option<Identity> {
+        dir.identity().filter(|_| !matches!(self, Self::Left(_)))
     }
 
     /// What the other servers are told of it.
@@ -432,7 +438,7 @@ fn has_history(restored: &Restored) -> bool {
 
 /// ZooKeeper's files do not record what was committed, except that a snapshot begins with applied transactions, and that a
 /// leader proposes only after a quorum has accepted its epoch.
-fn source_of(restored: &Restored, mark: Option<Mark>) -> Source {
+fn source_of(restored: &Restored, taken_upto: Option<Zxid>) -> Source {
     let summary = &restored.summary;
     let last = summary.last_zxid.0.cast_unsigned();
     let snapshot = summary.snapshot.as_deref().and_then(|file| {
@@ -443,9 +449,7 @@ fn source_of(restored: &Restored, mark: Option<Mark>) -> Source {
     // A new leader's snapshot is named after its epoch, before any quorum has accepted that.
     let applied = snapshot.filter(|zxid| zxid >> 32 == epoch && zxid & 0xffff_ffff > 0);
     // A second migration must not join the ensemble of the first.
-    let resumed = mark
-        .and_then(|it| it.taken_upto)
-        .map(|it| it.0.cast_unsigned().saturating_add(1));
+    let resumed = taken_upto.map(|it| it.0.cast_unsigned().saturating_add(1));
     let applied = applied.max(resumed.filter(|zxid| *zxid <= last));
     let committed = match last & 0xffff_ffff {
         0 => (0, 0),

@@ -196,7 +196,7 @@ impl Start {
 
     async fn examine(&mut self, opened: &mut Opened) -> Result<(Data, Next), StartError> {
         let (config, is_quiet) = (&self.config, std::mem::take(&mut self.is_quiet));
-        let own = opened.dir.identity();
+        let own = opened.zookeeper.identity_beside(&opened.dir);
         let own = own.map(|_| Data::open(&opened.dir, config)).transpose()?;
         let went_on = own
             .as_ref()
@@ -432,7 +432,11 @@ fn clean_up_installation(
     let origin = dir.origin().and_then(Origin::from_stored);
     match (dir.identity(), origin) {
         (None, _) if stored.is_installing => drop(dir.set_aside(environment.clock.wall_ms())?),
-        (Some(_), Some(origin)) if environment.sees_system_files(&config.data_dir) => {
+        // Otherwise the data are from before this ledger, and so is their origin.
+        (Some(own), Some(origin))
+            if own.incarnation == stored.ledger.incarnation
+                && environment.sees_system_files(&config.data_dir) =>
+        {
             zookeeper::complete_mark(config, origin, Zxid(dir.continued().since))?;
         }
         _ => {}

@@ -83,7 +83,8 @@ impl PeerSide {
         let network = Arc::clone(&environment.network);
         let lines = ServerLines::new(&config.members);
         let server = u64::from(config.server_id);
-        let peer_admission = PeerAdmission::new(server, run, &lines, found.identity());
+        let peer_admission =
+            PeerAdmission::new(server, run, &lines, zookeeper.identity_beside(found));
         let peer_admission = peer_admission.with_zookeeper(zookeeper.history());
         let peer_admission = Arc::new(peer_admission);
         let policy: Arc<dyn PeerPolicy> = Arc::<PeerAdmission>::clone(&peer_admission);
