@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::UNIX_EPOCH;
 
 use quorate_client::Client;
 use quorate_ports::reserve_port;
@@ -252,7 +253,7 @@ fn a_server_does_not_begin_where_zookeepers_log_must_be_in_another_folder_unless
 }
 
 /// Gives `data` a log that ZooKeeper begins after its snapshot, with one transaction of this type and body.
-fn zookeeper_logs(data: &Path, time_ms: i64, kind: i32, body: &[u8]) {
+fn zookeeper_logs(data: &Path, time_ms: i64, kind: i32, body: &[u8]) -> PathBuf {
     let theirs = data.join("version-2");
     let names = fs::read_dir(&theirs).expect("a folder");
     let names = names.map(|entry| entry.expect("an entry").file_name());
@@ -281,7 +282,9 @@ fn zookeeper_logs(data: &Path, time_ms: i64, kind: i32, body: &[u8]) {
         &record,
         b"B\0",
     ];
-    fs::write(theirs.join(format!("log.{zxid:x}")), file.concat()).expect("a file");
+    let path = theirs.join(format!("log.{zxid:x}"));
+    fs::write(&path, file.concat()).expect("a file");
+    path
 }
 
 #[test]
@@ -317,12 +320,16 @@ fn writes_of_a_zookeeper_that_ran_without_an_export_are_migrated_or_refused() {
     assert_eq!(replaces(&[], "3").as_deref(), Some("2"), "nothing is lost");
 
     // A wrong clock does not hide this write, unless an earlier release has migrated the data and may have continued after it.
-    deletes_a(0);
+    let log = deletes_a(0);
     check(3);
     let mark = data.join("taken-over-from-zookeeper");
     let current = fs::read_to_string(&mark).expect("a marker");
     let earlier = current.replace("Every start checks for later writes by ZooKeeper.", "");
     fs::write(&mark, earlier).expect("a marker");
+    // ZooKeeper's clock was behind, but this machine has written its file last.
+    check(3);
+    let file = fs::File::options().write(true).open(log).expect("a file");
+    file.set_modified(UNIX_EPOCH).expect("it is writable");
     assert_names(&check(0), &["version-2"]);
     assert_eq!(replaces(&[], "4").as_deref(), Some("3"));
 
@@ -335,6 +342,31 @@ fn writes_of_a_zookeeper_that_ran_without_an_export_are_migrated_or_refused() {
         Some("4")
     );
     assert_eq!(replaces(&[], "6").as_deref(), Some("5"));
+}
+
+#[test]
+fn an_unreadable_log_of_a_stray_zookeeper_run_neither_stops_the_server_nor_replaces_its_data() {
+    let folder = TempDir::new().expect("a temporary directory");
+    let (source, data) = (folder.path().join("source"), folder.path().join("data"));
+    let mut server = Server::start(&source, &[]);
+    replace(&mut server, "1");
+    end(server);
+    said(&quorate(&["export", text(&source), "--to", text(&data)]), 0);
+    let mut server = Server::start(&data, &[]);
+    server.says("serving clients");
+    end(server);
+
+    let log = zookeeper_logs(&data, 0, 2, b"\0\0\0\x02/a");
+    let mut damaged = fs::read(&log).expect("a file");
+    damaged[0] ^= 1;
+    fs::write(&log, damaged).expect("a file");
+    // Before and after a client has written.
+    for (before, new) in [("1", "2"), ("2", "3")] {
+        assert_names(&said(&quorate(&["check", text(&data)]), 0), &[text(&log)]);
+        let mut server = Server::start(&data, &[]);
+        assert_eq!(replace(&mut server, new).as_deref(), Some(before));
+        end(server);
+    }
 }
 
 #[test]

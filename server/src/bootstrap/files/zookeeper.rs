@@ -13,6 +13,7 @@ use std::cell::Cell;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use quorate_protocol::Zxid;
 use quorate_state::State;
@@ -27,6 +28,7 @@ use crate::bootstrap::rules::origin::{Kind, Origin, Source};
 use crate::config::Settings;
 use crate::peers::wire::ZookeeperHistory;
 use crate::repair::offline;
+use crate::storage::log::is_file_of_log;
 use crate::storage::{DataDir, Identity, StorageError, file};
 use crate::system::tasks;
 
@@ -200,9 +202,15 @@ impl Resumed {
         let Ok(legacy) = Legacy::read(own) else {
             return Ok(None);
         };
-        // The times may come from two machines' clocks, so they decide only for data that an earlier release has migrated.
-        let is_checked = read_mark(&folders.data)?.is_some_and(|it| it.is_checked);
-        Ok(Some(if !is_checked && legacy.was_used_after(written_ms) {
+        // Times decide only for data that an earlier release has migrated. Those in the logs may come from two machines'
+        // clocks, and a copy changes those of the files, so both must agree.
+        let is_abandoned = read_mark(&folders.data)?.is_some_and(|it| !it.is_checked)
+            && legacy.was_used_after(written_ms)
+            && last_modified(&folders.logs, is_file_of_log)
+                > last_modified(&folders.logs.join(SUBFOLDER), |name| {
+                    name.starts_with("log.")
+                });
+        Ok(Some(if is_abandoned {
             Self::Abandoned(format!(
                 "ZooKeeper's files contain writes up to at least {newest}, but the migration ended at {since}, so those writes \
                  are not in this server's data: to read them, copy version-2 from dataDir and dataLogDir to an empty directory \
@@ -218,6 +226,15 @@ impl Resumed {
             })
         }))
     }
+}
+
+/// When one of the selected files in `directory` was last written, by this machine's clock.
+fn last_modified(directory: &Path, is_selected: impl Fn(&str) -> bool) -> Option<SystemTime> {
+    let files = fs::read_dir(directory).ok()?.flatten();
+    let files = files.filter(|it| is_selected(&it.file_name().to_string_lossy()));
+    files
+        .filter_map(|it| it.metadata().ok()?.modified().ok())
+        .max()
 }
 
 /// ZooKeeper has continued from this server's data.
@@ -679,10 +696,7 @@ fn report(folders: &Folders, restored: &Restored, is_log_ignored: bool) {
         );
     }
     let logs = folders.logs.join(SUBFOLDER);
-    let has_log = |entry: fs::DirEntry| entry.file_name().to_string_lossy().starts_with("log.");
-    let has_logs =
-        fs::read_dir(&logs).is_ok_and(|mut all| all.any(|entry| entry.is_ok_and(has_log)));
-    if !has_logs && !is_log_ignored {
+    if last_modified(&logs, |name| name.starts_with("log.")).is_none() && !is_log_ignored {
         tracing::warn!(
             "found a ZooKeeper snapshot with {} znodes, but no transaction log in {}: if ZooKeeper used another \
              dataLogDir, all writes after the snapshot are missing; {TO_BEGIN_AGAIN}",
