@@ -87,6 +87,7 @@ pub mod metrics {
 /// The items that Quorate's own crates share. They have no stable API and may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::bootstrap::files::force::{FORCE_MARKER, entered_with_force_flag};
     #[cfg(feature = "fuzzing")]
     pub use crate::config::lookup::disable_name_lookups;
     pub use crate::locks::keys::{KeyLock, NODE_ELECTIONS, PYTHON_LOCKS, key_lock, queue_of};

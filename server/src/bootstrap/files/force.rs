@@ -10,7 +10,32 @@ use crate::bootstrap::files::etcd;
 use crate::consensus::snapshot_io::decode_membership;
 use crate::repair::offline::Folders;
 use crate::storage::log::inspect::Item;
-use crate::storage::{DataDir, StorageError};
+use crate::storage::{DataDir, Identity, StorageError, small_file};
+
+/// This file in the data directory exists while the server is started with `--force-new-cluster`. It names the data that the
+/// flag must not act on.
+pub const FORCE_MARKER: &str = "forced-new-cluster";
+
+/// The line of [`FORCE_MARKER`] for a directory that was initialised while the flag was given. It does not match data that are
+/// copied in or restored later.
+pub fn entered_with_force_flag(identity: Identity) -> String {
+    format!(
+        "This member entered ensemble {:016x} as incarnation {} with --force-new-cluster. A start without the flag deletes this file.\n",
+        identity.cluster, identity.incarnation
+    )
+}
+
+/// Disarms `--force-new-cluster`, if it is given, for the identity that `dir` is about to get. A crash may leave the present one.
+pub(crate) fn disarm_force_flag(dir: &DataDir, next: Identity) -> Result<(), StorageError> {
+    let (disk, data, _) = dir.places();
+    let marker = data.join(FORCE_MARKER);
+    if small_file::read(&**disk, &marker)?.is_none() {
+        return Ok(());
+    }
+    let both = dir.identity().into_iter().chain([next]);
+    let text: String = both.map(entered_with_force_flag).collect();
+    small_file::write(&**disk, &marker, text.as_bytes())
+}
 
 /// Returns true if a restore, recovery or import has made these directories, and no server has run with them yet.
 ///

@@ -8,7 +8,7 @@
 mod beginning;
 pub(crate) mod etcd;
 pub(crate) mod first_start;
-mod force;
+pub(crate) mod force;
 pub(crate) mod ledger;
 mod readable_log;
 mod renewal;

@@ -8,6 +8,7 @@ use quorate_state::State;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::bootstrap::files::force::disarm_force_flag;
 use crate::bootstrap::founder::{FirstData, Local, Seed};
 use crate::bootstrap::rules::origin::{Kind, Origin, Source};
 use crate::config::{Role, Settings};
@@ -203,6 +204,7 @@ pub(crate) fn install(
     starts_short: bool,
     wall_ms: i64,
 ) -> Result<(), StorageError> {
+    disarm_force_flag(dir, first.identity)?;
     let mut options = log_options(config);
     if starts_short {
         options.segment_bytes = options.segment_bytes.min(SHORT_SEGMENT_BYTES);
@@ -230,6 +232,7 @@ pub(crate) fn begin_to_join(
     joined_at: Option<(u64, u64)>,
     config: &Settings,
 ) -> Result<(), StorageError> {
+    disarm_force_flag(dir, identity)?;
     // Before there are any data that the server could take for the whole log.
     dir.joining().begin(joined_at)?;
     // Servers of a replaced ensemble may reach only this member.
