@@ -555,6 +555,7 @@ impl Founder<'_> {
         // A sole voter that a peer contradicts may have been rolled back.
         let is_single = members().all(|it| it.status.voters.len() <= 1);
         let joined_at = members().find_map(|it| it.report.as_ref()?.sole_voter_at);
+        let joined_at = joined_at.filter(|_| is_single);
         let is_voter = round.responses[&via]
             .status
             .voters
@@ -598,9 +599,11 @@ impl Founder<'_> {
                     }
                 }
             };
-        // From here on, a restart must not look like a first start.
-        self.stored.former_members.get_or_insert_default();
-        self.dir.store(&self.stored)?;
+        // From here on, a restart must not look like a first start, unless the server has neither a seat nor a source to give up.
+        if joined_at.is_none() || is_listed || self.source.is_some() {
+            self.stored.former_members.get_or_insert_default();
+            self.dir.store(&self.stored)?;
+        }
         let origin = member.origin;
         self.warn_of_uncommitted(origin);
         let report = round.responses[&via].report.as_ref();
@@ -609,7 +612,7 @@ impl Founder<'_> {
             is_listed,
             origin,
             continued: report.map(|it| it.continued).unwrap_or_default(),
-            joined_at: joined_at.filter(|_| is_single),
+            joined_at,
         }))
     }
 
