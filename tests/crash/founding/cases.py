@@ -7,7 +7,7 @@ from functools import partial
 from . import sweeps
 from .campaign import run_schedule
 from .lab import Lab
-from .scenarios import SCENARIOS
+from .scenarios import SCENARIOS, TLS_SCENARIOS
 
 # Each sweep is split into this many cases, which take every Nth step and can run concurrently.
 PARTS = 4
@@ -28,9 +28,16 @@ def _sweep(name: str, trial: sweeps.Trial, in_ci: int = 0) -> dict[str, Case]:
     }
 
 
+def _with_tls(lab: Lab, name: str) -> None:
+    lab.has_peer_tls = True
+    SCENARIOS[name](lab)
+
+
 def all_cases(seeds: range) -> dict[str, Case]:
     """The slowest cases come first, so that none is left to run alone at the end."""
     cases = _sweep("kill/force-new-cluster", sweeps.force_new_cluster, in_ci=1)
+    cases |= _sweep("kill/join-with-force-flag", sweeps.join_with_force_flag)
+    cases |= _sweep("kill/third-of-growth", sweeps.third_of_growth)
     # With release 0.2.0, a founder of `bootstrap-strict` idles if it is killed between its vote and its first entry.
     for name, in_ci in ("bootstrap-strict", PARTS), ("takeover-etcd", 1), ("takeover-zookeeper", 0):
         cases |= _sweep(f"kill/{name}-alone", sweeps.first_start(name, size=1, victim=1))
@@ -45,6 +52,7 @@ def all_cases(seeds: range) -> dict[str, Case]:
         cases |= _sweep(f"release/{name}-old-first", sweeps.left_by_release(name, 3, 2, not_upgraded=[1]))
         cases |= _sweep(f"release/{name}-new-first", sweeps.left_by_release(name, 3, 1, not_upgraded=[2, 3]))
     cases |= {f"scenario/{name}": Case(function, is_in_ci=True) for name, function in SCENARIOS.items()}
+    cases |= {f"tls/{name}": Case(partial(_with_tls, name=name), in_ci) for name, in_ci in TLS_SCENARIOS.items()}
     cases |= _sweep("kill/restore", sweeps.restore, in_ci=PARTS)
     cases |= _sweep("kill/restore-etcd-snapshot", sweeps.restore_etcd_snapshot)
     cases |= _sweep("kill/import", sweeps.import_tree, in_ci=PARTS)

@@ -24,6 +24,8 @@ class Lab:
     def __init__(self, root: Path, sources: Path) -> None:
         self.root, self.sources = root, sources
         self.servers: list[Server] = []
+        # Applies to the servers that are added from now on.
+        self.has_peer_tls = False
         # The keys that every server that serves must have.
         self.acknowledged: set[str] = set()
         # The servers that have acknowledged a write in this lab, in the order of their first.
@@ -38,7 +40,7 @@ class Lab:
         kill(self.servers)
 
     def add(self, kind: type[S], number: int) -> S:
-        server = kind(self.root, number)
+        server = kind(self.root, number, self.has_peer_tls)
         self.servers.append(server)
         return server
 

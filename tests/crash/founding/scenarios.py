@@ -6,6 +6,7 @@ import json
 import re
 import subprocess
 import threading
+import time
 import uuid
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -14,6 +15,7 @@ from . import entry_points
 from .clients import HOST, http_request, zookeeper_delete
 from .lab import Lab, kill, start
 from .processes import CURRENT, ENVIRONMENT, ETCD_TOOLS, PATIENCE_S, KillPoint, attempt, copy, files, require, run
+from .proxy import Proxy, is_extended_status_request
 from .servers import ORIGINAL, STRICT, EtcdMember, Server, ZooServer, patient_flags
 from .sources import source
 
@@ -28,11 +30,21 @@ RECONFIG = [
 ]
 
 SCENARIOS: dict[str, Callable[[Lab], None]] = {}
+# Those that also run with peer TLS, and whether CI does that.
+TLS_SCENARIOS: dict[str, bool] = {}
 
 
 def scenario(function: Callable[[Lab], None]) -> Callable[[Lab], None]:
     SCENARIOS[function.__name__] = function
     return function
+
+
+def also_with_tls(in_ci: bool = False) -> Callable[[Callable[[Lab], None]], Callable[[Lab], None]]:
+    def register(function: Callable[[Lab], None]) -> Callable[[Lab], None]:
+        TLS_SCENARIOS[function.__name__] = in_ci
+        return function
+
+    return register
 
 
 def running_cluster(lab: Lab) -> list[EtcdMember]:
@@ -318,6 +330,7 @@ def switch(lab: Lab, servers: Sequence[Server], program: Path) -> None:
 
 
 @scenario
+@also_with_tls()
 def second_migration_has_the_writes_since_the_first_was_called_off(lab: Lab) -> None:
     servers = entry_points.takeover_zookeeper(lab, 3)
     switch(lab, servers, CURRENT)
@@ -343,6 +356,26 @@ def second_migration_has_the_writes_since_the_first_was_called_off(lab: Lab) -> 
 
 
 @scenario
+@also_with_tls()
+def member_that_missed_all_writes_keeps_its_data_when_zookeepers_are_ignored(lab: Lab) -> None:
+    first, lost, lagging = servers = entry_points.takeover_zookeeper(lab, 3)
+    switch(lab, servers, CURRENT)
+    lagging.kill()
+    lab.serve([first, lost])
+    switch(lab, servers, ORIGINAL)
+    lab.until("ZooKeeper acknowledges a write", lambda: all(it.put(f"unwanted-{uuid.uuid4()}") for it in servers))
+    kill(servers)
+    lagging.program = first.program = CURRENT
+    lagging.start()
+    lab.until(f"{lagging} waits for its peers", lambda: "waiting for the ensemble" in lagging.process.output())
+    lagging.kill()
+    lagging.options = first.options = [STRICT, "quorate.ignoreZookeeperData=true"]
+    start([first, lagging])
+    lab.converge([first, lagging])
+
+
+@scenario
+@also_with_tls()
 def migration_of_an_emptied_tree_revives_no_znode(lab: Lab) -> None:
     servers = entry_points.takeover_zookeeper(lab, 3)
     newest = servers[::2]
@@ -586,6 +619,7 @@ def isolated_member_reports_its_status_while_other_calls_go_to_its_peers(lab: La
 
 
 @scenario
+@also_with_tls()
 def forced_new_cluster_grows_by_member_add(lab: Lab) -> None:
     survivor, *replacements = survivor_of_three(lab)
     survivor.options = ["--force-new-cluster"]
@@ -603,6 +637,19 @@ def forced_new_cluster_grows_by_member_add(lab: Lab) -> None:
         survivor.kill()
         survivor.start()
         lab.converge(members)
+
+
+@scenario
+@also_with_tls()
+def force_flag_acts_on_data_that_arrive_after_a_start_without_any(lab: Lab) -> None:
+    old, survivor = source(lab, EtcdMember, 3, CURRENT), lab.ensemble(EtcdMember, 3, "--force-new-cluster")[0]
+    survivor.start()
+    lab.until(f"{survivor} is running", survivor.responds)
+    survivor.kill()
+    run("cp", "--archive", "--sparse=always", f"{old.root / survivor.name / 'data'}/.", survivor.data)
+    lab.acknowledged |= old.keys
+    survivor.start()
+    lab.converge([survivor])
 
 
 @scenario
@@ -669,6 +716,7 @@ def new_cluster_serves_with_one_member_absent(lab: Lab) -> None:
 
 
 @scenario
+@also_with_tls()
 def grown_ensemble_survives_its_first_server_with_one_that_starts_late(lab: Lab) -> None:
     first, second, late = servers = lab.ensemble(ZooServer, 3)
     source(lab, ZooServer, 1, CURRENT).copy_to(lab, [first])
@@ -684,6 +732,7 @@ def grown_ensemble_survives_its_first_server_with_one_that_starts_late(lab: Lab)
 
 
 @scenario
+@also_with_tls()
 def server_that_was_migrated_and_then_grew_is_survived_by_one_that_starts_late(lab: Lab) -> None:
     first, second, late = servers = lab.ensemble(ZooServer, 3)
     source(lab, ZooServer, 1, ORIGINAL).copy_to(lab, [first])
@@ -697,6 +746,36 @@ def server_that_was_migrated_and_then_grew_is_survived_by_one_that_starts_late(l
     first.kill()
     late.start()
     lab.serve([second, late])
+
+
+def growth_misses_a_joining_server(
+    lab: Lab, suspend: Callable[[Server], None], resume: Callable[[Server], None]
+) -> None:
+    first, second, blank = servers = lab.ensemble(ZooServer, 3, STRICT)
+    source(lab, ZooServer, 1, CURRENT).copy_to(lab, [first])
+    first.listed = [first]
+    start([first, blank])
+    lab.until(f"{blank} waits for the log", lambda: blank.has("identity") and not blank.has("founding"))
+    suspend(blank)
+    first.kill()
+    first.listed = servers
+    start([first, second])
+    lab.converge([first, second])
+    first.kill()
+    resume(blank)
+    lab.converge([second, blank])
+
+
+@scenario
+@also_with_tls()
+def grown_ensemble_survives_its_first_server_with_a_blank_one_that_was_paused(lab: Lab) -> None:
+    growth_misses_a_joining_server(lab, Server.pause, Server.resume)
+
+
+@scenario
+@also_with_tls()
+def grown_ensemble_survives_its_first_server_with_a_blank_one_that_restarts(lab: Lab) -> None:
+    growth_misses_a_joining_server(lab, Server.kill, Server.start)
 
 
 @scenario
@@ -753,19 +832,21 @@ def emptied_member_finds_its_id_after_a_remove_and_an_add(lab: Lab) -> None:
 # ---- Strangers -----------------------------------------------------------------------------------------------------
 
 
-def cluster_at(lab: Lab, numbers: range, has_peer_tls: bool) -> list[EtcdMember]:
+def cluster_at(lab: Lab, numbers: range) -> list[EtcdMember]:
     members = [lab.add(EtcdMember, it) for it in numbers]
     for member in members:
-        member.listed, member.has_peer_tls = list(members), has_peer_tls
+        member.listed = list(members)
     return members
 
 
-def emptied_founders_wait(lab: Lab, has_peer_tls: bool) -> None:
-    members = cluster_at(lab, range(1, 4), has_peer_tls)
+@scenario
+@also_with_tls(in_ci=True)
+def emptied_founders_do_not_bootstrap_while_a_later_member_calls(lab: Lab) -> None:
+    members = cluster_at(lab, range(1, 4))
     *emptied, retired = members
     start(members)
     lab.converge(members)
-    (survivor,) = cluster_at(lab, range(4, 5), has_peer_tls)
+    (survivor,) = cluster_at(lab, range(4, 5))
     add_member(lab, members, survivor)
     remove_member(lab, members, retired)
     kill(emptied)
@@ -776,36 +857,25 @@ def emptied_founders_wait(lab: Lab, has_peer_tls: bool) -> None:
     lab.within(TEMPTATION_S, lambda: any(lab.read(it) for it in emptied))
 
 
-@scenario
-def emptied_founders_do_not_bootstrap_while_a_later_member_calls(lab: Lab) -> None:
-    emptied_founders_wait(lab, has_peer_tls=False)
-
-
-@scenario
-def emptied_founders_do_not_bootstrap_while_a_later_member_calls_over_tls(lab: Lab) -> None:
-    emptied_founders_wait(lab, has_peer_tls=True)
-
-
-def staging_copy_takes_an_address(lab: Lab, has_peer_tls: bool, is_recovered: bool) -> None:
-    *majority, dead = members = cluster_at(lab, range(1, 4), has_peer_tls)
-    start(members)
-    lab.converge(members)
-    backup, (copied,) = lab.root / "backup.tar", cluster_at(lab, range(11, 12), has_peer_tls)
-    run(CURRENT, "snapshot", "save", majority[0].target(), backup)
+def restored_copy(lab: Lab, original: EtcdMember) -> EtcdMember:
+    """Returns a cluster of one, with the ID of the original's first member."""
+    backup, (copied,) = lab.root / "backup.tar", cluster_at(lab, range(11, 12))
+    run(CURRENT, "snapshot", "save", original.target(), backup)
     run(CURRENT, "snapshot", "restore", backup, copied.target())
     copied.start()
     lab.until(f"{copied} serves", lambda: copied.put("staging"))
-    kill([dead, copied])
-    if is_recovered:
-        # A copy remains a copy.
-        run(CURRENT, "recover", copied.target(), "--yes")
-        copied.start()
-        lab.until(f"{copied} serves", lambda: copied.put("staging"))
-        copied.kill()
-    # It has the ID of the first member.
-    copied.borrows_from = dead
-    copied.start()
-    lab.until(f"{copied} serves", lambda: copied.put("staging"))
+    return copied
+
+
+def stranger_takes_an_address(lab: Lab, prepare: Callable[[EtcdMember], EtcdMember]) -> None:
+    *majority, dead = members = cluster_at(lab, range(1, 4))
+    start(members)
+    lab.converge(members)
+    stranger = prepare(majority[0])
+    kill([dead, stranger])
+    stranger.borrows_from = dead
+    stranger.start()
+    lab.until(f"{stranger} serves", lambda: stranger.put("staging"))
     lab.until("the leader has met it", lambda: any("but this is server 1" in it.process.output() for it in majority))
     for member in majority:
         lab.serve(majority)
@@ -815,16 +885,79 @@ def staging_copy_takes_an_address(lab: Lab, has_peer_tls: bool, is_recovered: bo
 
 
 @scenario
+@also_with_tls()
+def unrelated_server_1_at_a_dead_members_address_is_no_duplicate(lab: Lab) -> None:
+    def prepare(_: EtcdMember) -> EtcdMember:
+        unrelated = lab.add(EtcdMember, 11)
+        unrelated.start()
+        lab.until(f"{unrelated} serves", lambda: unrelated.put("foreign"))
+        return unrelated
+
+    stranger_takes_an_address(lab, prepare)
+
+
+@scenario
+@also_with_tls()
 def restored_copy_at_a_dead_members_address_stops_nothing(lab: Lab) -> None:
-    staging_copy_takes_an_address(lab, has_peer_tls=False, is_recovered=False)
+    stranger_takes_an_address(lab, lambda original: restored_copy(lab, original))
 
 
 @scenario
-def restored_and_then_recovered_copy_stops_nothing_over_tls(lab: Lab) -> None:
-    staging_copy_takes_an_address(lab, has_peer_tls=True, is_recovered=True)
+@also_with_tls(in_ci=True)
+def restored_and_then_recovered_copy_stops_nothing(lab: Lab) -> None:
+    def prepare(original: EtcdMember) -> EtcdMember:
+        copied = restored_copy(lab, original)
+        copied.kill()
+        run(CURRENT, "recover", copied.target(), "--yes")
+        copied.start()
+        lab.until(f"{copied} serves", lambda: copied.put("staging"))
+        return copied
+
+    stranger_takes_an_address(lab, prepare)
 
 
 @scenario
+@also_with_tls()
+def stranger_at_a_listed_address_does_not_hold_up_a_bootstrap(lab: Lab) -> None:
+    *majority, late = members = cluster_at(lab, range(1, 4))
+    strangers = cluster_at(lab, range(11, 14))
+    strangers[2].borrows_from = late
+    start(strangers)
+    lab.until("the strangers serve", lambda: strangers[2].put("foreign"))
+    start(majority)
+    lab.converge(majority)
+    kill(strangers)
+    late.start()
+    lab.converge(members)
+    require("foreign" not in lab.until("a read succeeds", late.keys), "the members have joined the strangers")
+
+
+@scenario
+def copy_fences_only_if_it_drops_every_extended_request_like_release_0_2_0(lab: Lab) -> None:
+    *majority, dead = members = cluster_at(lab, range(1, 4))
+    start(members)
+    lab.converge(members)
+    copied = restored_copy(lab, majority[0])
+    dead.kill()
+    dropped: list[float] = []
+
+    def loses_a_response(frame: bytes) -> bool:
+        """Never drops the repetition of a request. One that reports a membership is not repeated."""
+        is_due = not dropped or time.monotonic() > dropped[-1] + TEMPTATION_S / 2
+        if is_lost := is_due and is_extended_status_request(frame) and b"membership\xc0" in frame:
+            dropped.append(time.monotonic())
+        return is_lost
+
+    proxy = Proxy(dead.peer_port, copied.peer_port, loses_a_response)
+    lab.until("two responses were lost", lambda: len(dropped) > 1)
+    lab.converge(majority)
+    require(not any("was replaced by" in it.process.output() for it in majority), "a lost response has fenced them")
+    proxy.drops = is_extended_status_request
+    lab.until("a member is fenced", lambda: any("was replaced by" in it.process.output() for it in majority))
+
+
+@scenario
+@also_with_tls()
 def repeated_recovery_fences_the_old_quorum_from_another_address(lab: Lab) -> None:
     lost, *returning = lab.ensemble(EtcdMember, 3)
     source(lab, EtcdMember, 3, CURRENT).copy_to(lab, [lost, *returning])
@@ -840,6 +973,7 @@ def repeated_recovery_fences_the_old_quorum_from_another_address(lab: Lab) -> No
 
 
 @scenario
+@also_with_tls()
 def restore_elsewhere_fences_the_old_quorum_once_it_has_grown_into_its_place(lab: Lab) -> None:
     old = source(lab, EtcdMember, 3, CURRENT)
     reused, *returning = lab.ensemble(EtcdMember, 3)

@@ -26,8 +26,8 @@ STRICT = "db.autocreate=false"
 
 
 class Server(ABC):
-    def __init__(self, root: Path, number: int) -> None:
-        self.number, self.name = number, f"s{number}"
+    def __init__(self, root: Path, number: int, has_peer_tls: bool) -> None:
+        self.number, self.name, self.has_peer_tls = number, f"s{number}", has_peer_tls
         self.client_port, self.peer_port, self.admin_port = 2100 + number, 2200 + number, 2300 + number
         # The firewall recognizes a server's connections by its group.
         self.group = 60_000 + number
@@ -153,9 +153,23 @@ class ZooServer(Server):
             settings += ["admin.enableServer=false", "preAllocSize=64", "tickTime=2000", "syncLimit=5"]
         else:
             settings += [f"admin.serverAddress={HOST}", f"admin.serverPort={self.admin_port}", *SETTINGS]
+            settings += self._tls_settings() if self.has_peer_tls else []
         file = self.home / "zoo.cfg"
         file.write_text("".join(f"{it}\n" for it in [*settings, *self.options]))
         return file
+
+    def _tls_settings(self) -> list[str]:
+        """All servers of a lab share one key, and a certificate from one CA."""
+        ca, ca_key, leaf, key, store = (
+            self.home.parent / f"{it}.pem" for it in ("ca", "ca-key", "leaf", "key", "store")
+        )
+        if not store.exists():
+            new = ["openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
+            run(*new, "-subj", "/CN=ca", "-keyout", ca_key, "-out", ca)
+            extensions = ["-addext", f"subjectAltName=IP:{HOST}", "-addext", "basicConstraints=CA:FALSE"]
+            run(*new, "-subj", "/CN=server", "-keyout", key, "-out", leaf, "-CA", ca, "-CAkey", ca_key, *extensions)
+            store.write_text(key.read_text() + leaf.read_text())
+        return ["sslQuorum=true", f"ssl.quorum.keyStore.location={store}", f"ssl.quorum.trustStore.location={ca}"]
 
     def command(self) -> list[object]:
         if self.program != ORIGINAL:
@@ -178,7 +192,6 @@ class ZooServer(Server):
 class EtcdMember(Server):
     """`quorate etcd`, or etcd."""
 
-    has_peer_tls = False
     # It also listens at this member's peer address, as if it had been given that IP address.
     borrows_from: "EtcdMember | None" = None
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from .entry_points import ENTRY_POINTS
 from .lab import Lab, kill, start
 from .processes import CURRENT, RELEASED, Process, Step, files, note, require, run
+from .scenarios import EXISTING, member_id
 from .servers import ORIGINAL, EtcdMember, Server, ZooServer
 from .sources import source
 from .two_ensembles import Founders, repair
@@ -121,6 +122,38 @@ def force_new_cluster(lab: Lab, step: int) -> str | None:
     survivor.start()
     lab.converge([survivor])
     return "resumed"
+
+
+def join_with_force_flag(lab: Lab, step: int) -> str | None:
+    """The members share a template that still has the flag. It must not act on one that has joined with it."""
+    first, new = members = lab.ensemble(EtcdMember, 2)
+    first.listed, new.options = [first], ["--force-new-cluster", EXISTING]
+    source(lab, EtcdMember, 1, CURRENT).copy_to(lab, [first])
+    first.start()
+    lab.until(
+        f"{new} is added", lambda: member_id(first, new) or first.call("cluster/member/add", peerURLs=[new.peer_url])
+    )
+    if not start_and_kill(lab, [new], new, step):
+        return None
+    new.start()
+    lab.converge(members)
+    return "joined"
+
+
+def third_of_growth(lab: Lab, step: int) -> str | None:
+    """A new server is killed while it joins a single one. After the growth, it must stand in for that one."""
+    first, second, third = lab.ensemble(ZooServer, 3)
+    source(lab, ZooServer, 1, CURRENT).copy_to(lab, [first])
+    first.start()
+    lab.until(f"{first} leads", lambda: "a membership change is waiting" in first.process.output())
+    if not start_and_kill(lab, [third], third, step):
+        return None
+    second.start()
+    lab.converge([first, second])
+    first.kill()
+    third.start()
+    lab.converge([second, third])
+    return "voted"
 
 
 def first_start(entry_point: str, size: int, victim: int) -> Trial:
