@@ -189,6 +189,10 @@ pub enum Canary {
     StrangerIsTwin,
     /// A second migration serves the data of the first, although ZooKeeper has written since.
     FirstMigrationKept,
+    /// Empty servers wait for another ensemble that only answers at a listed address.
+    StrangerHoldsUpBootstrap,
+    /// A server that has joined a single voter votes only once its own log names it.
+    JoinerNeverVotesEarly,
 }
 
 impl Canary {

@@ -22,7 +22,7 @@ use quorate_sim::gray;
 use quorate_sim::operators::Beginning::{
     EtcdBootstrap, FromZooKeeperAgain, One, Three, ThreeAlone,
 };
-use quorate_sim::operators::{self, Act, Beginning};
+use quorate_sim::operators::{self, Act, Beginning, Kin};
 use quorate_sim::plan::{FaultClass, Plan, SERVICES};
 use quorate_sim::run::run_plan;
 
@@ -89,6 +89,8 @@ enum Weather {
     Gray,
     /// Operators do these things, to an ensemble that has begun like this.
     Operators(Beginning, &'static [Act]),
+    /// The lives of `quorate-sim operators`, as drawn, beside another ensemble.
+    Neighbours(Kin),
 }
 
 /// A run in which a mistake may show.
@@ -105,6 +107,12 @@ impl Run {
             let mut plan = operators::Plan::draw(seed);
             plan.begin_with(beginning);
             plan.kinds = acts.to_vec();
+            plan.neighbours = None;
+            return Self::Operators(plan);
+        }
+        if let Weather::Neighbours(kin) = weather {
+            let mut plan = operators::Plan::draw(seed);
+            plan.neighbours = Some(kin);
             return Self::Operators(plan);
         }
         if let Weather::Gray = weather {
@@ -135,6 +143,7 @@ impl Weather {
             | Self::Services
             | Self::Calm
             | Self::Gray
+            | Self::Neighbours(_)
             | Self::Operators(..) => (&[], drawn),
             Self::Partitions | Self::ServicesAndPartitions => {
                 (&[(F::Partition, 8_000), (F::Kill, 20_000)], drawn)
@@ -268,6 +277,13 @@ const PLANTED: &[(Canary, Weather)] = {
         ),
         (C::CopyElsewhereFences, life(Three, &[Act::Strangers])),
         (C::StrangerIsTwin, life(Three, &[Act::Strangers])),
+        (C::CopyElsewhereFences, W::Neighbours(Kin::Restored)),
+        (C::StrangerIsTwin, W::Neighbours(Kin::Unrelated)),
+        (C::StrangerHoldsUpBootstrap, W::Neighbours(Kin::Unrelated)),
+        (
+            C::JoinerNeverVotesEarly,
+            life(One, &[Act::GrowWithoutThird]),
+        ),
         (C::FirstMigrationKept, life(FromZooKeeperAgain, &[])),
     ]
 };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use quorate_sim::etcd::Counts;
-use quorate_sim::operators::{self, Act, Beginning, Moment, Plan, Seen};
+use quorate_sim::operators::{self, Act, Beginning, Kin, Met, Moment, Plan, Seen};
 use quorate_sim::verdict::Verdict;
 
 use crate::sweep::{Sweep, exit_code};
@@ -27,6 +27,9 @@ pub(crate) struct Arguments {
     /// Only ensembles that begin like this, as in `Three` or `FromZooKeeper`.
     #[arg(long, value_parser = |text: &str| parse(text, &Beginning::ALL))]
     beginning: Option<Beginning>,
+    /// Another ensemble at the members' addresses in every life: `Unrelated`, `Restored` or `Recovered`.
+    #[arg(long, value_parser = |text: &str| parse(text, &Kin::ALL))]
+    neighbours: Option<Kin>,
     /// Short lives that concentrate on the founding: an entry point, and one act.
     #[arg(long)]
     founding: bool,
@@ -50,6 +53,7 @@ impl Arguments {
         if !self.acts.is_empty() {
             plan.kinds.clone_from(&self.acts);
         }
+        plan.neighbours = self.neighbours.or(plan.neighbours);
         operators::run_plan(plan)
     }
 }
@@ -60,6 +64,7 @@ struct Sum {
     beginnings: BTreeMap<Beginning, u64>,
     acts: BTreeMap<Act, u64>,
     fired: BTreeMap<Moment, u64>,
+    strangers: Met,
     acknowledged: u64,
     applied: u64,
     etcd: Counts,
@@ -81,6 +86,8 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
             for (moment, count) in &verdict.seen.fired {
                 *sum.fired.entry(*moment).or_default() += count;
             }
+            sum.strangers.answers += verdict.seen.strangers.answers;
+            sum.strangers.calls += verdict.seen.strangers.calls;
             sum.acknowledged += verdict.seen.acknowledged;
             sum.applied += verdict.seen.applied;
             sum.etcd += verdict.seen.etcd;
@@ -106,6 +113,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     );
     println!("beginnings: {:?}", sum.beginnings);
     println!("faults on protocol events: {:?}", sum.fired);
+    println!("strangers at members' addresses: {:?}", sum.strangers);
     println!("{}", sum.etcd);
     let is_long = swept.seeds >= SEEDS_FOR_ALL;
     let is_drawn =

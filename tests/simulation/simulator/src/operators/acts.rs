@@ -94,6 +94,8 @@ quorate_checker::listed! {
         Strangers,
         /// Members lose their disks after membership changes, and start with their original lines or flags.
         OriginalLines,
+        /// One server becomes three while the third, which has begun to join, is away. Then the first stops.
+        GrowWithoutThird,
     }
 }
 
@@ -146,7 +148,7 @@ impl Act {
             Self::MoveAll | Self::Move => by_lines,
             Self::Add => by_lines && members > 1 && has_room,
             Self::Remove => by_lines && members > 2,
-            Self::Grow | Self::GrowWhileDown => by_lines && members == 1,
+            Self::Grow | Self::GrowWhileDown | Self::GrowWithoutThird => by_lines && members == 1,
             Self::Shrink => by_lines && members > 1,
             Self::Wipe | Self::PutBack | Self::Twin | Self::Strangers | Self::OriginalLines => {
                 members > 2
@@ -181,6 +183,7 @@ impl Act {
                 | Self::WrongFile
                 | Self::Strangers
                 | Self::OriginalLines
+                | Self::GrowWithoutThird
         )
     }
 }
@@ -230,6 +233,7 @@ impl Operator {
             Act::Remove => return self.remove().await,
             Act::Grow => self.grow().await,
             Act::GrowWhileDown => self.grow_while_down().await,
+            Act::GrowWithoutThird => return self.grow_without_third().await,
             Act::Shrink => self.shrink().await,
             Act::Wipe => self.wipe_one().await,
             Act::PutBack => return self.put_back_one().await,

@@ -13,7 +13,7 @@ use super::acts::{MEMBERS_MAX, PATIENCE, RECOVERY, SETTLED};
 use super::books::Change;
 use super::clients::write;
 use super::operator::Operator;
-use super::triggers::{Fault, Moment};
+use super::triggers::{Fault, Moment, members_of};
 
 /// How long the operator repeats a request that fails or has an unknown outcome.
 pub(super) const RETRIES: Duration = Duration::from_secs(180);
@@ -99,6 +99,55 @@ impl Operator {
         self.disarm();
         self.apply_members(&[]).await;
         true
+    }
+
+    /// One server becomes three. The third is stopped or partitioned while it joins, and later has to stand in for the first.
+    pub(super) async fn grow_without_third(&mut self) -> bool {
+        if !self.observers.is_empty() {
+            return false;
+        }
+        let (first, second, third) = (self.one_voter().0, self.new_member(), self.new_member());
+        self.stretch(third);
+        self.start_all(&[third]).await;
+        let is_replicated_to = self.random.random_bool(0.7);
+        if is_replicated_to {
+            self.stop(first).await;
+            self.write_file(first);
+            self.start(first);
+            let has_begun = |it: &Self| {
+                let server = it.machines[first].server();
+                server.is_some_and(|server| members_of(&server).len() > 1)
+            };
+            self.until(PATIENCE, has_begun).await;
+            let span = Duration::from_millis(self.random.random_range(0..400));
+            self.wait(span).await;
+        }
+        match self.random.random_bool(0.5) {
+            true => self.cut_off(third),
+            false => self.stop(third).await,
+        }
+        // Otherwise nothing shows that it is the first directory of its server.
+        let has_claim = self.habits.autocreate || self.machines[third].identity_file().is_some();
+        if !is_replicated_to {
+            self.roll_these(&[first], false).await;
+        }
+        self.start_all(&[second]).await;
+        let has_grown = |it: &Self| {
+            let voters = it.machines[second].server().and_then(|it| it.voters());
+            it.serve([&first, &second]) && voters.is_some_and(|it| it.len() == 3)
+        };
+        let is_tried = self.until(PATIENCE, has_grown).await && has_claim;
+        if is_tried {
+            self.stop(first).await;
+        }
+        self.end_trouble();
+        self.start(third);
+        self.tell_clients();
+        if is_tried && !self.until(RECOVERY, |it| it.serve([&second, &third])).await {
+            self.violation("the third server does not stand in for the first".to_owned());
+        }
+        self.start(first);
+        is_tried
     }
 
     /// A server's line is removed from the files, and restored while the ensemble removes the server.

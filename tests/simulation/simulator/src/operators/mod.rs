@@ -42,6 +42,7 @@ use self::founding::Founding;
 use self::machine::Habits;
 use self::operator::Operator;
 use self::said::Said;
+pub use self::strangers::{Kin, Met};
 pub use self::triggers::Moment;
 use self::triggers::members_of;
 use crate::etcd;
@@ -63,6 +64,15 @@ const STABLE: Duration = Duration::from_secs(12);
 /// The size of a ballast znode. Three fill one append request, or a connection's window.
 const BALLAST_BYTES: usize = 100 << 10;
 
+/// By their weight. Only unrelated ones are there during the beginning.
+const NEIGHBOURS: [Kin; 5] = [
+    Kin::Unrelated,
+    Kin::Unrelated,
+    Kin::Restored,
+    Kin::Restored,
+    Kin::Recovered,
+];
+
 /// A life, as its seed draws it.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -80,6 +90,8 @@ pub struct Plan {
     pub trouble_ms: u64,
     /// Large znodes that are created first, so that a catch-up takes several round trips.
     pub ballast: usize,
+    /// Another ensemble that answers and calls at the members' addresses at random moments. A copy is made after the beginning.
+    pub neighbours: Option<Kin>,
 }
 
 impl Plan {
@@ -124,6 +136,8 @@ impl Plan {
                 autocreate: of_founding.random_bool(0.5),
             },
             trouble_ms,
+            neighbours: (of_founding.random_bool(0.25))
+                .then(|| one_of(&mut of_founding, &NEIGHBOURS)),
         }
     }
 
@@ -149,6 +163,7 @@ pub struct Seen {
     pub acts: BTreeMap<Act, u64>,
     /// How many faults fired at each moment.
     pub fired: BTreeMap<Moment, u64>,
+    pub strangers: Met,
     pub acknowledged: u64,
     pub applied: u64,
     pub etcd: etcd::Counts,
@@ -183,6 +198,9 @@ async fn live(plan: Plan, trace: Trace, said: Said) -> Seen {
         plan.beginning, operator.habits, plan.trouble_ms
     ));
     let ledger = operator.books.ledger.clone();
+    if plan.neighbours == Some(Kin::Unrelated) {
+        operator.start_neighbours(Kin::Unrelated).await;
+    }
     let mut etcd_clients = None;
     if plan.beginning.is_entry_point() {
         etcd_clients = Some(operator.employ_etcd_clients(plan.seed));
@@ -197,6 +215,13 @@ async fn live(plan: Plan, trace: Trace, said: Said) -> Seen {
             .await;
     }
     let _etcd_clients = etcd_clients.unwrap_or_else(|| operator.employ_etcd_clients(plan.seed));
+    if let Some(kin) = plan.neighbours.filter(|it| *it != Kin::Unrelated) {
+        let trouble_ms = operator.trouble_ms;
+        if operator.is_safe().await {
+            operator.start_neighbours(kin).await;
+        }
+        operator.trouble_ms = trouble_ms;
+    }
     let mut acts = BTreeMap::new();
     for _ in 0..plan.acts {
         if let Some(act) = operator.act(&plan.kinds).await {
@@ -213,6 +238,7 @@ async fn live(plan: Plan, trace: Trace, said: Said) -> Seen {
         story: operator.acts,
         acts,
         fired: operator.fired,
+        strangers: operator.strangers_met,
         acknowledged,
         applied,
         etcd: ledger.judge(),

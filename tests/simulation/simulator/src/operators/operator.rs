@@ -27,6 +27,7 @@ use super::founding::Watch;
 use super::machine::{Habits, Health, Line, Machine, OwnLine};
 use super::said::Said;
 use super::sources::write_file;
+use super::strangers::{Met, Neighbours};
 use super::triggers::{Fault, Moment, POLL, Trigger};
 use crate::disk::SimDisk;
 use crate::network::{FIRST_CLIENT, Node, SimNetwork, Way, address_of, ways_between};
@@ -66,6 +67,8 @@ pub struct Operator {
     pub(super) fired: BTreeMap<Moment, u64>,
     /// Links that are slow in order to stretch a catch-up.
     pub(super) slow_ways: Vec<Way>,
+    pub(super) neighbours: Option<Neighbours>,
+    pub(super) strangers_met: Met,
     commits: Commits,
     /// Connect strings, of which the first is this ensemble's.
     pub strings: Vec<watch::Sender<Servers>>,
@@ -115,6 +118,8 @@ impl Operator {
                 .then(|| TempDir::new().expect("a temporary directory")),
             fired: BTreeMap::new(),
             slow_ways: Vec::new(),
+            neighbours: None,
+            strangers_met: Met::default(),
             commits: Commits::default(),
             strings: vec![watch::Sender::default()],
             sites: vec![0],
@@ -316,6 +321,7 @@ impl Operator {
         self.restarts.retain(|(_, it)| *it != machine);
         // By the file that it had until now.
         self.judge_dialled();
+        self.reclaim_address(machine);
         let it = &mut self.machines[machine];
         if it.program.is_some() {
             return;
@@ -605,6 +611,7 @@ impl Operator {
             self.expect_a_reason(machine);
         }
         self.make_trouble(now);
+        self.move_neighbours(now);
     }
 
     /// A server that has ended by itself is started again, if it is to run.

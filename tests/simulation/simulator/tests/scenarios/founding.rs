@@ -2,7 +2,7 @@
 
 use quorate_sim::operators::founding::Founding;
 use quorate_sim::operators::triggers::Fault;
-use quorate_sim::operators::{Act, Beginning, Moment, Plan, Seen, run_plan};
+use quorate_sim::operators::{Act, Beginning, Kin, Moment, Plan, Seen, run_plan};
 use quorate_sim::verdict::Verdict;
 
 /// A life that ends after its founding.
@@ -12,6 +12,7 @@ fn plan(seed: u64, beginning: Beginning) -> Plan {
         acts: 0,
         ballast: 0,
         trouble_ms: 0,
+        neighbours: None,
         ..Plan::draw(seed)
     };
     // etcd's clients take most of the time. The beginnings that need them have them anyway.
@@ -70,4 +71,13 @@ fn emptied_members_with_their_original_flags_found_no_second_ensemble() {
     (plan.acts, plan.kinds) = (1, vec![Act::OriginalLines]);
     plan.founding.servers = 3;
     assert_eq!(survive(plan).seen.acts.get(&Act::OriginalLines), Some(&1));
+}
+
+#[test]
+fn strangers_that_answer_for_late_voters_and_call_do_not_keep_a_majority_from_founding() {
+    let mut plan = plan(1, Beginning::Bootstrap);
+    plan.neighbours = Some(Kin::Unrelated);
+    (plan.founding.servers, plan.founding.has_latecomers) = (3, true);
+    let met = survive(plan).seen.strangers;
+    assert!(met.answers > 0 && met.calls > 0, "{met:?}");
 }

@@ -8,6 +8,7 @@ fn live(seed: u64, kinds: &[Act]) -> Verdict<Seen> {
     let mut plan = Plan {
         acts: 2,
         ballast: 0,
+        neighbours: None,
         kinds: kinds.to_vec(),
         ..Plan::draw(seed)
     };
@@ -33,6 +34,7 @@ fn a_copy_of_the_leader_that_restarts_without_data_reports_the_duplicate() {
     // The seed draws its acts from those that existed when it failed.
     plan.kinds.retain(|act| *act <= Act::MemberReplace);
     plan.begin_with(Beginning::Three);
+    plan.neighbours = None;
     let verdict = run_plan(plan);
     assert_eq!(verdict.violations, Vec::<String>::new());
     assert!(verdict.seen.acts.contains_key(&Act::Twin));
@@ -55,6 +57,7 @@ fn survive(seed: u64, act: Act) -> Seen {
         kinds: vec![act],
         ballast: 4,
         trouble_ms: 0,
+        neighbours: None,
         ..Plan::draw(seed)
     };
     plan.habits.snapshot_entries = 1_000_000;
@@ -100,4 +103,23 @@ fn a_restored_copy_at_the_members_addresses_does_not_stop_a_quorum() {
         story.contains("the strangers are Restored")
     };
     assert!((1..20).any(has_met), "no strangers were restored");
+}
+
+#[test]
+fn a_server_that_was_away_while_it_joined_a_single_one_stands_in_for_that_one() {
+    let has_stood_in = |seed: &u64| {
+        let mut plan = Plan {
+            beginning: Beginning::One,
+            acts: 1,
+            kinds: vec![Act::GrowWithoutThird],
+            trouble_ms: 0,
+            neighbours: None,
+            ..Plan::draw(*seed)
+        };
+        plan.habits.has_etcd = false;
+        let verdict = run_plan(plan);
+        assert_eq!(verdict.violations, Vec::<String>::new(), "seed {seed}");
+        !verdict.seen.acts.is_empty()
+    };
+    assert_eq!((1..20).filter(has_stood_in).take(3).count(), 3);
 }
