@@ -213,7 +213,7 @@ impl Roster {
 
     /// Returns true if this directory may vote.
     pub(crate) async fn may_vote(&self) -> bool {
-        !self.is_joining() || self.own_name().await.is_some()
+        !self.is_joining() || self.joined_with().await.is_some()
     }
 
     /// Returns false if a log that ends at `candidate` is known to lack committed entries.
@@ -231,17 +231,25 @@ impl Roster {
         self.lost_up_to.store(0, Ordering::Relaxed);
     }
 
-    /// The entry that names this directory, if the log has one. That ends its joining.
-    async fn own_name(&self) -> Option<Name> {
-        let name = self.at_tail().await.ok()?.named.get(&self.server).copied();
-        let may_vote = voting::may_vote(true, name.map(|own| own.incarnation), self.own);
-        self.is_joining.fetch_and(!may_vote, Ordering::Relaxed);
-        name.filter(|_| may_vote)
+    /// The index of an entry that ends this directory's joining, if the log has one. Usually that entry names it.
+    async fn joined_with(&self) -> Option<u64> {
+        let last = self.log.state().last.map(|last| (last.term, last.index));
+        let names = self.at_tail().await.ok()?;
+        let name = names.named.get(&self.server);
+        let (named, is_voter) = (
+            name.map(|it| it.incarnation),
+            names.voters.contains(&self.server),
+        );
+        let has_joined = voting::may_vote(true, named, self.own)
+            || voting::holds_unnamed_seat(self.joined_at, last, named, is_voter);
+        self.is_joining.fetch_and(!has_joined, Ordering::Relaxed);
+        let index = name.map(|it| it.index).or(last.map(|(_, index)| index));
+        index.filter(|_| has_joined)
     }
 
     /// Returns true if the name would survive a crash. A vote needs no such check, as it is stored after the entries.
     pub(super) async fn is_durably_named(&self) -> bool {
-        let Some(Name { index, .. }) = self.own_name().await else {
+        let Some(index) = self.joined_with().await else {
             return false;
         };
         let is_in_snapshot = self

@@ -64,8 +64,23 @@ pub(crate) fn may_vote(is_joining: bool, named: Option<u64>, own: u64) -> bool {
 /// A single server that grows gives all intended voters their vote at once, so one may be needed before it has the log.
 /// `joined_at` is where that server's log ended when the directory was created. No earlier directory had a vote at that point, so
 /// the directory votes as if it had stored that log. It must also have begun in that term, so that it rejects older leaders.
+///
+/// Only a directory that may bootstrap has `joined_at`: if it is replaced and then returns, it may vote for a seat that the
+/// candidate's log has no name for, as an empty one that may bootstrap can.
 pub(crate) fn may_vote_early(joined_at: Option<(u64, u64)>, candidate: Option<(u64, u64)>) -> bool {
     joined_at.is_some() && candidate >= joined_at
+}
+
+/// Returns true if such a directory has finished joining although its log, which ends at `last`, has no name for its seat.
+///
+/// Its acknowledgements count, so it may have the most recent log, and must be able to stand for election.
+pub(crate) fn holds_unnamed_seat(
+    joined_at: Option<(u64, u64)>,
+    last: Option<(u64, u64)>,
+    named: Option<u64>,
+    is_voter: bool,
+) -> bool {
+    is_voter && named.is_none() && may_vote_early(joined_at, last)
 }
 
 /// How a server without data enters an ensemble that exists.
