@@ -345,7 +345,8 @@ fn writes_of_a_zookeeper_that_ran_without_an_export_are_migrated_or_refused() {
 }
 
 #[test]
-fn an_unreadable_log_of_a_stray_zookeeper_run_neither_stops_the_server_nor_replaces_its_data() {
+fn an_unreadable_log_of_a_later_zookeeper_run_stops_the_server_unless_an_earlier_release_migrated()
+{
     let folder = TempDir::new().expect("a temporary directory");
     let (source, data) = (folder.path().join("source"), folder.path().join("data"));
     let mut server = Server::start(&source, &[]);
@@ -360,11 +361,27 @@ fn an_unreadable_log_of_a_stray_zookeeper_run_neither_stops_the_server_nor_repla
     let mut damaged = fs::read(&log).expect("a file");
     damaged[0] ^= 1;
     fs::write(&log, damaged).expect("a file");
+    let check = said(&quorate(&["check", text(&data)]), 3);
+    for refusal in [check, Server::refused(&data)] {
+        assert_names(&refusal, &[text(&log), "--ignore-zookeeper-data"]);
+    }
+
+    let mark = data.join("taken-over-from-zookeeper");
+    let current = fs::read_to_string(&mark).expect("a marker");
+    let earlier = current.replace("Every start checks for later writes by ZooKeeper.", "");
+    fs::write(&mark, earlier).expect("a marker");
     // Before and after a client has written.
     for (before, new) in [("1", "2"), ("2", "3")] {
         assert_names(&said(&quorate(&["check", text(&data)]), 0), &[text(&log)]);
         let mut server = Server::start(&data, &[]);
         assert_eq!(replace(&mut server, new).as_deref(), Some(before));
+        end(server);
+    }
+
+    fs::write(&mark, current).expect("a marker");
+    for (flags, before) in [(&["--ignore-zookeeper-data"][..], "3"), (&[], "4")] {
+        let mut server = Server::start(&data, flags);
+        assert_eq!(replace(&mut server, "4").as_deref(), Some(before));
         end(server);
     }
 }

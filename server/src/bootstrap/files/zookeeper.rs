@@ -52,7 +52,7 @@ const TO_BEGIN_AGAIN: &str = "to migrate all of ZooKeeper's data: stop this serv
 #[derive(Debug, thiserror::Error)]
 pub enum TakeoverError {
     #[error(
-        "cannot migrate ZooKeeper's data: {0}; only if the data is not needed, start with an empty tree by \
+        "cannot migrate ZooKeeper's data: {0}; only if the data is not needed, start without it by \
          passing --ignore-zookeeper-data (QUORATE_IGNORE_ZOOKEEPER_DATA=true, or \
          quorate.ignoreZookeeperData=true in zoo.cfg)"
     )]
@@ -169,10 +169,10 @@ pub(crate) enum Resumed {
         since: Zxid,
         newest: Zxid,
     },
-    /// Clients have written to both.
+    /// Clients have written to both, or ZooKeeper's log cannot be read.
     Conflict(TakeoverError),
     /// This server has continued since then, which earlier releases did after a warning. An upgrade must not stop it.
-    /// A log that cannot be read is only a warning too.
+    /// For the data of those releases, a log that cannot be read is only a warning too.
     Abandoned(String),
 }
 
@@ -188,9 +188,11 @@ impl Resumed {
         let since = origin.map_or(taken_upto, |it| {
             taken_upto.max(Zxid(it.last.1.cast_signed()))
         });
+        let is_checked = read_mark(&folders.data)?.is_none_or(|it| it.is_checked);
         let written_ms = match last_write_ms(&folders, since) {
             Ok(Some(written_ms)) => written_ms,
             Ok(None) => return Ok(None),
+            Err(error) if is_checked => return Ok(Some(Self::Conflict(error.into()))),
             Err(error) => {
                 return Ok(Some(Self::Abandoned(format!(
                     "ZooKeeper has run since the migration ended at {since}, and its transaction log cannot be read ({error}), so \
@@ -204,7 +206,7 @@ impl Resumed {
         };
         // Times decide only for data that an earlier release has migrated. Those in the logs may come from two machines'
         // clocks, and a copy changes those of the files, so both must agree.
-        let is_abandoned = read_mark(&folders.data)?.is_some_and(|it| !it.is_checked)
+        let is_abandoned = !is_checked
             && legacy.was_used_after(written_ms)
             && last_modified(&folders.logs, is_file_of_log)
                 > last_modified(&folders.logs.join(SUBFOLDER), |name| {
