@@ -396,6 +396,7 @@ impl Founder<'_> {
                 files::continue_state(state, zxid, &members)
             }
         };
+        self.stored.continued.was_single = self.voters().len() == 1;
         if self.terms.alone.is_none() {
             self.add_first_commands(&mut state, &founders);
         }
@@ -545,6 +546,7 @@ impl Founder<'_> {
             return Ok(None);
         };
         let (applicant, cluster) = (self.terms.applicant, member.ensemble);
+        let has_permit = (self.terms.refusal)().is_none();
         let members = || {
             round
                 .responses
@@ -607,11 +609,15 @@ impl Founder<'_> {
         let origin = member.origin;
         self.warn_of_uncommitted(origin);
         let report = round.responses[&via].report.as_ref();
+        let mut continued = report.map(|it| it.continued).unwrap_or_default();
+        continued.was_single |= joined_at.is_some();
+        // A later directory may take the seat while this one is away, so this one needs what that one would need.
+        let joined_at = joined_at.filter(|_| has_permit);
         Ok(Some(Outcome::Join {
             identity,
             is_listed,
             origin,
-            continued: report.map(|it| it.continued).unwrap_or_default(),
+            continued,
             joined_at,
         }))
     }

@@ -41,6 +41,7 @@ use crate::bootstrap::contact::rollback::Rollback;
 use crate::bootstrap::contact::usage::Usage;
 use crate::config::Settings;
 use crate::consensus_layer::background::Tasks;
+use crate::consensus_layer::leadership::Leadership;
 use crate::consensus_layer::quorum_contact::QuorumContact;
 use crate::consensus_layer::raft::Raft;
 use crate::consensus_layer::start::Resources;
@@ -134,6 +135,13 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
+    /// Returns true if this server has just been in contact with its leader, and that leader recently with a quorum.
+    pub(crate) fn has_quorum(&self) -> bool {
+        let (view, now) = (self.raft.view(), Instant::now());
+        self.contact.leadership(&view, now) != Leadership::Unknown
+            && self.contact.is_kept(&view, now)
+    }
+
     /// Starts the tasks that follow and reconcile the membership.
     pub(crate) fn start(
         (raft, contact): (&Raft, &Arc<QuorumContact>),

@@ -78,6 +78,10 @@ pub(crate) struct Continued {
     /// 0.3.0 neither writes nor reads it.
     #[serde(default)]
     pub(crate) copies: u8,
+    /// The present ensemble is known to have had a single voter, so all its other seats were added later. Release 0.3.0
+    /// neither writes nor reads it.
+    #[serde(default)]
+    pub(crate) was_single: bool,
 }
 
 /// Stands for the ensemble of Apache ZooKeeper that data were taken over from: those have no id.
@@ -123,6 +127,7 @@ impl Continued {
             since,
             forks: 0,
             copies: (self.copies << 1) & 0b1111,
+            was_single: false,
         }
     }
 
@@ -537,7 +542,7 @@ fn encode(identity: Identity) -> [u8; LENGTH] {
 }
 
 /// Follows the identity if there are older ensembles: `ensembles 4 * u64 | since i64 | forks u8 | copies u8 |
-/// zeros | checksum u32`. The first release ignores it.
+/// was_single u8 | zeros | checksum u32`. The first release ignores it.
 fn encode_continued(continued: &Continued) -> [u8; LENGTH] {
     let mut bytes = [0; LENGTH];
     for (place, ensemble) in bytes.chunks_exact_mut(8).zip(continued.ensembles) {
@@ -546,6 +551,7 @@ fn encode_continued(continued: &Continued) -> [u8; LENGTH] {
     bytes[32..40].copy_from_slice(&continued.since.to_le_bytes());
     bytes[40] = continued.forks;
     bytes[41] = continued.copies;
+    bytes[42] = continued.was_single.into();
     let checksum = crc32c::crc32c(&bytes[..LENGTH - 4]);
     bytes[LENGTH - 4..].copy_from_slice(&checksum.to_le_bytes());
     bytes
@@ -596,6 +602,7 @@ fn read_continued(file: &dyn DiskFile, path: &Path) -> Result<Continued, Storage
         since: u64_at(&bytes, 32).cast_signed(),
         forks: bytes[40],
         copies: bytes[41],
+        was_single: bytes[42] != 0,
     })
 }
 

@@ -748,12 +748,13 @@ def server_that_was_migrated_and_then_grew_is_survived_by_one_that_starts_late(l
     lab.serve([second, late])
 
 
-def growth_misses_a_joining_server(
-    lab: Lab, suspend: Callable[[Server], None], resume: Callable[[Server], None]
-) -> None:
+def growth_misses_a_joining_server(lab: Lab, suspend: Callable[[Server], None], has_marker: bool) -> list[ZooServer]:
+    """Returns the three servers, of which only the second still runs."""
     first, second, blank = servers = lab.ensemble(ZooServer, 3, STRICT)
     source(lab, ZooServer, 1, CURRENT).copy_to(lab, [first])
     first.listed = [first]
+    if has_marker:
+        run(CURRENT, "bootstrap", blank.target())
     start([first, blank])
     lab.until(f"{blank} waits for the log", lambda: blank.has("identity") and not blank.has("founding"))
     suspend(blank)
@@ -762,20 +763,33 @@ def growth_misses_a_joining_server(
     start([first, second])
     lab.converge([first, second])
     first.kill()
-    resume(blank)
-    lab.converge([second, blank])
+    return servers
 
 
 @scenario
 @also_with_tls()
 def grown_ensemble_survives_its_first_server_with_a_blank_one_that_was_paused(lab: Lab) -> None:
-    growth_misses_a_joining_server(lab, Server.pause, Server.resume)
+    _, second, blank = growth_misses_a_joining_server(lab, Server.pause, has_marker=True)
+    blank.resume()
+    lab.converge([second, blank])
 
 
 @scenario
 @also_with_tls()
 def grown_ensemble_survives_its_first_server_with_a_blank_one_that_restarts(lab: Lab) -> None:
-    growth_misses_a_joining_server(lab, Server.kill, Server.start)
+    _, second, blank = growth_misses_a_joining_server(lab, Server.kill, has_marker=True)
+    blank.start()
+    lab.converge([second, blank])
+
+
+@scenario
+def blank_server_that_may_not_bootstrap_elects_nobody_after_a_growth(lab: Lab) -> None:
+    """Another directory may have taken its seat meanwhile, and have acknowledged writes that the second server lacks."""
+    first, second, blank = servers = growth_misses_a_joining_server(lab, Server.kill, has_marker=False)
+    blank.start()
+    require(not lab.within(TEMPTATION_S, lambda: second.put("early")), f"{blank} has voted")
+    first.start()
+    lab.converge(servers)
 
 
 @scenario

@@ -75,6 +75,7 @@ impl Report {
             origin,
             ancestors: ancestors.collect(),
             addresses: self.addresses.clone(),
+            has_quorum: self.has_quorum,
             ..Party::default()
         }
     }
@@ -92,9 +93,7 @@ impl Response {
         party.ancestors = claims
             .map(|id| claim(id).unwrap_or((*id, Descent::Copy)))
             .collect();
-        let lines = status.lines.as_deref().and_then(ServerLines::parse);
-        party.servers = lines.unwrap_or_default().servers().collect();
-        party.servers.extend(&status.voters);
+        party.voters.extend(&status.voters);
         let data = status.history.unwrap_or_default();
         let zookeeper = status
             .zookeeper

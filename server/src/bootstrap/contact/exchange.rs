@@ -89,6 +89,8 @@ pub(crate) struct Report {
     pub(crate) applied: Option<u64>,
     /// The term and index of its last entry, if it leads as the only voter.
     pub(crate) sole_voter_at: Option<(u64, u64)>,
+    /// See [`Party::has_quorum`].
+    pub(crate) has_quorum: bool,
     /// That of its data directory. Release 0.3.0 sends neither this nor `addresses`.
     pub(crate) incarnation: Option<u64>,
     pub(crate) addresses: Addresses,
@@ -323,10 +325,11 @@ impl Exchange {
                 file = accepted.filter(|_| wanted.is_some() && ensemble == wanted);
             }
             (Phase::Member { seat, .. }, Some(cluster)) => {
-                *seat = cluster.seat_of(asked.server).await;
+                *seat = cluster.seat_of(asked.server, report.continued).await;
                 let is_voter = seat.is_some_and(|seat| seat.is_voter);
                 report.applied = cluster.raft.applied_index().filter(|_| is_voter);
                 report.sole_voter_at = cluster.sole_voter_at();
+                report.has_quorum = cluster.has_quorum();
                 if wanted == Some(cluster.id) && is_voter {
                     file = cluster.snapshot_for_voter();
                 }
@@ -387,7 +390,7 @@ impl Cluster {
     }
 
     /// `None` if this server's log cannot tell.
-    async fn seat_of(&self, server: u64) -> Option<Seat> {
+    async fn seat_of(&self, server: u64, continued: Continued) -> Option<Seat> {
         // A joining server's log may be any prefix of the real one.
         if self.roster.is_joining() {
             return None;
@@ -397,7 +400,7 @@ impl Cluster {
             is_voter: expectation.is_voter,
             holder: expectation.incarnation(),
             was_used: self.raft.logs().acknowledged(server).is_some(),
-            may_be_added: self.raft.view().set_at().is_some_and(|it| it.index > 0),
+            is_added: continued.was_single,
         })
     }
 }
@@ -409,16 +412,16 @@ pub(crate) async fn ask(
     asked: StatusAsked,
 ) -> Result<Response, PeerError> {
     let extended = async || Ok(send(peers, server, asked, &Request::default()).await?.0);
-    let status = match extended().await {
-        Err(PeerError::Lost { .. }) => ask_status(peers, server, asked).await?,
+    match extended().await {
+        Err(PeerError::Lost { .. }) => {}
         response => return response,
-    };
+    }
     // Without a report there are no addresses, so a copy would look like a replacement. One lost response must not cause
     // that: only a server that drops the extended request again counts as an earlier release.
     let report = None;
-    match extended().await {
-        Err(PeerError::Lost { .. }) => Ok(Response { status, report }),
-        response => response,
+    match tokio::join!(extended(), ask_status(peers, server, asked)) {
+        (Err(PeerError::Lost { .. }), status) => status.map(|status| Response { status, report }),
+        (response, _) => response,
     }
 }
 

@@ -217,7 +217,7 @@ impl Applicant<'_> {
             origin: own.source.map(|it| it.origin),
             committed: own.source.unwrap_or_default().committed.0,
             addresses: addresses(self.lines, &Membership::default(), self.server),
-            servers: self.lines.servers().collect(),
+            voters: self.lines.voters(),
             ..Party::with_ids(self.cluster, self.server)
         };
         party.history.zookeeper_zxid = self.zookeeper_source().map(|it| it.last_zxid);

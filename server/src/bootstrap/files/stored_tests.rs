@@ -98,3 +98,15 @@ fn an_identity_with_a_copied_ancestor_opens() {
     let (restored, original) = (0xdbeb_df56_b714_914d, 0x8ff1_b775_489f_d0e2);
     assert!(is_copied.eq([(restored, false), (original, true)]));
 }
+
+/// `identity-single` is from a standalone server.
+#[test]
+fn an_identity_records_whether_its_ensemble_has_had_a_single_voter() {
+    let single: &[u8] = include_bytes!("samples/identity-single");
+    for (sample, was_single) in [(single, true), (IDENTITY, false)] {
+        let data = TempDir::new().unwrap();
+        fs::write(data.path().join("identity"), sample).unwrap();
+        let dir = DataDir::open(data.path(), data.path()).unwrap();
+        assert_eq!(dir.continued().was_single, was_single);
+    }
+}

@@ -99,9 +99,9 @@ pub(crate) struct Seat {
     pub(crate) holder: Option<u64>,
     /// A directory at this seat has acknowledged entries.
     pub(crate) was_used: bool,
-    /// The membership has changed since the founding.
+    /// The ensemble has had a single voter. Unless this seat has a holder, it was added after that.
     #[serde(default)]
-    pub(crate) may_be_added: bool,
+    pub(crate) is_added: bool,
 }
 
 /// A peer that has responded. Servers that take no part, because of their release or their `server.N` lines, are left out.

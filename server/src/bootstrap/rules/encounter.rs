@@ -61,8 +61,10 @@ pub(crate) struct Party {
     pub(crate) committed: Position,
     pub(crate) ancestors: Vec<(u64, Descent)>,
     pub(crate) addresses: Addresses,
-    /// The ids in its `server.N` lines and among its voters.
-    pub(crate) servers: BTreeSet<u64>,
+    /// Those of its `server.N` lines while it is undecided.
+    pub(crate) voters: BTreeSet<u64>,
+    /// It is in contact with a leader that a quorum follows.
+    pub(crate) has_quorum: bool,
     /// Its ensemble has recently connected to the server which it meets.
     pub(crate) has_called: bool,
     pub(crate) history: History,
@@ -123,7 +125,7 @@ fn judge_call_to_undecided(own: &Party, other: &Party) -> Verdict {
         _ if other.ensemble == 0 => Verdict::Peer,
         Some(origin) if origin.kind.is_by_command() => Verdict::Replaced,
         // A single server that repeats its migration is recognized by its origin before it serves, and then rejoins.
-        Some(_) if own.servers.len() <= 1 => Verdict::Stranger,
+        Some(_) if own.voters.len() <= 1 => Verdict::Stranger,
         _ => Verdict::Wait,
     }
 }
@@ -131,12 +133,14 @@ fn judge_call_to_undecided(own: &Party, other: &Party) -> Verdict {
 /// `other` has responded at the address of `server`.
 fn judge_response_to_undecided(own: &Party, other: &Party, server: u64) -> Verdict {
     if !own.shares_ensemble_with(other) && !own.shares_place_with(other) {
-        // An ensemble calls all of its members, so a silent one has this server's id at another address. One that lacks the id
-        // may know its own servers by other names, and be about to add this one.
-        match (other.has_called, other.servers.contains(&own.server)) {
-            (true, _) => Verdict::Alias,
-            (false, true) => Verdict::Stranger,
-            (false, false) => Verdict::Wait,
+        // Its addresses may be other names for ours, and its calls may fail to arrive, so silence proves nothing. But a quorum
+        // of the same ids overlaps every majority here, and so has a running server whose id is undecided here.
+        if other.has_called {
+            Verdict::Alias
+        } else if other.has_quorum && other.voters == own.voters {
+            Verdict::Stranger
+        } else {
+            Verdict::Wait
         }
     } else if server == own.server && other.server == own.server {
         Verdict::Twin

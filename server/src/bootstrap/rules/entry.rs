@@ -2,7 +2,7 @@
 //!
 //! The cases keep these invariants:
 //!
-//! - A server founds nothing while any member responds.
+//! - A server founds nothing while any member responds that is not a [stranger](super::encounter::Verdict::Stranger).
 //! - It gives up its source only for an ensemble that has everything that the source has committed.
 //! - It votes without being admitted only in a seat that no other directory has held.
 
@@ -69,7 +69,7 @@ impl Vacancy {
                 is_voter: true,
                 holder: seats().find_map(|it| it.holder),
                 was_used: false,
-                may_be_added: seats().all(|it| it.may_be_added),
+                is_added: seats().any(|it| it.is_added),
             })
         }
     }
@@ -134,7 +134,7 @@ impl Existing {
             return false;
         };
         // A voter that was added after the founding cannot have the source.
-        let origin = self.origin.filter(|_| !seat.may_be_added);
+        let origin = self.origin.filter(|_| !seat.is_added);
         own.may_take(seat.holder, origin.map_or(Kind::Empty, |it| it.kind))
     }
 }

@@ -85,7 +85,7 @@ fn observe_with_callers(
     round
 }
 
-/// Server 3 of an ensemble with these ids, and none of this server's addresses.
+/// Server 3 of a serving ensemble with these voters, and none of this server's addresses.
 fn elsewhere(ids: &[u64]) -> Response {
     let mut response = plain(3, Standing::Settled);
     let mut report = Report::default();
@@ -93,7 +93,7 @@ fn elsewhere(ids: &[u64]) -> Response {
         origin: None,
         seat: None,
     };
-    report.addresses = [9].into();
+    (report.addresses, report.has_quorum) = ([9].into(), true);
     response.report = Some(report);
     (response.status.cluster, response.status.lines) = (0xf, None);
     response.status.voters = ids.to_vec();
@@ -101,7 +101,7 @@ fn elsewhere(ids: &[u64]) -> Response {
 }
 
 #[test]
-fn a_stranger_at_a_listed_address_is_absent_unless_it_calls_or_may_add_this_server() {
+fn a_stranger_at_a_listed_address_is_absent_only_if_it_is_silent_and_has_a_quorum_of_our_ids() {
     with_applicant(&THREE, |applicant| {
         let mut survey = Survey::default();
         let mut observe = |responses: &[Response], callers: &[Party]| {
@@ -115,6 +115,17 @@ fn a_stranger_at_a_listed_address_is_absent_unless_it_calls_or_may_add_this_serv
 
         let round = observe(&[elsewhere(&[3])], &[]);
         assert!(round.peers.is_empty() && round.hold.is_some());
+
+        // It restarts with all three lines, and its calls begin late or never arrive.
+        let mut loading = elsewhere(&[1, 2, 3]);
+        (loading.status.standing, loading.status.history) = (Standing::Unsettled, None);
+        let mut cut_off = elsewhere(&[1, 2, 3]);
+        cut_off.report.as_mut().unwrap().has_quorum = false;
+        loading.report.clone_from(&cut_off.report);
+        loading.report.as_mut().unwrap().phase = Phase::Starting;
+        assert!(observe(&[loading], &[]).hold.is_some());
+        assert!(observe(&[cut_off], &[]).hold.is_some());
+        assert!(observe(&[], &[]).hold.is_some());
 
         // The real server 3 has data, and restarts.
         observe(&[plain(3, Standing::Settled)], &[]);

@@ -279,7 +279,7 @@ fn a_voter_that_growth_has_added_takes_its_seat_whatever_the_ensemble_began_with
     let [(peer, Peer::Member(mut grown))] = member(migrated, false, None) else {
         unreachable!()
     };
-    grown.seat.as_mut().unwrap().may_be_added = true;
+    grown.seat.as_mut().unwrap().is_added = true;
     let step = |own: &Undecided| decide(own, &[(peer, Peer::Member(grown))]);
     let joining = |ensemble| Undecided {
         joining: Some(ensemble),

@@ -224,12 +224,15 @@ fn every_encounter_of_an_undecided_server_keeps_the_invariants() {
         it.history.zookeeper_zxid = (source == Some(migration(6))).then_some(6);
     });
     vary(&mut owns, &[1, 3], |it, last| {
-        it.servers = (1..=last).collect()
+        it.voters = (1..=last).collect()
     });
     let mut others = others();
-    vary(&mut others, &FLAG, |it, value| it.has_called = value);
+    let signs = [(false, false), (false, true), (true, true)];
+    vary(&mut others, &signs, |it, value| {
+        (it.has_called, it.has_quorum) = value;
+    });
     vary(&mut others, &[1, 2], |it, first| {
-        it.servers = (first..=3).collect()
+        it.voters = (first..=3).collect()
     });
     vary(&mut others, &[None, Some(5), Some(7)], |it, last| {
         it.history.last_zxid = last
@@ -242,9 +245,10 @@ fn every_encounter_of_an_undecided_server_keeps_the_invariants() {
             let is_ours = own.ensemble == OURS && other.ensemble == OURS;
             let is_elsewhere = !is_ours && other.addresses.contains(&9);
             let is_commanded = own.origin == Some(origin(Kind::Backup));
-            let is_single_migration = own.origin.is_some() && own.servers.len() == 1;
+            let is_single_migration = own.origin.is_some() && own.voters.len() == 1;
             let must_wait = other.ensemble != 0 && !is_commanded && !is_single_migration;
-            let is_absent = is_elsewhere && !other.has_called && other.servers.contains(&1);
+            let runs_without_us = other.has_quorum && other.voters == own.voters;
+            let is_absent = is_elsewhere && !other.has_called && runs_without_us;
             let is_twin = !is_elsewhere && other.server == 1 && contact == Contact::AnswersFor(1);
             // Either the source continues from its exported data, or it has a migration that no client has used.
             let is_superseded = own.origin == Some(migration(6))
@@ -256,7 +260,7 @@ fn every_encounter_of_an_undecided_server_keeps_the_invariants() {
                     !is_call || must_wait == (verdict == Wait),
                 ),
                 (
-                    "a silent stranger is absent",
+                    "only a silent quorum of the same ids is absent",
                     is_call || is_absent == (verdict == Stranger),
                 ),
                 (
