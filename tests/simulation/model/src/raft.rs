@@ -51,6 +51,8 @@ pub(crate) struct Directory {
     pub(crate) is_lost: bool,
     pub(crate) term: usize,
     pub(crate) log: Option<Log>,
+    /// The log of the only voter, when the directory began to join it. Cleared once it has joined.
+    pub(crate) joined_at: Option<Log>,
 }
 
 /// The leader of one term. The record outlives the leadership, as the leader's messages can.
@@ -111,6 +113,7 @@ pub(crate) enum Action {
     },
     /// An empty directory gets its identity.
     Enter {
+        leader: usize,
         directory: usize,
     },
     RequestChange,
@@ -247,6 +250,10 @@ impl State {
     }
 }
 
+fn position(log: Log) -> (u64, u64) {
+    (log.term as u64, log.len() as u64)
+}
+
 impl Leader {
     pub(crate) fn is_idle(&self) -> bool {
         self.committed == Some(self.log)
@@ -303,6 +310,40 @@ impl Ensemble {
         })
     }
 
+    /// Returns true if a joining directory votes for a candidate with `log`, before its own log names it.
+    fn may_vote_early(&self, directory: &Directory, log: Log) -> bool {
+        let joined_at = directory.joined_at.map(position);
+        voting::may_vote_early(joined_at, Some(position(log)))
+            || joined_at.is_some() && self.reverts(Revert::EarlyVoteForAnyLog)
+    }
+
+    /// Follows `Roster::joined_with`.
+    fn has_joined(&self, directory: &Directory, log: Log) -> bool {
+        let (named, is_voter) = (log.name(directory.server), log.votes(directory.server));
+        let (joined_at, last) = (directory.joined_at.map(position), Some(position(log)));
+        voting::may_vote(true, named, directory.incarnation)
+            || voting::holds_unnamed_seat(joined_at, last, named, is_voter)
+                && !self.reverts(Revert::EarlyVoterNeverStands)
+    }
+
+    /// Follows `Founder::join` and `Data::open`.
+    fn enter(&self, state: &mut State, leader: usize, directory: usize) {
+        let leader = state.leaders[leader];
+        let (log, own) = (leader.log, state.directories[leader.directory].server);
+        let is_in_force = leader
+            .committed
+            .is_some_and(|it| it.len() >= log.members_at);
+        let is_sole_voter = (1..IDS).all(|id| log.votes(id) == (id == own));
+        let directory = &mut state.directories[directory];
+        directory.phase = Phase::Joining;
+        if is_in_force && is_sole_voter && !self.reverts(Revert::NoEarlyVote) {
+            directory.joined_at = Some(log);
+            if !self.reverts(Revert::EarlyVoterKeepsTerm) {
+                directory.term = leader.term;
+            }
+        }
+    }
+
     /// Follows `Roster::check_host`, with an ineligible directory as a newcomer. `log` is a prefix of the leader's.
     pub(crate) fn credit(&self, leader: &Leader, log: Log, directory: &Directory) -> Credit {
         if self.reverts(Revert::CountById) {
@@ -318,6 +359,7 @@ impl Ensemble {
         match expectation.credit(directory.incarnation) {
             Credit::CountsIfEligible if self.reverts(Revert::NoEligibilityProof) => Credit::Counts,
             Credit::CountsIfEligible if self.may_vote(directory, directory.log) => Credit::Counts,
+            Credit::CountsIfEligible if directory.joined_at.is_some() => Credit::Counts,
             Credit::CountsIfEligible => Credit::Newcomer,
             credit => credit,
         }
@@ -354,9 +396,11 @@ impl Ensemble {
             .log
             .filter(|stored| stored.contains(log))
             .or(Some(log));
-        let named = directory.log.and_then(|log| log.name(directory.server));
-        if voting::may_vote(true, named, directory.incarnation) {
-            directory.phase = Phase::Established;
+        if directory
+            .log
+            .is_some_and(|log| self.has_joined(directory, log))
+        {
+            (directory.phase, directory.joined_at) = (Phase::Established, None);
         }
     }
 
@@ -410,7 +454,7 @@ impl Ensemble {
                 && voter.term < term
                 && log.votes(voter.server)
                 && (is_expected || self.reverts(Revert::CountById))
-                && self.may_vote(voter, voter.log)
+                && (self.may_vote(voter, voter.log) || self.may_vote_early(voter, log))
                 && voter.log.is_none_or(|theirs| log.is_as_recent_as(theirs))
         })
     }
@@ -421,13 +465,7 @@ impl Ensemble {
         let previous = log.prefix(log.members_at.max(2) - 1);
         let is_voter =
             log.votes(candidate.server) || (!is_committed && previous.votes(candidate.server));
-        let is_joining = candidate.phase != Phase::Established;
-        is_voter
-            && voting::may_vote(
-                is_joining,
-                log.name(candidate.server),
-                candidate.incarnation,
-            )
+        is_voter && (candidate.phase == Phase::Established || self.has_joined(candidate, log))
     }
 
     fn elections(&self, state: &State, candidate: usize, actions: &mut Vec<Action>) {
@@ -514,7 +552,7 @@ impl Ensemble {
         }
     }
 
-    /// Follows `judge_settled` in `formation/verdict.rs`, with the leader as the up-to-date member.
+    /// Follows `Founder::join`, with the leader as the up-to-date member.
     pub(crate) fn entry(leader: &Leader, directory: &Directory) -> Option<voting::Entry> {
         let log = leader.committed?;
         Some(voting::entry(
@@ -593,13 +631,15 @@ impl Ensemble {
                     is_lost: false,
                     term: 0,
                     log: None,
+                    joined_at: None,
                 };
                 if !self.bounds.lost_disks_return {
                     (old.phase, old.term, old.log) = (Phase::Empty, 0, None);
+                    old.joined_at = None;
                 }
                 state.directories.push(new);
             }
-            Action::Enter { directory } => state.directories[directory].phase = Phase::Joining,
+            Action::Enter { leader, directory } => self.enter(state, leader, directory),
             Action::RequestChange => state.target += 1,
         }
         for at in 0..state.leaders.len() {
@@ -635,6 +675,7 @@ impl Model for Ensemble {
                 is_lost: false,
                 term: 0,
                 log: is_founder.then_some(log),
+                joined_at: None,
             }
         };
         let mut state = State {
@@ -658,6 +699,9 @@ impl Model for Ensemble {
         if self.bounds.starts_named {
             while self.fair_round(&mut state).is_continue() {}
         }
+        for directory in state.select(|it| it.phase == Phase::Joining).iter() {
+            self.enter(&mut state, 0, directory);
+        }
         vec![state]
     }
 
@@ -680,13 +724,10 @@ impl Model for Ensemble {
             {
                 actions.push(Action::LoseDisk { directory });
             }
-            if own.phase == Phase::Empty
-                && state
-                    .leaders
-                    .iter()
-                    .any(|it| is_active(it) && Self::lets_enter(it, own))
-            {
-                actions.push(Action::Enter { directory });
+            for (leader, it) in state.leaders.iter().enumerate() {
+                if own.phase == Phase::Empty && is_active(it) && Self::lets_enter(it, own) {
+                    actions.push(Action::Enter { leader, directory });
+                }
             }
             // Of the prefixes that let a replaying directory vote, the shortest grants every vote that a longer one does.
             if own.phase == Phase::Joining && !self.may_vote(own, own.log) {
@@ -789,7 +830,7 @@ impl Explained for Ensemble {
             }
             Action::Restart { leader: at } => format!("{} restarts", leader(at)),
             Action::LoseDisk { directory } => format!("{} is lost", state.label(directory)),
-            Action::Enter { directory } => format!("{} starts to join", state.label(directory)),
+            Action::Enter { directory, .. } => format!("{} starts to join", state.label(directory)),
             Action::RequestChange => format!(
                 "the operator requests {}",
                 self.bounds.targets[state.target + 1]

@@ -1,6 +1,6 @@
 //! Drives the real reconciler: with every observation that a leader can make, and fairly until it converges.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
@@ -235,7 +235,13 @@ impl Ensemble {
         for directory in live.iter() {
             let own = &state.directories[directory];
             if own.phase == Phase::Empty && Self::lets_enter(&leader, own) {
-                self.apply(state, Action::Enter { directory });
+                self.apply(
+                    state,
+                    Action::Enter {
+                        leader: at,
+                        directory,
+                    },
+                );
             }
         }
         let followers = self.followers(state, &leader, live);
@@ -349,7 +355,8 @@ impl Ensemble {
     }
 }
 
-/// The log after the step, if the step appends an entry. As in openraft, other voters need a joint configuration first.
+/// The log after the step, if the step appends an entry. As in openraft, other voters need a joint configuration first, unless
+/// every old quorum intersects every new one.
 fn execute(log: Log, step: Step<()>) -> Option<Log> {
     let entry = match step {
         Step::Done | Step::Wait(_) | Step::HandOver => return None,
@@ -366,7 +373,7 @@ fn execute(log: Log, step: Step<()>) -> Option<Log> {
             Entry::Members(next)
         }
         Step::Change(_, mut next) => {
-            if next.voters != log.members.voters {
+            if have_disjoint_majorities(&log.members.voters[0], &next.voters[0]) {
                 next.voters.insert(0, log.members.voters[0].clone());
             }
             Entry::Members(next)
@@ -374,6 +381,12 @@ fn execute(log: Log, step: Step<()>) -> Option<Log> {
     };
     // The leader has committed an entry of its own term.
     Some(log.append(log.term, entry))
+}
+
+fn have_disjoint_majorities(old: &BTreeSet<u64>, new: &BTreeSet<u64>) -> bool {
+    let [old, new] = [old, new].map(|it| it.iter().map(|id| *id as usize).collect::<Set>());
+    let mut sides = old.subsets();
+    sides.any(|side| 2 * side.len() > old.len() && 2 * new.minus(side).len() > new.len())
 }
 
 /// Returns true if the surviving directories are a quorum of the committed membership, and of each later one that a
@@ -401,6 +414,7 @@ fn without_history(state: &State) -> State {
     state.leaders.drain(..state.leaders.len() - 1);
     for directory in state.directories.iter_mut().filter(|it| it.is_lost) {
         (directory.phase, directory.term, directory.log) = (Phase::Empty, 0, None);
+        directory.joined_at = None;
     }
     state
 }

@@ -177,6 +177,14 @@ fn membership() -> Vec<Scenario> {
     let replace = || members(&[THREE]).losing(1, &[2]).terms(2);
     let grow = || members(&[THREE, FIVE]).losing(1, &[2]).prompt(&[1, 4, 5]);
     let shrink = || members(&[THREE, &[2]]).losing(1, &[3]).terms(2).unnamed();
+    let single = || members(&[&[1], THREE]).losing(1, THREE).for_good().terms(2);
+    let regrow = || {
+        members(&[THREE, &[2], &[2, 3]])
+            .losing(1, &[3])
+            .for_good()
+            .terms(2)
+            .unnamed()
+    };
     let observer = || members(&[THREE, &[1, 2]]).then_observers(&[1, 2], &[3]);
     let explicit = ownership::Bounds {
         is_bootstrap_explicit: true,
@@ -196,6 +204,8 @@ fn membership() -> Vec<Scenario> {
         replace().called("small/replace"),
         grow().called("small/grow"),
         observer().called("small/observer"),
+        single().called("large/grow-from-one"),
+        regrow().called("large/regrow-unnamed"),
         members(&[THREE]).losing(2, THREE).called("small/two-disks"),
         members(&[THREE, &[1, 2], THREE])
             .losing(1, &[3])
@@ -262,6 +272,27 @@ fn membership() -> Vec<Scenario> {
         shrink()
             .called("revert/no-eligibility-proof")
             .reverting(&[Revert::NoEligibilityProof])
+            .breaks(Durability),
+        members(&[&[1], THREE])
+            .losing(1, &[3])
+            .terms(2)
+            .called("limit/early-voter-returns")
+            .breaks(LeaderCompleteness),
+        single()
+            .called("revert/no-early-vote")
+            .reverting(&[Revert::NoEarlyVote])
+            .breaks(Convergence),
+        single()
+            .called("revert/early-voter-never-stands")
+            .reverting(&[Revert::EarlyVoterNeverStands])
+            .breaks(Convergence),
+        shrink()
+            .called("revert/early-vote-for-any-log")
+            .reverting(&[Revert::EarlyVoteForAnyLog])
+            .breaks(LeaderCompleteness),
+        shrink()
+            .called("revert/early-voter-keeps-term")
+            .reverting(&[Revert::EarlyVoterKeepsTerm])
             .breaks(Durability),
         observer()
             .called("revert/desired-keeps-stage")

@@ -67,6 +67,14 @@ pub(crate) enum Revert {
     AppliedNamesOnly,
     /// A leader counts the directory at an unnamed voter's address without asking whether it may vote.
     NoEligibilityProof,
+    /// A directory that has joined a single voter votes only once its own log names it.
+    NoEarlyVote,
+    /// Such a directory votes for a candidate that lacks that voter's log.
+    EarlyVoteForAnyLog,
+    /// Such a directory begins in term 0.
+    EarlyVoterKeepsTerm,
+    /// Such a directory does not stand for election until its own log names it.
+    EarlyVoterNeverStands,
     /// Desired seats keep the `Joining` or `Leaving` stage of the actual ones.
     DesiredKeepsStage,
     /// A server that went standalone by its configuration fences the old ensemble.
@@ -99,6 +107,10 @@ pub(crate) enum Revert {
     JoinerForgets,
     /// Two undecided servers resume a provisional ensemble that they share.
     UndecidedPeersResume,
+    /// An empty server takes no seat in an ensemble that began with a source, even if growth has added that seat.
+    AddedSeatNeedsSource,
+    /// After any membership change, every seat counts as one that growth has added.
+    AnyChangeAddsSeats,
     /// A source does not report what it has committed, so only its cluster ID can conflict.
     OnlySourceIds,
     /// A server takes its peers' sources to be at the position of its own.

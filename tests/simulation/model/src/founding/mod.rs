@@ -34,6 +34,8 @@ pub(crate) enum Seed {
     Elected(u8),
     /// An ensemble of this server alone, which must be server 1.
     SoleVoter,
+    /// Such an ensemble that was migrated from this source.
+    Migrated(Source),
 }
 
 /// How an operator adds servers to a sole voter.
@@ -205,7 +207,7 @@ impl Founding {
     /// The source that `server` starts with.
     fn source(&self, server: usize) -> Option<Source> {
         match self.bounds.seeds.get(server.checked_sub(1)?)? {
-            Seed::Source(source) => Some(*source),
+            Seed::Source(source) | Seed::Migrated(source) => Some(*source),
             _ => None,
         }
     }
@@ -240,6 +242,11 @@ impl Founding {
             }
             Seed::SoleVoter => {
                 Phase::Starting(Voter::of(self.earlier_log(1, Set::default().with(server))))
+            }
+            Seed::Migrated(_) => {
+                let mut record = self.earlier_log(1, Set::default().with(server)).record;
+                (record.origin, record.founders[server]) = (server as u8, 1);
+                Phase::Starting(Voter::of(self.first_log(record)))
             }
         }
     }

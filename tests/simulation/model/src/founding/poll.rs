@@ -162,7 +162,12 @@ impl Founding {
             is_voter: log.voters.has(requester),
             holder: named(&log.names, requester),
             was_used: usize::from(ensemble.leader) == peer && ensemble.acknowledged[requester] > 0,
-            may_be_added: false,
+            is_added: match self.reverts(Revert::AnyChangeAddsSeats) {
+                true => log.membership > 0,
+                false => {
+                    log.record.voters.len() == 1 && !self.reverts(Revert::AddedSeatNeedsSource)
+                }
+            },
         };
         let is_settled = uptime == Uptime::Settled && voter.may_be_settled();
         let origin = self.origin(log.record.origin);

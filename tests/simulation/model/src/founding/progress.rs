@@ -70,8 +70,9 @@ impl Founding {
                 let origin = self.origin(record.origin);
                 let source = self.source(server).filter(|_| own.has_source);
                 let is_founder = record.founders[server] == directory.incarnation;
-                let is_permitted =
-                    own.has_permit && matches!(origin.kind, Kind::Empty | Kind::Directory);
+                let needs_no_source = matches!(origin.kind, Kind::Empty | Kind::Directory)
+                    || !record.voters.has(server);
+                let is_permitted = own.has_permit && needs_no_source;
                 // A rolled-back member reports no seat until a quorum has let it catch up, and nothing is adopted meanwhile.
                 let is_rolled_back = |it: &Directory| match it.phase {
                     Phase::Starting(_) => it.has_forgotten,

@@ -83,9 +83,21 @@ impl Founding {
             Move::Accept(ballot, record) => {
                 (own.promised, own.accepted) = (ballot, Some((ballot, record)))
             }
-            Move::Install => return self.install(state, server, own.accepted.map(|(_, it)| it)),
+            Move::Install => {
+                let (_, record) = own.accepted.expect("only an accepted record is installed");
+                return self.install(state, server, self.first_log(record));
+            }
             Move::Adopt { from } => {
-                return self.install(state, server, state.directories[from].record());
+                let log = *state.directories[from]
+                    .log()
+                    .expect("the step names a member");
+                // The snapshot has at least the committed membership.
+                let snapshot = if log.membership > 0 {
+                    log
+                } else {
+                    self.first_log(log.record)
+                };
+                return self.install(state, server, snapshot);
             }
             Move::Resume => {
                 let ensemble = own
@@ -116,10 +128,8 @@ impl Founding {
         10 * series + server as u8
     }
 
-    fn install(&self, state: &mut State, server: usize, record: Option<Record>) -> bool {
-        let record = record.expect("the step names a server with a record");
-        self.give_up_source(state, server, &record);
-        let log = self.first_log(record);
+    fn install(&self, state: &mut State, server: usize, log: Log) -> bool {
+        self.give_up_source(state, server, &log.record);
         state.ensemble_mut(&log);
         let directory = &mut state.directories[server];
         // The checks at startup can only find something in a directory that has forgotten.

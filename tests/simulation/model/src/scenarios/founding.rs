@@ -170,6 +170,15 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     let takeover_of_five = || five([behind, ahead, ahead, ahead, behind], &[1, 2], &[3, 4]);
     let five_alike = |proposers, twins| five([behind; 5], proposers, twins);
     let growth = |by| three([SoleVoter, EMPTY, EMPTY]).growing(by);
+    let migrated_growth = || {
+        let Seed::Source(source) = zookeeper(5) else {
+            unreachable!("ZooKeeper's data are a source");
+        };
+        three([Seed::Migrated(source), EMPTY, EMPTY])
+            .growing(Growth::Lines)
+            .explicit(&[3])
+            .losing(&[2, 3])
+    };
     let regrowth = |by| growth(by).explicit(&[]).rolling_back(1, &[1]);
     let two_rollbacks = || {
         marked()
@@ -204,6 +213,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             .explicit(&[])
             .losing(&[2, 3])
             .called("small/founding/growth"),
+        migrated_growth().called("small/founding/migrated-growth"),
         regrowth(Growth::Lines).called("small/founding/growth-rollback"),
         regrowth(Growth::Reconfig).called("small/founding/reconfig-rollback"),
         provisional().called("small/founding/provisional"),
@@ -331,6 +341,16 @@ pub(super) fn scenarios() -> Vec<Scenario> {
         provisional()
             .called("revert/founding/undecided-peers-resume")
             .reverting(&[Revert::UndecidedPeersResume])
+            .breaks(FoundingFinishes),
+        migration()
+            .losing(THREE)
+            .current()
+            .called("revert/founding/any-change-adds-seats")
+            .reverting(&[Revert::AnyChangeAddsSeats])
+            .breaks(FoundingFinishes),
+        migrated_growth()
+            .called("revert/founding/added-seat-needs-source")
+            .reverting(&[Revert::AddedSeatNeedsSource])
             .breaks(FoundingFinishes),
         newer()
             .called("revert/founding/only-source-ids")
