@@ -784,7 +784,7 @@ def grown_ensemble_survives_its_first_server_with_a_blank_one_that_restarts(lab:
 
 @scenario
 def blank_server_that_may_not_bootstrap_elects_nobody_after_a_growth(lab: Lab) -> None:
-    """Another directory may have taken its seat meanwhile, and have acknowledged writes that the second server lacks."""
+    """Another directory may have taken its seat meanwhile, and have acknowledged writes that the second one lacks."""
     first, second, blank = servers = growth_misses_a_joining_server(lab, Server.kill, has_marker=False)
     blank.start()
     require(not lab.within(TEMPTATION_S, lambda: second.put("early")), f"{blank} has voted")

@@ -20,7 +20,7 @@ use quorate_canaries::{Canary, HAS_SITES, plant};
 use quorate_checker::{Figure, Promise};
 use quorate_sim::gray;
 use quorate_sim::operators::Beginning::{
-    EtcdBootstrap, FromZooKeeperAgain, One, Three, ThreeAlone,
+    Bootstrap, EtcdBootstrap, FromZooKeeperAgain, One, Three, ThreeAlone,
 };
 use quorate_sim::operators::{self, Act, Beginning, Kin};
 use quorate_sim::plan::{FaultClass, Plan, SERVICES};
@@ -89,8 +89,8 @@ enum Weather {
     Gray,
     /// Operators do these things, to an ensemble that has begun like this.
     Operators(Beginning, &'static [Act]),
-    /// The lives of `quorate-sim operators`, as drawn, beside another ensemble.
-    Neighbours(Kin),
+    /// As before, in a short life with at most one act, perhaps beside another ensemble.
+    Brief(Beginning, &'static [Act], Option<Kin>),
 }
 
 /// A run in which a mistake may show.
@@ -110,9 +110,12 @@ impl Run {
             plan.neighbours = None;
             return Self::Operators(plan);
         }
-        if let Weather::Neighbours(kin) = weather {
+        if let Weather::Brief(beginning, acts, neighbours) = weather {
             let mut plan = operators::Plan::draw(seed);
-            plan.neighbours = Some(kin);
+            plan.begin_with(beginning);
+            (plan.kinds, plan.acts) = (acts.to_vec(), acts.len().min(1));
+            (plan.neighbours, plan.ballast) = (neighbours, 0);
+            (plan.habits.has_etcd, plan.habits.autocreate) = (false, true);
             return Self::Operators(plan);
         }
         if let Weather::Gray = weather {
@@ -143,7 +146,7 @@ impl Weather {
             | Self::Services
             | Self::Calm
             | Self::Gray
-            | Self::Neighbours(_)
+            | Self::Brief(..)
             | Self::Operators(..) => (&[], drawn),
             Self::Partitions | Self::ServicesAndPartitions => {
                 (&[(F::Partition, 8_000), (F::Kill, 20_000)], drawn)
@@ -273,18 +276,29 @@ const PLANTED: &[(Canary, Weather)] = {
         (C::StageKeptOnResume, life(Three, &Act::MEMBERSHIP)),
         (
             C::FoundsWhileCalled,
-            life(EtcdBootstrap, &[Act::OriginalLines]),
+            W::Brief(EtcdBootstrap, &[Act::OriginalLines], None),
         ),
-        (C::CopyElsewhereFences, life(Three, &[Act::Strangers])),
-        (C::StrangerIsTwin, life(Three, &[Act::Strangers])),
-        (C::CopyElsewhereFences, W::Neighbours(Kin::Restored)),
-        (C::StrangerIsTwin, W::Neighbours(Kin::Unrelated)),
-        (C::StrangerHoldsUpBootstrap, W::Neighbours(Kin::Unrelated)),
+        (
+            C::CopyElsewhereFences,
+            W::Brief(Three, &[Act::Strangers], None),
+        ),
+        (C::StrangerIsTwin, W::Brief(Three, &[Act::Strangers], None)),
+        (
+            C::CopyElsewhereFences,
+            W::Brief(Three, &[Act::RollingRestart], Some(Kin::Restored)),
+        ),
+        (
+            C::StrangerHoldsUpBootstrap,
+            W::Brief(Bootstrap, &[], Some(Kin::Unrelated)),
+        ),
         (
             C::JoinerNeverVotesEarly,
-            life(One, &[Act::GrowWithoutThird]),
+            W::Brief(One, &[Act::GrowWithoutThird], None),
         ),
-        (C::FirstMigrationKept, life(FromZooKeeperAgain, &[])),
+        (
+            C::FirstMigrationKept,
+            W::Brief(FromZooKeeperAgain, &[], None),
+        ),
     ]
 };
 

@@ -126,8 +126,6 @@ impl Operator {
             true => self.cut_off(third),
             false => self.stop(third).await,
         }
-        // Otherwise nothing shows that it is the first directory of its server.
-        let has_claim = self.habits.autocreate || self.machines[third].identity_file().is_some();
         if !is_replicated_to {
             self.roll_these(&[first], false).await;
         }
@@ -136,7 +134,8 @@ impl Operator {
             let voters = it.machines[second].server().and_then(|it| it.voters());
             it.serve([&first, &second]) && voters.is_some_and(|it| it.len() == 3)
         };
-        let is_tried = self.until(PATIENCE, has_grown).await && has_claim;
+        // Without `db.autocreate`, nothing permits it to vote before it is admitted.
+        let is_tried = self.until(PATIENCE, has_grown).await && self.habits.autocreate;
         if is_tried {
             self.stop(first).await;
         }

@@ -198,8 +198,12 @@ async fn live(plan: Plan, trace: Trace, said: Said) -> Seen {
         plan.beginning, operator.habits, plan.trouble_ms
     ));
     let ledger = operator.books.ledger.clone();
+    let neighbours = match plan.beginning.is_entry_point() {
+        true => plan.founding.servers.max(3),
+        false => 3,
+    };
     if plan.neighbours == Some(Kin::Unrelated) {
-        operator.start_neighbours(Kin::Unrelated).await;
+        operator.start_neighbours(Kin::Unrelated, neighbours).await;
     }
     let mut etcd_clients = None;
     if plan.beginning.is_entry_point() {
@@ -218,7 +222,7 @@ async fn live(plan: Plan, trace: Trace, said: Said) -> Seen {
     if let Some(kin) = plan.neighbours.filter(|it| *it != Kin::Unrelated) {
         let trouble_ms = operator.trouble_ms;
         if operator.is_safe().await {
-            operator.start_neighbours(kin).await;
+            operator.start_neighbours(kin, neighbours).await;
         }
         operator.trouble_ms = trouble_ms;
     }

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use rand::Rng;
-use rand::seq::SliceRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
@@ -34,7 +34,7 @@ quorate_checker::listed! {
     }
 }
 
-/// An ensemble of the ids 1 to 5 that runs beside this one. Its last two servers are down.
+/// An ensemble that runs beside this one, with a bare majority of its servers.
 pub(super) struct Neighbours {
     kin: Kin,
     machines: Vec<usize>,
@@ -53,15 +53,11 @@ pub struct Met {
     pub calls: u64,
 }
 
-impl Neighbours {
-    const RUNNING: usize = 3;
-}
-
 impl Operator {
-    /// Starts [`Neighbours`]. Copies need a member with data.
-    pub(super) async fn start_neighbours(&mut self, kin: Kin) {
-        let ids = (1..).take(MEMBERS_MAX).collect();
-        let Some(machines) = self.start_strangers(kin, ids, Neighbours::RUNNING).await else {
+    /// Starts [`Neighbours`] with the ids 1 to `count`. Copies need a member with data.
+    pub(super) async fn start_neighbours(&mut self, kin: Kin, count: usize) {
+        let ids = (1..).take(count).collect();
+        let Some(machines) = self.start_strangers(kin, ids, count / 2 + 1).await else {
             return;
         };
         self.neighbours = Some(Neighbours {
@@ -78,14 +74,16 @@ impl Operator {
         let Some(mut it) = self.neighbours.take() else {
             return;
         };
-        let (running, down) = it.machines.split_at(Neighbours::RUNNING);
-        // An empty server waits for an ensemble that lacks its id, because that may be about to add it.
-        let has_all_ids = self
-            .members
-            .keys()
-            .all(|id| usize::from(*id) <= MEMBERS_MAX);
+        let (running, down) = it.machines.split_at(it.machines.len() / 2 + 1);
+        // No ensemble is founded beside one with other ids, because that may be about to add its founders.
+        let has_same_ids = self.voters().into_keys().eq((1..).take(it.machines.len()));
+        let may_answer = it.kin != Kin::Recovered && (has_same_ids || self.leader().is_some());
+        if !may_answer {
+            for address in std::mem::take(&mut it.taken) {
+                self.network.redirect(address, None);
+            }
+        }
         for (id, member) in self.members.clone() {
-            let may_answer = it.kin != Kin::Recovered && has_all_ids;
             if may_answer
                 && self.machines[member].program.is_none()
                 && self.random.random_bool(0.3)
@@ -104,15 +102,14 @@ impl Operator {
                 self.lend_address(neighbour, None);
                 12_000..30_000
             } else {
-                let members: Vec<(u8, usize)> = self.members.clone().into_iter().collect();
-                if !members.is_empty() {
-                    let (id, member) = one_of(&mut self.random, &members);
-                    // A server with the same id would be a member of theirs by every test.
-                    it.calling_for = down
-                        .iter()
-                        .copied()
-                        .find(|it| self.machines[*it].file.id != id);
-                    self.lend_address(it.calling_for.unwrap_or(down[0]), Some(member));
+                let neighbour = one_of(&mut self.random, down);
+                // A server with the same id would be a member of theirs by every test.
+                let mut members = self.members.clone();
+                members.remove(&self.machines[neighbour].file.id);
+                let members: Vec<usize> = members.into_values().collect();
+                if let Some(member) = members.choose(&mut self.random).copied() {
+                    it.calling_for = Some(neighbour);
+                    self.lend_address(neighbour, Some(member));
                     self.strangers_met.calls += 1;
                 }
                 500..6_000

@@ -112,11 +112,12 @@ fn a_server_that_was_away_while_it_joined_a_single_one_stands_in_for_that_one() 
             beginning: Beginning::One,
             acts: 1,
             kinds: vec![Act::GrowWithoutThird],
+            ballast: 0,
             trouble_ms: 0,
             neighbours: None,
             ..Plan::draw(*seed)
         };
-        plan.habits.has_etcd = false;
+        (plan.habits.has_etcd, plan.habits.autocreate) = (false, true);
         let verdict = run_plan(plan);
         assert_eq!(verdict.violations, Vec::<String>::new(), "seed {seed}");
         !verdict.seen.acts.is_empty()
