@@ -141,7 +141,9 @@ class ZooServer(Server):
         return f"server.{self.number}={host}:{self.peer_port}:{self.peer_port + 50}{role};{HOST}:{self.client_port}"
 
     def target(self) -> Path:
-        settings = [f"dataDir={self.data}", "initLimit=30", "maxClientCnxns=0"]
+        # Two of three ZooKeeper servers sometimes stall in an election, until `initLimit` has passed.
+        init_limit = 8 if self.program == ORIGINAL else 30
+        settings = [f"dataDir={self.data}", f"initLimit={init_limit}", "maxClientCnxns=0"]
         if self.listed:
             settings += [
                 "standaloneEnabled=false",
