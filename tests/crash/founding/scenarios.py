@@ -748,6 +748,22 @@ def server_that_was_migrated_and_then_grew_is_survived_by_one_that_starts_late(l
     lab.serve([second, late])
 
 
+@scenario
+def server_that_was_restored_and_then_grew_survives_the_second_with_one_that_starts_late(lab: Lab) -> None:
+    first, second, late = servers = entry_points.restore_one(lab, 3)
+    first.listed = [first]
+    first.start()
+    lab.serve([first])
+    first.kill()
+    first.listed = servers
+    start([first, second])
+    lab.converge([first, second])
+    second.kill()
+    late.options = []
+    late.start()
+    lab.serve([first, late])
+
+
 def growth_misses_a_joining_server(lab: Lab, suspend: Callable[[Server], None], has_marker: bool) -> list[ZooServer]:
     """Returns the three servers, of which only the second still runs."""
     first, second, blank = servers = lab.ensemble(ZooServer, 3, STRICT)

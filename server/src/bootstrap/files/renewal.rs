@@ -683,7 +683,10 @@ impl Successor {
         data_dir: &mut DataDir,
         terms: &Terms<'_>,
     ) -> Result<(Identity, Zxid), StorageError> {
-        data_dir.set_continued(self.continued);
+        data_dir.set_continued(Continued {
+            was_single: true,
+            ..self.continued
+        });
         let (identity, state) = (self.identity, self.state);
         begin(data_dir, identity, &terms.log, state, self.members)?;
         Ok((identity, self.first_zxid))
