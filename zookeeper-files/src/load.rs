@@ -208,8 +208,8 @@ pub fn newest_file(folders: &Folders) -> Result<Option<Zxid>, LoadError> {
 
 /// When a client last changed a znode after `zxid`, in milliseconds since 1970. `None` if the logs have no such write.
 ///
-/// If no file reaches back to `zxid`, such writes may have been purged. Then any transaction counts, and a snapshot without a
-/// log counts as the latest write possible.
+/// If no file reaches back to `zxid`, or a log is missing, such writes may be in a snapshot alone. Then any later transaction
+/// counts, and a snapshot without one counts as the latest write possible.
 ///
 /// # Errors
 ///
@@ -223,24 +223,27 @@ pub fn last_write_ms(folders: &Folders, zxid: Zxid) -> Result<Option<i64>, LoadE
         }
     }
     let files = Files::find(folders)?;
-    let is_purged = files
-        .snapshots
-        .iter()
-        .chain(&files.logs)
-        .all(|file| file.zxid > zxid);
-    let (progress, mut last) = (Progress::new(0, &|_, _| {}), None);
+    let mut all = files.snapshots.iter().chain(&files.logs);
+    let mut has_gap = all.all(|file| file.zxid > zxid);
+    let (progress, mut last, mut reached) = (Progress::new(0, &|_, _| {}), None, zxid);
     for file in files.logs_after(zxid) {
         let Some(mut log) = Log::open(file, &progress)? else {
             continue;
         };
+        let mut is_first = true;
         while let Some((header, change)) = log.next()? {
+            has_gap |= std::mem::take(&mut is_first) && !follows(reached, header.zxid);
+            reached = reached.max(header.zxid);
             let is_of_client = is_write(&change) && header.kind != kind::DELETE_CONTAINER;
-            if header.zxid > zxid && (is_of_client || is_purged) {
+            if header.zxid > zxid && (is_of_client || has_gap) {
                 last = Some(header.time_ms);
             }
         }
     }
-    Ok(last.or(is_purged.then_some(i64::MAX)))
+    // A snapshot at the beginning of an epoch needs no transaction.
+    let is_unlogged = |it: &DataFile| it.zxid > reached && it.zxid.0 & 0xffff_ffff != 0;
+    has_gap |= files.snapshots.iter().any(is_unlogged);
+    Ok(last.or(has_gap.then_some(i64::MAX)))
 }
 
 /// Whether the logs must be in another folder than this `dataLogDir`, as there are none: ZooKeeper has used `dataDir`,

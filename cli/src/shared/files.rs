@@ -311,7 +311,7 @@ pub(crate) fn refuse_old_unless(
     match takeover::gone_on(&places.data, &places.log, last.unwrap_or(Zxid(i64::MAX))) {
         Ok(None) => Ok(()),
         // Reading or saving this server's side loses nothing.
-        Err(TakeoverError::BothWentOn { .. }) if last.is_none() => Ok(()),
+        Err(TakeoverError::BothWentOn { .. } | TakeoverError::Load(_)) if last.is_none() => Ok(()),
         Ok(Some(newest)) => Err(failed(&format!(
             "this data is stale, so nothing was written: ZooKeeper has since written up to at least {newest}. `quorate \
              serve` takes over ZooKeeper's newer data{unless}"

@@ -365,6 +365,9 @@ fn an_unreadable_log_of_a_later_zookeeper_run_stops_the_server_unless_an_earlier
     for refusal in [check, Server::refused(&data)] {
         assert_names(&refusal, &[text(&log), "--ignore-zookeeper-data"]);
     }
+    let backup = folder.path().join("backup.tar");
+    let save = ["snapshot", "save", text(&data), text(&backup)];
+    said(&quorate(&save), 0);
 
     let mark = data.join("taken-over-from-zookeeper");
     let current = fs::read_to_string(&mark).expect("a marker");
@@ -384,6 +387,32 @@ fn an_unreadable_log_of_a_later_zookeeper_run_stops_the_server_unless_an_earlier
         assert_eq!(replace(&mut server, "4").as_deref(), Some(before));
         end(server);
     }
+}
+
+#[test]
+fn a_later_zookeeper_run_whose_log_is_missing_counts_as_a_write() {
+    let folder = TempDir::new().expect("a temporary directory");
+    let (source, data) = (folder.path().join("source"), folder.path().join("data"));
+    let mut server = Server::start(&source, &[]);
+    replace(&mut server, "1");
+    end(server);
+    said(&quorate(&["export", text(&source), "--to", text(&data)]), 0);
+    let mut server = Server::start(&data, &[]);
+    replace(&mut server, "2");
+    end(server);
+    let check = |code| said(&quorate(&["check", text(&data)]), code);
+    let opens_a_session = || zookeeper_logs(&data, 0, -10, &4000_i32.to_be_bytes());
+
+    let logs = [opens_a_session(), opens_a_session()];
+    check(0);
+    fs::remove_file(&logs[0]).expect("a file");
+    assert_names(&check(3), &["both"]);
+
+    // Only a snapshot shows how far ZooKeeper has got.
+    let zxid = logs[1].extension().expect("a zxid");
+    let snapshot = logs[1].with_file_name("snapshot").with_extension(zxid);
+    fs::rename(&logs[1], snapshot).expect("a file");
+    assert_names(&check(3), &["both"]);
 }
 
 #[test]
