@@ -160,7 +160,7 @@ impl Contenders {
                 match line.write_record(&node, is_done, change).await {
                     Ok(_) | Err(Error::Displaced { .. }) => {}
                     Err(error) => {
-                        tracing::warn!(path = %line.path, %error, "cannot record the holder in the lock's znode")
+                        tracing::warn!(path = %line.path, %error, "cannot record the holder in the lock's znode");
                     }
                 }
             }

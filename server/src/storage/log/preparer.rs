@@ -265,7 +265,7 @@ impl Preparer {
                 // What follows from that is said by those who serve clients.
                 match (&inner.full, error.is_no_space()) {
                     (None, true) => {
-                        tracing::warn!(%error, "no disk space for the next log segment")
+                        tracing::warn!(%error, "no disk space for the next log segment");
                     }
                     (None, false) => tracing::warn!(%error, "cannot prepare the next log segment"),
                     (Some(_), _) => {}
