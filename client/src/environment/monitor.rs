@@ -262,7 +262,7 @@ mod tests {
         drop(runtime);
         let closed = oneshot::error::TryRecvError::Closed;
         assert_eq!(is_alive.try_recv(), Err(closed));
-        let began = std::time::Instant::now();
+        let began = Instant::now();
         while RUNTIMES.lock().iter().any(|it| it.runtime == id) {
             assert!(
                 began.elapsed() < LIMIT,

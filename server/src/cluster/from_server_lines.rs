@@ -219,7 +219,7 @@ impl Cluster {
         ) {
             Verdict::Replaced => Err(format!(
                 "server {server} still has the data of the ensemble that `quorate recover` or a restore replaced: stop it, \
-                 move all but myid out of its dataDir, and start it again"
+                 empty it with `quorate set-aside`, and start it again"
             )),
             Verdict::Stranger => Err(format!(
                 "a server of another ensemble responds at the address of server {server}: {}",

@@ -313,15 +313,15 @@ impl PeerPolicy for PeerAdmission {
                 let reason = format!(
                     "another process has replaced server {server}, or the server rejoined without \
                      this data: stop any other process running as server {server}, and keep this \
-                     data until its peers serve clients; then move all but myid out of its dataDir \
-                     to another directory, and start it so that it fetches their data"
+                     data until its peers serve clients; then empty it with \
+                     `quorate set-aside`, and start it so that it fetches their data"
                 );
                 return refuse(RefusalCode::ReusedId, reason);
             }
             Some(known) if other.incarnation != known && current => {
                 let reason = format!(
                     "server {server} does not have the data directory that the ensemble has \
-                     recorded for it: restore that data, or move all but myid out of its dataDir"
+                     recorded for it: restore that data, or empty it with `quorate set-aside`"
                 );
                 return refuse(RefusalCode::ReusedId, reason);
             }

@@ -338,8 +338,8 @@ impl Roster {
                 format!("server {server} has a new data directory, and must rejoin as a learner")
             }
             Credit::Superseded => format!(
-                "server {server} runs with a data directory that a newer one has replaced: stop it, move all but myid \
-                 out of its dataDir, and start it again"
+                "server {server} runs with a data directory that a newer one has replaced: stop it, empty it with \
+                 `quorate set-aside`, and start it again"
             ),
         };
         Err(Refusal::new(RefusalCode::ReusedId, reason))

@@ -184,8 +184,8 @@ impl Members {
             *self.dissent.lock() = Some(Dissent::Outvoted);
             tracing::error!(
                 %zxid,
-                "this server's state differs from that of the majority: stop it, keep a copy of its dataDir, move all \
-                 but myid out of it, and start it again"
+                "this server's state differs from that of the majority: stop it, move its data aside with \
+                 `quorate set-aside`, and start it again"
             );
         } else if verdict.right.get(&self.server) >= Some(&since) {
             let mut dissent = self.dissent.lock();

@@ -164,7 +164,7 @@ impl Situation<'_> {
         };
         if self.sources().any(|it| it.origin.kind.is_by_command()) {
             let advice = "another server has recovered or restored data, and waits too: to use that data, stop the servers of \
-                          the old ensemble, and move all but myid out of their data directories";
+                          the old ensemble, and empty them with `quorate set-aside`";
             return Some(advice.to_owned());
         }
         // Followers also report themselves as unsettled to a server that has their leader's id.
@@ -202,7 +202,7 @@ impl Situation<'_> {
             (_, Some(_)) => {
                 "stop this server, and move the directory member out of its data directory"
             }
-            (_, None) => "stop this server, and move all but myid out of its dataDir",
+            (_, None) => "stop this server, and empty it with `quorate set-aside`",
         };
         let theirs = match self.round.peers.get(&peer) {
             Some(Peer::Undecided(it)) if it.ledger.accepted.is_none() => it.source,
@@ -223,7 +223,7 @@ impl Situation<'_> {
         if self.round.responses.get(&peer).is_some_and(is_replaced) {
             return format!(
                 "not joining: {own}, and server {peer} still runs the ensemble that this data replaces: stop the servers of \
-                 that ensemble, and move all but myid out of their data directories; to keep the old ensemble instead, {to_join}"
+                 that ensemble, and empty them with `quorate set-aside`; to keep the old ensemble instead, {to_join}"
             );
         }
         let relation = match conflict {

@@ -32,7 +32,7 @@ pub(crate) fn zxid_after(epoch: i64) -> Zxid {
 /// the two may be what all clients use: so it stops none but a copy, and deletes nothing.
 pub(crate) const TWO_ENSEMBLES: &str = "data of two ensembles is never merged; if one server is a copy or should run standalone, stop \
      it and leave only its own server.N line in its configuration; to replace one server's data \
-     with the other's, stop it, move all but myid out of its dataDir, and restart it";
+     with the other's, stop it, empty it with `quorate set-aside`, and restart it";
 
 /// Why a server cannot start in its ensemble. One line each, with advice.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

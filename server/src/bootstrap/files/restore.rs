@@ -29,7 +29,7 @@ const INTERRUPTED: &str =
 pub enum RestoreError {
     #[error(
         "{data_dir} already holds the data of server {server} of ensemble {ensemble:016x}: restore into an empty \
-         directory, or move the existing files away first"
+         directory, or empty this one with `quorate set-aside`"
     )]
     Occupied {
         data_dir: PathBuf,

@@ -115,7 +115,7 @@ fn every_encounter_of_a_member_keeps_the_invariants() {
     let origins = [origin(Kind::Empty), origin(Kind::Backup), migration(5)];
     let mut owns = histories(own_party(OURS), &origins.map(Some));
     vary(&mut owns, &lineages(THEIRS), |it, value| {
-        it.ancestors = value
+        it.ancestors = value;
     });
     let contents = [(false, false), (true, false), (true, true)];
     vary(&mut owns, &contents, |it, value| {
@@ -124,7 +124,7 @@ fn every_encounter_of_a_member_keeps_the_invariants() {
     });
     let mut others = others();
     vary(&mut others, &lineages(OURS), |it, value| {
-        it.ancestors = value
+        it.ancestors = value;
     });
     let facts: [fn(&mut Party); 5] = [
         |_| {},
@@ -224,7 +224,7 @@ fn every_encounter_of_an_undecided_server_keeps_the_invariants() {
         it.history.zookeeper_zxid = (source == Some(migration(6))).then_some(6);
     });
     vary(&mut owns, &[1, 3], |it, last| {
-        it.voters = (1..=last).collect()
+        it.voters = (1..=last).collect();
     });
     let mut others = others();
     let signs = [(false, false), (false, true), (true, true)];
@@ -232,10 +232,10 @@ fn every_encounter_of_an_undecided_server_keeps_the_invariants() {
         (it.has_called, it.has_quorum) = value;
     });
     vary(&mut others, &[1, 2], |it, first| {
-        it.voters = (first..=3).collect()
+        it.voters = (first..=3).collect();
     });
     vary(&mut others, &[None, Some(5), Some(7)], |it, last| {
-        it.history.last_zxid = last
+        it.history.last_zxid = last;
     });
     let seen = for_all(
         (&owns, &others),
