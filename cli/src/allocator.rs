@@ -6,6 +6,8 @@ use std::future::pending;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
+use quorate_server::internal::memory_limit_bytes;
+
 use crate::platform::{allow_huge_pages, huge_pages_are_allowed};
 
 /// Commands are made on one thread and freed on another, which the system's allocator is slow at.
@@ -20,6 +22,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Huge pages save a few percent of the time with a large tree, and leave some 50 MiB idle whatever its size: from
 /// here on that is worth it.
 const HUGE_PAGES_FROM_KIB: u64 = 256 * 1024;
+/// They are used only up to one part in this many of the memory limit: the kernel fills the gaps that deletes leave in them.
+const HUGE_PAGES_LIMIT_SHARE: u64 = 3;
 
 /// Whether it is for us to say if there are huge pages. Where whoever starts a server has ruled them out, that stays
 /// so.
@@ -42,8 +46,9 @@ pub(crate) async fn grow() -> Infallible {
     loop {
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(PAUSE_MAX);
-        let is_large =
-            quorate_allocator::anonymous_kib().is_none_or(|kib| kib >= HUGE_PAGES_FROM_KIB);
+        let limit_kib = memory_limit_bytes().unwrap_or(u64::MAX) >> 10;
+        let sizes = HUGE_PAGES_FROM_KIB..limit_kib / HUGE_PAGES_LIMIT_SHARE;
+        let is_large = quorate_allocator::anonymous_kib().is_none_or(|kib| sizes.contains(&kib));
         if is_large != was_large {
             allow_huge_pages(is_large);
         }

@@ -198,7 +198,11 @@ fn run() -> Result<Exit, Failure> {
         time: env!("QUORATE_COMMIT_TIME"),
     });
     let verb = std::env::args_os().nth(1);
-    if verb.is_some_and(|verb| verb == "serve" || verb == "container" || verb == "etcd") {
+    if verb.is_some_and(|verb| {
+        ["serve", "container", "etcd", "undo"]
+            .iter()
+            .any(|it| verb == *it)
+    }) {
         allocator::begin_small();
     }
     let mut words = std::env::args_os();

@@ -9,8 +9,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
-/// What an account may hold however full the budget is, so that other connections cannot lock a client out.
+/// What an account may hold although the budget is full, so that other connections cannot lock a client out.
 pub(crate) const ALLOWANCE_BYTES: usize = 256 << 10;
+/// How far all allowances together may overdraw the budget.
+const OVERDRAFT_BYTES: usize = 16 << 20;
+/// Beyond that, an account may still hold what a lock needs.
+const LOCK_BYTES: usize = 32 << 10;
 /// Charges up to this size, such as those of locks, still fit after larger ones are refused.
 pub(crate) const SMALL_BYTES: usize = 4 << 10;
 
@@ -43,7 +47,11 @@ pub(crate) struct Exhausted;
 /// and the next one half of the rest. With small charges, an account may hold twice as much as it leaves free.
 fn fits(is_small: bool, held: usize, used: usize, bytes_max: usize) -> bool {
     let kept_free = if is_small { held / 2 } else { held };
-    held <= ALLOWANCE_BYTES || used.saturating_add(kept_free) <= bytes_max
+    let allowance = match used <= bytes_max.saturating_add(OVERDRAFT_BYTES) {
+        true => ALLOWANCE_BYTES,
+        false => LOCK_BYTES,
+    };
+    held <= allowance || used.saturating_add(kept_free) <= bytes_max
 }
 
 impl Budget {
@@ -216,6 +224,14 @@ mod tests {
         let budget = Budget::new(1);
         let _forced = budget.account().force(MIB);
         assert_eq!(fill(&budget.account(), ALLOWANCE_BYTES / 2).len(), 2);
+    }
+
+    #[test]
+    fn the_allowances_of_many_connections_have_a_total() {
+        let budget = Budget::new(MIB);
+        let _held = Vec::from_iter((0..1_000).map(|_| fill(&budget.account(), 60_000)));
+        assert!(budget.used_bytes.load(Relaxed) <= MIB + OVERDRAFT_BYTES);
+        assert!(fill(&budget.account(), LOCK_BYTES / 2).len() >= 2);
     }
 
     #[test]

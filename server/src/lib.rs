@@ -91,8 +91,12 @@ pub mod internal {
     #[cfg(feature = "fuzzing")]
     pub use crate::config::lookup::disable_name_lookups;
     pub use crate::locks::keys::{KeyLock, NODE_ELECTIONS, PYTHON_LOCKS, key_lock, queue_of};
+    pub use crate::metrics_layer::process::{cgroup_memory, memory_limit_bytes};
+    pub use crate::repair::history::remote::receive_values;
+    pub use crate::repair::history::sequel::value_digest;
     pub use crate::repair::offline::contents::{Contents, read as read_entry};
     pub use crate::storage::set_aside::is_stored_file;
+    pub use crate::system::memory::reserve_bytes;
     pub use crate::system::text::{printable, printable_except};
 }
 

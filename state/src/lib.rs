@@ -17,6 +17,7 @@ mod command;
 mod compat;
 mod configure;
 mod connection_map;
+mod defragment;
 mod digest;
 mod error;
 mod expiry;
@@ -41,9 +42,11 @@ mod work;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::command::{Action, Command, CommandDecoder, ImportCompaction};
+    pub use crate::defragment::{Defragmentation, Defragmented};
     pub use crate::footprint::LEASE_MEMORY_BYTES;
-    pub use crate::kv::sizes::{KEY_LIST_BYTES, LEASED_KEY_BYTES};
+    pub use crate::kv::sizes::{ETCD_VERSION_BYTES, KEY_LIST_BYTES, LEASED_KEY_BYTES};
     pub use crate::kv::versions::VERSION_BYTES;
+    pub use crate::partial::digests::{Digest, Digester, digest_in_stub};
     pub use crate::partial::{OutOfScope, PartialState, Scope};
 }
 

@@ -16,6 +16,8 @@ pub(crate) struct Pages<T> {
     pages: Vec<Arc<[T; PAGE]>>,
     /// Shared by all pages that [`Pages::take`] has emptied.
     vacant: Option<Arc<[T; PAGE]>>,
+    /// Counts the clones.
+    clones: Arc<()>,
 }
 
 /// Which indexes of a [`Pages`] are in use. A view needs none of this.
@@ -31,7 +33,19 @@ impl<T: Clone + Default> Pages<T> {
         Self {
             pages: Vec::new(),
             vacant: None,
+            clones: Arc::new(()),
         }
+    }
+
+    /// Returns true while a clone exists.
+    pub(crate) fn is_shared(&self) -> bool {
+        !self.clones.is_unique()
+    }
+
+    /// Like [`Self::get`], but returns `None` beyond the last page.
+    pub(crate) fn try_get(&self, index: u32) -> Option<&T> {
+        let (page, item) = split(index);
+        Some(&self.pages.get(page)?[item])
     }
 
     /// The value at `index`, which must have been set once.

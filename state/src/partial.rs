@@ -3,6 +3,7 @@
 //! Any znode or key can decide whether a transaction succeeds, so all names, versions and ACLs of the same API are kept. Long
 //! values rarely matter. A command whose outcome may depend on an omitted value is refused, never guessed.
 
+pub(crate) mod digests;
 mod znodes;
 
 use std::io::{self, Read};
@@ -10,6 +11,7 @@ use std::io::{self, Read};
 use bytes::Bytes;
 use quorate_protocol::Zxid;
 
+use self::digests::Digester;
 pub(crate) use self::znodes::Subtree;
 use crate::applied::{Applied, Reply};
 use crate::command::{Action, Command};
@@ -31,6 +33,8 @@ pub enum Scope {
     Znodes(String),
     /// The keys with this prefix.
     Keys(Bytes),
+    /// Another scope, with a stub in place of each long value.
+    Digests(Box<Scope>, Digester),
 }
 
 /// A command may depend on a value outside the scope. It was not applied.
@@ -38,7 +42,7 @@ pub enum Scope {
 #[error("the command may depend on a value that was not loaded")]
 #[non_exhaustive]
 pub struct OutOfScope {
-    /// Replay again with this scope, in which every command applies.
+    /// Replay again with this wider scope.
     pub needed: Scope,
 }
 
@@ -65,19 +69,31 @@ impl Allowance {
 pub struct PartialState {
     state: State,
     filter: Filter,
+    /// For [`Scope::Digests`], the same scope with its values.
+    with_values: Option<Scope>,
+}
+
+impl Filter {
+    fn of(scope: &Scope, digester: Option<&Digester>) -> Self {
+        match scope {
+            Scope::All => Self::None,
+            Scope::Znodes(top) => Self::Znodes(Subtree::new(top, digester.cloned())),
+            Scope::Keys(prefix) => Self::Keys(Prefix::new(prefix, digester.cloned())),
+            Scope::Digests(scope, digester) => Self::of(scope, Some(digester)),
+        }
+    }
 }
 
 impl PartialState {
     /// The state before the first command.
     pub fn new(scope: &Scope) -> Self {
-        let filter = match scope {
-            Scope::All => Filter::None,
-            Scope::Znodes(top) => Filter::Znodes(Subtree::new(top)),
-            Scope::Keys(prefix) => Filter::Keys(Prefix::new(prefix)),
-        };
         Self {
             state: State::new(),
-            filter,
+            filter: Filter::of(scope, None),
+            with_values: match scope {
+                Scope::Digests(scope, _) if **scope != Scope::All => Some(Scope::clone(scope)),
+                _ => None,
+            },
         }
     }
 
@@ -91,9 +107,9 @@ impl PartialState {
         scope: &Scope,
         bytes_max: u64,
     ) -> Result<Self, SnapshotError> {
-        let mut filter = Self::new(scope).filter;
-        let state = State::load_filtered(reader, &mut filter, Allowance(bytes_max))?;
-        Ok(Self { state, filter })
+        let mut partial = Self::new(scope);
+        partial.state = State::load_filtered(reader, &mut partial.filter, Allowance(bytes_max))?;
+        Ok(partial)
     }
 
     /// Like [`State::apply`]. A command for the other API is skipped, and returns no result.
@@ -123,7 +139,9 @@ impl PartialState {
             }
         };
         match needed {
-            Some(needed) => Err(OutOfScope { needed }),
+            Some(needed) => Err(OutOfScope {
+                needed: self.with_values.clone().unwrap_or(needed),
+            }),
             None => Ok(self.state.apply_command(zxid, command)),
         }
     }
@@ -134,6 +152,11 @@ impl PartialState {
             Some(configuration) => drop(self.state.configure(zxid, configuration)),
             None => self.state.skip(zxid),
         }
+    }
+
+    /// Returns true if the long values within the scope are stubs.
+    pub fn has_digests(&self) -> bool {
+        self.with_values.is_some()
     }
 
     /// An estimate of the memory in use.
@@ -156,10 +179,10 @@ impl PartialState {
     /// Copies the contents of `scope`, which must be within the scope of this state, and nothing else: no other znodes or
     /// keys, past revisions, users or session passwords. Returns `None` for [`Scope::All`].
     pub fn excerpt(&self, scope: &Scope) -> Option<State> {
-        let mut excerpt = match scope {
-            Scope::All => return None,
-            Scope::Znodes(top) => Subtree::new(top).excerpt(&self.state),
-            Scope::Keys(prefix) => Prefix::new(prefix).excerpt(self.state.kv()),
+        let mut excerpt = match Filter::of(scope, None) {
+            Filter::None => return None,
+            Filter::Znodes(subtree) => subtree.excerpt(&self.state),
+            Filter::Keys(prefix) => prefix.excerpt(self.state.kv()),
         };
         excerpt.last_zxid = self.state.last_zxid;
         Some(excerpt)

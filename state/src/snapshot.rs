@@ -401,6 +401,11 @@ impl Loader {
                     .data
                     .take_if(|data| subtree.omits(&path, data.as_ref().len()));
             }
+            if let Some((subtree, data)) = subtree.zip(record.data.as_ref())
+                && let Some(stub) = subtree.stub(&path, data.as_ref())
+            {
+                record.data = Some(Blob::Owned(stub));
+            }
             let data_bytes = record.data.as_ref().map_or(0, |data| data.as_ref().len());
             allowance.take((record.name.len() + data_bytes) as u64 + ZNODE_BYTES)?;
             match &mut tree {

@@ -79,6 +79,12 @@ impl State {
         Some(children.map_or(0, |children| children.created))
     }
 
+    /// The data of a znode, if it exists and has any. ACLs are not checked.
+    #[doc(hidden)]
+    pub fn data_of(&self, path: &str) -> Option<&[u8]> {
+        self.tree.nodes().znode(self.tree.find(path)?.id).data
+    }
+
     /// The names of a znode's children, sorted; none if it does not exist.
     pub fn child_names(&self, path: &str) -> impl Iterator<Item = &str> {
         self.names_after(path, "")

@@ -16,6 +16,10 @@ pub(super) struct Ensemble {
     pub(super) skips_acls: bool,
     /// Every member can raise a znode's versions and counter in one write.
     pub(super) advances: bool,
+    #[serde(default)]
+    pub(super) enforces_quotas: bool,
+    /// How much more data fits into memory, if that is measured.
+    pub(super) free_bytes: Option<u64>,
 }
 
 impl Ensemble {

@@ -4,6 +4,7 @@ use std::io::BufRead;
 use std::path::{Path, PathBuf};
 
 use quorate_server::config::FullConfig;
+use quorate_server::internal::receive_values;
 use quorate_server::repair::history::{Excerpt, Moment, Overview, Timeline};
 
 use super::admin_port::{AdminPort, DEFAULT_LIMIT, Login, is_host_and_port};
@@ -32,21 +33,43 @@ impl HistorySource {
     /// `top` is an absolute znode path, or `etcd:` and a key prefix.
     pub(crate) fn overview(&self, top: &str, auth: &dyn Login) -> Result<Overview, Failure> {
         match self.is_remote() {
-            true => Overview::receive(self.request(top, None, auth)?),
+            true => Overview::receive(self.request(top, None, None, auth)?),
             false => self.open()?.overview(top),
         }
         .map_err(past::failure)
     }
 
+    /// Long values are stubs, if the result says so.
     pub(crate) fn excerpt(
         &self,
         moment: Moment,
         top: &str,
         auth: &dyn Login,
     ) -> Result<Excerpt, Failure> {
+        if !self.is_remote() {
+            let excerpt = self.open()?.excerpt_with_digests(moment, top);
+            return excerpt.map_err(past::failure);
+        }
+        let response = match self.request(top, Some(moment), Some("digests"), auth) {
+            // Earlier releases reject the parameter.
+            Err(failure) if failure.exit == Exit::Usage => {
+                self.request(top, Some(moment), None, auth)
+            }
+            response => response,
+        };
+        Excerpt::receive(response?).map_err(past::failure)
+    }
+
+    /// Visits the values that the stubs of an excerpt stand for, and earlier ones.
+    pub(crate) fn visit_values(
+        &self,
+        (moment, top): (Moment, &str),
+        auth: &dyn Login,
+        visit: impl FnMut(&[u8]) + Send + 'static,
+    ) -> Result<(), Failure> {
         match self.is_remote() {
-            true => Excerpt::receive(self.request(top, Some(moment), auth)?),
-            false => self.open()?.excerpt(moment, top),
+            true => receive_values(self.request(top, Some(moment), Some("only"), auth)?, visit),
+            false => self.open()?.visit_values(moment, top, visit),
         }
         .map_err(past::failure)
     }
@@ -68,6 +91,7 @@ impl HistorySource {
         &self,
         top: &str,
         moment: Option<Moment>,
+        values: Option<&str>,
         auth: &dyn Login,
     ) -> Result<impl BufRead + use<>, Failure> {
         let mut query = form_urlencoded::Serializer::new(String::new());
@@ -78,6 +102,7 @@ impl HistorySource {
             _ => ("latest", "true".to_owned()),
         }));
         query.extend_pairs(self.archive.then_some(("archive", "true")));
+        query.extend_pairs(values.map(|values| ("values", values)));
         let port = AdminPort::find(&self.from, auth)?;
         let command = format!("history?{}", query.finish());
         let response = port.download(&command, CONTENT_TYPE, DEFAULT_LIMIT);

@@ -1,6 +1,7 @@
 //! Reading and restoring past moments of a running server: `undo`, `export`, `diff`, archives and backups.
 #![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
 
+mod harmless;
 mod randomized;
 mod sources;
 

@@ -3,6 +3,7 @@
 //! `docs/reference/entry-points.md` has the same table, and an end-to-end test tries each of its rows.
 
 mod auth;
+mod capacity;
 mod election;
 mod import;
 pub(crate) mod kv;
@@ -82,6 +83,9 @@ pub(crate) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
         }
         "quorate.Import" {
             "Step" => Root PerOperation unary(import::step),
+        }
+        "quorate.Restore" {
+            "Capacity" => User PerCall unary(capacity::report),
         }
         "grpc.health.v1.Health" {
             "Check" => None Exempt unary(maintenance::check_health),

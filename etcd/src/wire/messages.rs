@@ -146,6 +146,10 @@ declare_messages! {
         1 id: uint64, 2 begin: int64, 3 keys: [KeyValue], 4 events: [KeyValue], 5 leases: [LeaseGrantRequest], 6 finish: int64
     }
 
+    /// Not etcd's: what a restore may still write. `free_bytes` is -1 if memory is not measured.
+    CapacityResponse { 1 free_bytes: int64, 2 quota_bytes_per_version: int64, 3 limits: [PrefixLimit] }
+    PrefixLimit { 1 prefix: bytes, 2 counts_keys: bool, 3 left: uint64 }
+
     AuthStatusResponse { 1 header: ResponseHeader, 2 enabled: bool, 3 auth_revision("authRevision"): uint64 }
     AuthenticateRequest { 1 name: string, 2 password: string }
     AuthenticateResponse { 1 header: ResponseHeader, 2 token: string }

@@ -1,7 +1,7 @@
 //! The admin command `history`, which reads the past of a subtree or key prefix for `quorate undo`.
 //!
-//! One request is served at a time, on one thread, within a share of the memory that the stored data leaves free. The replay
-//! stops when the client disconnects.
+//! One request is served at a time, on one thread, within the memory that is measured to be free. The replay stops when
+//! the client disconnects, or when that memory is gone: its own estimate leaves out the allocator's gaps.
 
 use std::io::{self, BufWriter, Write as _};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::stream;
 use quorate_protocol::{ZnodePath, Zxid};
 use tokio::sync::{OwnedMutexGuard, mpsc};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::backup::Pieces;
@@ -22,7 +22,7 @@ use super::http::Transfer;
 use super::port::Shared;
 use super::run::Outcome;
 use crate::locks::ETCD_PREFIX;
-use crate::repair::history::remote::send_head;
+use crate::repair::history::remote::{send_head, send_value};
 use crate::repair::history::{HistoryError, Moment, Timeline};
 use crate::repair::offline::Folders;
 use crate::serving::node::Node;
@@ -31,11 +31,23 @@ use crate::serving::node::Node;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// An empty line is sent this often during the replay, so that each side notices when the other is gone.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// The replayed state may take one part in this many of the free memory. The response is a second copy of its scope.
-const MEMORY_SHARE: u64 = 4;
-/// A server that is short of memory can still undo the write that caused it.
-const MEMORY_BYTES_MIN: u64 = 8 << 20;
+/// The replayed state may take one part in this many of the request's memory. The response is a second copy of its scope.
+const STATE_SHARE: u64 = 2;
+/// A server that rejects writes can still undo the one that caused it, with up to this much of its reserve.
+const RESERVE_BYTES_MAX: i64 = 16 << 20;
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const PIECE_BYTES: usize = 128 << 10;
+
+/// What is sent of the long values at a moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Values {
+    /// They are in the state.
+    Included,
+    /// The state has their digests.
+    Digests,
+    /// They are sent in place of the state.
+    Only,
+}
 
 /// An accepted request. No other is accepted until it is answered.
 pub(super) struct Accepted {
@@ -43,16 +55,21 @@ pub(super) struct Accepted {
     top: String,
     moment: Option<Moment>,
     reads_archive: bool,
+    values: Values,
+    /// How far the server's spare memory may fall during the replay.
+    spare_bytes_min: i64,
+    /// The memory for the replayed state.
+    state_bytes_max: u64,
     _turn: OwnedMutexGuard<()>,
 }
 
-/// Returns the path, the moment, and whether to read the archive.
-fn parse(query: &Query) -> Result<(String, Option<Moment>, bool), String> {
+/// Returns the path, the moment, whether to read the archive, and what to send of the values.
+fn parse(query: &Query) -> Result<(String, Option<Moment>, bool, Values), String> {
     let top = query.text("path");
     if !top.starts_with(ETCD_PREFIX) && ZnodePath::check(&top).is_err() {
         return Err("path= must be an absolute znode path, or etcd: and a key prefix".to_owned());
     }
-    let (mut moments, mut reads_archive) = (Vec::new(), false);
+    let (mut moments, mut reads_archive, mut values) = (Vec::new(), false, Values::Included);
     for name in query.names() {
         let value = query.text(name);
         let number = || {
@@ -66,21 +83,23 @@ fn parse(query: &Query) -> Result<(String, Option<Moment>, bool), String> {
             ("before", _) => moments.push(Moment::Before(Zxid(number()?))),
             ("latest", "true") => moments.push(Moment::Newest),
             ("archive", "true") => reads_archive = true,
+            ("values", "digests") => values = Values::Digests,
+            ("values", "only") => values = Values::Only,
             _ => {
                 return Err(format!(
-                    "{name}={value} is not valid: expected path=, at_ms=, before=, latest=true or archive=true"
+                    "{name}={value} is not valid: expected path=, at_ms=, before=, latest=true, archive=true, values=digests or values=only"
                 ));
             }
         }
     }
     match moments[..] {
-        [] | [_] => Ok((top, moments.pop(), reads_archive)),
+        [] | [_] => Ok((top, moments.pop(), reads_archive, values)),
         _ => Err("give at most one of at_ms=, before= and latest=".to_owned()),
     }
 }
 
 pub(super) async fn accept(shared: &Shared, server: Arc<Node>, query: &Query) -> Outcome {
-    let (top, moment, reads_archive) = match parse(query) {
+    let (top, moment, reads_archive, values) = match parse(query) {
         Ok(parsed) => parsed,
         Err(why) => return Outcome::Failed(StatusCode::BAD_REQUEST, why),
     };
@@ -92,11 +111,26 @@ pub(super) async fn accept(shared: &Shared, server: Arc<Node>, query: &Query) ->
         let why = "this server is reading its history for another client: try again, or use another server";
         return Outcome::Failed(StatusCode::TOO_MANY_REQUESTS, why.to_owned());
     };
+    let (spare, for_data) = (
+        server.backstop.spare_bytes(),
+        server.backstop.data_headroom(),
+    );
+    // A quarter stays free for other clients' writes.
+    let room = (for_data.unwrap_or(spare) / 4 * 3).max(RESERVE_BYTES_MAX.min(spare / 2));
+    let room = room.max(0).unsigned_abs();
+    let unbudgeted = server
+        .memory_budget
+        .data_capacity()
+        .saturating_sub(server.stored_bytes());
+    let room = room.min(unbudgeted.max(RESERVE_BYTES_MAX.unsigned_abs()));
     Outcome::History(Accepted {
+        spare_bytes_min: spare.saturating_sub_unsigned(room),
+        state_bytes_max: room / STATE_SHARE,
         server,
         top,
         moment,
         reads_archive,
+        values,
         _turn: turn,
     })
 }
@@ -110,22 +144,38 @@ impl Accepted {
             Some((root, own)) if self.reads_archive => Timeline::of_own_archive(root, own)?,
             _ => Timeline::of_server_up_to(&folders, server.consensus.applied_index())?,
         };
-        let stored = server.stored_bytes();
-        let free = server.memory_budget.data_capacity().saturating_sub(stored);
-        Ok(timeline.limited((free / MEMORY_SHARE).max(MEMORY_BYTES_MIN), stop))
+        Ok(timeline.limited(self.state_bytes_max, stop))
     }
 
-    fn respond(&self, stop: CancellationToken, out: Pieces) -> io::Result<()> {
-        let (timeline, mut out) = (self.open(stop), BufWriter::with_capacity(PIECE_BYTES, out));
-        if let Some(moment) = self.moment {
-            let excerpt = timeline.and_then(|timeline| timeline.excerpt(moment, &self.top));
-            if let Some(excerpt) = send_head(excerpt, &mut out)? {
+    fn respond(&self, stop: &CancellationToken, sender: &mpsc::Sender<Vec<u8>>) -> io::Result<()> {
+        let timeline = self.open(stop.clone());
+        let writer = || BufWriter::with_capacity(PIECE_BYTES, Pieces(sender.clone()));
+        let mut out = writer();
+        // If the client has stopped the replay instead, nothing is sent.
+        let explain = |error| match stop.is_cancelled() {
+            true => HistoryError::TooLarge {
+                bytes_max: self.state_bytes_max,
+            },
+            false => error,
+        };
+        if let (Some(moment), Values::Only) = (self.moment, self.values) {
+            // It is flushed when the replay drops it. A write fails only if the client is gone, which stops the replay.
+            let mut values = writer();
+            let send = move |value: &[u8]| drop(send_value(value, &mut values));
+            let sent = timeline.and_then(|it| it.visit_values(moment, &self.top, send));
+            send_head(sent.map_err(explain), &mut out)?;
+        } else if let Some(moment) = self.moment {
+            let excerpt = timeline.and_then(|timeline| match self.values {
+                Values::Digests => timeline.excerpt_with_digests(moment, &self.top),
+                _ => timeline.excerpt(moment, &self.top),
+            });
+            if let Some(excerpt) = send_head(excerpt.map_err(explain), &mut out)? {
                 let written = excerpt.state.view().write(&mut out);
                 written.map_err(io::Error::other)?;
             }
         } else {
             let overview = timeline.and_then(|timeline| timeline.overview(&self.top));
-            send_head(overview, &mut out)?;
+            send_head(overview.map_err(explain), &mut out)?;
         }
         out.flush()
     }
@@ -135,22 +185,39 @@ pub(super) fn send(accepted: Accepted, transfer: Transfer) -> Response {
     let (sender, pieces) = mpsc::channel(2);
     let stop = CancellationToken::new();
     let connection = (transfer, stop.clone().drop_guard());
+    let (backstop, spare_bytes_min) = (
+        Arc::clone(&accepted.server.backstop),
+        accepted.spare_bytes_min,
+    );
+    let out_of_memory = stop.clone();
+    // Each piece of values is whole, so empty lines may also be sent between them.
+    let has_whole_pieces = accepted.moment.is_some() && accepted.values == Values::Only;
+    // It ends with the response, whose guard cancels `stop`.
+    tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+        while backstop.spare_bytes() >= spare_bytes_min {
+            sleep(MEMORY_CHECK_INTERVAL).await;
+        }
+        out_of_memory.cancel();
+    }));
     tokio::task::spawn_blocking(move || {
-        if let Err(error) = accepted.respond(stop, Pieces(sender)) {
+        if let Err(error) = accepted.respond(&stop, &sender) {
             tracing::info!(%error, "a response to the admin command history was not sent completely");
         }
     });
     let start = (pieces, false, connection);
-    let body = stream::unfold(start, |(mut pieces, has_begun, connection)| async move {
-        let (piece, has_begun) = match has_begun {
-            true => (pieces.recv().await?, true),
-            false => match timeout(KEEPALIVE_INTERVAL, pieces.recv()).await {
-                Ok(piece) => (piece?, true),
-                Err(_) => (b"\n".to_vec(), false),
-            },
-        };
-        Some((io::Result::Ok(piece), (pieces, has_begun, connection)))
-    });
+    let body = stream::unfold(
+        start,
+        move |(mut pieces, has_begun, connection)| async move {
+            let (piece, has_begun) = match has_begun {
+                true => (pieces.recv().await?, true),
+                false => match timeout(KEEPALIVE_INTERVAL, pieces.recv()).await {
+                    Ok(piece) => (piece?, !has_whole_pieces),
+                    Err(_) => (b"\n".to_vec(), false),
+                },
+            };
+            Some((io::Result::Ok(piece), (pieces, has_begun, connection)))
+        },
+    );
     let kind = [(header::CONTENT_TYPE, "application/x-quorate-history")];
     (kind, Body::from_stream(body)).into_response()
 }
@@ -163,8 +230,13 @@ mod tests {
     fn a_request_with_an_unclear_path_or_moment_is_rejected() {
         let parsed = |text| parse(&Query::new(Some(text)));
         assert_eq!(
-            parsed("path=etcd%3A%2Fa+b&at_ms=-5&archive=true"),
-            Ok(("etcd:/a b".to_owned(), Some(Moment::At(-5)), true))
+            parsed("path=etcd%3A%2Fa+b&at_ms=-5&archive=true&values=only"),
+            Ok((
+                "etcd:/a b".to_owned(),
+                Some(Moment::At(-5)),
+                true,
+                Values::Only
+            ))
         );
         for text in [
             "",

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::behind_warning::BehindWarning;
 use super::settings::ConnectionSettings;
+use crate::replica::budget::buffers::BufferBudget;
 use crate::replica::budget::{ReceiveBudget, SendBudget};
 use crate::security::authentication::kerberos::Kerberos;
 use crate::serving::memory::in_memory;
@@ -18,6 +19,7 @@ pub(super) struct Shared {
     pub(super) randomness: Arc<dyn Randomness>,
     pub(super) send_budget: Arc<SendBudget>,
     pub(super) receive_budget: ReceiveBudget,
+    pub(super) buffer_budget: Arc<BufferBudget>,
     pub(super) behind_warning: BehindWarning,
     pub(super) tls_refusals: LogLimit,
     pub(super) login_refusals: LogLimit,
@@ -40,6 +42,7 @@ impl Shared {
         Self {
             send_budget: Arc::new(SendBudget::new(in_memory(memory.responses))),
             receive_budget: ReceiveBudget::new(in_memory(memory.requests)),
+            buffer_budget: Arc::new(BufferBudget::new(in_memory(memory.buffers))),
             behind_warning: BehindWarning::default(),
             tls_refusals: LogLimit::default(),
             login_refusals: LogLimit::default(),
@@ -47,6 +50,20 @@ impl Shared {
             server,
             randomness,
         }
+    }
+
+    /// The memory that requests may hold temporarily, or 0 if that is not measured.
+    pub(super) fn spare_bytes(&self) -> usize {
+        let backstop = &self.server.backstop;
+        let spare = backstop
+            .data_headroom()
+            .map_or(0, |_| backstop.spare_bytes());
+        in_memory(spare.max(0).unsigned_abs())
+    }
+
+    /// Buffers may also take a third of the spare memory: what they take is no longer spare.
+    pub(super) fn is_short_of_buffers(&self) -> bool {
+        self.buffer_budget.is_short(|| self.spare_bytes() / 2)
     }
 
     pub(super) fn random_bytes<const N: usize>(&self) -> [u8; N] {

@@ -230,6 +230,12 @@ impl Services {
         self.node().writes()
     }
 
+    /// Returns true if `etcd.quotaBytes` counts the size that etcd's database would have.
+    #[doc(hidden)]
+    pub fn kv_quota_counts_like_etcd(&self) -> bool {
+        self.node().config.etcd.quota_like_etcd
+    }
+
     /// Returns true if this server is so close to its memory limit that it rejects every write that adds data.
     #[doc(hidden)]
     pub fn is_low_on_memory(&self) -> bool {

@@ -7,6 +7,7 @@
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
@@ -19,6 +20,7 @@ use super::ADVICE;
 use super::compaction::Progress;
 #[expect(deprecated, reason = "a released name")]
 pub use super::compat::Zxids;
+use super::loading_limit::DoesNotFit;
 use super::proposals::Proposals;
 use super::snapshot_io::Source;
 use super::start::Resources;
@@ -37,6 +39,8 @@ use crate::system::tasks;
 const CHUNK_ENTRIES: usize = 256;
 /// A chunk's commands are in memory together, decoded. A server that catches up has any number of large ones to apply.
 const CHUNK_BYTES: u64 = 1 << 20;
+/// The first pause before a snapshot that did not fit is tried again. The clients' memory has been released by then.
+const INSTALL_RETRY: Duration = Duration::from_secs(5);
 
 /// Follows the entries that are applied, in log order.
 pub(crate) trait Observer: Send + Sync {
@@ -64,7 +68,7 @@ pub(crate) struct Shared {
 /// The Raft library's state machine.
 pub struct Applier {
     pub(crate) shared: Shared,
-    replica: Arc<Replica>,
+    pub(super) replica: Arc<Replica>,
     snapshots: SnapshotStore,
     metrics: Arc<Metrics>,
     run: ServerRun,
@@ -115,31 +119,21 @@ impl RaftStateMachine<TypeConfig> for Applier {
         if let Some(last) = meta.last_log_id {
             self.check_follows(last, 0..=u64::MAX)?;
         }
-        let loaded = match self.has_room_for_both(&snapshot) {
-            true => Ok(snapshot_io::load(snapshot).await?),
-            false => {
-                self.shared.progress.until_none_is_written().await;
-                Err(snapshot)
-            }
-        };
+        let mut pause = INSTALL_RETRY;
+        while let Err(reason) = self.try_install(meta, snapshot.clone()).await? {
+            tracing::error!(
+                "cannot load the leader's snapshot ({reason}), so this server does not serve clients: raise the \
+                 memory limit; it resumes automatically"
+            );
+            self.replica.set_awaits_snapshot(true);
+            let retry = reason.until_worth_retrying(pause);
+            self.replica.unless_shutting_down(retry).await?;
+            pause = pause.saturating_mul(4);
+        }
+        self.replica.set_awaits_snapshot(false);
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        let last = meta.last_log_id.map(|id| id.index);
-        let (shared, membership) = (self.shared.clone(), self.membership.clone());
-        let replace = move |replica: &Replica| {
-            // In this order, because `replace_with` disconnects the clients whose proposals are dropped.
-            shared.proposals.clear();
-            replica.replace_with(|old| {
-                let state = loaded.unwrap_or_else(|file| snapshot_io::load_instead_of(old, &file));
-                let index = last.unwrap_or(0);
-                shared.zxids.rebase(ZxidBase::after(&state, index));
-                shared
-                    .observer
-                    .on_snapshot(&state, last, membership.membership());
-                state
-            });
-        };
-        self.replica.in_pause(replace).await
+        Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
@@ -266,6 +260,63 @@ impl Applier {
         }
     }
 
+    /// Replaces the state with that of `snapshot`, or keeps it if that does not fit into memory.
+    async fn try_install(
+        &self,
+        meta: &SnapshotMeta,
+        snapshot: SnapshotData,
+    ) -> io::Result<Result<(), DoesNotFit>> {
+        let loaded = if self.has_room_for_both(&snapshot) {
+            match tasks::blocking(move || snapshot_io::read_within_limit(&snapshot)).await?? {
+                Ok(state) => Ok(state),
+                Err(reason) => return Ok(Err(reason)),
+            }
+        } else {
+            self.shared.progress.until_none_is_written().await;
+            Err((snapshot, self.save_state().await))
+        };
+        let last = meta.last_log_id.map(|id| id.index);
+        let (shared, membership) = (self.shared.clone(), meta.last_membership.clone());
+        let replace = move |replica: &Replica| {
+            // In this order, because `replace_with` disconnects the clients whose proposals are dropped.
+            shared.proposals.clear();
+            let mut result = Ok(());
+            replica.replace_with(|old| {
+                let state;
+                (state, result) = match loaded {
+                    Ok(state) => (state, Ok(())),
+                    Err((file, saved)) => snapshot_io::load_instead_of(old, &file, saved.as_ref()),
+                };
+                if result.is_ok() {
+                    let index = last.unwrap_or(0);
+                    shared.zxids.rebase(ZxidBase::after(&state, index));
+                    shared
+                        .observer
+                        .on_snapshot(&state, last, membership.membership());
+                }
+                state
+            });
+            result
+        };
+        self.replica.in_pause(replace).await
+    }
+
+    /// Returns a snapshot of the present state, which it writes if there is none. `None` if that fails.
+    async fn save_state(&self) -> Option<SnapshotData> {
+        let index = self.last_applied?.index;
+        let find = || {
+            let file = self.snapshots.newest_verified_up_to(index).ok()??;
+            (file.info().last?.index == index).then_some(file)
+        };
+        if find().is_none()
+            && let Err(error) =
+                snapshot_io::write(self.snapshot_source(), self.snapshots.clone()).await
+        {
+            tracing::warn!(%error, "cannot save this server's state before it loads the leader's snapshot");
+        }
+        find()
+    }
+
     /// Returns false if the old state must be freed before `snapshot` is loaded.
     fn has_room_for_both(&self, snapshot: &SnapshotData) -> bool {
         if tasks::is_simulated() {
@@ -276,6 +327,11 @@ impl Applier {
         };
         let stored = self.replica.inspect(State::footprint).stored_bytes;
         may_keep_old_state(limit, status.anonymous_bytes, stored, snapshot.length())
+    }
+
+    /// Returns true if the last applied membership has several voters.
+    pub(super) fn has_peers(&self) -> bool {
+        self.membership.membership().voter_ids().count() > 1
     }
 
     /// The present state, to write a snapshot of.
@@ -333,6 +389,10 @@ impl Applier {
     }
 
     async fn apply_chunk(&mut self, chunk: &mut Chunk) -> io::Result<()> {
+        // Small znodes and keys take several times the size of their commands.
+        self.replica
+            .until_memory_is_available(4 * chunk.bytes)
+            .await?;
         self.replica.pause().over().await;
         if !self.replica.takes_long(&chunk.entries, chunk.bytes) {
             self.apply_here(chunk);

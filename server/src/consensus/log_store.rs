@@ -9,6 +9,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use bytes::Bytes;
 use futures_util::{Stream, stream};
@@ -40,18 +41,41 @@ pub struct LogStore {
     log: Arc<Log>,
     /// Where this clone reads for a follower, if it does.
     reader: Option<Reader>,
+    /// What the library is told is committed, if that is less than the log knows.
+    shown_commit: Option<Option<LogId>>,
+    /// See [`LogStore::set_omits_commands`].
+    omits_commands: Arc<AtomicBool>,
 }
 
 impl Clone for LogStore {
     fn clone(&self) -> Self {
-        Self::new(Arc::clone(&self.log))
+        let mut clone = Self::new(Arc::clone(&self.log));
+        clone.omits_commands = Arc::clone(&self.omits_commands);
+        clone
     }
 }
 
 impl LogStore {
     /// Wraps a log for the Raft library.
     pub fn new(log: Arc<Log>) -> LogStore {
-        LogStore { log, reader: None }
+        LogStore {
+            log,
+            reader: None,
+            shown_commit: None,
+            omits_commands: Arc::default(),
+        }
+    }
+
+    /// Makes the library start with `last` as the last committed entry. It learns of later ones from the leader.
+    pub(super) fn hide_commits_after(&mut self, last: Option<LogId>) {
+        self.shown_commit = Some(last);
+    }
+
+    /// Makes `try_get_log_entries` of all clones return commands as blank entries. At startup, the library searches the
+    /// unapplied entries for memberships, 64 at a time, whose commands may not fit into memory together. It must have nothing
+    /// to apply meanwhile.
+    pub(super) fn set_omits_commands(&self, omits: bool) {
+        self.omits_commands.store(omits, SeqCst);
     }
 
     /// The log itself.
@@ -118,11 +142,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        Ok(self.log.save_committed(committed.map(to_entry_id))?)
+        let committed = committed.map(to_entry_id);
+        if self.shown_commit.is_some() && committed <= self.log.state().committed {
+            return Ok(());
+        }
+        Ok(self.log.save_committed(committed)?)
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(self.log.state().committed.map(to_log_id))
+        let stored = self.log.state().committed.map(to_log_id);
+        Ok(self.shown_commit.unwrap_or(stored))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed) -> Result<(), io::Error>
@@ -166,8 +195,25 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (start, end) = bounds(&range);
-        read(self.log.find(start, end, usize::MAX)).await
+        let (mut next, end) = bounds(&range);
+        if !self.omits_commands.load(SeqCst) {
+            return read(self.log.find(next, end, usize::MAX)).await;
+        }
+        let mut entries = Vec::new();
+        while next < end {
+            let piece = read(self.log.find(next, end, STREAM_BYTES_MAX)).await?;
+            let Some(last) = piece.last() else {
+                break;
+            };
+            next = last.log_id.index + 1;
+            for mut entry in piece {
+                if matches!(entry.payload, Payload::Normal(_)) {
+                    entry.payload = Payload::Blank;
+                }
+                entries.push(entry);
+            }
+        }
+        Ok(entries)
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

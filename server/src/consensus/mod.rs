@@ -15,6 +15,7 @@ pub mod forwarding;
 mod heartbeats;
 pub(crate) mod inbound;
 pub mod leadership;
+mod loading_limit;
 mod log_search;
 pub mod log_store;
 pub(crate) mod member_change;

@@ -11,7 +11,9 @@ use quorate_state::internal::CommandDecoder;
 use tokio::task::JoinHandle;
 
 use super::applier::{Applier, Decoded};
+use super::loading_limit::{ADVICE, LoadingLimit};
 use super::log_store::to_entry;
+use crate::replica::defragmentation::Defragmenter;
 use crate::storage::log::{Log, Selection};
 use crate::system::tasks;
 
@@ -22,7 +24,7 @@ const PIECE: usize = 1 << 20;
 ///
 /// # Errors
 ///
-/// An entry cannot be read or decoded.
+/// An entry cannot be read or decoded, or the data does not fit into memory.
 pub(super) async fn apply_committed(log: &Arc<Log>, applier: &mut Applier) -> io::Result<()> {
     let state = log.state();
     let mut next = applier.last_applied.map_or(0, |last| last.index + 1);
@@ -33,6 +35,10 @@ pub(super) async fn apply_committed(log: &Arc<Log>, applier: &mut Applier) -> io
     }
     let read_from = |next: u64| (next < end).then(|| read(log.find(next, end, PIECE)));
     let mut reading = read_from(next);
+    let (limit, mut defragmenter) = (LoadingLimit::read(), Defragmenter::default());
+    if reading.is_some() {
+        limit.index_locks(&applier.replica);
+    }
     while let Some(piece) = reading {
         let entries = piece.await.map_err(io::Error::other)???;
         let Some(last) = entries.last() else {
@@ -40,6 +46,23 @@ pub(super) async fn apply_committed(log: &Arc<Log>, applier: &mut Applier) -> io
         };
         next = last.index() + 1;
         reading = read_from(next);
+        let has_peers = applier.has_peers();
+        match limit
+            .make_room(&applier.replica, &mut defragmenter, has_peers)
+            .await
+        {
+            Ok(()) => {}
+            Err(reason) if has_peers => {
+                tracing::error!("cannot replay the whole log ({reason}); {ADVICE}");
+                applier.replica.set_out_of_memory(true);
+                break;
+            }
+            Err(reason) => {
+                return Err(io::Error::other(format!(
+                    "cannot replay the log ({reason}); {ADVICE}"
+                )));
+            }
+        }
         applier.apply_old(entries);
         log.note_applied(next);
     }

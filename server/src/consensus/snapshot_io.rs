@@ -8,6 +8,7 @@ use std::io;
 
 use quorate_state::{State, StateView};
 
+use super::loading_limit::{self, DoesNotFit, LimitedReader};
 use super::log_store::{to_entry_id, to_log_id};
 use super::types::{LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership};
 use crate::storage::StorageError;
@@ -108,16 +109,29 @@ pub async fn load(file: SnapshotData) -> Result<State, io::Error> {
         .and_then(|read| read.map_err(Into::into))
 }
 
-/// Frees `old`, and then loads the state of a snapshot. The caller holds the lock of `old`.
+/// Frees `old`, and then loads the state of a snapshot. The caller holds the lock of `old`. If the snapshot does not fit, the
+/// old state is loaded again from `saved`.
 ///
-/// A failure aborts the process: peers must never see an empty state, which they would take for that of an unused server.
-/// Startup reads the same file, and reports the error in the usual way.
-pub(super) fn load_instead_of(old: &mut State, file: &SnapshotFile) -> State {
+/// Any other failure aborts the process: peers must never see an empty state, which they would take for that of an unused
+/// server. Startup reads the same file, and reports the error in the usual way.
+pub(super) fn load_instead_of(
+    old: &mut State,
+    file: &SnapshotFile,
+    saved: Option<&SnapshotFile>,
+) -> (State, Result<(), DoesNotFit>) {
     tracing::warn!(
         "too little memory for two states: pausing to replace this server's state with the leader's snapshot"
     );
     *old = State::new();
-    read_state(file).unwrap_or_else(|error| {
+    let loaded = read_within_limit(file).and_then(|loaded| match (loaded, saved) {
+        (Ok(state), _) => Ok((state, Ok(()))),
+        // Without a limit, because it has fitted before.
+        (Err(reason), Some(saved)) => State::load(&mut saved.read()?)
+            .map(|state| (state, Err(reason)))
+            .map_err(|error| damaged(saved, &error)),
+        (Err(reason), None) => Err(too_large(file, reason)),
+    });
+    loaded.unwrap_or_else(|error| {
         // Not through the log, whose writer is another thread.
         let reason = format!(
             "cannot load the leader's snapshot after freeing the old state; aborting: {error}\n"
@@ -223,7 +237,22 @@ pub(super) fn describe(file: SnapshotFile) -> Result<Snapshot, io::Error> {
 }
 
 pub(crate) fn read_state(file: &SnapshotFile) -> Result<State, StorageError> {
-    State::load(&mut file.read()?).map_err(|error| damaged(file, &error))
+    read_within_limit(file)?.map_err(|reason| too_large(file, reason))
+}
+
+pub(super) fn read_within_limit(
+    file: &SnapshotFile,
+) -> Result<Result<State, DoesNotFit>, StorageError> {
+    let mut reader = LimitedReader::new(file.read()?);
+    match (State::load(&mut reader), reader.failure) {
+        (Ok(state), _) => Ok(Ok(state)),
+        (Err(_), Some(reason)) => Ok(Err(reason)),
+        (Err(error), None) => Err(damaged(file, &error)),
+    }
+}
+
+fn too_large(file: &SnapshotFile, reason: DoesNotFit) -> StorageError {
+    StorageError::refused("load", file.path(), &reason, loading_limit::ADVICE)
 }
 
 pub(crate) fn decode_membership(file: &SnapshotFile) -> Result<StoredMembership, StorageError> {

@@ -45,9 +45,17 @@ pub(crate) async fn start_library(
         .await
         .map_err(reason)?;
     let config = settings(parts.heartbeat_ms).validate().map_err(reason)?;
-    let log = parts.log.clone();
-    let started = openraft::Raft::new(parts.server, Arc::new(config), network, log, applier);
-    Ok(Raft::new(started.await.map_err(reason)?))
+    let mut log = parts.log.clone();
+    if parts.replica.is_out_of_memory() {
+        // The library would not start before it has applied the rest.
+        log.hide_commits_after(applier.last_applied);
+    }
+    let applied = applier.last_applied.map(|it| it.index);
+    let committed = log.log().state().committed.map(|it| it.index);
+    log.set_omits_commands(parts.replica.is_out_of_memory() || applied >= committed);
+    let started = openraft::Raft::new(parts.server, Arc::new(config), network, log, applier).await;
+    parts.log.set_omits_commands(false);
+    Ok(Raft::new(started.map_err(reason)?))
 }
 
 /// The Raft library's settings; `docs/design.md` has the reasons. Times are in milliseconds.

@@ -55,7 +55,9 @@ impl Consensus {
 
     /// Whether clients are served, or another message says why not.
     fn serves(&self) -> bool {
-        self.may_serve() || self.members.out_of_service().is_some()
+        self.may_serve()
+            || self.members.out_of_service().is_some()
+            || self.replica.is_out_of_memory()
     }
 
     /// Returns true if the reason to report is that most servers in the `server.N` lines are not members.

@@ -58,6 +58,8 @@ messages! {
     ExtendedKvRequests(NoFields) = "extended-kv-requests",
     /// Whether the receiver can apply version 5 of the command format.
     Advances(NoFields) = "advances",
+    /// The size that the data may reach in the receiver's memory.
+    Memory(NoFields) = "memory",
 }
 
 /// An empty body. It is encoded as a map, so that a later release can add fields.
@@ -140,7 +142,7 @@ mod tests {
     fn messages_keep_their_wire_names_and_bodies() {
         let echo = b"\x81\xa7padding\xc4\x02\x01\x02";
         let query = b"\x83\xa4path\xa2/a\xa8since_ms\x07\xa8until_ms\xc0";
-        let pinned: [(Message, &str, &[u8]); 7] = [
+        let pinned: [(Message, &str, &[u8]); 8] = [
             (
                 Message::Echo(rmp_serde::from_slice(echo).unwrap()),
                 "echo",
@@ -160,6 +162,7 @@ mod tests {
                 EMPTY_MAP,
             ),
             (Message::Advances(NoFields {}), "advances", EMPTY_MAP),
+            (Message::Memory(NoFields {}), "memory", EMPTY_MAP),
         ];
         for (message, name, body) in pinned {
             assert_eq!(message.name(), name);

@@ -281,6 +281,7 @@ impl Consensus {
 
     /// Stops proposing and applying. The log keeps what it has.
     pub async fn shutdown(&self) {
+        self.replica.stop_waiting_for_memory();
         self.tasks.end().await;
         if self.raft.shutdown().await.is_err() {
             tracing::warn!("the Raft engine did not shut down cleanly");

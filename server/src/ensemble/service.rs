@@ -13,6 +13,7 @@ use crate::cluster::rules::voting::may_vote_early;
 use crate::consensus_layer::forwarding::{self, Rejections};
 use crate::consensus_layer::inbound::{IncomingSnapshot, failed, hear_leader};
 use crate::consensus_layer::leadership::Leadership;
+use crate::consensus_layer::timings::SNAPSHOT_PAUSE;
 use crate::consensus_layer::translate;
 use crate::peers::wire::{
     Append, Appended, Ballot, LogPosition, Rejoin, SnapshotTaken, Transfer, Transferred, VoteAsked,
@@ -58,6 +59,10 @@ impl Service for Consensus {
         self.clock.wall_ms()
     }
 
+    fn appended_bytes_max(&self) -> usize {
+        self.replica.affordable.appended_bytes.load(Relaxed)
+    }
+
     async fn answer_extra(
         &self,
         from: u64,
@@ -66,8 +71,12 @@ impl Service for Consensus {
         self.serve_message(from, request).await
     }
 
-    async fn append(&self, _from: u64, append: Append) -> Result<Appended, ServiceError> {
+    async fn append(&self, _from: u64, mut append: Append) -> Result<Appended, ServiceError> {
         self.backstop.check_append(&append)?;
+        // It keeps storing entries for the quorum, but none may queue up to be applied, now or at the next startup.
+        append
+            .committed
+            .take_if(|_| self.replica.is_out_of_memory());
         let entries = append.entries.len() as u64;
         let request = translate::append_request(append)?;
         // The response waits for the disk. An election may begin meanwhile, and this leader must not seem to have won it.
@@ -156,6 +165,12 @@ impl Service for Consensus {
             ));
         };
         self.backstop.check_snapshot(leader, last)?;
+        // Each attempt of the leader would leave another file.
+        if self.replica.awaits_snapshot() {
+            tokio::time::sleep(SNAPSHOT_PAUSE).await;
+            let reason = "an earlier snapshot does not fit into this server's memory limit";
+            return Err(ServiceError(reason.to_owned()));
+        }
         let ours = self.raft.view().vote;
         if ours > vote {
             let ballot = translate::ballot(&ours);

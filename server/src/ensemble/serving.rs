@@ -18,6 +18,7 @@ impl Consensus {
         self.is_settled()
             && self.has_quorum()
             && !self.progress.is_stalled()
+            && !self.replica.is_out_of_memory()
             && !self.members.others_could_be_an_ensemble()
             && !self.cluster.rollback.is_detected()
     }

@@ -178,8 +178,9 @@ pub(crate) async fn disconnect_when_isolated(
     }
     loop {
         let (is_isolated, is_full) = (!consensus.may_serve(), !consensus.has_space());
-        // `serving::stalls` logs a stall.
-        if is_isolated && !was_isolated && !consensus.progress.is_stalled() {
+        // `serving::stalls` and `serving::memory` log their own reasons.
+        let is_logged = consensus.progress.is_stalled() || replica.is_out_of_memory();
+        if is_isolated && !was_isolated && !is_logged {
             let why = match consensus.members().others_could_be_an_ensemble() {
                 // It cannot follow the others, however well it hears them.
                 _ if is_full => "the log disk is full",

@@ -23,7 +23,7 @@ pub(crate) const TENURES_LISTED_MAX: usize = 500;
 const ROUTINE_MS: i64 = 60_000;
 
 /// Why a tenure ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Cause {
@@ -108,7 +108,7 @@ impl<'de> Deserialize<'de> for Cause {
 }
 
 /// The time for which one client held a lock or led an election.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Tenure {

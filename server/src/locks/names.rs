@@ -21,7 +21,9 @@ const LEADER_WORDS: [&str; 5] = [
 ];
 
 /// The type of a lock. Curator's `LeaderSelector` and kazoo's `Election` use the names of a lock, and count as one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Kind {

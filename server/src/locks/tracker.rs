@@ -3,12 +3,14 @@
 //! The index has one entry for each ephemeral znode or key that is a contender, and an entry is several times as large as
 //! a small znode. Nothing depends on the index but reports, so it is dropped when it exceeds its capacity. A partial index
 //! would name the wrong holders. [`Locks::resume`] rebuilds it when the contenders fit again.
+//!
+//! A server that starts or installs a snapshot has capacity only for a small index, until free memory has been measured.
 
 pub(super) mod contention;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::{Mutex, MutexGuard};
 use quorate_protocol::SessionId;
@@ -32,7 +34,7 @@ pub struct Locks {
     tracker: Mutex<Tracker>,
     pause: Arc<Pause>,
     /// The most contenders in the index.
-    capacity: usize,
+    capacity: AtomicUsize,
     /// Whether the index was dropped. It changes under the tracker's lock, and becomes false only under the state's too.
     is_suspended: AtomicBool,
 }
@@ -42,7 +44,7 @@ impl Default for Locks {
         Self {
             tracker: Mutex::default(),
             pause: Arc::default(),
-            capacity: usize::MAX,
+            capacity: usize::MAX.into(),
             is_suspended: AtomicBool::new(false),
         }
     }
@@ -65,11 +67,12 @@ pub(crate) struct Tracker {
     changes: [u64; 2],
 }
 
+/// Most queues have one contender, and a map allocates for eleven values, so large values are boxed.
 #[derive(Debug, Default)]
 struct Queue {
-    record: Option<Record>,
+    record: Option<Box<Record>>,
     pivot: u32,
-    contenders: BTreeMap<Position, Tracked>,
+    contenders: BTreeMap<Position, Box<Tracked>>,
 }
 
 #[derive(Debug)]
@@ -89,7 +92,7 @@ impl Locks {
     /// Creates an empty index for `capacity` contenders, with contention statistics for at most `directories_max` directories.
     pub(crate) fn new(capacity: usize, directories_max: usize) -> Self {
         let mut locks = Self {
-            capacity,
+            capacity: capacity.into(),
             ..Self::default()
         };
         locks.tracker.get_mut().directories.max = directories_max;
@@ -102,7 +105,12 @@ impl Locks {
     }
 
     pub(crate) fn capacity(&self) -> usize {
-        self.capacity
+        self.capacity.load(Relaxed)
+    }
+
+    /// An index that is larger is dropped at its next change.
+    pub(crate) fn set_capacity(&self, contenders: usize) {
+        self.capacity.store(contenders, Relaxed);
     }
 
     /// Returns true while there are too many contenders to index. No lock is listed then, and no tenure or
@@ -113,13 +121,13 @@ impl Locks {
 
     /// Makes the index that of `state`, which must not change meanwhile.
     pub(crate) fn rebuild(&self, state: &State) {
-        self.apply(self.tracker(), [Step::of_state(state, self.capacity)]);
+        self.apply(self.tracker(), [Step::of_state(state, self.capacity())]);
     }
 
-    /// Rebuilds a dropped index if the contenders fill at most half of its capacity and of `fitting`. `state` must not change
-    /// meanwhile.
-    pub(crate) fn resume(&self, state: &State, fitting: usize) {
-        let step = Step::of_state(state, self.capacity.min(fitting) / 2);
+    /// Rebuilds a dropped index if the contenders fill at most half of its capacity: while it is built, they take memory
+    /// twice. `state` must not change meanwhile.
+    pub(crate) fn resume(&self, state: &State) {
+        let step = Step::of_state(state, self.capacity() / 2);
         if !step.is_too_large {
             self.apply(self.tracker(), [step]);
         }
@@ -128,6 +136,15 @@ impl Locks {
     /// Drops the index to release its memory.
     pub(crate) fn suspend(&self) {
         self.apply(self.tracker(), [Step::too_large()]);
+    }
+
+    /// Estimates the memory of the index.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        const TRACKED_BYTES: u64 = 700;
+        /// Mostly the first node of its map of contenders.
+        const QUEUE_BYTES: u64 = 650;
+        let tracker = self.tracker();
+        tracker.by_path.len() as u64 * TRACKED_BYTES + tracker.locks.len() as u64 * QUEUE_BYTES
     }
 
     pub(crate) fn contender_count(&self) -> usize {
@@ -147,20 +164,13 @@ impl Locks {
             if !is_too_large {
                 tracker.apply(step);
             }
-            let is_suspended = is_too_large || tracker.by_path.len() > self.capacity;
+            let is_suspended = is_too_large || tracker.by_path.len() > self.capacity();
             self.is_suspended.store(is_suspended, Relaxed);
             if is_suspended && !was_suspended {
                 tracker.locks.clear();
                 tracker.by_path.clear();
                 tracker.conflicts.clear();
                 tracker.directories.tracked.clear();
-                tracing::warn!(
-                    contenders_max = self.capacity,
-                    "too many lock contenders to index in the available memory: locks keep working, but this server does \
-                     not list them or record their history until they fit again; add memory"
-                );
-            } else if was_suspended && !is_suspended {
-                tracing::info!("locks are indexed again");
             }
         }
     }
@@ -189,7 +199,7 @@ impl Locks {
         let tracker = self.tracker();
         let queue = tracker.locks.get(path)?;
         let contenders = queue.contenders.values().map(|it| it.contender.clone());
-        let (record, contenders) = (queue.record.clone(), contenders.collect());
+        let (record, contenders) = (queue.record.as_deref().cloned(), contenders.collect());
         drop(tracker);
         Some(Lock::new(path, record, contenders))
     }
@@ -332,7 +342,7 @@ impl Tracker {
                 }
                 Fact::Record(lock, record) => {
                     if let Some(queue) = self.locks.get_mut(&lock) {
-                        queue.set_record(*record, &step.actor);
+                        queue.set_record(record, &step.actor);
                         touched.insert(lock);
                     }
                 }
@@ -354,7 +364,7 @@ impl Tracker {
 
     fn find(&mut self, path: &str) -> Option<&mut Tracked> {
         let (lock, position) = self.by_path.get(path)?;
-        self.locks.get_mut(lock)?.contenders.get_mut(position)
+        Some(self.locks.get_mut(lock)?.contenders.get_mut(position)?)
     }
 
     /// Hides the tenures of the contender at `path`, or of all contenders of the lock there, from all but `readers`.
@@ -418,7 +428,7 @@ impl Tracker {
             holds: None,
             request: None,
         };
-        let (lock, position) = self.insert(lock, tracked);
+        let (lock, position) = self.insert(lock, Box::new(tracked));
         if let Some(queue) = self.locks.get_mut(&lock) {
             self.directories.on_arrival(&lock, queue, &position, step);
         }
@@ -433,7 +443,7 @@ impl Tracker {
         first.is_some_and(|it| it.contender.style.access == Access::Permit)
     }
 
-    fn insert(&mut self, lock: &str, tracked: Tracked) -> (Arc<str>, Position) {
+    fn insert(&mut self, lock: &str, tracked: Box<Tracked>) -> (Arc<str>, Position) {
         let contender = &tracked.contender;
         let lock = match self.locks.get_key_value(lock) {
             Some((lock, _)) => Arc::clone(lock),
@@ -467,10 +477,10 @@ impl Tracker {
         tenure.until_ms = (!step.is_complete).then_some(step.time_ms);
         let (cause, by) = match &step.actor {
             Actor::Client { session, .. } if session.get() == tracked.contender.session => {
-                tracked.explain_release(queue.record.as_ref(), &mut tenure)
+                tracked.explain_release(queue.record.as_deref(), &mut tenure)
             }
             Actor::Client { .. } => (Cause::Deleted, step.actor.name()),
-            Actor::SessionClose => match tracked.cause_in(queue.record.as_ref()) {
+            Actor::SessionClose => match tracked.cause_in(queue.record.as_deref()) {
                 Some("killed") => (Cause::Killed, None),
                 _ => (Cause::SessionClosed, None),
             },
@@ -507,7 +517,7 @@ impl Tracker {
             self.locks.remove(lock);
             return;
         }
-        let record = queue.record.as_ref();
+        let record = queue.record.as_deref();
         let head = queue.contenders.values().take(HEAD_MAX);
         let head: Vec<&Contender> = head.map(|it| &it.contender).collect();
         let kind = layout::kind_of(record, head.iter().copied());
@@ -541,10 +551,10 @@ impl Tracker {
 
 impl Queue {
     /// Attributes a new request in the record to its sender.
-    fn set_record(&mut self, record: Record, actor: &Actor) {
+    fn set_record(&mut self, record: Box<Record>, actor: &Actor) {
         let request_in = |record: &Record| record.notes()?.request.clone();
         if let Some(request) = request_in(&record)
-            && self.record.as_ref().and_then(request_in).as_ref() != Some(&request)
+            && self.record.as_deref().and_then(request_in).as_ref() != Some(&request)
         {
             let mut head = self.contenders.values_mut().take(HEAD_MAX);
             if let Some(leader) = head.find(|it| record.names(&it.contender)) {

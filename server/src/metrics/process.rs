@@ -62,7 +62,7 @@ fn parse_status(text: &str) -> Status {
 }
 
 /// How much memory this process may take: what its control group allows, or what the machine has.
-pub(crate) fn memory_limit_bytes() -> Option<u64> {
+pub fn memory_limit_bytes() -> Option<u64> {
     let machine = fs::read_to_string("/proc/meminfo").ok()?;
     let total = machine.lines().next()?.split_whitespace().nth(1)?;
     let total = total.parse::<u64>().ok()? * 1024;
@@ -70,6 +70,22 @@ pub(crate) fn memory_limit_bytes() -> Option<u64> {
     Some(lowest_limit(total, &own, |path| {
         fs::read_to_string(path).ok()
     }))
+}
+
+/// Returns the anonymous memory of all processes in the enclosing cgroup that has the least left, and its limit.
+pub fn cgroup_memory() -> Option<(u64, u64)> {
+    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
+    let measured = limit_files(&groups).filter_map(|file| {
+        let limit: u64 = fs::read_to_string(&file).ok()?.trim().parse().ok()?;
+        // Version 1 writes a huge number for no limit.
+        let stat = (limit < 1 << 60)
+            .then(|| fs::read_to_string(file.with_file_name("memory.stat")))?
+            .ok()?;
+        let mut fields = stat.lines().filter_map(|line| line.split_once(' '));
+        let (_, used) = fields.find(|(name, _)| matches!(*name, "anon" | "total_rss"))?;
+        Some((used.parse().ok()?, limit))
+    });
+    measured.min_by_key(|(used, limit)| limit.saturating_sub(*used))
 }
 
 /// Returns the lowest of `total` and the limits of `groups`. A file without a number, such as `max`, sets no limit.

@@ -90,6 +90,12 @@ pub trait Service: Send + Sync + 'static {
         SystemClock::new().wall_ms()
     }
 
+    /// The bytes of entries that may wait for the disk, as far as memory limits that.
+    #[doc(hidden)]
+    fn appended_bytes_max(&self) -> usize {
+        usize::MAX
+    }
+
     fn append(
         &self,
         from: u64,

@@ -1,6 +1,6 @@
 //! Which operations beyond ZooKeeper's this server offers, and the znodes by which ClickHouse finds that out.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use quorate_protocol::multi::MultiResult;
 use quorate_protocol::{Response, Stat};
@@ -61,6 +61,9 @@ pub(crate) struct Extensions {
     has_advances: AtomicBool,
     ensemble: u64,
     skips_acls: bool,
+    /// How much data fits into memory, or `u64::MAX` if that is unknown.
+    data_capacity: AtomicU64,
+    enforces_quotas: AtomicBool,
 }
 
 /// No history, and no bound.
@@ -78,6 +81,8 @@ impl Default for Extensions {
             has_advances: AtomicBool::new(false),
             ensemble: 0,
             skips_acls: false,
+            data_capacity: u64::MAX.into(),
+            enforces_quotas: AtomicBool::new(false),
         }
     }
 }
@@ -105,6 +110,14 @@ impl Extensions {
 
     pub(crate) fn set_affordable_answer(&self, bytes: usize) {
         self.affordable_bytes.store(bytes, Relaxed);
+    }
+
+    pub(crate) fn set_data_capacity(&self, bytes: Option<u64>) {
+        self.data_capacity.store(bytes.unwrap_or(u64::MAX), Relaxed);
+    }
+
+    pub(crate) fn set_enforces_quotas(&self, enforces: bool) {
+        self.enforces_quotas.store(enforces, Relaxed);
     }
 
     /// Returns true if writes that raise a znode's [numbers](quorate_state::Numbers) may go into the log.
@@ -187,6 +200,8 @@ impl Extensions {
                 "request_bytes_max": self.frame_bytes_max,
                 "skips_acls": self.skips_acls,
                 "advances": self.has_advances(),
+                "enforces_quotas": self.enforces_quotas.load(Relaxed),
+                "free_bytes": Some(self.data_capacity.load(Relaxed)).filter(|it| *it < u64::MAX),
             });
             return Some(facts.to_string().into());
         }

@@ -13,12 +13,14 @@ mod apply;
 pub mod budget;
 pub mod checkpoints;
 mod compat;
+pub(crate) mod defragmentation;
 mod events;
 pub(crate) mod extensions;
 mod handshake_facts;
 mod kv;
 mod listing;
 mod long_work;
+mod memory;
 mod observers;
 pub mod outbox;
 mod overflow;
@@ -39,10 +41,10 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use quorate_protocol::{Acl, Id, Perms, SessionId, Zxid};
 use quorate_state::internal::Command;
 use quorate_state::{Configuration, Origin, State, StateView, WatchTable, permits};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::locks::Locks;
-use crate::metrics::{Metrics, Tally, process};
+use crate::metrics::{Metrics, Tally};
 use crate::replica::outbox::{
     Disconnect, Inner, LocalReply, LocalRequest, Outbox, PendingReply, ReplyHandle,
 };
@@ -67,13 +69,10 @@ const FORGOTTEN_AT_ONCE: usize = 2_000;
 /// parked, and follows when others have had their turn. Most batches take a tenth of it.
 const TURN_MAX_US: u64 = 1_000;
 
-/// What a contender takes in the lock index.
+/// What a contender takes in the lock index, on average over shared and distinct locks.
 pub(crate) const CONTENDER_BYTES: u64 = 1 << 10;
-
-/// The contenders that fit a tenth of the memory limit.
-fn lock_index_capacity() -> usize {
-    usize::try_from(process::usable_memory_bytes() / 10 / CONTENDER_BYTES).unwrap_or(usize::MAX)
-}
+/// The lock index always has capacity for this many contenders. Dropping a smaller index would gain too little.
+pub(crate) const CONTENDERS_KEPT: usize = 1_000;
 
 /// A committed log entry that is ready to be applied.
 #[derive(Debug)]
@@ -137,6 +136,8 @@ pub struct Replica {
     kv: Kv,
     /// The number of the connection that commands of the key-value store come from in this run.
     kv_connection: u64,
+    applying: watch::Sender<memory::Applying>,
+    pub(crate) affordable: memory::Affordable,
 }
 
 impl Replica {
@@ -156,7 +157,7 @@ impl Replica {
         witness: Option<Arc<dyn Witness>>,
     ) -> Self {
         let pause = Arc::<Pause>::default();
-        let locks = Locks::new(lock_index_capacity(), metrics.lock_directories.max());
+        let locks = Locks::new(CONTENDERS_KEPT, metrics.lock_directories.max());
         let locks = Arc::new(locks.with_pause(Arc::clone(&pause)));
         locks.rebuild(&state);
         metrics.lock_directories.attach(Arc::clone(&locks));
@@ -167,6 +168,8 @@ impl Replica {
             handshake_facts: HandshakeFacts::of(&state),
             kv: Kv::new(&state, clock.monotonic_ms()),
             kv_connection: 0,
+            applying: watch::Sender::default(),
+            affordable: memory::Affordable::default(),
             locks,
             extensions: Extensions::default(),
             state: RwLock::new(state),
@@ -243,6 +246,7 @@ impl Replica {
     pub(crate) fn replace_with(&self, load: impl FnOnce(&mut State) -> State) {
         {
             let mut current = self.state.write();
+            self.drop_lock_index();
             let state = load(&mut current);
             let now_ms = self.clock.monotonic_ms();
             self.metrics.lock_directories.clear();

@@ -23,8 +23,8 @@ pub(crate) enum Condition {
     )]
     EtcdNoSpace,
     #[error(
-        "writes that add data are rejected because the server is close to its memory limit: delete data, compact \
-         etcd's history, close clients, or add memory"
+        "writes that add data are rejected because the server is close to its memory limit, or too many of its peers are: \
+         delete data, compact etcd's history, close clients, or add memory"
     )]
     LowMemory,
 }

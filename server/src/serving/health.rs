@@ -207,6 +207,7 @@ fn cannot_write(server: &Node) -> Option<String> {
             "{FULL}: other servers are serving the clients; free some space; the server resumes automatically"
         )),
         None if consensus.may_serve() => None,
+        None if server.replica.is_out_of_memory() => Some(super::memory::OUT_OF_MEMORY.to_owned()),
         None if !consensus.has_space() => {
             Some(format!("{FULL}: free some space; the server resumes automatically"))
         }

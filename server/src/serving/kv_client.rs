@@ -5,13 +5,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_protocol::Id;
 use quorate_state::kv::{Answer, Caller, Op, Request};
 
 use super::kv::KvError;
-use super::memory::{LowMemory, MemoryClaim, growth};
+use super::memory::{Allowance, LowMemory, MemoryClaim, growth};
 use super::node::Node;
-use crate::traffic::limits::{Demand, Reservation};
+use crate::traffic::limits::{Demand, Reservation, Resource};
 use crate::traffic::namespaces::Target;
 use crate::traffic::{Account, Client, LimitExceeded, Protocol, targets};
 
@@ -19,6 +20,8 @@ use crate::traffic::{Account, Client, LimitExceeded, Protocol, targets};
 const DELAY_MAX_US: u64 = 1_000_000;
 /// Releases of locks that bypass the limits, for each connection. Further ones are checked like other writes.
 const RELEASES_PER_SECOND: usize = 1_000;
+/// Roughly what a watch takes.
+const WATCH_BYTES: u64 = 512;
 const SCHEME: &str = "etcd";
 
 /// One connection to the key-value store. It counts as a session from its first call until it is dropped.
@@ -26,6 +29,7 @@ const SCHEME: &str = "etcd";
 pub struct KvClient {
     server: Arc<Node>,
     client: Client,
+    allowance: Allowance,
 }
 
 /// A write that the limits have admitted, for [`KvClient::write`].
@@ -61,7 +65,11 @@ fn keys_of(request: &Request) -> Vec<Target<'_>> {
 impl KvClient {
     pub(crate) fn connect(server: Arc<Node>, address: IpAddr) -> Self {
         let client = server.traffic.connect(address, Protocol::Etcd);
-        Self { server, client }
+        Self {
+            server,
+            client,
+            allowance: Allowance::default(),
+        }
     }
 
     /// Notes who makes a call. The connection counts for the last user that it has named.
@@ -105,7 +113,14 @@ impl KvClient {
     ///
     /// [`LowMemory`].
     pub fn claim_memory(&self, claim: MemoryClaim) -> Result<(), LowMemory> {
-        self.server.backstop.claim(claim)
+        let (backstop, watches) = (&self.server.backstop, &self.client.account().etcd_watches);
+        match claim {
+            MemoryClaim::Client => {
+                let held = || watches.load(Relaxed) * WATCH_BYTES;
+                backstop.claim_watch(WATCH_BYTES, &self.allowance, held)
+            }
+            claim => backstop.claim(claim),
+        }
     }
 
     /// Like [`KvClient::claim_memory`], for what a write adds to the store. Deletes and keep-alives always pass.
@@ -114,7 +129,34 @@ impl KvClient {
     ///
     /// [`LowMemory`].
     pub fn claim_growth(&self, request: &Request) -> Result<(), LowMemory> {
-        self.claim_memory(MemoryClaim::Data(growth::of_kv_request(request)))
+        let bytes = growth::of_kv_request(request);
+        let purpose = || growth::purpose_of_kv_request(request, bytes);
+        self.server
+            .backstop
+            .claim_growth(bytes, &self.allowance, purpose)
+    }
+
+    /// Estimates how much data fits into the memory of this server and of a quorum. `None` if that is not measured.
+    #[doc(hidden)]
+    pub fn free_bytes(&self) -> Option<u64> {
+        self.server.backstop.data_capacity()
+    }
+
+    /// Lists the hard limits on what is stored under a prefix: the prefix, whether it counts keys or else bytes, and how many
+    /// more it allows.
+    #[doc(hidden)]
+    pub fn prefix_limits(&self) -> Vec<(Bytes, bool, u64)> {
+        let rules = self.server.traffic.limits.rules();
+        let limits = rules
+            .iter()
+            .filter(|rule| !rule.is_soft)
+            .filter_map(|rule| {
+                let prefix = rule.stored_keys()?.key;
+                self.server.inspect_kv(|store| rule.follow(store)).ok();
+                let left = rule.value.saturating_sub(rule.stored_amount()?);
+                Some((prefix, rule.resource == Resource::Keys, left))
+            });
+        limits.collect()
     }
 
     /// Admits one more watch.

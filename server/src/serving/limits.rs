@@ -39,11 +39,12 @@ impl Node {
         let mut loaded = self.limits_zxid.lock();
         let stored = self.replica.inspect(|state| state.stat(PATH));
         let zxid = stored.map(|stat| stat.mzxid);
-        if std::mem::replace(&mut *loaded, zxid) == zxid {
-            return;
+        if std::mem::replace(&mut *loaded, zxid) != zxid {
+            let (data, _) = self.stored_limits().unwrap_or_default();
+            self.traffic.limits.load(&data);
         }
-        let (data, _) = self.stored_limits().unwrap_or_default();
-        self.traffic.limits.load(&data);
+        let enforces = self.config.enforce_quota || self.traffic.limits.enforces_quotas();
+        self.replica.extensions().set_enforces_quotas(enforces);
     }
 
     /// Counts the keys or bytes under each limited prefix that is not up to date.

@@ -5,21 +5,30 @@
 
 mod backstop;
 pub(crate) mod growth;
+mod monitor;
 mod pressure;
+mod quorum;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_state::State;
 
-pub(crate) use self::backstop::Backstop;
+pub(crate) use self::backstop::{Allowance, Backstop};
 pub use self::backstop::{LowMemory, MemoryClaim};
 use super::node::Node;
 use crate::config::Settings;
 use crate::metrics::process;
-use crate::replica::CONTENDER_BYTES;
 use crate::system::log_limit::LogLimit;
 
+/// Why a server has stopped, for the log and the health checks.
+pub(crate) const OUT_OF_MEMORY: &str = "the data does not fit into this server's memory limit, so it has stopped applying the \
+    log and serving clients: give it as much memory as its peers have; it resumes automatically";
+
+/// With no more connections than this, low memory refuses no connection or session: an operator needs one to delete data.
+pub(crate) const CONNECTIONS_ALWAYS_ADMITTED: usize = 64;
+/// The pool for the buffers of ZooKeeper connections needs no more than this.
+const BUFFERS_BYTES: u64 = 64 << 20;
 /// The pool for responses to ZooKeeper clients needs no more than this, or than twice one connection's limit.
 const RESPONSES_BYTES: u64 = 32 << 20;
 /// The share of the memory for data, in percent, beyond which the server warns.
@@ -38,6 +47,8 @@ pub(crate) struct MemoryBudget {
     pub(crate) proposals: u64,
     /// Long ZooKeeper requests that are being received.
     pub(crate) requests: u64,
+    /// Shorter ZooKeeper requests that were received, wholly or in part, and wait.
+    pub(crate) buffers: u64,
     /// Unsent responses and events of ZooKeeper clients.
     pub(crate) responses: u64,
     /// The most that events and responses which cannot wait may take beyond their pool, if that much memory is free.
@@ -72,16 +83,18 @@ impl MemoryBudget {
             limit,
             proposals,
             requests: (proposals / 4).max(2 * u64::from(config.frame_bytes_max)),
+            buffers: BUFFERS_BYTES.min(total / 16).max(1),
             responses: responses.min(total / 8).max(1),
             overflow: total / 4,
             etcd: config.etcd.address.map_or(0, |_| (total / 2).max(1)),
         }
     }
 
-    pub(crate) fn pools(self) -> [(&'static str, u64); 4] {
+    pub(crate) fn pools(self) -> [(&'static str, u64); 5] {
         [
             ("proposals", self.proposals),
             ("requests", self.requests),
+            ("buffers", self.buffers),
             ("responses", self.responses),
             ("etcd", self.etcd),
         ]
@@ -115,7 +128,7 @@ impl Node {
 
     /// An estimate of the memory of the state and the lock index.
     pub(crate) fn stored_bytes(&self) -> u64 {
-        let index = self.locks().contender_count() as u64 * CONTENDER_BYTES;
+        let index = self.locks().memory_bytes();
         self.replica.inspect(State::footprint).stored_bytes + index
     }
 }
@@ -142,7 +155,7 @@ pub(crate) async fn watch(server: Arc<Node>) {
              {DATA_LIMIT_MIB_MIN} MiB, or limit memory with a cgroup instead"
         );
     }
-    tokio::join!(backstop::measure(&server), warn_of_shortage(&server));
+    tokio::join!(monitor::run(&server), warn_of_shortage(&server));
 }
 
 async fn warn_of_shortage(server: &Node) {

@@ -95,6 +95,8 @@ impl Node {
 
     /// Returns true if this server has no quorum, and serves reads to clients that accept that.
     pub(crate) fn is_read_only(&self) -> bool {
-        self.config.read_only_mode_enabled && self.consensus.is_cut_off()
+        self.config.read_only_mode_enabled
+            && self.consensus.is_cut_off()
+            && !self.replica.is_out_of_memory()
     }
 }

@@ -81,6 +81,7 @@ async fn answer(server: Arc<Node>, message: Message) -> Result<ExtraResponse, Se
             let has_interactive = server.traffic.fairness.has_interactive(now_us);
             ExtraResponse::new(&Writers { has_interactive })
         }
+        Message::Memory(_) => ExtraResponse::new(&*server.backstop.report.lock()),
         Message::CanServe(_) => ExtraResponse::new(&stalls::can_serve(&server).await),
         Message::Usage(_) => ExtraResponse::new(&server.own_usage().await),
         Message::ExtendedKvRequests(_) | Message::Advances(_) => ExtraResponse::new(&true),

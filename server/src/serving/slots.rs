@@ -3,9 +3,11 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
+use super::memory::CONNECTIONS_ALWAYS_ADMITTED;
 use crate::config::Settings;
 use crate::system::log_limit::LogLimit;
 
@@ -21,6 +23,7 @@ const DESCRIPTORS_PER_PEER: u64 = 6;
 pub struct ConnectionSlots {
     per_address_max: u32,
     max: u64,
+    is_out_of_memory: AtomicBool,
     addresses: Mutex<HashMap<IpAddr, u32>>,
     refusals: LogLimit,
 }
@@ -48,9 +51,15 @@ impl ConnectionSlots {
             max: max.min(connections_possible(
                 config.members.len().saturating_sub(1) as u64
             )),
+            is_out_of_memory: AtomicBool::new(false),
             addresses: Mutex::new(HashMap::new()),
             refusals: LogLimit::default(),
         }
+    }
+
+    /// A client may need a connection to keep its session or lease, so connections are the last thing that is refused.
+    pub(crate) fn set_out_of_memory(&self, is_out: bool) {
+        self.is_out_of_memory.store(is_out, Relaxed);
     }
 
     /// `None`, and a line in the log, if there are as many as there may be.
@@ -59,13 +68,15 @@ impl ConnectionSlots {
         let mut addresses = self.addresses.lock();
         let taken = addresses.get(&address).copied().unwrap_or(0);
         let all: u64 = addresses.values().map(|count| u64::from(*count)).sum();
-        if taken >= self.per_address_max || all >= self.max {
+        let lacks_memory =
+            self.is_out_of_memory.load(Relaxed) && all >= CONNECTIONS_ALWAYS_ADMITTED as u64;
+        if taken >= self.per_address_max || all >= self.max || lacks_memory {
             drop(addresses);
             if let Some(left_out) = self.refusals.next() {
                 tracing::warn!(
                     %peer,
                     left_out,
-                    "too many connections (maxClientCnxns, maxCnxns, or the limit on open files)"
+                    "too many connections (maxClientCnxns, maxCnxns, or the limit on open files or on memory)"
                 );
             }
             return None;

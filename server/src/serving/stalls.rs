@@ -77,8 +77,10 @@ impl Watcher<'_> {
     }
 
     fn send_clients_away(&self, reason: &str) {
-        tracing::warn!("sending clients to other servers: {reason}");
         let replica = &self.server.replica;
+        if !replica.is_out_of_memory() {
+            tracing::warn!("sending clients to other servers: {reason}");
+        }
         replica.cut_sessions(false, Disconnect::NoQuorum);
     }
 

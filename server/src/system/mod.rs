@@ -6,6 +6,7 @@
 pub mod build;
 pub mod clock;
 pub mod log_limit;
+pub(crate) mod memory;
 pub mod network;
 pub(crate) mod pause;
 pub(crate) mod platform;

@@ -7,6 +7,7 @@
 mod answer;
 mod auth;
 mod builder;
+mod defragment;
 mod history;
 mod import;
 mod keys;
@@ -62,7 +63,7 @@ const LEASE_BYTES: u64 = 128;
 /// The store.
 #[derive(Debug)]
 pub struct Store {
-    versions: Versions,
+    pub(crate) versions: Versions,
     leases: BTreeMap<i64, Lease>,
     /// Of each lease that has any.
     lease_keys: BTreeMap<i64, BTreeSet<Bytes>>,

@@ -1,4 +1,5 @@
-//! Replaces long values outside a prefix with stubs: their first bytes, and the number of bytes omitted.
+//! Replaces long values outside a prefix with stubs: their first bytes, and the number of bytes omitted. With a digester, it
+//! also replaces those within the prefix.
 //!
 //! Values affect other writes through comparisons, the quota and the limit on a transaction's response. A stub compares like
 //! its value with any target that is no longer than the bytes kept. The two limits are checked against upper bounds.
@@ -9,8 +10,8 @@ use super::txn::REPEATED_BYTES_MAX;
 use super::versions::{VERSION_BYTES, Version};
 use super::{Builder, Command, Keys, LEASE_BYTES, Op, Pair, Request, Secret, Store, Target};
 use crate::State;
+use crate::partial::digests::{Digester, KEPT_BYTES, digest_in_stub};
 
-const KEPT_BYTES: usize = 64;
 const STUB_BYTES: usize = KEPT_BYTES + size_of::<u32>();
 /// A store that is fuller than this, in percent of its quota, is loaded whole. The margin makes recounts rare.
 const FULL_PERCENT: u64 = 90;
@@ -18,6 +19,7 @@ const FULL_PERCENT: u64 = 90;
 #[derive(Debug)]
 pub(crate) struct Prefix {
     keys: Keys,
+    digester: Option<Digester>,
     /// An upper bound of the bytes that stubs omit.
     omitted: u64,
     /// The size of the largest version so far, before it became a stub.
@@ -34,9 +36,10 @@ struct Demands {
 }
 
 impl Prefix {
-    pub(crate) fn new(prefix: &Bytes) -> Self {
+    pub(crate) fn new(prefix: &Bytes, digester: Option<Digester>) -> Self {
         Self {
             keys: Keys::with_prefix(prefix.clone()),
+            digester,
             omitted: 0,
             largest: 0,
         }
@@ -46,8 +49,11 @@ impl Prefix {
     fn stub(&mut self, key: &[u8], value: &[u8]) -> Option<(Vec<u8>, u64)> {
         let bytes = (key.len() + value.len()) as u64 + VERSION_BYTES;
         self.largest = self.largest.max(bytes);
+        if self.keys.contains(key) {
+            return Some((self.digester.as_ref()?.stub(value)?, value.len() as u64));
+        }
         let omitted = u32::try_from(value.len().checked_sub(STUB_BYTES)?).ok()?;
-        (omitted > 0 && !key.is_empty() && !self.keys.contains(key)).then(|| {
+        (omitted > 0 && !key.is_empty()).then(|| {
             let stub = [&value[..KEPT_BYTES], &omitted.to_le_bytes()].concat();
             (stub, omitted.into())
         })
@@ -72,7 +78,7 @@ impl Prefix {
             Request::Grant { .. } => put = LEASE_BYTES,
             Request::Import(_) => {
                 self.largest = self.largest.max(put);
-                return self.omitted == 0;
+                return self.omitted == 0 && self.digester.is_none();
             }
             _ => return true,
         }
@@ -119,7 +125,7 @@ impl Prefix {
                 demands.compares_long_value |= txn.compare.iter().any(|compare| {
                     let Keys { key, end } = &compare.keys;
                     matches!(&compare.target, Target::Value(it) if it.len() > KEPT_BYTES)
-                        && !(end.is_empty() && self.keys.contains(key))
+                        && !(end.is_empty() && self.keys.contains(key) && self.digester.is_none())
                 });
                 for op in txn.success.iter_mut().chain(&mut txn.failure) {
                     self.reduce_op(op, demands);
@@ -131,12 +137,20 @@ impl Prefix {
     /// Counts the omitted bytes of the versions that compactions have left. A real value with the length of a stub only raises
     /// the bound.
     fn recount(&self, store: &Store) -> u64 {
-        let versions = store.versions.slots.iter().flatten();
-        let outside = versions.filter(|version| !self.keys.contains(version.key()));
-        let counts = outside.filter_map(|it| it.value().get(KEPT_BYTES..)?.try_into().ok());
-        counts
-            .map(|count| u64::from(u32::from_le_bytes(count)).min(self.largest))
-            .sum()
+        let omitted = |version: &Version| match self.keys.contains(version.key()) {
+            true => Some(
+                self.digester
+                    .as_ref()
+                    .and(digest_in_stub(version.value()))?
+                    .0 as u64,
+            ),
+            false => {
+                let count = version.value().get(KEPT_BYTES..)?.try_into().ok()?;
+                Some(u32::from_le_bytes(count).into())
+            }
+        };
+        let counts = store.versions.slots.iter().flatten().filter_map(omitted);
+        counts.map(|count| count.min(self.largest)).sum()
     }
 
     pub(crate) fn excerpt(&self, store: Option<&Store>) -> State {

@@ -8,7 +8,7 @@ use crate::footprint::{Footprint, LEASE_MEMORY_BYTES};
 
 /// The least that etcd stores for a version beside its key and value: an element of a bbolt page (16), the revision and a
 /// deletion mark (18), and the key's field header (2).
-const ETCD_VERSION_BYTES: u64 = 36;
+pub const ETCD_VERSION_BYTES: u64 = 36;
 /// The least that etcd stores for a lease: an element (16), the ID (8) and two fields (4).
 const ETCD_LEASE_BYTES: u64 = 28;
 

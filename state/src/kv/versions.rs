@@ -90,7 +90,7 @@ pub(super) struct BeforeCompaction {
 }
 
 #[derive(Debug)]
-pub(super) struct Versions {
+pub(crate) struct Versions {
     pub(super) slots: Pages<Option<Version>>,
     indexes: Indexes,
     /// By key, which is in the slot.
@@ -100,6 +100,8 @@ pub(super) struct Versions {
     pub(super) counters: Counters,
     live: u64,
     bytes: u64,
+    /// The sum of all decreases of `bytes`.
+    freed_bytes: u64,
     /// The sum of the versions' hashes.
     digest: u64,
     pub(super) before_compaction: Option<BeforeCompaction>,
@@ -212,6 +214,7 @@ impl Versions {
             },
             live: 0,
             bytes: 0,
+            freed_bytes: 0,
             digest: 0,
             before_compaction: None,
         }
@@ -282,6 +285,28 @@ impl Versions {
 
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    pub(crate) fn freed_bytes(&self) -> u64 {
+        self.freed_bytes
+    }
+
+    /// Returns true while a view or a frozen copy shares the versions.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.slots.is_shared()
+    }
+
+    /// The key and value in a slot. Empty for an unused slot, and `None` beyond the last one.
+    pub(crate) fn data(&self, slot: u32) -> Option<&[u8]> {
+        let version = self.slots.try_get(slot)?.as_ref();
+        Some(version.map_or(&[], |version| &version.data))
+    }
+
+    /// Replaces the key and value in a slot with a copy, and returns the original, unless something else refers to it.
+    pub(super) fn reallocate(&mut self, slot: u32) -> Option<Bytes> {
+        let data = &mut self.slots.get_mut(slot).as_mut()?.data;
+        let copy = data.is_unique().then(|| Bytes::copy_from_slice(data))?;
+        Some(std::mem::replace(data, copy))
     }
 
     pub(super) fn count(&self) -> u64 {
@@ -634,6 +659,7 @@ impl Versions {
         let version = version.expect("a version is freed once");
         self.indexes.give_back(slot);
         self.bytes -= version.bytes();
+        self.freed_bytes += version.bytes();
         let fingerprint = version.fingerprint();
         self.digest = self.digest.wrapping_sub(fingerprint);
         let unreadable_from = if version.is_live() {

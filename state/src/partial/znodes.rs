@@ -8,6 +8,7 @@ use quorate_protocol::Password;
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 
+use super::digests::Digester;
 use crate::advance;
 use crate::builder::{StateBuilder, StoredZnode};
 use crate::command::{Rules, Write};
@@ -24,12 +25,13 @@ const QUOTAS: &str = "/zookeeper/quota/";
 pub(crate) struct Subtree {
     /// Without a trailing slash, so the root is empty.
     top: String,
+    digester: Option<Digester>,
 }
 
 impl Subtree {
-    pub(super) fn new(top: &str) -> Self {
+    pub(super) fn new(top: &str, digester: Option<Digester>) -> Self {
         let top = top.trim_end_matches('/').to_owned();
-        Self { top }
+        Self { top, digester }
     }
 
     /// The usage that a quota reports in the system subtree depends on all data.
@@ -50,17 +52,32 @@ impl Subtree {
         data_bytes > KEPT_BYTES && !self.contains(path)
     }
 
+    /// Returns the stub for data that is not omitted, unless it is kept. The state machine reads the system subtree's data.
+    pub(crate) fn stub(&self, path: &str, data: &[u8]) -> Option<Bytes> {
+        let is_system = path
+            .strip_prefix(SYSTEM)
+            .is_some_and(|it| it.starts_with('/'));
+        let digester = self.digester.as_ref().filter(|_| !is_system)?;
+        digester.stub(data).map(Bytes::from)
+    }
+
     /// Removes the omitted data from a write. Returns false if its outcome may depend on omitted data.
     pub(super) fn reduce(&self, state: &State, rules: Rules, write: &mut Write) -> bool {
         let (mut limits_bytes, mut checks_length) = (state.tree.quotas().limit_bytes(), false);
+        let has_stubs = self.digester.is_some();
         for_each_part(write, |part| match part {
             Part::Data(path, data) => {
                 limits_bytes |= path.starts_with(QUOTAS);
-                data.take_if(|data| self.omits(path, data.len()) && !advance::is_name(path));
+                if !advance::is_name(path) {
+                    data.take_if(|data| self.omits(path, data.len()));
+                    if let Some(stub) = data.as_ref().and_then(|data| self.stub(path, data)) {
+                        *data = Some(stub);
+                    }
+                }
             }
-            Part::LengthCheck(path) => checks_length |= !self.contains(path),
+            Part::LengthCheck(path) => checks_length |= has_stubs || !self.contains(path),
         });
-        self.is_whole() || !(checks_length || rules.enforce_quota && limits_bytes)
+        self.is_whole() && !has_stubs || !(checks_length || rules.enforce_quota && limits_bytes)
     }
 
     pub(super) fn excerpt(&self, state: &State) -> State {

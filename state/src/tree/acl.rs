@@ -60,9 +60,24 @@ pub(crate) struct AclUses {
     numbers: HashTable<AclId>,
     /// The sum of [`bytes_of`] all lists.
     bytes: usize,
+    /// The sum of all decreases of `bytes`.
+    pub(super) freed_bytes: u64,
 }
 
 impl Acls {
+    /// The first ID of a list, which stands for its place in memory. Empty for a free number, and `None` beyond the last one.
+    pub(crate) fn first_id(&self, number: u32) -> Option<&[u8]> {
+        let first = self.0.try_get(number)?.entries.first();
+        Some(first.map_or(&[], |entry| entry.id().id.as_bytes()))
+    }
+
+    /// Replaces a list with a copy, and returns the original.
+    pub(super) fn reallocate(&mut self, number: u32) -> Arc<[Acl]> {
+        let entries = &mut self.0.get_mut(number).entries;
+        let copy = Arc::from(&entries[..]);
+        std::mem::replace(entries, copy)
+    }
+
     pub(crate) fn get(&self, id: AclId) -> &Arc<[Acl]> {
         &self.0.get(id.0).entries
     }
@@ -94,6 +109,7 @@ impl AclUses {
             counts: Vec::new(),
             numbers: HashTable::new(),
             bytes: 0,
+            freed_bytes: 0,
         };
         let open = uses.number(&mut acls, vec![Acl::world(Perms::ALL)]);
         let read_only = uses.number(&mut acls, vec![Acl::world(Perms::READ)]);
@@ -162,7 +178,9 @@ impl AclUses {
         if let Ok(entry) = self.numbers.find_entry(fingerprint, |other| *other == id) {
             entry.remove();
         }
-        self.bytes -= bytes_of(acls.get(id));
+        let bytes = bytes_of(acls.get(id));
+        self.bytes -= bytes;
+        self.freed_bytes += bytes as u64;
         acls.0.set(id.0, KnownAcl::default());
         self.indexes.give_back(id.0);
     }

@@ -275,7 +275,9 @@ impl DataTree {
     /// Frees what an unlinked znode occupied.
     pub(super) fn release(&mut self, id: NodeId) {
         self.drop_child_list(id);
-        self.free_record(self.nodes.slot(id).record);
+        let slot = self.nodes.slots.get_mut(id.0);
+        let record = mem::replace(&mut slot.record, RecordId::FREED);
+        self.free_record(record);
         self.ids.give_back(id.0);
     }
 

@@ -4,8 +4,7 @@
 //! of them all is one reference count per chunk. A record is addressed by 32 bits. Those larger than
 //! [`SMALL_MAX`] stand alone.
 //!
-//! A chunk whose last record goes is given back at once. One that keeps a few records keeps its
-//! memory, as with any allocator.
+//! A chunk is released with its last record. [`Heap::pack`] empties the chunks that keep only a few.
 
 use std::hint::black_box;
 
@@ -59,6 +58,8 @@ pub(crate) struct Heap {
     large: Indexes,
     /// The size of the slots that are taken, and of the large records.
     bytes: usize,
+    /// The sum of all decreases of `bytes`, except those of packing.
+    freed_bytes: u64,
 }
 
 /// The use of one chunk.
@@ -96,6 +97,31 @@ impl Chunks {
         }
     }
 
+    /// Empty for a vacant chunk, and `None` beyond the last one.
+    pub(crate) fn chunk(&self, index: u32) -> Option<&[u8]> {
+        self.chunks.get(index as usize).map(|chunk| &chunk[..])
+    }
+
+    /// Empty for an unused index, and `None` beyond the last one.
+    pub(crate) fn large_record(&self, index: u32) -> Option<&[u8]> {
+        let record = self.large.try_get(index)?.as_ref();
+        Some(record.map_or(&[], |record| record))
+    }
+
+    /// Replaces a chunk with a copy, and returns the original.
+    pub(crate) fn reallocate_chunk(&mut self, index: u32) -> Arc<[u8]> {
+        let chunk = &mut self.chunks[index as usize];
+        let copy = Arc::from(&chunk[..]);
+        std::mem::replace(chunk, copy)
+    }
+
+    /// Replaces a large record with a copy, and returns the original.
+    pub(crate) fn reallocate_large(&mut self, index: u32) -> Option<Arc<Vec<u8>>> {
+        let record = self.large.get_mut(index).as_mut()?;
+        let copy = large_record(record, &[]);
+        Some(std::mem::replace(record, copy))
+    }
+
     fn write(&mut self, chunk: usize, offset: usize, head: &[u8], data: &[u8]) {
         let chunk = &mut self.chunks[chunk];
         if Arc::get_mut(chunk).is_none() {
@@ -116,11 +142,32 @@ impl Heap {
             vacant: Vec::new(),
             large: Indexes::default(),
             bytes: 0,
+            freed_bytes: 0,
         }
     }
 
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes as u64
+    }
+
+    pub(crate) fn freed_bytes(&self) -> u64 {
+        self.freed_bytes
+    }
+
+    /// Moves a record from a chunk with gaps to the chunk that is being filled, and returns its new ID and its size. After
+    /// this was called for all records, at most one chunk of each size has gaps.
+    pub(crate) fn pack(&mut self, chunks: &mut Chunks, id: RecordId) -> Option<(RecordId, usize)> {
+        let Place::Small { chunk, offset } = id.place() else {
+            return None;
+        };
+        let Use { size, position, .. } = self.uses[chunk];
+        if position? + 1 == self.roomy[size].len() {
+            return None;
+        }
+        let source = Arc::clone(&chunks.chunks[chunk]);
+        let moved = self.store(chunks, &source[offset..][..SIZES[size]], &[]);
+        self.free_slot(chunks, chunk, offset);
+        Some((moved, SIZES[size]))
     }
 
     /// Stores `head` and `data`, one behind the other.
@@ -160,7 +207,12 @@ impl Heap {
                 id
             }
             Place::Large(index) if len > SMALL_MAX => {
-                self.bytes = self.bytes + len - chunks.get(id).len();
+                let old_len = chunks.get(id).len();
+                self.bytes = self.bytes + len - old_len;
+                // A record of about the same size fills the same kind of gap.
+                if len.abs_diff(old_len) > old_len / 16 {
+                    self.freed_bytes += old_len as u64;
+                }
                 chunks.large.set(index, Some(large_record(head, data)));
                 id
             }
@@ -181,6 +233,7 @@ impl Heap {
     }
 
     pub(crate) fn free(&mut self, chunks: &mut Chunks, id: RecordId) {
+        let before = self.bytes;
         match id.place() {
             Place::Small { chunk, offset } => self.free_slot(chunks, chunk, offset),
             Place::Large(index) => {
@@ -189,6 +242,7 @@ impl Heap {
                 self.large.give_back(index);
             }
         }
+        self.freed_bytes += (before - self.bytes) as u64;
     }
 
     fn new_chunk(&mut self, chunks: &mut Chunks, size: usize) -> usize {
@@ -252,9 +306,15 @@ impl Heap {
         let used = &mut self.uses[chunk];
         let position = used.position.take().expect("the chunk has room");
         let roomy = &mut self.roomy[used.size];
-        roomy.swap_remove(position);
-        if let Some(moved) = roomy.get(position) {
-            self.uses[*moved as usize].position = Some(position);
+        // The last chunk is being filled, and must stay the last.
+        let last = roomy.len() - 1;
+        let before_last = last.saturating_sub(1).max(position);
+        roomy.swap(position, before_last);
+        roomy.remove(before_last);
+        for position in [position, before_last] {
+            if let Some(moved) = roomy.get(position) {
+                self.uses[*moved as usize].position = Some(position);
+            }
         }
     }
 }
@@ -282,6 +342,9 @@ enum Place {
 }
 
 impl RecordId {
+    /// Marks the slot of a deleted znode.
+    pub(crate) const FREED: Self = Self(u32::MAX);
+
     fn small(chunk: usize, offset: usize) -> Self {
         let chunk = narrow(chunk);
         // 2^19 chunks, 16 GB of small records. Replicas may differ in how they pack them, so this
@@ -427,6 +490,25 @@ mod tests {
             }
             prop_assert!(chunks.chunks.iter().all(|chunk| chunk.is_empty()));
             prop_assert!(view.chunks.is_empty());
+        }
+    }
+
+    #[test]
+    fn packing_leaves_no_more_chunks_than_the_records_need() {
+        let (mut chunks, mut heap) = (Chunks::new(), Heap::new());
+        let store = |seed| (heap.store(&mut chunks, &pattern(seed, 2_000), &[]), seed);
+        let mut records: Vec<_> = (0..3_000).map(store).collect();
+        records.sort_by_key(|(_, seed)| seed * 7_919 % 3_001);
+        for (id, _) in records.split_off(900) {
+            heap.free(&mut chunks, id);
+        }
+        for (id, _) in &mut records {
+            *id = heap.pack(&mut chunks, *id).map_or(*id, |(moved, _)| moved);
+        }
+        let used = chunks.chunks.iter().filter(|chunk| !chunk.is_empty());
+        assert_eq!(used.count(), records.len().div_ceil(CHUNK / 2_048));
+        for (id, seed) in records {
+            assert!(chunks.get(id).starts_with(&pattern(seed, 2_000)));
         }
     }
 

@@ -93,6 +93,18 @@ impl Index {
             .expect("a znode of the tree is in the index")
             .remove();
     }
+
+    /// Shrinks a shard that is mostly empty. Returns the work in bytes, or `None` if there is no such shard.
+    pub(super) fn shrink(&mut self, nodes: &Nodes, shard: usize) -> Option<usize> {
+        /// Each entry that moves causes a cache miss.
+        const WORK_PER_ENTRY: usize = 512;
+        let table = self.shards.get_mut(shard)?;
+        if table.len() >= table.capacity() / 4 {
+            return Some(0);
+        }
+        table.shrink_to_fit(|id| spread(nodes.slot(*id).key));
+        Some(table.len() * WORK_PER_ENTRY)
+    }
 }
 
 /// The part of a path's hash that a slot keeps.

@@ -14,6 +14,7 @@ pub(crate) mod acl;
 mod advance;
 mod audit;
 mod create;
+mod defragment;
 mod delete;
 mod due;
 mod edit;

@@ -1,6 +1,7 @@
 //! Tests of the state machine from outside its crate. They share one binary, so that they compile once and run concurrently.
 
 mod advances;
+mod defragmentation;
 mod extensions;
 mod partial;
 mod quotas;

@@ -2,7 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -11,7 +11,7 @@ use quorate_protocol::extension::{CheckStat, ExtendedWrite, Subtree};
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request::{Create, Delete, SetData};
 use quorate_protocol::{AclEntry, Password, SessionId, Stat, Zxid};
-use quorate_state::internal::{Action, Command, PartialState, Scope};
+use quorate_state::internal::{Action, Command, Digester, PartialState, Scope, digest_in_stub};
 use quorate_state::kv::{self, Compare, Keys, Op, Put, Relation, Request, Secret, Target, Txn};
 use quorate_state::{Connection, Origin, Rules, SnapshotError, State, Write};
 
@@ -19,7 +19,7 @@ const PATHS: [&str; 6] = ["/a", "/a/in", "/a/in/x", "/a/inner", "/b", "/b/y"];
 const KEYS: [&str; 4] = ["in/a", "in/b", "out/a", "out/b"];
 
 fn value() -> impl Strategy<Value = Bytes> {
-    let lengths = select(vec![1, 64, 65, 68, 69, 900, 2_000]);
+    let lengths = select(vec![1, 64, 65, 68, 69, 83, 84, 85, 900, 2_000]);
     (lengths, 0..2_u8).prop_map(|(length, last)| [vec![7; length - 1], vec![last]].concat().into())
 }
 
@@ -227,6 +227,30 @@ fn contents(state: &State, scope: &Scope) -> Vec<String> {
     found
 }
 
+/// The name and version of each znode or key in the scope, with its value.
+fn values(state: &State, scope: &Scope) -> Vec<(String, Vec<u8>)> {
+    let mut found = Vec::new();
+    match scope {
+        Scope::Znodes(top) => {
+            let view = state.view();
+            let Ok(()) = view.for_each_znode_below::<Infallible>(top, |path, znode, _| {
+                let data = znode.data.unwrap_or_default().to_vec();
+                found.push((format!("{path} {}", znode.version), data));
+                Ok(())
+            });
+        }
+        Scope::Keys(prefix) => {
+            let keys = Keys::with_prefix(prefix.clone());
+            for pair in state.kv().unwrap().pairs(&keys) {
+                let name = format!("{:?} {}", pair.key, pair.mod_revision);
+                found.push((name, pair.value.to_vec()));
+            }
+        }
+        _ => unreachable!(),
+    }
+    found
+}
+
 fn scopes() -> [Scope; 2] {
     [Scope::Znodes("/a/in".to_owned()), Scope::Keys("in/".into())]
 }
@@ -261,6 +285,36 @@ proptest! {
             prop_assert!(excerpt.kv().is_none_or(|store| store.pairs(&outside).count() == 0));
         }
     }
+
+    #[test]
+    fn each_stub_stands_for_the_value_that_the_replicas_have(
+        actions in actions(),
+        enforce_quota in any::<bool>(),
+        covered in any::<prop::sample::Index>(),
+    ) {
+        let commands = commands(actions, enforce_quota);
+        for scope in scopes() {
+            // A value's digest is its position in this list.
+            let seen = Arc::new(Mutex::new(Vec::new()));
+            let list = Arc::clone(&seen);
+            let digester = Digester::new(move |value| {
+                let mut list = list.lock().unwrap();
+                list.push(value.to_vec());
+                (list.len() as u128 - 1).to_le_bytes()
+            });
+            let digests = Scope::Digests(Box::new(scope.clone()), digester);
+            let state = partial(&commands, covered.index(commands.len()), &digests);
+            let mut found = values(&state.excerpt(&digests).unwrap(), &scope);
+            for (_, value) in found.iter_mut().filter(|_| state.has_digests()) {
+                if let Some((length, digest)) = digest_in_stub(value) {
+                    let position = usize::try_from(u128::from_le_bytes(digest)).unwrap();
+                    value.clone_from(&seen.lock().unwrap()[position]);
+                    prop_assert_eq!(value.len(), length);
+                }
+            }
+            prop_assert_eq!(found, values(&whole(&commands), &scope));
+        }
+    }
 }
 
 #[test]
@@ -279,6 +333,9 @@ fn values_outside_the_scope_take_no_memory_in_a_snapshot_or_a_command() {
         load(scope).unwrap();
     }
     for scope in [Scope::Znodes("/a".to_owned()), Scope::Keys("out/".into())] {
-        assert!(matches!(load(scope), Err(SnapshotError::Io(_))));
+        assert!(matches!(load(scope.clone()), Err(SnapshotError::Io(_))));
+        let digests = Scope::Digests(Box::new(scope), Digester::new(|_| [0; 16]));
+        assert!(partial(&commands, 0, &digests).bytes() < 10_000);
+        load(digests).unwrap();
     }
 }

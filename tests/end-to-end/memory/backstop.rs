@@ -4,8 +4,8 @@ use quorate_etcd::client::Code;
 use quorate_protocol::request::SetWatches;
 use quorate_protocol::{ErrorCode, Zxid};
 use quorate_tests::client::{
-    EPHEMERAL, PERSISTENT, create, create_record, delete, delete_record, exists, get_children,
-    get_data, set_data, set_record,
+    EPHEMERAL, PERSISTENT, SEQUENTIAL, create, create_record, delete, delete_record, exists,
+    get_children, get_data, set_data, set_record,
 };
 use quorate_tests::this_test::{assert_has, until};
 
@@ -137,39 +137,42 @@ fn new_clients_are_refused_near_the_limit_while_the_server_applies_the_writes_of
     let probe = |path| http::get(etcd_port, path).unwrap().status;
     assert_eq!((probe("/health"), probe("/readyz")), (503, 200));
     let address = scene.ensemble.address(1);
-    // Sessions outlast new watches, and restored watches may take the memory in between.
-    let mut restored = 0;
+    // Coordination outlasts watches.
+    let mut newcomer = scene.session();
+    let own = newcomer.ask(&create("/lock-", b"", EPHEMERAL | SEQUENTIAL));
+    assert_eq!(newcomer.ask(&exists(own.path().unwrap(), true)).code(), 0);
+    scene.grant(8).unwrap();
+    // Small sets of restored watches may use up its memory.
     until(|| {
-        restored += 1;
+        let Ok(mut session) = Connection::open(address, SESSION_MS) else {
+            return Ok(());
+        };
         let request = Request::SetWatches(SetWatches {
             relative_zxid: Zxid::ZERO,
             data: Vec::new(),
-            exist: vec![format!("/{restored}{}", "r".repeat(PATH_BYTES))],
+            exist: vec![format!("/{}{}", watchers.len(), "r".repeat(PATH_BYTES))],
             child: Vec::new(),
         });
-        assert_eq!(watchers[restored % 70].ask(&request).code(), 0);
-        let opened = Connection::open(address, SESSION_MS);
-        opened.err().ok_or("a new session is accepted")
+        session.call(&request).ok();
+        watchers.push(session);
+        Err("a new session is accepted")
     });
-    let code = first_refusal(1, |_| scene.stream::<WatchResponse>(WATCH, &watch("a")));
-    assert_eq!(code, Code::Unavailable);
-    assert_eq!(
-        first_refusal(1, |_| scene.grant(8)),
-        Code::ResourceExhausted
-    );
     scene
         .stream::<LeaseResponse>(KEEP_ALIVE, &LeaseId { id: 7 })
         .unwrap();
     let mut holder = Connection::resume(address, &holder.session(), 0)
         .unwrap()
         .unwrap();
-    assert_eq!(holder.ask(&create("/a", b"", PERSISTENT)).code(), REFUSED);
+    assert_eq!(
+        holder.ask(&create("/a", b"data", PERSISTENT)).code(),
+        REFUSED
+    );
     Gateway::of(&scene.ensemble, 2).put("a", "1");
     let event = scene.runtime.block_on(watch_stream.next());
     assert_eq!(event.unwrap().events.len(), 1);
 
     drop(watchers);
-    until_accepted(|| holder.ask(&create("/a", b"", PERSISTENT)).code());
+    until_accepted(|| holder.ask(&create("/a", b"data", PERSISTENT)).code());
     until_accepted(|| i32::from(probe("/health") != 200));
     scene.stream::<WatchResponse>(WATCH, &watch("a")).unwrap();
     scene.ensemble.check_running().unwrap();

@@ -2,7 +2,10 @@
 
 mod backstop;
 mod charges;
+mod contained;
+mod life;
 mod operations;
+mod probe;
 
 use std::ops::Range;
 

@@ -8,6 +8,7 @@
 //! are a second opinion on that.
 
 pub mod certificates;
+pub mod cgroup;
 pub mod client;
 pub mod client_scene;
 pub mod disk;

@@ -37,6 +37,7 @@ pub(super) struct Contents {
     wants_acls: bool,
     reading: VecDeque<Reading>,
     bytes: u64,
+    bytes_max: u64,
 }
 
 impl Contents {
@@ -48,11 +49,18 @@ impl Contents {
             wants_acls: false,
             reading: VecDeque::new(),
             bytes: 0,
+            bytes_max: BYTES_UNDER_WAY,
         }
     }
 
     pub(super) fn with_acls(mut self) -> Self {
         self.wants_acls = true;
+        self
+    }
+
+    /// Limits the data in flight. The client's buffers take several times as much.
+    pub(super) fn with_window(mut self, bytes: u64) -> Self {
+        self.bytes_max = bytes;
         self
     }
 
@@ -62,7 +70,7 @@ impl Contents {
         loop {
             while !self.has_walked
                 && self.reading.len() < UNDER_WAY
-                && (self.bytes < BYTES_UNDER_WAY || self.reading.is_empty())
+                && (self.bytes < self.bytes_max || self.reading.is_empty())
             {
                 match self.walk.next().await? {
                     Some(znode) => self.read(znode),

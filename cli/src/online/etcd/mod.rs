@@ -21,6 +21,10 @@ const PORT: u16 = 2379;
 const RANGE: &str = "/etcdserverpb.KV/Range";
 /// Keys that are asked for at once.
 const PAGE: i64 = 1_000;
+/// What a restore reads at once, as far as the previous page predicts that, and the keys of its first page.
+const RESTORE_PAGE_BYTES: usize = 2 << 20;
+const RESTORE_FIRST_PAGE: i64 = 8;
+const UNIMPLEMENTED: &str = "--endpoint must point to a Quorate server";
 
 /// One of several servers, and the way to the others.
 pub(super) struct Etcd {
@@ -79,7 +83,7 @@ impl Etcd {
         bail!(Unavailable: "{}: check that the server is running, that it serves the etcd API on that port, and that the TLS settings match", failures.join("; "))
     }
 
-    /// Makes calls wait out rate limits, and lists use smaller pages if a response would be too large.
+    /// Makes calls wait out rate limits, and lists use pages of few bytes, and smaller ones if a response is refused.
     pub(super) fn unthrottled(mut self) -> Self {
         self.is_unthrottled = true;
         self
@@ -121,7 +125,7 @@ impl Etcd {
     }
 
     /// Gives all these keys to `take` in pages, with the revision that they are of, which is the newest for 0. Returns that.
-    async fn list(
+    pub(super) async fn list(
         &self,
         (keys, revision): (Keys, i64),
         mut take: impl AsyncFnMut(i64, RangeResponse) -> Result<(), Failure>,
@@ -129,16 +133,22 @@ impl Etcd {
         let mut request = RangeRequest {
             key: keys.key,
             range_end: keys.end,
-            limit: PAGE,
+            limit: if self.is_unthrottled {
+                RESTORE_FIRST_PAGE
+            } else {
+                PAGE
+            },
             revision,
             ..RangeRequest::default()
         };
+        let mut limit_max = PAGE;
         loop {
             let page: RangeResponse = match self.call(RANGE, &request).await {
                 Err(failure)
                     if self.is_unthrottled && failure.exit == Exit::Other && request.limit > 1 =>
                 {
                     request.limit /= 2;
+                    limit_max = request.limit;
                     continue;
                 }
                 page => page?,
@@ -151,6 +161,11 @@ impl Etcd {
                 .last()
                 .filter(|_| page.more)
                 .map(|last| [&last.key[..], &[0]].concat());
+            if self.is_unthrottled {
+                let largest = page.kvs.iter().map(|it| it.value.len()).max();
+                let fitting = RESTORE_PAGE_BYTES / largest.unwrap_or(0).max(1);
+                request.limit = i64::try_from(fitting).unwrap_or(PAGE).clamp(1, limit_max);
+            }
             take(request.revision, page).await?;
             match next {
                 Some(next) => request.key = next.into(),
@@ -290,6 +305,11 @@ pub(super) fn is_rate_limit(failure: &Failure) -> bool {
     signs.iter().any(|sign| failure.message.contains(sign))
 }
 
+/// Returns true if the server does not have the method.
+pub(super) fn is_unimplemented(failure: &Failure) -> bool {
+    failure.message.ends_with(UNIMPLEMENTED)
+}
+
 fn host_and_port(address: &str) -> (&str, Option<u16>) {
     let parts = address
         .rsplit_once(':')
@@ -345,7 +365,7 @@ impl From<&Status> for Failure {
                     the server is serving)")
             }
             Code::Unimplemented => {
-                failure!(Usage: "{text}: --endpoint must point to a Quorate server")
+                failure!(Usage: "{text}: {UNIMPLEMENTED}")
             }
             _ => failure!(Other: "{text}"),
         }

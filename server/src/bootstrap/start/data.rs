@@ -174,9 +174,15 @@ impl Data {
 }
 
 pub(super) fn log_options(config: &Settings) -> LogOptions {
+    let default = LogOptions::default();
+    // Startup fills the cache before it loads the snapshot, and before any memory is measured.
+    let share = crate::metrics::process::usable_memory_bytes() / 128;
     LogOptions {
         segment_bytes: config.log_segment_bytes,
-        ..LogOptions::default()
+        cache_bytes_max: default
+            .cache_bytes_max
+            .min(usize::try_from(share).unwrap_or(usize::MAX)),
+        ..default
     }
 }
 

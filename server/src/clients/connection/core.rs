@@ -115,8 +115,6 @@ pub(super) struct Room {
     pub(super) bytes: usize,
     /// Whether large replies have to wait.
     pub(super) is_short: bool,
-    /// Whether a long request was taken.
-    pub(super) took_long: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -216,12 +214,17 @@ impl Core {
         self.phase = Phase::Closing;
     }
 
-    /// How long the request is that comes next, if that is long.
-    pub(super) fn long_request(&self, input: &[u8]) -> Option<usize> {
+    /// The length of the request that comes next, with its prefix.
+    pub(super) fn announced_request(&self, input: &[u8]) -> Option<usize> {
         self.session()?;
         let announced = i32::from_be_bytes(*input.first_chunk::<LENGTH_BYTES>()?);
-        let bytes = usize::try_from(announced).ok()?;
-        (bytes > LONG_REQUEST_BYTES).then_some(LENGTH_BYTES + bytes)
+        Some(LENGTH_BYTES + usize::try_from(announced).ok()?)
+    }
+
+    /// The same, if that request is long.
+    pub(super) fn long_request(&self, input: &[u8]) -> Option<usize> {
+        let bytes = self.announced_request(input);
+        bytes.filter(|bytes| *bytes > LENGTH_BYTES + LONG_REQUEST_BYTES)
     }
 
     /// Returns true if [`Core::next`] needs no more input to make progress: the next request is complete, or its
@@ -261,7 +264,6 @@ impl Core {
                     };
                     room.requests -= 1;
                     room.bytes = room.bytes.saturating_sub(frame.len());
-                    room.took_long |= frame.len() > LONG_REQUEST_BYTES;
                     let answers = self.replies.len();
                     let step = self.on_request(session, &frame, now_us, room.is_short)?;
                     if step.is_some() {

@@ -16,6 +16,7 @@ use quorate_state::{Query, WatcherType, Write};
 
 use crate::clients::dispatch::Route;
 use crate::replica::outbox::{LocalRequest, OpenSession};
+use crate::serving::memory::Allowance;
 use crate::serving::node::Node;
 use crate::traffic::limits::{self, Demand, Policy};
 use crate::traffic::namespaces::Target;
@@ -245,17 +246,35 @@ fn restored_paths(request: &SetWatches2) -> impl Iterator<Item = &String> {
     lists.into_iter().flatten()
 }
 
-/// Returns true if the server can afford the watches that the connection with this number restores.
-fn has_memory_for_restored(server: &Node, number: u64, request: &SetWatches2) -> bool {
-    let held = server.replica.inspect_watches(|table| {
+/// Returns true if the server can afford the watches that `route` sets for the connection with this number.
+pub(super) fn has_memory_for_watches(
+    server: &Node,
+    (number, allowance): (u64, &Allowance),
+    route: &Route,
+) -> bool {
+    let paths = watched_paths(route).into_iter();
+    let bytes: usize = paths.map(|path| WATCH_BYTES + path.len()).sum();
+    let held = || watch_bytes(server, number);
+    let claimed = server.backstop.claim_watch(bytes as u64, allowance, held);
+    claimed.is_ok()
+}
+
+/// Estimates the memory of the watches of the connection with this number.
+fn watch_bytes(server: &Node, number: u64) -> u64 {
+    let bytes = server.replica.inspect_watches(|table| {
         table.count_of(number) * WATCH_BYTES + table.path_bytes_of(number)
     });
+    bytes as u64
+}
+
+/// Returns true if the server can afford the watches that the connection with this number restores.
+fn has_memory_for_restored(server: &Node, number: u64, request: &SetWatches2) -> bool {
     let more: usize = restored_paths(request)
         .map(|path| WATCH_BYTES + path.len())
         .sum();
     server
         .backstop
-        .admits_restored_watches(held as u64, more as u64)
+        .admits_restored_watches(watch_bytes(server, number), more as u64)
 }
 
 fn is_delete(write: &Write) -> bool {

@@ -12,12 +12,11 @@ use tokio::time::timeout;
 use crate::clients::shared::Shared;
 use crate::replica::outbox::{Disconnect, OpenSession};
 use crate::serving::admission::Service;
+use crate::serving::memory::CONNECTIONS_ALWAYS_ADMITTED;
 use crate::serving::room::Writes;
 
 /// The shortest time that a handshake waits for this replica to catch up with the leader, however short a tick is.
 const CATCH_UP_TIMEOUT_MIN: Duration = Duration::from_secs(2);
-/// With no more connections than this, low memory refuses no session: an operator needs one to delete data.
-const CONNECTIONS_ALWAYS_ADMITTED: usize = 64;
 
 /// How a client gets a session.
 pub(super) enum Opening {

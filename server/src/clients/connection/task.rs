@@ -6,6 +6,7 @@
 //! Whenever the connection has capacity for another request, the task takes it from the input buffer if it is there, and
 //! reads the socket only if it is not. So no request waits for more input, and the buffer holds at most two reads.
 
+mod input;
 mod large_writes;
 mod proposals;
 mod requests;
@@ -27,9 +28,11 @@ use super::gate::Gate;
 use super::patience::Patience;
 use crate::clients::shared::Shared;
 use crate::clients::socket::linger;
+use crate::replica::budget::buffers::BufferCharge;
 use crate::replica::budget::{Admission, Reservation};
 use crate::replica::outbox::{BUFFER_KEPT_BYTES, Disconnect, End, Outbox};
 use crate::replica::session_tracker::SessionHeartbeat;
+use crate::serving::memory::Allowance;
 use crate::system::network::{ReadHalf, WriteHalf, tls};
 use crate::traffic::Protocol;
 
@@ -54,8 +57,14 @@ pub(in crate::clients) struct Connection {
     is_input_fresh: bool,
     /// Room made before the next read.
     read_bytes: usize,
-    /// Room for the long request that is being read, or has been and waits.
+    /// The size of the allocation behind `input`.
+    buffer_bytes: usize,
+    charge: BufferCharge,
+    /// Room for the request that is being read, or has been and waits.
     reservation: Reservation,
+    /// Whether that request is long.
+    is_long: bool,
+    allowance: Allowance,
     output: BytesMut,
     /// The bytes that were sent from `output`, and still take memory in it.
     sent_bytes: usize,
@@ -96,6 +105,10 @@ impl Connection {
             large_write: None,
             core: Core::new(Arc::clone(&shared.settings), identities),
             patience: Patience::new(Instant::now(), shared.settings.handshake_timeout),
+            charge: BufferCharge::new(Arc::clone(&shared.buffer_budget)),
+            buffer_bytes: input.capacity(),
+            is_long: false,
+            allowance: Allowance::default(),
             shared,
             outbox,
             input,
@@ -129,6 +142,7 @@ impl Connection {
         self.shared.server.replica.unregister(self.outbox.number());
         self.input = BytesMut::new();
         self.reservation = Reservation::default();
+        self.charge.set(0);
         // Others would wait for it behind a client that is only to read on for a moment.
         self.admission = Admission::default();
         (self.held, self.large_write) = (None, None);
@@ -187,7 +201,7 @@ impl Connection {
             }
             // Whatever it waits for now, others have their turn meanwhile.
             self.admission.pass();
-            let overdue = self.follow_long_request();
+            let overdue = self.account_for_input();
             let due = self.delayed.as_ref().map(|(due, _)| *due);
             let deadline = [overdue, self.patience.deadline()]
                 .into_iter()
@@ -206,10 +220,7 @@ impl Connection {
             let has_request = self.core.has_request(&self.input);
             let held = self.held.as_ref();
             let waits_for_turn = held.is_some_and(|held| held.submission.waits_for_turn());
-            let read_bytes = match self.core.is_greeting() {
-                true => GREETING_READ_BYTES,
-                false => self.read_bytes,
-            };
+            let read_bytes = self.next_read_bytes();
             tokio::select! {
                 biased;
                 sent = writer.write_buf(&mut self.output), if !self.output.is_empty() => match sent {
@@ -263,10 +274,8 @@ impl Connection {
     /// Finds out whether more input waits in the socket, by reading it. Returns true if there was some. The end of the
     /// input or an error is met again by the next read.
     fn probe_backlog(&mut self, reader: &mut ReadHalf) -> bool {
-        match reader
-            .receive(&mut self.input, self.read_bytes)
-            .now_or_never()
-        {
+        let read_bytes = self.next_read_bytes();
+        match reader.receive(&mut self.input, read_bytes).now_or_never() {
             Some(Ok(bytes @ 1..)) => self.on_read(bytes),
             Some(_) => return false,
             None => {
@@ -344,6 +353,7 @@ impl Connection {
     }
 
     fn on_read(&mut self, bytes: usize) {
+        self.buffer_bytes = self.buffer_bytes.max(self.input.capacity());
         if self.input.len() == self.input.capacity() {
             self.read_bytes = (self.read_bytes * 4).min(READ_BYTES_MAX);
         }
@@ -380,35 +390,15 @@ impl Connection {
         let settings = &self.shared.settings;
         let inner = self.outbox.lock();
         inner.pending.count() < settings.requests_per_connection_max
-            && inner.pending.bytes() < settings.request_bytes_per_connection_max
+            && inner.pending.bytes() < self.parked_bytes_max()
             && !inner.is_congested()
     }
 
-    /// Gets in line for room if a long request has begun to come in, or gives it back when one is on its
-    /// way. Returns when the client will have taken too long over it.
-    fn follow_long_request(&mut self) -> Option<Instant> {
-        if !self.holds_request() {
-            self.reservation.on_sent_on();
-        }
-        let is_partial = match self.core.long_request(&self.input) {
-            Some(bytes) if self.input.len() < bytes => {
-                self.reservation.ask(&self.shared.receive_budget, bytes);
-                true
-            }
-            _ => false,
-        };
-        // What is there in full waits for the log, or for the client to read what comes before.
-        let sends = is_partial && !self.holds_request();
-        self.reservation
-            .overdue(sends || self.outbox.lock().is_congested())
-    }
-
-    /// Why the connection ends now, if it does. `overdue` is as from [`Self::follow_long_request`].
+    /// Why the connection ends now, if it does. `overdue` is as from [`Self::account_for_input`].
     fn on_deadline(&mut self, overdue: Option<Instant>) -> Option<Disconnect> {
         let now = Instant::now();
-        if overdue.is_some_and(|overdue| now >= overdue)
-            && self.reservation.is_in_the_way(&self.shared.receive_budget)
-        {
+        let budget = self.reserved_budget(&self.shared);
+        if overdue.is_some_and(|overdue| now >= overdue) && self.reservation.is_in_the_way(budget) {
             return Some(Disconnect::SlowWriter);
         }
         let is_short = self.shared.send_budget.is_short();

@@ -49,6 +49,8 @@ impl Members {
         }
         let is_full = !self.log.has_space();
         self.abstain(Abstention::FullDisk, is_full);
+        let is_out_of_memory = self.replica.is_out_of_memory();
+        self.abstain(Abstention::OutOfMemory, is_out_of_memory);
         since.handed_over_full.take_if(|_| !is_full);
         self.stand_again(since);
         if !self.raft.leads() {
@@ -61,7 +63,10 @@ impl Members {
         }
         self.watch_disk(since).await;
         let now = self.raft.view();
-        if self.is_outvoted() || (now.is_in_force() && !now.has_vote(self.server)) {
+        if is_out_of_memory
+            || self.is_outvoted()
+            || (now.is_in_force() && !now.has_vote(self.server))
+        {
             self.transfer_leadership(TRANSFER_PATIENCE).await;
         }
     }

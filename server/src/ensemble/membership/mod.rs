@@ -44,6 +44,7 @@ pub(super) enum Abstention {
     FullDisk,
     /// It has stepped down because its entries did not reach its followers.
     Undelivered,
+    OutOfMemory,
     Differs,
     /// Its clients and its leadership go to others.
     Draining,

@@ -190,7 +190,7 @@ fn a_restart_keeps_the_history_whether_the_log_is_replayed_before_or_after_the_f
     scene.expire(a.0, 0);
     let directory = tempfile::tempdir().unwrap();
     let file = HistoryFile::new(Arc::new(RealDisk), directory.path());
-    file.save(&scene.locks).unwrap();
+    file.save(&scene.locks, None).unwrap();
     let saved_at = scene.log.len();
     scene.delete(b.0, b.1);
 
@@ -232,11 +232,11 @@ fn an_index_beyond_its_capacity_is_dropped_whole_and_rebuilt_when_half_fits() {
     assert_eq!(contenders(&scene.locks), None);
     assert!(index_of(&scene.state, 4).is_suspended());
     for (session, _) in [a, b, c] {
-        scene.locks.resume(&scene.state, usize::MAX);
+        scene.locks.resume(&scene.state);
         assert!(scene.locks.is_suspended() && scene.locks.paths().is_empty());
         scene.expire(session, 0);
     }
-    scene.locks.resume(&scene.state, usize::MAX);
+    scene.locks.resume(&scene.state);
     assert!(!scene.locks.is_suspended());
     assert_eq!(scene.locks.get(&lock).unwrap().holders[0].identity, "d");
     assert_eq!(contenders(&scene.locks), Some(2));
@@ -570,4 +570,77 @@ fn a_contender_that_gives_up_during_its_lock_delay_has_no_tenure() {
     scene.write(session, Write::SetData(mark));
     scene.delete(session, node);
     assert_eq!(causes(&scene.history()), []);
+}
+
+#[test]
+fn saving_costs_bytes_in_proportion_to_the_change_and_survives_a_torn_write() {
+    let mut scene = Scene::default();
+    let mut leader = scene.join("leader");
+    let mut flap = |scene: &mut Scene| {
+        let previous = std::mem::replace(&mut leader, scene.join("leader"));
+        scene.expire(previous.0, 0);
+    };
+    (0..TENURES_PER_LOCK_MAX).for_each(|_| flap(&mut scene));
+    let directory = tempfile::tempdir().unwrap();
+    let file = HistoryFile::new(Arc::new(RealDisk), directory.path());
+    let path = directory.path().join("lock-history.json");
+    let read = || std::fs::read(&path).unwrap();
+    // The current tenure has ended, as far as an empty state shows.
+    let ended = |locks: &Locks| {
+        locks
+            .history(&HistoryQuery::new("/", None, None))
+            .split_off(1)
+    };
+    let loaded = || {
+        let locks = index_of(&State::new(), usize::MAX);
+        file.load(&locks).unwrap();
+        locks
+    };
+    let newest = |locks: &Locks| {
+        let mut tenures = ended(locks);
+        tenures.retain(|it| it.cause == Some(Cause::SessionExpired));
+        tenures.truncate(TENURES_PER_LOCK_MAX / 2);
+        tenures
+    };
+    let (mut saved, mut written) = (file.save(&scene.locks, None).unwrap(), 0);
+    for _ in 0..200 {
+        let before = read();
+        flap(&mut scene);
+        saved = file.save(&scene.locks, Some(saved)).unwrap();
+        let after = read();
+        let changed = before.iter().zip(&after).filter(|(old, new)| old != new);
+        written += changed.count() + after.len().saturating_sub(before.len());
+        // Earlier releases read it as one document.
+        serde_json::from_slice::<serde_json::Value>(&after).unwrap();
+        assert_eq!(newest(&loaded()), newest(&scene.locks));
+    }
+    assert!(written < 200 * read().len() / 20, "{written}");
+
+    let (expected, mut torn) = (newest(&scene.locks), read());
+    torn.truncate(torn.len() - 2);
+    torn.extend(br#",{"lock":"/l"#);
+    std::fs::write(&path, &torn).unwrap();
+    assert_eq!(newest(&loaded()), expected);
+}
+
+#[test]
+fn a_tenure_that_was_saved_while_it_lasted_and_then_evicted_does_not_come_back() {
+    let mut scene = Scene::default();
+    let directory = tempfile::tempdir().unwrap();
+    let file = HistoryFile::new(Arc::new(RealDisk), directory.path());
+    let mut saved = None;
+    for _ in 0..3 {
+        let mut holder = scene.join("holder");
+        saved = Some(file.save(&scene.locks, saved).unwrap());
+        for _ in 0..=TENURES_PER_LOCK_MAX {
+            let previous = std::mem::replace(&mut holder, scene.join("holder"));
+            scene.delete(previous.0, previous.1);
+        }
+        scene.delete(holder.0, holder.1);
+    }
+    file.save(&scene.locks, saved).unwrap();
+    let locks = index_of(&State::new(), usize::MAX);
+    file.load(&locks).unwrap();
+    let all = HistoryQuery::new("/", None, None);
+    assert_eq!(locks.history(&all), scene.locks.history(&all));
 }

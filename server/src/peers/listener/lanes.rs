@@ -152,7 +152,8 @@ async fn serve_appends<S: Service>(
     let mut answers = FuturesOrdered::new();
     let mut unanswered_bytes = 0;
     loop {
-        let has_room = answers.len() < APPENDS_MAX && unanswered_bytes < APPENDS_BYTES_MAX;
+        let bytes_max = APPENDS_BYTES_MAX.min(service.appended_bytes_max());
+        let has_room = answers.len() < APPENDS_MAX && unanswered_bytes < bytes_max;
         tokio::select! {
             // Answers first: so each request is begun before the next one is read, and the service
             // meets them in order.

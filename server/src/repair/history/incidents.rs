@@ -17,8 +17,10 @@ use super::Stamp;
 use crate::locks::keys::queue_of;
 use crate::locks::{ETCD_PREFIX, describe_client};
 
-/// A longer pause ends a connection's run of writes.
+/// A longer pause ends a row, and a connection's run of changes.
 const PAUSE_MS: u64 = 1_000;
+/// A longer pause ends a run of deletes. A recursive delete can stall for an election, a rate limit or a garbage collection.
+const DELETE_PAUSE_MS: u64 = 60_000;
 /// How many are listed of the newest and of the largest deletes, and of the changes.
 const LISTED: usize = 10;
 /// Beyond this many rows in memory, those that would not be listed are dropped.
@@ -42,7 +44,8 @@ pub struct Incident {
     pub path: String,
     /// The user, address and connection, as far as the log has them.
     pub client: String,
-    /// The zxid at which the connection's run of such writes began. A recursive delete can take several requests.
+    /// The zxid at which the connection's run of such writes began. A recursive delete can take several requests, but
+    /// so can unrelated ones: this is a guess.
     pub run: i64,
     /// Its position among all rows, listed or not, from 1. The newest row is always listed.
     #[serde(default)]
@@ -232,9 +235,10 @@ impl Incidents {
         if let Some((row, takes_more)) = self.open.get_mut(&client.name)
             && client.is_one_connection
             && row.is_delete == is_delete
-            && row.last_ms.abs_diff(at.time_ms) <= PAUSE_MS
+            && let pause_ms = row.last_ms.abs_diff(at.time_ms)
+            && pause_ms <= if is_delete { DELETE_PAUSE_MS } else { PAUSE_MS }
         {
-            if *takes_more && is_mergeable {
+            if *takes_more && is_mergeable && pause_ms <= PAUSE_MS {
                 (row.count, row.last_ms) = (row.count + 1, at.time_ms);
                 return widen(&mut row.path, &path);
             }
@@ -275,6 +279,13 @@ impl Incidents {
             listed.extend(largest.filter(|row| row.count > 1).map(name));
         }
         self.ended.retain(|row| listed.contains(&name(row)));
+    }
+
+    /// Returns the newest row of the client that sent `command`, if that row is a delete.
+    pub(crate) fn deletes_before(&self, stored: &[u8], command: &Command) -> Option<Incident> {
+        let client = client_of(stored, command).filter(|it| it.is_one_connection)?;
+        let (row, _) = self.open.get(&client.name)?;
+        row.is_delete.then(|| row.clone())
     }
 
     /// Returns the newest and the largest rows, the oldest first.
@@ -328,15 +339,22 @@ mod tests {
             (1, 1, 1, "/w/q/1"),
             (2, 2, 2, "/w"),
             (4, 4, 1, "/w/q/2"),
-            (5, 5, 2, "/w/q"),
+            (5, 4, 2, "/w/q"),
             (6, 6, 1, "/w/q/4"),
-            (8, 5, 9, "/w"),
-            (9, 5, 1, "/x"),
+            (8, 4, 9, "/w"),
+            (9, 4, 1, "/x"),
             (10, 10, 2, "etcd:/k/"),
             (12, 12, 1, "etcd:/a"),
             (13, 13, 1, "etcd:/b"),
         ];
         assert_eq!(found, expected.map(|it| (it.0, it.1, it.2, it.3.into())));
+    }
+
+    #[test]
+    fn a_run_of_deletes_continues_after_a_stall_but_not_after_a_long_pause() {
+        let times = [0, 1_500, 40_000, 200_000];
+        let found = rows(times.map(|time_ms| ("a", true, 1, "/w/q", time_ms)));
+        assert_eq!(Vec::from_iter(found.iter().map(|it| it.1)), [1, 1, 1, 4]);
     }
 
     #[test]

@@ -14,7 +14,7 @@ mod incidents;
 mod moment;
 pub(crate) mod remote;
 mod replaying;
-mod sequel;
+pub(crate) mod sequel;
 #[cfg(test)]
 mod tests;
 mod timeline;

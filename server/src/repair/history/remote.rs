@@ -1,10 +1,11 @@
 //! The results that `quorate undo` needs from a history, and their form in a response of the admin command `history`.
 //!
 //! A response has any number of empty lines, which the server sends while it works, and one line of JSON. For an
-//! [`Excerpt`], a snapshot of its state follows. The snapshot's digest shows whether it has arrived completely.
+//! [`Excerpt`], a snapshot of its state follows. The snapshot's digest shows whether it has arrived completely. Values precede
+//! the JSON, each as a line with `+` and its length, and then its bytes.
 
 use std::error::Error;
-use std::io::{self, BufRead};
+use std::io::{self, BufRead, Read as _};
 
 use quorate_protocol::Zxid;
 use quorate_state::State;
@@ -32,6 +33,10 @@ pub struct Excerpt {
     #[serde(skip)]
     pub state: State,
     pub sequel: Sequel,
+    /// The long values of the state are stubs.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub has_digests: bool,
 }
 
 /// The line of JSON.
@@ -53,7 +58,7 @@ impl Overview {
     ///
     /// The server's [`HistoryError`], or [`HistoryError::Transfer`].
     pub fn receive(mut response: impl BufRead) -> Result<Self, HistoryError> {
-        receive_head(&mut response)
+        receive_head(&mut response, |_| {})
     }
 }
 
@@ -64,10 +69,22 @@ impl Excerpt {
     ///
     /// The server's [`HistoryError`], or [`HistoryError::Transfer`].
     pub fn receive(mut response: impl BufRead) -> Result<Self, HistoryError> {
-        let head: Self = receive_head(&mut response)?;
+        let head: Self = receive_head(&mut response, |_| {})?;
         let state = State::load(&mut response).map_err(|_| incomplete("it was cut short"))?;
         Ok(Self { state, ..head })
     }
+}
+
+/// Reads the body of a response to `history` with `values=only`.
+///
+/// # Errors
+///
+/// The server's [`HistoryError`], or [`HistoryError::Transfer`].
+pub fn receive_values(
+    mut response: impl BufRead,
+    visit: impl FnMut(&[u8]),
+) -> Result<(), HistoryError> {
+    receive_head(&mut response, visit)
 }
 
 fn incomplete(reason: impl Into<Box<dyn Error>>) -> HistoryError {
@@ -76,11 +93,23 @@ fn incomplete(reason: impl Into<Box<dyn Error>>) -> HistoryError {
     }
 }
 
-fn receive_head<T: DeserializeOwned>(response: &mut impl BufRead) -> Result<T, HistoryError> {
-    let mut line = "\n".to_owned();
-    while line == "\n" {
+fn receive_head<T: DeserializeOwned>(
+    response: &mut impl BufRead,
+    mut visit: impl FnMut(&[u8]),
+) -> Result<T, HistoryError> {
+    let (mut line, mut value) = (String::new(), Vec::new());
+    loop {
         line.clear();
         response.read_line(&mut line).map_err(incomplete)?;
+        if let Some(length) = line.strip_prefix('+') {
+            let length = length.trim_end().parse().map_err(incomplete)?;
+            value.clear();
+            let read = response.by_ref().take(length).read_to_end(&mut value);
+            read.map_err(incomplete)?;
+            visit(&value);
+        } else if line != "\n" {
+            break;
+        }
     }
     Err(match serde_json::from_str(&line).map_err(incomplete)? {
         Head::Found(found) => return Ok(found),
@@ -106,10 +135,17 @@ pub(crate) fn send_head<T: Serialize>(
         Err(HistoryError::Ambiguous { candidates }) => Head::Ambiguous(candidates),
         Err(error) => Head::Failed(error.to_string()),
     };
-    serde_json::to_writer(&mut *out, &head)?;
-    out.write_all(b"\n")?;
+    let mut line = serde_json::to_vec(&head)?;
+    line.push(b'\n');
+    out.write_all(&line)?;
     Ok(match head {
         Head::Found(found) => Some(found),
         _ => None,
     })
+}
+
+/// Writes a value in one call, so that an empty line from elsewhere cannot interrupt it.
+#[cfg_attr(not(feature = "http"), allow(dead_code))]
+pub(crate) fn send_value(value: &[u8], out: &mut impl io::Write) -> io::Result<()> {
+    out.write_all(&[format!("+{}\n", value.len()).as_bytes(), value].concat())
 }

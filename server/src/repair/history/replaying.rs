@@ -40,6 +40,16 @@ impl Cursor {
 impl Timeline {
     /// Returns the state after the entry at `index`. An older snapshot stands in for a damaged one.
     pub(super) fn seek(&self, index: u64, scope: &Scope) -> Result<Cursor, HistoryError> {
+        self.seek_showing(index, scope, &mut |_, _, _, _, _| {})
+    }
+
+    /// Like [`Timeline::seek`], and shows the commands that it replays.
+    pub(super) fn seek_showing(
+        &self,
+        index: u64,
+        scope: &Scope,
+        show: Show<'_>,
+    ) -> Result<Cursor, HistoryError> {
         let (mut damage, mut start) = (None, None);
         for (last, file) in self.snapshots.iter().rev().filter(|it| it.0 <= index) {
             match self.load(*last, file, scope) {
@@ -54,7 +64,7 @@ impl Timeline {
         let Some(mut cursor) = start.or_else(birth) else {
             return Err(damage.unwrap_or_else(|| self.too_old()));
         };
-        self.advance(&mut cursor, index, &mut |_, _, _, _, _| {})?;
+        self.advance(&mut cursor, index, show)?;
         match cursor.next > index {
             true => Ok(cursor),
             false => Err(damage.unwrap_or_else(|| self.gap_after(cursor.next.saturating_sub(1)))),

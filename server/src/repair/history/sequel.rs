@@ -6,14 +6,15 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::{Acl, Response, SessionId, Zxid};
-use quorate_state::internal::{Action, Command};
+use quorate_state::internal::{Action, Command, Digest, digest_in_stub};
 use quorate_state::{
     Applied, ChangeKind, Numbers, Query, Reader, State, StoredZnode, Write, ZnodeKind,
 };
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use super::Stamp;
-use super::incidents::{client_of, parent_of};
+use super::incidents::{Incident, Incidents, client_of, parent_of};
 use crate::traffic::targets::paths_of_write;
 
 const SUMMARY_CHARS_MAX: usize = 200;
@@ -86,19 +87,29 @@ pub struct Sequel {
     pub retyped: BTreeMap<String, i64>,
     /// The zxid up to which the history was followed without a gap.
     pub complete_to: i64,
+    /// Deletes at or below the path that the sender of the first undone command made before the moment. They may be the
+    /// beginning of the same mistake. Only those after the last snapshot before the moment are found.
+    #[serde(default)]
+    pub earlier_deletes: Option<Incident>,
 }
 
 /// Follows the commands after a moment. Its memory is proportional to the subtree at the moment.
 #[derive(Debug)]
 pub(crate) struct Follower {
     top: String,
-    /// The type of each znode at the moment, and its current numbers.
-    znodes: HashMap<String, (ZnodeKind, Numbers)>,
-    /// What each znode held at the moment.
-    contents: HashMap<String, Content>,
+    /// The type of each znode at the moment, its current numbers, and what it held at the moment.
+    znodes: HashMap<Box<str>, (ZnodeKind, Numbers, Content)>,
+    /// The deletes and changes before the moment.
+    earlier: Incidents,
     sequel: Sequel,
     /// True once the commands have ended for the first time. Any later ones follow a gap.
     is_interrupted: bool,
+}
+
+/// Returns the digest by which a restore recognizes a value: the first half of its SHA-256.
+pub fn value_digest(value: &[u8]) -> Digest {
+    let hash = Sha256::digest(value);
+    std::array::from_fn(|index| hash[index])
 }
 
 /// Hashes of a znode's data and ACL.
@@ -113,8 +124,11 @@ impl Content {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         // The order of the entries means nothing.
         let entries = acl.iter().map(|it| hasher.hash_one(it));
+        // A replay may begin with stubs, and continue with values.
+        let data = data.unwrap_or_default();
+        let digest = digest_in_stub(data).map_or_else(|| value_digest(data), |it| it.1);
         Self {
-            data: hasher.hash_one(data.unwrap_or_default()),
+            data: hasher.hash_one(digest),
             acl: entries.fold(0, u64::wrapping_add),
         }
     }
@@ -144,20 +158,21 @@ fn numbers_of(znode: &StoredZnode<'_>) -> Numbers {
 
 impl Follower {
     /// `state` is that of the moment.
-    pub(crate) fn new(top: &str, state: &State, last_kept: Option<Record>) -> Self {
-        let (mut znodes, mut contents) = (HashMap::new(), HashMap::new());
-        let view = state.view();
+    pub(crate) fn new(
+        top: &str,
+        state: &State,
+        last_kept: Option<Record>,
+        earlier: Incidents,
+    ) -> Self {
+        let (mut znodes, view) = (HashMap::new(), state.view());
         for_each(state, top, |path, znode| {
-            znodes.insert(path.to_owned(), (znode.kind, numbers_of(znode)));
-            contents.insert(
-                path.to_owned(),
-                Content::of(znode.data, view.acl(znode.acl)),
-            );
+            let content = Content::of(znode.data, view.acl(znode.acl));
+            znodes.insert(path.into(), (znode.kind, numbers_of(znode), content));
         });
         Self {
             top: top.to_owned(),
             znodes,
-            contents,
+            earlier,
             sequel: Sequel {
                 last_kept,
                 ..Sequel::default()
@@ -177,6 +192,8 @@ impl Follower {
     ) {
         if self.sequel.first_undone.is_none() && !self.is_interrupted {
             self.sequel.first_undone = Some(Record::of(zxid, stored, command));
+            let earlier = std::mem::take(&mut self.earlier);
+            self.sequel.earlier_deletes = earlier.deletes_before(stored, command);
         }
         // Counted, not read from the state: one transaction can hand out a number and delete the znode.
         for change in &applied.changes {
@@ -224,8 +241,7 @@ impl Follower {
     /// Rules out the current versions of a znode if they stand for other content than that of the moment. Otherwise a
     /// conditional write that is based on that content would succeed after a restore.
     fn retire_versions(&mut self, path: &str, state: &State) {
-        let (Some(then), Some((_, numbers))) = (self.contents.get(path), self.znodes.get(path))
-        else {
+        let Some((_, numbers, then)) = self.znodes.get(path) else {
             return;
         };
         let Some(session) = SessionId::new(-1) else {
@@ -256,7 +272,7 @@ impl Follower {
     }
 
     fn update(&mut self, path: &str, change: impl FnOnce(&mut Numbers)) {
-        let Some((_, numbers)) = self.znodes.get_mut(path) else {
+        let Some((_, numbers, _)) = self.znodes.get_mut(path) else {
             return;
         };
         change(numbers);
@@ -270,7 +286,7 @@ impl Follower {
     pub(crate) fn note_state(&mut self, state: &State) {
         let top = self.top.clone();
         for_each(state, &top, |path, znode| {
-            let Some((kind, numbers)) = self.znodes.get(path).copied() else {
+            let Some((kind, numbers, _)) = self.znodes.get(path).copied() else {
                 return;
             };
             if kind != znode.kind {

@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use parking_lot::Mutex;
 use quorate_protocol::Zxid;
 use quorate_state::State;
-use quorate_state::internal::Scope;
+use quorate_state::internal::{Digest, Digester, Scope};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
@@ -13,7 +14,7 @@ use super::entries::Entries;
 use super::incidents::Incidents;
 use super::moment::{Search, Unresolved};
 use super::replaying::damage_of;
-use super::sequel::{Follower, Record};
+use super::sequel::{Follower, Record, value_digest};
 use super::{Excerpt, HistoryError, Moment, Overview, Stamp};
 use crate::consensus::snapshot_io;
 use crate::consensus::types::Membership;
@@ -83,6 +84,10 @@ fn scope_of(top: &str) -> Scope {
         Some(prefix) => Scope::Keys(prefix.to_owned().into()),
         None => Scope::Znodes(top.to_owned()),
     }
+}
+
+fn digests_of(top: &str, digest: impl Fn(&[u8]) -> Digest + Send + Sync + 'static) -> Scope {
+    Scope::Digests(Box::new(scope_of(top)), Digester::new(digest))
 }
 
 impl Timeline {
@@ -252,10 +257,50 @@ impl Timeline {
     ///
     /// As [`Timeline::read`].
     pub fn excerpt(&self, moment: Moment, top: &str) -> Result<Excerpt, HistoryError> {
-        let (index, scope) = (self.index_of(moment)?, scope_of(top));
-        let mut cursor = self.seek(index, &scope)?;
-        let state = cursor.state.excerpt(&scope).unwrap_or_default();
-        let mut follower = Follower::new(top, cursor.state.state(), self.last_record(index)?);
+        self.excerpt_in(moment, top, &scope_of(top))
+    }
+
+    /// Like [`Timeline::excerpt`], with stubs in place of long values, unless a replayed write depends on them.
+    #[doc(hidden)]
+    pub fn excerpt_with_digests(&self, moment: Moment, top: &str) -> Result<Excerpt, HistoryError> {
+        self.excerpt_in(moment, top, &digests_of(top, value_digest))
+    }
+
+    /// Visits the values that the stubs of [`Timeline::excerpt_with_digests`] stand for, and earlier ones. It holds none of them.
+    #[doc(hidden)]
+    pub fn visit_values(
+        &self,
+        moment: Moment,
+        top: &str,
+        visit: impl FnMut(&[u8]) + Send + 'static,
+    ) -> Result<(), HistoryError> {
+        let visit = Mutex::new(visit);
+        let scope = digests_of(top, move |value| {
+            visit.lock()(value);
+            Digest::default()
+        });
+        self.seek(self.index_of(moment)?, &scope).map(drop)
+    }
+
+    fn excerpt_in(
+        &self,
+        moment: Moment,
+        top: &str,
+        scope: &Scope,
+    ) -> Result<Excerpt, HistoryError> {
+        let index = self.index_of(moment)?;
+        let mut earlier = Incidents::new(top);
+        let mut cursor = self.seek_showing(
+            index,
+            scope,
+            &mut |zxid, stored, command, applied, state| {
+                earlier.note(zxid, stored, command, applied, state);
+            },
+        )?;
+        let state = cursor.state.excerpt(scope).unwrap_or_default();
+        let has_digests = cursor.state.has_digests();
+        let mut follower =
+            Follower::new(top, cursor.state.state(), self.last_record(index)?, earlier);
         loop {
             let followed = self.advance(
                 &mut cursor,
@@ -267,7 +312,7 @@ impl Timeline {
             // The sequel says how far it is complete.
             damage_of(followed)?.ok();
             follower.note_state(cursor.state.state());
-            let Some(later) = self.skip_gap(cursor, &scope)? else {
+            let Some(later) = self.skip_gap(cursor, scope)? else {
                 break;
             };
             cursor = later;
@@ -277,6 +322,7 @@ impl Timeline {
             cluster: self.identity.cluster,
             state,
             sequel: follower.finish(),
+            has_digests,
         })
     }
 
@@ -288,7 +334,7 @@ impl Timeline {
     pub fn overview(&self, top: &str) -> Result<Overview, HistoryError> {
         let mut incidents = Incidents::new(top);
         let chain = self.replay_all(
-            &scope_of(top),
+            &digests_of(top, |_| Digest::default()),
             false,
             &mut |zxid, stored, command, applied, state| {
                 incidents.note(zxid, stored, command, applied, state);

@@ -4,6 +4,7 @@
 //! the log, [`SendBudget`] for replies and events that clients have not read. What one connection may have of
 //! each is bounded by its outbox.
 
+pub(crate) mod buffers;
 mod proposals;
 mod receive;
 mod send;

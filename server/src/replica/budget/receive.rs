@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::Asked;
 
-/// Shorter requests are read as they come: they are no longer than a connection's buffer.
+/// Shorter requests are no longer than a connection's buffer, and have a budget of their own.
 pub const LONG_REQUEST_BYTES: usize = 64 * 1024;
 
 /// So long a client may keep room that others wait for: a megabyte in this time is a slow line.
@@ -30,6 +30,7 @@ const PIECE_BYTES: usize = 1024;
 pub struct ReceiveBudget {
     pieces: Arc<Semaphore>,
     pieces_max: usize,
+    timeout: Duration,
 }
 
 /// What one connection has of it.
@@ -40,6 +41,8 @@ pub struct Reservation {
     asked: Option<Asked>,
     /// The request that it has room for has been taken off the input.
     is_taken: bool,
+    /// That of the budget.
+    timeout: Duration,
 }
 
 struct Room {
@@ -54,7 +57,12 @@ impl ReceiveBudget {
         Self {
             pieces: Arc::new(Semaphore::new(pieces_max)),
             pieces_max,
+            timeout: PATIENCE,
         }
+    }
+
+    pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     pub(crate) fn is_half_used(&self) -> bool {
@@ -79,6 +87,7 @@ impl Reservation {
             let pieces = u32::try_from(pieces).unwrap_or(u32::MAX);
             let asked = Arc::clone(&budget.pieces).acquire_many_owned(pieces);
             self.asked = Some(Box::pin(asked));
+            self.timeout = budget.timeout;
         }
     }
 
@@ -92,6 +101,10 @@ impl Reservation {
         if self.is_taken {
             *self = Self::default();
         }
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        self.room.is_some()
     }
 
     /// Whether no more may be read for now.
@@ -122,7 +135,7 @@ impl Reservation {
             return None;
         }
         let since = room.slow_since.get_or_insert_with(Instant::now);
-        Some(*since + PATIENCE)
+        Some(*since + self.timeout)
     }
 
     /// Whether others wait for what it has kept for too long. If not, it may keep it for as long again.

@@ -37,8 +37,10 @@ pub use self::pending::{LocalReply, PendingReplies, PendingReply};
 pub use self::request::LocalRequest;
 pub use crate::metrics::{Disconnect, OutOfService};
 
-/// A buffer that a large answer made bigger than this is not kept for the next ones.
-pub(crate) const BUFFER_KEPT_BYTES: usize = 64 * 1024;
+/// No budget counts an idle connection's empty buffers, so larger ones are freed.
+pub(crate) const BUFFER_KEPT_BYTES: usize = 4 * 1024;
+/// The same for the capacity of its queues of responses.
+pub(crate) const QUEUE_KEPT: usize = 16;
 
 /// Reading pauses while this share of the bound is waiting to be sent.
 const CONGESTED_SHARE: usize = 4;

@@ -103,6 +103,9 @@ impl PendingReplies {
         self.bytes -= bytes;
         self.heavy -= heavy;
         self.was_put_back = false;
+        if self.queue.is_empty() && self.queue.capacity() > super::QUEUE_KEPT {
+            self.queue = VecDeque::new();
+        }
         Some(reply)
     }
 

@@ -1,49 +1,29 @@
-//! The backstop behind all estimates: measures the process's memory, and refuses requests near its limit.
+//! The backstop behind all estimates: refuses requests when the measured memory is near its limit.
 //!
-//! [`Pressure`] sets the thresholds. Between two measurements, each admitted request is subtracted from the headroom, so a
-//! burst cannot outrun them. Requests are refused only before they are proposed, so applying an entry never depends on this.
+//! Between two measurements, each admitted request is subtracted from the [`Headroom`], so a burst cannot outrun them.
+//! Requests are refused only before they are proposed, so the result of applying an entry never depends on this.
 //! In a simulation, and where the system reports no figures, nothing is refused.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
-use std::time::Duration;
 
-use quorate_state::State;
-use tokio::time::{Instant, sleep};
+use parking_lot::Mutex;
 
-use super::pressure::{AddressSpace, Headroom, Pressure, Reading};
-use crate::metrics::process;
-use crate::replica::{CONTENDER_BYTES, Replica};
-use crate::serving::node::Node;
-use crate::system::log_limit::LogLimit;
-use crate::system::tasks;
+use super::growth::{OPERATION_BYTES, Purpose};
+use super::pressure::Headroom;
+use super::quorum::MemoryReport;
 
-/// The pause between measurements is the time in which this rate would use up the headroom.
-const GROWTH_BYTES_PER_MS: i64 = 1 << 20;
-const PAUSE_MS_MIN: i64 = 20;
-const PAUSE_MS_MAX: i64 = 1_000;
-/// How often the limit is read again. An operator can change it while the server runs.
-const LIMIT_INTERVAL: Duration = Duration::from_secs(5);
-/// How often a dropped lock index is tried again. An attempt holds the state's read lock while it visits ephemeral
-/// znodes and leased keys, until it has found too many contenders.
-const LOCK_INDEX_INTERVAL: Duration = Duration::from_secs(30);
-/// Dropping a smaller index would gain too little.
-const CONTENDERS_KEPT: usize = 1_000;
 /// Smaller operations are never refused.
 const SMALL_OPERATION_BYTES: u64 = 256 << 10;
-/// ZooKeeper lists up to this size are never refused for lack of memory.
-const SMALL_LIST_BYTES: i64 = 4 << 20;
-/// A list takes up to three times its size while it is built, and the next one may begin before it is measured.
-const LIST_COST: i64 = 6;
-/// Writes of this total size may always be in flight.
-const IN_FLIGHT_BYTES_MIN: i64 = 2 << 20;
-/// A leader holds the writes of all servers, each in several copies, and the log's cache and the history fill up beside them.
-const IN_FLIGHT_COST: i64 = 32;
-/// Events and responses that cannot wait may always take this much.
-const OVERFLOW_BYTES_MIN: u64 = 4 << 20;
-/// Their buffers grow by doubling, the allocator returns the old ones late, and a disconnected client's task frees its buffer later.
-const OVERFLOW_COST: i64 = 8;
+/// A connection may restore this much of watches after a reconnect, where a refusal costs the connection.
+const FIRST_RESTORED_WATCHES_BYTES: u64 = 256 << 10;
+/// What an idle session takes, with the buffers that no pool counts.
+const SESSION_BYTES: u64 = 8 << 10;
+/// An [`Allowance`] is one part in this many of the memory that is left.
+const ALLOWANCE_SHARE: i64 = 100;
+/// The buffers of output that cannot wait grow by doubling, the allocator returns the old ones late, and a disconnected
+/// client's task frees its buffer later.
+pub(super) const OVERFLOW_COST: i64 = 6;
 
 /// What a request needs memory for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,21 +39,52 @@ pub enum MemoryClaim {
 
 /// The server is too close to its memory limit for a request. The request had no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this server is close to its memory limit, and rejects {}", match .0 {
-    MemoryClaim::Data(_) => "writes that add data: delete data, compact etcd's history, or add memory",
-    MemoryClaim::Client => "new streams and watches: use another server, close clients, or add memory",
-    MemoryClaim::Operation(_) => "large responses and deletes: use smaller ranges, compact etcd's history, or add memory",
+#[error("{}", match .0 {
+    MemoryClaim::Data(_) => "this server is close to its memory limit, or too many of its peers are, so it rejects writes that add \
+        data: delete data, compact etcd's history, or add memory",
+    MemoryClaim::Client => "this server is close to its memory limit, and rejects new streams and watches: use another server, \
+        close clients, or add memory",
+    MemoryClaim::Operation(_) => "this server is close to its memory limit, and rejects large responses and deletes: use smaller \
+        ranges, compact etcd's history, or add memory",
 })]
-pub struct LowMemory(MemoryClaim);
+pub struct LowMemory(pub(super) MemoryClaim);
+
+/// What one connection has added in the current period, counted only while memory is rationed.
+///
+/// Its limit shrinks with the memory that is left, so that one connection's flood leaves room for the locks of others.
+#[derive(Debug, Default)]
+pub(crate) struct Allowance(Mutex<Usage>);
+
+#[derive(Debug, Default)]
+struct Usage {
+    period: u64,
+    bytes: u64,
+    /// The size of the connection's watches after its last claim for one.
+    watch_bytes: u64,
+}
+
+impl Allowance {
+    /// Credits memory that the connection has released.
+    pub(crate) fn credit(&self, bytes: u64) {
+        let mut usage = self.0.lock();
+        usage.bytes = usage.bytes.saturating_sub(bytes);
+    }
+}
 
 /// The [`Headroom`] of the last measurement, less what was admitted since.
 #[derive(Debug)]
 pub(crate) struct Backstop {
     data: AtomicI64,
-    clients: AtomicI64,
-    sessions: AtomicI64,
-    urgent: AtomicI64,
+    watches: AtomicI64,
+    coordination: AtomicI64,
+    rationed: AtomicI64,
     operations: AtomicI64,
+    /// Every [`Allowance`] is renewed when this changes.
+    pub(super) period: AtomicU64,
+    /// The memory of deleted data that has not been released yet.
+    pub(super) reusable: AtomicU64,
+    /// For the peers.
+    pub(crate) report: Mutex<MemoryReport>,
     pub(crate) rejected: AtomicU64,
 }
 
@@ -81,10 +92,13 @@ impl Default for Backstop {
     fn default() -> Self {
         Self {
             data: i64::MAX.into(),
-            clients: i64::MAX.into(),
-            sessions: i64::MAX.into(),
-            urgent: i64::MAX.into(),
+            watches: i64::MAX.into(),
+            coordination: i64::MAX.into(),
+            rationed: 0.into(),
             operations: i64::MAX.into(),
+            period: 0.into(),
+            reusable: 0.into(),
+            report: Mutex::default(),
             rejected: 0.into(),
         }
     }
@@ -94,7 +108,7 @@ impl Backstop {
     pub(crate) fn claim(&self, claim: MemoryClaim) -> Result<(), LowMemory> {
         let fits = match claim {
             MemoryClaim::Data(bytes) => bytes == 0 || take(&self.data, bytes),
-            MemoryClaim::Client => !self.rejects_clients(),
+            MemoryClaim::Client => !self.limits_watches(),
             MemoryClaim::Operation(bytes) => {
                 bytes <= SMALL_OPERATION_BYTES || take(&self.operations, bytes)
             }
@@ -102,19 +116,83 @@ impl Backstop {
         self.count(fits).then_some(()).ok_or(LowMemory(claim))
     }
 
+    /// Claims the `bytes` that a write adds. `purpose` is called only if there is no room for data.
+    pub(crate) fn claim_growth(
+        &self,
+        bytes: u64,
+        allowance: &Allowance,
+        purpose: impl FnOnce() -> Purpose,
+    ) -> Result<(), LowMemory> {
+        let fits = bytes == 0
+            || take(&self.data, bytes)
+            || match purpose() {
+                Purpose::Data => false,
+                Purpose::Coordination => self.take_share(&self.coordination, bytes, allowance),
+                Purpose::Exempt => true,
+            };
+        let shortage = LowMemory(MemoryClaim::Data(bytes));
+        self.count(fits).then_some(()).ok_or(shortage)
+    }
+
+    /// Claims `bytes` for a watch or a stream. `held` returns the size of the connection's watches, and is called only near the limit.
+    pub(crate) fn claim_watch(
+        &self,
+        bytes: u64,
+        allowance: &Allowance,
+        held: impl FnOnce() -> u64,
+    ) -> Result<(), LowMemory> {
+        if !self.limits_watches() {
+            return Ok(());
+        }
+        let held = held();
+        let fits = {
+            let before = allowance.0.lock().watch_bytes;
+            // Watches that have fired or were removed since.
+            allowance.credit(before.saturating_sub(held));
+            self.take_share(&self.watches, bytes, allowance)
+        };
+        allowance.0.lock().watch_bytes = held + if fits { bytes } else { 0 };
+        let shortage = LowMemory(MemoryClaim::Client);
+        self.count(fits).then_some(()).ok_or(shortage)
+    }
+
+    /// Takes `bytes` from `room`. The rationed part of it is taken only within the connection's allowance.
+    fn take_share(&self, room: &AtomicI64, bytes: u64, allowance: &Allowance) -> bool {
+        if take_above(room, bytes, self.rationed.load(Relaxed)) {
+            return true;
+        }
+        let (mut usage, period) = (allowance.0.lock(), self.period.load(Relaxed));
+        if std::mem::replace(&mut usage.period, period) != period {
+            usage.bytes = 0;
+        }
+        let bytes_max = (room.load(Relaxed) / ALLOWANCE_SHARE).max(0).unsigned_abs();
+        let fits = usage.bytes + bytes <= bytes_max && take(room, bytes);
+        if fits {
+            usage.bytes += bytes;
+        }
+        fits
+    }
+
     /// Returns true if a new ZooKeeper session may open.
     pub(crate) fn admits_session(&self) -> bool {
-        self.count(self.sessions.load(Relaxed) >= 0)
+        self.count(take(&self.coordination, SESSION_BYTES))
     }
 
     /// Returns true if a connection whose watches take `held` bytes may restore watches that take `more`.
     pub(crate) fn admits_restored_watches(&self, held: u64, more: u64) -> bool {
-        self.count(held + more <= SMALL_OPERATION_BYTES || take(&self.urgent, more))
+        let is_small = held + more <= FIRST_RESTORED_WATCHES_BYTES;
+        let fits = take_above(&self.watches, more, self.rationed.load(Relaxed));
+        self.count(fits || is_small && take(&self.operations, more))
     }
 
     /// Returns true if the free memory can hold this much output that cannot wait. It claims nothing.
     pub(crate) fn affords_overflow(&self, bytes: usize) -> bool {
-        usize::try_from(self.urgent.load(Relaxed) / OVERFLOW_COST).is_ok_and(|room| room >= bytes)
+        usize::try_from(self.spare_bytes() / OVERFLOW_COST).is_ok_and(|room| room >= bytes)
+    }
+
+    /// The memory that requests may hold temporarily. It is negative beyond the threshold.
+    pub(crate) fn spare_bytes(&self) -> i64 {
+        self.operations.load(Relaxed)
     }
 
     /// Counts a rejection unless the request `fits`, and returns `fits`.
@@ -125,8 +203,14 @@ impl Backstop {
         fits
     }
 
-    pub(crate) fn rejects_clients(&self) -> bool {
-        self.clients.load(Relaxed) < 0
+    /// Returns true if new watches count against their connection's [`Allowance`].
+    pub(crate) fn limits_watches(&self) -> bool {
+        self.watches.load(Relaxed) < self.rationed.load(Relaxed)
+    }
+
+    /// Returns true if writes for coordination count against their connection's [`Allowance`].
+    pub(crate) fn limits_coordination(&self) -> bool {
+        self.coordination.load(Relaxed) < self.rationed.load(Relaxed)
     }
 
     /// The bytes by which the data may still grow, negative while growth is refused. `None` if memory is not measured.
@@ -134,128 +218,40 @@ impl Backstop {
         Some(self.data.load(Relaxed)).filter(|bytes| *bytes < 1 << 62)
     }
 
+    /// Estimates how much data can be added before writes are refused for long. `None` if memory is not measured.
+    pub(crate) fn data_capacity(&self) -> Option<u64> {
+        let room = self
+            .data_headroom()?
+            .saturating_add_unsigned(self.reusable.load(Relaxed));
+        Some(room.max(0).unsigned_abs())
+    }
+
     /// Returns true if even the smallest write that adds data is refused.
     pub(crate) fn rejects_growth(&self) -> bool {
-        !self.has_room_for(super::growth::OPERATION_BYTES)
+        self.data.load(Relaxed) < OPERATION_BYTES.cast_signed()
     }
 
-    /// Returns true if the data may grow by this much. It claims nothing.
-    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
-        u64::try_from(self.data.load(Relaxed)).unwrap_or(0) >= bytes
-    }
-
-    fn set(&self, headroom: Headroom) {
+    pub(super) fn set(&self, headroom: Headroom) {
         self.data.store(headroom.data, Relaxed);
-        self.clients.store(headroom.clients, Relaxed);
-        self.sessions.store(headroom.sessions, Relaxed);
-        self.urgent.store(headroom.urgent, Relaxed);
+        self.watches.store(headroom.watches, Relaxed);
+        self.coordination.store(headroom.coordination, Relaxed);
+        self.rationed.store(headroom.rationed, Relaxed);
         self.operations.store(headroom.operations, Relaxed);
     }
 }
 
 /// Subtracts `bytes` from `room` if they fit.
 fn take(room: &AtomicI64, bytes: u64) -> bool {
-    let less = |room: i64| room.checked_sub_unsigned(bytes).filter(|left| *left >= 0);
-    room.fetch_update(Relaxed, Relaxed, less).is_ok()
+    take_above(room, bytes, 0)
 }
 
-fn read(server: &Node, limit: Option<u64>) -> Option<Reading> {
-    Some(Reading {
-        limit: limit?,
-        // Before the process is measured, because this may wait for a long entry.
-        footprint: server.replica.inspect(State::footprint),
-        used: process::status()?.anonymous_bytes,
-    })
-}
-
-/// Keeps the backstop up to date, and drops and resumes the lock index. Runs until it is dropped.
-pub(super) async fn measure(server: &Arc<Node>) {
-    let read_limit = || (!tasks::is_simulated()).then(process::resident_limit_bytes);
-    let (mut limit, mut limit_read) = (read_limit().flatten(), Instant::now());
-    let (mut pressure, mut was_short) = (Pressure::default(), (false, false));
-    let mut address_space = AddressSpace::default();
-    let index_attempts = LogLimit::new(1, LOCK_INDEX_INTERVAL);
-    limit_overflow(server, i64::MAX);
-    loop {
-        if limit_read.elapsed() >= LIMIT_INTERVAL {
-            (limit, limit_read) = (read_limit().flatten().or(limit), Instant::now());
-        }
-        let (mut pause, mut index_room) = (LIMIT_INTERVAL, i64::MAX);
-        if let Some(reading) = read(server, limit) {
-            let mut headroom = pressure.judge(reading);
-            if let Some((used, limit)) = process::data_space_bytes() {
-                let stored = reading.footprint.stored_bytes;
-                headroom.data = headroom
-                    .data
-                    .min(address_space.data_headroom(used, limit, stored));
-            }
-            server.backstop.set(headroom);
-            limit_transient_memory(server, headroom.operations);
-            limit_overflow(server, headroom.urgent);
-            let is_short = (headroom.data < 0, headroom.clients < 0);
-            if std::mem::replace(&mut was_short, is_short) != is_short {
-                report(reading, is_short);
-            }
-            let pause_ms = (headroom.data / GROWTH_BYTES_PER_MS).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX);
-            pause = Duration::from_millis(pause_ms.unsigned_abs());
-            index_room = headroom.lock_index;
-        } else if limit.is_some() {
-            // For example, no file descriptor was free.
-            pause = Duration::from_millis(PAUSE_MS_MIN.unsigned_abs());
-        }
-        adjust_lock_index(server, index_room, &index_attempts).await;
-        sleep(pause).await;
-    }
-}
-
-/// Fits what is never refused for growth into `room_bytes`: ZooKeeper lists, and writes in flight.
-fn limit_transient_memory(server: &Node, room_bytes: i64) {
-    let share = |cost: i64, min: i64| super::in_memory(min.max(room_bytes / cost).unsigned_abs());
-    let extensions = server.replica.extensions();
-    extensions.set_affordable_answer(share(LIST_COST, SMALL_LIST_BYTES));
-    let in_flight = share(IN_FLIGHT_COST, IN_FLIGHT_BYTES_MIN);
-    server.proposal_budget.set_affordable_bytes(in_flight);
-}
-
-/// Fits the events and responses that cannot wait into `room_bytes`, and into their share of the budget.
-fn limit_overflow(server: &Node, room_bytes: i64) {
-    let affordable = u64::try_from(room_bytes / OVERFLOW_COST).unwrap_or(0);
-    let bytes = affordable.min(server.memory_budget.overflow);
-    let bytes = super::in_memory(bytes.max(OVERFLOW_BYTES_MIN));
-    server.replica.set_overflow_bytes_max(bytes);
-}
-
-async fn adjust_lock_index(server: &Node, room_bytes: i64, attempts: &LogLimit) {
-    let (locks, replica) = (server.locks(), &server.replica);
-    if room_bytes < 0 && locks.contender_count() > CONTENDERS_KEPT {
-        let suspend = |replica: &Replica| replica.locks().suspend();
-        replica.in_pause(suspend).await.ok();
-    } else if room_bytes >= 0 && locks.is_suspended() && attempts.next().is_some() {
-        let fitting = super::in_memory(room_bytes.unsigned_abs() / CONTENDER_BYTES);
-        let resume = move |replica: &Replica| {
-            replica.inspect(|state| replica.locks().resume(state, fitting));
-        };
-        replica.in_pause(resume).await.ok();
-    }
-}
-
-fn report(reading: Reading, (rejects_growth, rejects_clients): (bool, bool)) {
-    let (used_mib, limit_mib) = (reading.used >> 20, reading.limit >> 20);
-    let kept_for_deletes_mib = reading.footprint.deletion_bytes >> 20;
-    let refused = match (rejects_growth, rejects_clients) {
-        (_, true) => MemoryClaim::Client,
-        (true, false) => MemoryClaim::Data(0),
-        (false, false) => {
-            return tracing::info!(used_mib, limit_mib, "memory is available again");
-        }
+/// Subtracts `bytes` from `room` if that leaves at least `kept`.
+fn take_above(room: &AtomicI64, bytes: u64, kept: i64) -> bool {
+    let less = |room: i64| {
+        room.checked_sub_unsigned(bytes)
+            .filter(|left| *left >= kept)
     };
-    tracing::error!(
-        used_mib,
-        kept_for_deletes_mib,
-        limit_mib,
-        "{}",
-        LowMemory(refused)
-    );
+    room.fetch_update(Relaxed, Relaxed, less).is_ok()
 }
 
 #[cfg(test)]
@@ -269,11 +265,9 @@ mod tests {
         assert_eq!(backstop.data_headroom(), None);
         backstop.set(Headroom {
             data: 1_000,
-            clients: 0,
-            sessions: 0,
-            urgent: 1_000,
-            operations: -1,
-            lock_index: 0,
+            watches: 1_000,
+            operations: 1_000,
+            ..Headroom::UNLIMITED
         });
         let fits = |claim| backstop.claim(claim).is_ok();
         let writes = [600, 600, 400, 1, 0].map(|bytes| fits(MemoryClaim::Data(bytes)));
@@ -282,6 +276,58 @@ mod tests {
         assert!(!fits(MemoryClaim::Operation(SMALL_OPERATION_BYTES + 1)));
         assert!(backstop.affords_overflow(100) && !backstop.affords_overflow(500));
         let restores = |held| backstop.admits_restored_watches(held, 600);
-        assert_eq!([1 << 20, 1 << 20, 0].map(restores), [true, false, true]);
+        assert_eq!(
+            [1 << 20, 1 << 20, 0, 0].map(restores),
+            [true, false, true, false]
+        );
+    }
+
+    /// Growth is refused, and `left` bytes remain, of which the last megabyte is rationed.
+    fn full(left: i64) -> Backstop {
+        let backstop = Backstop::default();
+        backstop.set(Headroom {
+            data: -1,
+            watches: left,
+            coordination: left,
+            rationed: 1_000_000,
+            ..Headroom::UNLIMITED
+        });
+        backstop
+    }
+
+    /// Returns how many of 100,000 writes of 200 bytes pass.
+    fn flood(backstop: &Backstop, allowance: &Allowance) -> usize {
+        let write = || backstop.claim_growth(200, allowance, || Purpose::Coordination);
+        (0..100_000).take_while(|_| write().is_ok()).count()
+    }
+
+    #[test]
+    fn a_flood_of_one_connection_leaves_the_rationed_memory_to_others() {
+        let (backstop, flooder) = (full(2_000_000), Allowance::default());
+        let fits = |purpose| backstop.claim_growth(200, &flooder, || purpose).is_ok();
+        assert!(!fits(Purpose::Data));
+        assert_eq!(flood(&backstop, &flooder), 5_000 + 49);
+        assert!(fits(Purpose::Exempt));
+        for _ in 0..120 {
+            backstop.period.fetch_add(1, Relaxed);
+            assert!((1..50).contains(&flood(&backstop, &flooder)));
+        }
+        assert!(flood(&backstop, &Allowance::default()) >= 10);
+    }
+
+    #[test]
+    fn a_connection_that_releases_what_it_takes_is_not_limited() {
+        let (backstop, locker) = (full(900_000), Allowance::default());
+        for _ in 0..1_000 {
+            let locked = backstop.claim_growth(200, &locker, || Purpose::Coordination);
+            assert_eq!(locked, Ok(()));
+            assert_eq!(backstop.claim_watch(300, &locker, || 50_000), Ok(()));
+            locker.credit(200);
+        }
+        let kept = (1..).take_while(|n| {
+            let held = || 50_000 + n * 300;
+            backstop.claim_watch(300, &locker, held).is_ok()
+        });
+        assert!((1..30).contains(&kept.count()));
     }
 }

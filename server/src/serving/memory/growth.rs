@@ -1,19 +1,40 @@
-//! How much a write may add to the stored data. The backstop never refuses a write that adds nothing.
+//! How much a write may add to the stored data. The backstop never refuses a write that adds nothing, and lets
+//! coordination use a part of the reserve.
 
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
+use quorate_protocol::request::{Create, Delete, SetData};
 use quorate_protocol::{Id, SessionId};
 use quorate_state::internal::LEASE_MEMORY_BYTES;
-use quorate_state::kv::{AuthChange, Import, Request, Step};
+use quorate_state::kv::{AuthChange, Import, Op, Request, Step};
 use quorate_state::{State, Write};
 
+use crate::locks::KUBERNETES_LEASES;
 use crate::traffic::{limits, targets};
 
 /// Roughly what an operation stores beside the bytes of its request.
 pub(super) const OPERATION_BYTES: u64 = 128;
 /// What an entry of an ACL takes beside its id.
 const ACL_ENTRY_BYTES: usize = 80;
-const RELEASE_BYTES_MAX: usize = 16 << 10;
+/// A larger request is data, whatever it looks like.
+const COORDINATION_BYTES_MAX: usize = 16 << 10;
+/// The beginning of the data that Quorate's recipes keep in a lock's directory.
+const RECORD_START: &[u8] = br#"{"recipe":"#;
+/// A semaphore's directory has its number of permits.
+const NUMBER_BYTES_MAX: usize = 20;
+const EPHEMERAL: i32 = 1;
+const EPHEMERAL_SEQUENTIAL: i32 = 3;
+
+/// What a write that adds something is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Purpose {
+    /// It must pass: it releases a lock, replaces data with no more data, or sets the limits.
+    Exempt,
+    /// It may be part of a lock, an election or a registration: a lease, a leased key, a Kubernetes Lease, an ephemeral
+    /// znode, or a lock's directory.
+    Coordination,
+    Data,
+}
 
 pub(crate) fn of_kv_request(request: &Request) -> u64 {
     use AuthChange::{AddRole, AddUser, GrantPermission, GrantRole};
@@ -63,14 +84,98 @@ pub(crate) fn of_write(write: &Write, request_bytes: usize, identities: &[Id]) -
     request_bytes as u64 + additions as u64 * (OPERATION_BYTES + expanded as u64)
 }
 
-/// Returns true if a write must pass although [`of_write`] counts it: it releases a lock, replaces data with no more data, or
-/// sets the limits.
-pub(crate) fn is_exempt(
+/// `bytes` is the result of [`of_kv_request`].
+pub(crate) fn purpose_of_kv_request(request: &Request, bytes: u64) -> Purpose {
+    fn of_op(op: &Op) -> Purpose {
+        match op {
+            Op::Range(_) | Op::Delete(_) => Purpose::Exempt,
+            Op::Put(put) if put.key.starts_with(KUBERNETES_LEASES.as_bytes()) => {
+                Purpose::Coordination
+            }
+            Op::Put(put) if put.lease.unwrap_or(0) == 0 => Purpose::Data,
+            Op::Put(_) => Purpose::Coordination,
+            Op::Txn(txn) => {
+                let ops = txn.success.iter().chain(&txn.failure);
+                ops.map(of_op).max().unwrap_or(Purpose::Exempt)
+            }
+        }
+    }
+    match request {
+        Request::Grant { .. } => Purpose::Coordination,
+        Request::Op(op) if bytes <= COORDINATION_BYTES_MAX as u64 => of_op(op),
+        _ => Purpose::Data,
+    }
+}
+
+/// Estimates what the znodes took that `write` deletes.
+pub(crate) fn released_by(write: &Write, state: &State) -> u64 {
+    let of_delete = |delete: &Delete| {
+        let stat = state.stat(&delete.path);
+        let stat =
+            stat.filter(|it| it.num_children == 0 && [-1, it.version].contains(&delete.version));
+        // The second part stands for the header and the ACL in the request that created it.
+        let fixed = OPERATION_BYTES + OPERATION_BYTES / 2 + delete.path.len() as u64;
+        stat.map_or(0, |it| fixed + u64::from(it.data_length.unsigned_abs()))
+    };
+    let of_op = |op: &MultiOp| match op {
+        MultiOp::Delete(it) => of_delete(it),
+        _ => 0,
+    };
+    match write {
+        Write::Delete(it) => of_delete(it),
+        Write::Multi(ops) => ops.iter().map(of_op).sum(),
+        _ => 0,
+    }
+}
+
+pub(crate) fn purpose_of_write(
     write: &Write,
     request_bytes: usize,
     session: SessionId,
     state: &State,
-) -> bool {
+) -> Purpose {
+    if is_exempt(write, request_bytes, session, state) {
+        return Purpose::Exempt;
+    }
+    if request_bytes > COORDINATION_BYTES_MAX {
+        return Purpose::Data;
+    }
+    let purpose = |is_coordination| match is_coordination {
+        true => Purpose::Coordination,
+        false => Purpose::Data,
+    };
+    let of_create = |create: &Create| {
+        let data = create.data.as_deref().unwrap_or_default();
+        let is_ephemeral = matches!(create.flags, EPHEMERAL | EPHEMERAL_SEQUENTIAL);
+        purpose(is_ephemeral || data.is_empty() || data.starts_with(RECORD_START))
+    };
+    let of_set = |set: &SetData| {
+        let data = set.data.as_deref().unwrap_or_default();
+        let stat = state.stat(&set.path).unwrap_or_default();
+        let is_number = stat.data_length == 0 && data.len() <= NUMBER_BYTES_MAX;
+        purpose(stat.ephemeral_owner != 0 || is_number || data.starts_with(RECORD_START))
+    };
+    let of_op = |op: &MultiOp| match op {
+        MultiOp::Create(it)
+        | MultiOp::Create2(it)
+        | MultiOp::CreateContainer(it)
+        | MultiOp::Extended(ExtendedWrite::CreateIfNotExists(it)) => of_create(it),
+        MultiOp::SetData(it) => of_set(it),
+        MultiOp::CreateTtl(_) => Purpose::Data,
+        MultiOp::Delete(_) | MultiOp::Check(_) | MultiOp::Extended(_) => Purpose::Exempt,
+    };
+    match write {
+        Write::Create(it)
+        | Write::Create2(it)
+        | Write::CreateContainer(it)
+        | Write::Extended(ExtendedWrite::CreateIfNotExists(it)) => of_create(it),
+        Write::SetData(it) => of_set(it),
+        Write::Multi(ops) => ops.iter().map(of_op).max().unwrap_or(Purpose::Exempt),
+        _ => Purpose::Data,
+    }
+}
+
+fn is_exempt(write: &Write, request_bytes: usize, session: SessionId, state: &State) -> bool {
     let is_own = |path: &str| {
         state
             .stat(path)
@@ -85,6 +190,6 @@ pub(crate) fn is_exempt(
                 .map(|stat| stat.data_length.unsigned_abs());
             it.path == limits::PATH || stored.is_some_and(|stored| length <= stored as usize)
         }
-        _ => request_bytes <= RELEASE_BYTES_MAX && targets::is_release(write, is_own),
+        _ => request_bytes <= COORDINATION_BYTES_MAX && targets::is_release(write, is_own),
     }
 }

@@ -1,21 +1,22 @@
 //! Decides from the process's real memory what a server can still afford. Synchronous, without I/O or clocks.
 //!
-//! The top of the memory limit is a *reserve* for what cannot be refused: entries that are already proposed, snapshots and
-//! small requests. As free memory shrinks, the server gives things up in this order:
+//! The top of the memory limit is a *reserve*. Each use of memory may go a fixed way into it:
 //!
-//! | Free memory | Effect |
+//! | Use | Share of the reserve |
 //! | --- | --- |
-//! | 5/4 of the reserve, plus what deleting the data would take | A large lock index is dropped. |
-//! | The reserve, plus what deleting the data would take | Growth of the data is refused. |
-//! | Half of the reserve, plus what deleting the data would take | New streams and watches are refused. |
-//! | Half of the reserve | New sessions are refused. |
-//! | A quarter of the reserve | Large responses are refused. |
+//! | Writes that add data | None |
+//! | Watches, sessions, leases, locks and elections; what a request holds temporarily | Half |
+//! | Applying the log; connections | Three quarters |
 //!
-//! Sessions outlast growth and watches, because an operator needs one to delete data.
+//! What lasts must also leave the memory that deleting the data would take. The lock index is dropped before all of these.
 
 use quorate_state::Footprint;
 
-const RESERVE_BYTES_MAX: u64 = 256 << 20;
+use crate::system::memory::reserve_bytes;
+
+/// What a server needs to store the log after it has stopped applying, with the kernel's memory for the process. It takes up to
+/// half of a small reserve.
+const STOPPED_BYTES_MIN: i64 = 12 << 20;
 
 /// All sizes are in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -29,59 +30,86 @@ pub(super) struct Reading {
 /// What is left for each use, in bytes. It is negative beyond the threshold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Headroom {
-    pub(super) data: i64,
-    /// New watches and streams.
-    pub(super) clients: i64,
-    pub(super) sessions: i64,
-    /// What cannot wait and may last: restored watches, and unsent events.
-    pub(super) urgent: i64,
-    pub(super) operations: i64,
     pub(super) lock_index: i64,
+    pub(super) data: i64,
+    pub(super) watches: i64,
+    /// Equal to `watches`, until the peers' memory reduces it.
+    pub(super) coordination: i64,
+    /// The last part of the two above, of which each connection gets only an allowance.
+    pub(super) rationed: i64,
+    pub(super) operations: i64,
+    pub(super) applying: i64,
 }
 
-/// The memory of earlier readings.
-#[derive(Debug, Default)]
-pub(super) struct Pressure {
-    /// The most that was stored while memory was short. `None` once it is plentiful again.
-    stored_at_shortage: Option<i64>,
-    last: Option<Headroom>,
+impl Headroom {
+    /// The headroom where memory is not measured. Claims cannot use it up.
+    pub(super) const UNLIMITED: Self = Self {
+        lock_index: i64::MAX,
+        data: i64::MAX,
+        watches: i64::MAX,
+        coordination: i64::MAX,
+        rationed: 0,
+        operations: i64::MAX,
+        applying: i64::MAX,
+    };
 }
 
-fn signed(bytes: u64) -> i64 {
+pub(super) fn signed(bytes: u64) -> i64 {
     // Small enough for sums.
     bytes.min(1 << 60).cast_signed()
 }
 
-impl Pressure {
-    pub(super) fn judge(&mut self, reading: Reading) -> Headroom {
-        let reserve = signed((reading.limit / 5).min(RESERVE_BYTES_MAX));
-        let free = signed(reading.limit) - signed(reading.used);
-        let stored = signed(reading.footprint.stored_bytes);
-        let free_after_deletes = free - signed(reading.footprint.deletion_bytes);
-        let data = free_after_deletes - reserve;
-        if data < reserve / 8 {
-            self.stored_at_shortage = self.stored_at_shortage.max(Some(stored));
-        } else if data > reserve / 2 {
-            self.stored_at_shortage = None;
-        }
-        // Scattered deletes return no pages to the kernel, but new data can reuse their memory. If it cannot, the process
-        // grows by at most this credit.
-        let deleted = self.stored_at_shortage.map_or(0, |most| most - stored);
-        let reusable = deleted.clamp(0, reserve * 3 / 8);
+impl Reading {
+    pub(super) fn reserve(self) -> i64 {
+        signed(reserve_bytes(self.limit))
+    }
+
+    /// The size of the data with the memory for deleting it. All replicas of one state compute the same value.
+    pub(super) fn data_size(self) -> i64 {
+        signed(self.footprint.stored_bytes + self.footprint.deletion_bytes)
+    }
+
+    /// `last` is the result for the previous reading.
+    pub(super) fn headroom(self, last: Headroom) -> Headroom {
+        let reserve = self.reserve();
+        let free = signed(self.limit) - signed(self.used);
+        let lasting = free - signed(self.footprint.deletion_bytes);
         // A refusal ends only with a margin, so that it does not flap.
-        let steady = |room: i64, last: fn(Headroom) -> i64| {
-            let was_short = self.last.is_some_and(|it| last(it) < 0);
-            room - if was_short { reserve / 16 } else { 0 }
-        };
-        let headroom = Headroom {
-            data: steady(data + reusable, |it| it.data),
-            clients: steady(free_after_deletes - reserve / 2, |it| it.clients),
-            sessions: steady(free - reserve / 2, |it| it.sessions),
-            urgent: free_after_deletes - reserve / 4,
-            operations: free - reserve / 4,
-            lock_index: data - reserve / 4,
-        };
-        *self.last.insert(headroom)
+        let steady = |room: i64, last: i64| room - if last < 0 { reserve / 32 } else { 0 };
+        Headroom {
+            lock_index: lasting - reserve * 5 / 4,
+            data: steady(lasting - reserve, last.data),
+            watches: lasting - reserve / 2,
+            coordination: lasting - reserve / 2,
+            rationed: reserve / 4,
+            operations: free - reserve / 2,
+            applying: steady(
+                free - (reserve / 4).max(STOPPED_BYTES_MIN.min(reserve / 2)),
+                last.applying,
+            ),
+        }
+    }
+}
+
+/// Estimates the memory of deleted data that the process has neither released nor reused.
+#[derive(Debug, Default)]
+pub(super) struct Gaps {
+    bytes: i64,
+    stored: i64,
+    /// What the process used beside its data when there were last no gaps.
+    overhead: i64,
+}
+
+impl Gaps {
+    pub(super) fn update(&mut self, reading: Reading) -> u64 {
+        let stored = signed(reading.footprint.stored_bytes);
+        let overhead = signed(reading.used) - stored;
+        let deleted = self.bytes + std::mem::replace(&mut self.stored, stored) - stored;
+        self.bytes = deleted.min(overhead - self.overhead).max(0);
+        if self.bytes == 0 {
+            self.overhead = overhead;
+        }
+        self.bytes.unsigned_abs()
     }
 }
 
@@ -102,7 +130,7 @@ impl AddressSpace {
             (self.peak, self.stored_at_peak) = (used, stored);
         }
         // A stored byte can take two bytes of address space.
-        let unused = (signed(limit - (limit / 5).min(RESERVE_BYTES_MAX)) - signed(used)) / 2;
+        let unused = (signed(limit - reserve_bytes(limit)) - signed(used)) / 2;
         // A peak that large requests caused must not keep a small store from growing.
         let reusable = signed(self.stored_at_peak.max(limit / 3)) - signed(stored) - 1;
         unused.max(reusable)
@@ -129,60 +157,69 @@ mod tests {
         assert!(space.data_headroom(900, 1_000, 10) > 300);
     }
 
-    /// With a limit of 1,000, which makes a reserve of 200.
-    fn judge(pressure: &mut Pressure, used: u64, stored: u64, deletion: u64) -> Headroom {
+    /// In MiB, with a limit of 1,000, which makes a reserve of 200.
+    fn reading(used: u64, deletion: u64) -> Reading {
         let mut footprint = Footprint::default();
-        (footprint.stored_bytes, footprint.deletion_bytes) = (stored, deletion);
-        pressure.judge(Reading {
-            limit: 1_000,
-            used,
+        footprint.deletion_bytes = deletion << 20;
+        Reading {
+            limit: 1_000 << 20,
+            used: used << 20,
             footprint,
-        })
-    }
-
-    #[test]
-    fn the_lock_index_goes_first_then_growth_then_new_clients_then_large_responses() {
-        let mut pressure = Pressure::default();
-        for (used, lost) in [(700, 0), (760, 1), (810, 2), (910, 3), (960, 4), (5_000, 4)] {
-            let it = judge(&mut pressure, used, 100, 0);
-            let is_short = [it.lock_index, it.data, it.clients, it.operations].map(|it| it < 0);
-            assert_eq!(is_short, [0, 1, 2, 3].map(|rank| rank < lost), "{used}");
         }
     }
 
     #[test]
-    fn growth_stops_while_all_data_can_still_be_deleted() {
-        let headroom = judge(&mut Pressure::default(), 500, 400, 350);
-        assert!(headroom.data < 0 && headroom.clients > 0);
-        assert!(headroom.operations > 350);
+    fn the_lock_index_goes_first_then_data_then_unrationed_watches_then_coordination_then_applying()
+    {
+        for (lost, used) in [700, 760, 810, 860, 910, 960].into_iter().enumerate() {
+            let it = reading(used, 0).headroom(Headroom::UNLIMITED);
+            let uses = [
+                it.lock_index,
+                it.data,
+                it.watches - it.rationed,
+                it.coordination,
+                it.applying,
+            ];
+            let expected = [0, 1, 2, 3, 4].map(|rank| rank < lost);
+            assert_eq!(uses.map(|it| it < 0), expected, "{used}");
+        }
     }
 
     #[test]
-    fn watches_leave_the_memory_for_deletes_and_sessions_still_open() {
-        let headroom = judge(&mut Pressure::default(), 560, 400, 350);
-        assert!(headroom.clients < 0 && headroom.urgent > 0);
-        let headroom = judge(&mut Pressure::default(), 610, 400, 350);
-        assert!(headroom.urgent < 0 && headroom.sessions > 0);
+    fn nothing_that_lasts_takes_the_memory_for_deletes() {
+        let headroom = reading(551, 350).headroom(Headroom::UNLIMITED);
+        assert!(headroom.watches < 0 && headroom.coordination < 0);
+        let headroom = reading(550, 350).headroom(Headroom::UNLIMITED);
+        assert!(headroom.operations >= 350 << 20 && headroom.applying > 350 << 20);
+    }
+
+    #[test]
+    fn deleted_data_leaves_gaps_until_their_memory_is_released_or_reused() {
+        let mut gaps = Gaps::default();
+        // A delete, new data, a release, and then watches.
+        let sizes = [
+            (500, 400),
+            (500, 100),
+            (500, 200),
+            (310, 200),
+            (300, 200),
+            (700, 200),
+        ];
+        let found = sizes.map(|(used, stored)| {
+            let mut reading = reading(used, 0);
+            reading.footprint.stored_bytes = stored << 20;
+            gaps.update(reading) >> 20
+        });
+        assert_eq!(found, [0, 300, 200, 10, 0, 0]);
     }
 
     #[test]
     fn growth_resumes_only_clearly_below_the_threshold() {
-        let mut pressure = Pressure::default();
-        let grows =
-            [795, 801, 795, 780, 795].map(|used| judge(&mut pressure, used, 9, 0).data >= 0);
+        let mut last = Headroom::UNLIMITED;
+        let grows = [797, 801, 797, 780, 797].map(|used| {
+            last = reading(used, 0).headroom(last);
+            last.data >= 0
+        });
         assert_eq!(grows, [true, false, false, true, true]);
-    }
-
-    #[test]
-    fn deleted_data_may_be_replaced_although_the_allocator_keeps_its_memory() {
-        let mut pressure = Pressure::default();
-        assert!(judge(&mut pressure, 805, 700, 0).data < 0);
-        assert!(judge(&mut pressure, 805, 400, 0).data > 0);
-        assert!(judge(&mut pressure, 805, 650, 0).data > 0);
-        assert!(judge(&mut pressure, 805, 700, 0).data < 0);
-        // The new data does not fit into the gaps.
-        assert!(judge(&mut pressure, 805, 400, 0).data > 0);
-        let headroom = judge(&mut pressure, 880, 475, 0);
-        assert!(headroom.data < 0 && headroom.clients > 0);
     }
 }

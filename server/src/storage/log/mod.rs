@@ -466,6 +466,16 @@ impl Log {
         drop(forgotten);
     }
 
+    /// Limits the entries that stay in memory once they are durable. Others are read from the disk.
+    pub(crate) fn set_affordable_cache(&self, bytes: usize) {
+        let (mut inner, mut evicted) = (self.shared.inner.lock(), Vec::new());
+        inner.view.affordable_bytes = Some(bytes);
+        inner
+            .view
+            .evict(self.shared.options.cache_bytes_max, &mut evicted);
+        drop(inner);
+    }
+
     /// Finds entries of `start..end`: at least one, and about `bytes_max` bytes. The result stays
     /// valid whatever happens to the log.
     pub fn find(&self, start: u64, end: u64, bytes_max: usize) -> Selection {

@@ -40,6 +40,8 @@ pub(crate) struct View {
     runs: VecDeque<Run>,
     cache: VecDeque<LogEntry>,
     cache_bytes: usize,
+    /// The most that the cache may hold for lack of memory, even if the applier lags.
+    pub(crate) affordable_bytes: Option<usize>,
     /// Entries below this index are durable.
     durable_next: u64,
     /// Entries below this index were given to the applier.
@@ -236,6 +238,8 @@ impl View {
 
     /// Removes entries from memory until `bytes_max` holds. The caller frees them outside the lock.
     pub(crate) fn evict(&mut self, bytes_max: usize, evicted: &mut Vec<LogEntry>) {
+        let affordable = self.affordable_bytes.unwrap_or(usize::MAX);
+        let bytes_max = bytes_max.min(affordable / LAG_FACTOR);
         while self.cache_bytes > bytes_max {
             let lagging = self.cache_bytes > LAG_FACTOR.saturating_mul(bytes_max);
             let next = if lagging {

@@ -9,8 +9,10 @@ use quorate_etcd::wire::{
     TxnResponse,
 };
 
+use super::capacity::Store;
 use super::keys::name;
 use super::report::{Progress, RACED};
+use super::values::Value;
 use crate::online::counters::TRANSACTION_BYTES;
 use crate::online::etcd::{Etcd, is_rate_limit};
 use crate::online::verb::*;
@@ -27,21 +29,32 @@ const TOO_LARGE: &str =
 /// A put, or a delete without a value.
 pub(super) struct Write {
     pub(super) key: Bytes,
-    pub(super) value: Option<Bytes>,
+    pub(super) value: Option<Value>,
     pub(super) lease: i64,
     /// What the plan saw; 0 for a missing key.
     pub(super) mod_revision: i64,
+    /// The size of the live key and value.
+    pub(super) live_bytes: usize,
 }
 
 impl Write {
-    fn bytes(&self) -> usize {
-        self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
+    pub(super) fn bytes(&self) -> usize {
+        self.key.len() + self.value.as_ref().map_or(0, Value::len)
+    }
+
+    /// The bytes that it adds to the live keys. They are negative if the value shrinks.
+    pub(super) fn growth(&self) -> i64 {
+        (self.bytes() as u64).cast_signed() - (self.live_bytes as u64).cast_signed()
+    }
+
+    pub(super) fn shrinks(&self) -> bool {
+        self.value.is_some() && self.growth() < 0
     }
 
     fn put(&self) -> Option<PutRequest> {
         Some(PutRequest {
             key: self.key.clone(),
-            value: self.value.clone()?,
+            value: self.value.as_ref()?.bytes().clone(),
             lease: self.lease,
             ..PutRequest::default()
         })
@@ -56,6 +69,7 @@ fn is_too_large(failure: &Failure) -> bool {
 /// Returns the keys that the servers would refuse to write, and why. Changes nothing.
 pub(super) async fn check(
     etcd: &Etcd,
+    store: &Store,
     writes: &[&Write],
     checks_permissions: bool,
 ) -> Result<BTreeMap<Bytes, String>, Failure> {
@@ -80,12 +94,15 @@ pub(super) async fn check(
     // The servers check the permissions of a transaction's branch even if it is not taken, and no key has the revision -1.
     let never = |write: &&Write| Write {
         key: write.key.clone(),
-        value: Some(Bytes::new()),
+        value: Some(Value::Loaded(Bytes::new())),
         lease: write.lease,
         mod_revision: -1,
+        live_bytes: 0,
     };
     let probes = Vec::from_iter(writes.iter().filter(|_| checks_permissions).map(never));
     let mut parts = Vec::from_iter(probes.chunks(OPERATIONS_MAX));
+    // They also check that branch against the quota, and would raise the alarm.
+    parts.retain(|part| store.quota_shortage(part.iter()).is_none());
     while let Some(part) = parts.pop() {
         match (commit(etcd, part).await, part) {
             (Err(failure), _) if failure.exit == Exit::Unavailable => return Err(failure),
@@ -103,18 +120,27 @@ pub(super) async fn check(
 /// Continues after a key that the servers refuse to write. Fails if they cannot be reached.
 pub(super) async fn apply(
     etcd: &Etcd,
+    mut store: Store,
     mut rest: &[Write],
     progress: &mut Progress,
 ) -> Result<(), Failure> {
     while !rest.is_empty() {
         let mut bytes = 0;
+        // A prefix's limit does not credit what the same transaction shrinks.
+        let shrinks = rest[0].shrinks();
         let fits = |write: &&Write| {
             bytes += write.key.len() + write.bytes();
-            bytes <= TRANSACTION_BYTES
+            bytes <= TRANSACTION_BYTES && write.shrinks() == shrinks
         };
         let fitting = rest.iter().take(OPERATIONS_MAX).take_while(fits).count();
         let batch;
         (batch, rest) = rest.split_at(fitting.max(1));
+        // Other clients use the quota too.
+        let puts = batch.iter().filter(|it| it.value.is_some());
+        store.update_quota(etcd).await?;
+        if let Some(why) = store.quota_shortage(puts) {
+            bail!(Conflict: "{why}");
+        }
         // A request that is refused, or is too large for a rate limit, is split until the keys in the way are found.
         let mut parts = vec![batch];
         while let Some(part) = parts.pop() {

@@ -2,17 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use quorate_etcd::wire::{
     KeyValue, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse,
 };
 use quorate_server::internal::queue_of;
 use quorate_server::locks::{ETCD_PREFIX, KUBERNETES_LEASES};
-use quorate_state::State;
+use quorate_server::repair::history::Excerpt;
 use quorate_state::kv::{Keys, Pair};
 
 use super::Undo;
+use super::capacity::Store;
 use super::key_writes::{self, RANGE, Write};
-use super::report::{ADDED, Action, CHANGED, Progress, Step};
+use super::report::{ADDED, Action, CHANGED, Progress, Step, block};
+use super::values::Value;
 use crate::online::connection::ETCD_SCHEME;
 use crate::online::etcd::Etcd;
 use crate::online::verb::*;
@@ -20,7 +23,8 @@ use crate::online::verb::*;
 pub(super) struct Prefix {
     etcd: Etcd,
     keys: Keys,
-    olds: Vec<Pair>,
+    /// Sorted by key.
+    olds: Vec<Old>,
     overwrite: bool,
     delete: bool,
     /// Without credentials, a client that can read can also write.
@@ -28,6 +32,31 @@ pub(super) struct Prefix {
     /// The identity of the live ensemble.
     pub(super) ensemble: Option<u64>,
     writes: Vec<Write>,
+}
+
+/// A key as it was.
+struct Old {
+    key: Bytes,
+    value: Value,
+    lease: i64,
+}
+
+/// A live key that differs from the moment.
+struct Current {
+    mod_revision: i64,
+    lease: i64,
+    /// The size of its key and value.
+    bytes: usize,
+}
+
+impl Current {
+    fn of(pair: &KeyValue) -> Self {
+        Self {
+            mod_revision: pair.mod_revision,
+            lease: pair.lease,
+            bytes: pair.key.len() + pair.value.len(),
+        }
+    }
 }
 
 pub(super) fn name(key: &[u8]) -> String {
@@ -44,12 +73,20 @@ impl Prefix {
     pub(super) async fn open(
         cli: &Cli,
         given: &Undo,
-        state: &State,
+        past: &Excerpt,
         prefix: &str,
     ) -> Result<Self, Failure> {
         let keys = Keys::with_prefix(prefix.to_owned().into());
-        let stores = state.kv().into_iter();
-        let olds: Vec<_> = stores.flat_map(|store| store.pairs(&keys)).collect();
+        let old = |pair: Pair| Old {
+            key: Bytes::copy_from_slice(&pair.key),
+            value: Value::of(&pair.value, past.has_digests),
+            lease: pair.lease,
+        };
+        let stores = past.state.kv().into_iter();
+        let olds: Vec<_> = stores
+            .flat_map(|store| store.pairs(&keys))
+            .map(old)
+            .collect();
         if olds.is_empty() {
             bail!(NotFound: "no key began with {} at that moment: omit the moment to list when they were deleted", escaped(prefix));
         }
@@ -84,18 +121,27 @@ impl Prefix {
 
     /// Compares the moment with one revision of the live keys, and keeps the writes that follow for [`Prefix::apply`].
     pub(super) async fn compare(&mut self) -> Result<Vec<Step>, Failure> {
-        let live = self.etcd.all(self.keys.clone(), 0).await?.into_iter();
-        let mut live: BTreeMap<_, _> = live.map(|pair| (pair.key.clone(), pair)).collect();
-        let mut differing = Vec::new();
-        for old in &self.olds {
-            // A key that its client has put again is equal, although it has another lease.
-            let is_equal =
-                |now: &KeyValue| now.value == old.value && (now.lease == 0) == (old.lease == 0);
-            let now = live.remove(&old.key);
-            if !now.as_ref().is_some_and(is_equal) {
-                differing.push((old, now));
+        // Only the keys that differ are kept, without their values.
+        let (mut live, mut is_equal) = (BTreeMap::new(), vec![false; self.olds.len()]);
+        let take = async |_, page: RangeResponse| {
+            for now in page.kvs {
+                // A key that its client has put again is equal, although it has another lease.
+                let equals = |old: &Old| {
+                    old.value.equals(&now.value) && (now.lease == 0) == (old.lease == 0)
+                };
+                match self.olds.binary_search_by(|old| old.key.cmp(&now.key)) {
+                    Ok(index) if equals(&self.olds[index]) => is_equal[index] = true,
+                    _ => drop(live.insert(Bytes::copy_from_slice(&now.key), Current::of(&now))),
+                }
             }
-        }
+            Ok(())
+        };
+        self.etcd.list((self.keys.clone(), 0), take).await?;
+        let olds = self.olds.iter().zip(is_equal);
+        let differing = olds
+            .filter(|(_, is_equal)| !is_equal)
+            .map(|(old, _)| (old, live.remove(&old.key)));
+        let differing: Vec<_> = differing.collect();
         let leases = differing.iter().map(|(old, _)| old.lease);
         let expired = self.expired(leases.collect()).await?;
         let mut decided = Vec::new();
@@ -105,6 +151,7 @@ impl Prefix {
                 value: Some(old.value.clone()),
                 lease: old.lease,
                 mod_revision: now.as_ref().map_or(0, |now| now.mod_revision),
+                live_bytes: now.as_ref().map_or(0, |now| now.bytes),
             };
             let verdict = self.verdict(old, now.as_ref(), expired.contains(&old.lease));
             decided.push((verdict, write));
@@ -122,12 +169,15 @@ impl Prefix {
                 value: None,
                 lease: 0,
                 mod_revision: now.mod_revision,
+                live_bytes: now.bytes,
             };
             decided.push((verdict, write));
         }
         let writes = decided.iter().filter(|((action, _), _)| action.writes());
         let writes: Vec<&Write> = writes.map(|(_, write)| write).collect();
-        let impossible = key_writes::check(&self.etcd, &writes, self.has_credentials).await?;
+        let store = Store::read(&self.etcd).await?;
+        let impossible =
+            key_writes::check(&self.etcd, &store, &writes, self.has_credentials).await?;
         let mut steps = Vec::new();
         self.writes.clear();
         for ((action, detail), write) in decided {
@@ -138,13 +188,30 @@ impl Prefix {
             steps.push(Step::new(action, &name(&write.key), detail));
             self.writes.extend(Some(write).filter(|_| action.writes()));
         }
+        // The others may need their share of a prefix's limit.
+        self.writes.sort_by_key(|it| !it.shrinks());
+        if let Some(why) = store.shortage(&self.puts()) {
+            block(&mut steps, &why);
+            self.writes.retain(|it| it.value.is_none());
+        }
         Ok(steps)
+    }
+
+    pub(super) fn written_values(&mut self) -> Vec<&mut Value> {
+        self.writes
+            .iter_mut()
+            .flat_map(|it| &mut it.value)
+            .collect()
+    }
+
+    fn puts(&self) -> Vec<&Write> {
+        self.writes.iter().filter(|it| it.value.is_some()).collect()
     }
 
     fn verdict(
         &self,
-        old: &Pair,
-        now: Option<&KeyValue>,
+        old: &Old,
+        now: Option<&Current>,
         is_expired: bool,
     ) -> (Action, &'static str) {
         match now {
@@ -179,6 +246,11 @@ impl Prefix {
     }
 
     pub(super) async fn apply(&self, progress: &mut Progress) -> Result<(), Failure> {
-        key_writes::apply(&self.etcd, &self.writes, progress).await
+        // The confirmation may have taken long.
+        let store = Store::read(&self.etcd).await?;
+        if let Some(why) = store.shortage(&self.puts()) {
+            bail!(Conflict: "{why}");
+        }
+        key_writes::apply(&self.etcd, store, &self.writes, progress).await
     }
 }

@@ -4,8 +4,10 @@
 //! no state is kept between runs: running the command again for the same zxid resumes it. After the writes, the same comparison runs
 //! again, and only a comparison without differences leads to exit code 0.
 
+mod capacity;
 mod key_writes;
 mod keys;
+mod own_memory;
 mod recent;
 mod report;
 mod rights;
@@ -13,11 +15,14 @@ mod tree;
 mod tree_plan;
 mod tree_writes;
 mod unseen;
+mod values;
 
+use quorate_client::Zxid;
 use quorate_server::locks::ETCD_PREFIX;
 use quorate_server::repair::history::{Moment, Record, Sequel};
 
 use self::report::{NAMED_MAX, Outcome, Progress, Step, summarize};
+use self::values::Value;
 use super::arguments::path_of;
 use crate::online::contexts::unless_empty;
 use crate::online::counters::Budget;
@@ -36,7 +41,8 @@ use crate::shared::past::{self, When};
     moment, and the highest versions and sequence counters that the history has. What has been changed or recreated since is a \
     conflict, and is left alone unless you pass --overwrite. What has been added since is kept unless you pass --delete.\n\n\
     Ephemeral znodes, lock keys and keys whose lease has ended belong to their clients: they are never restored, overwritten \
-    or deleted. Neither is the data of a znode with ephemeral children, such as a held lock.\n\n\
+    or deleted. Neither is the data of a znode with ephemeral children, such as a held lock. A restore that would \
+    exceed a quota, a limit or the servers' memory adds nothing, and its plan says why.\n\n\
     The restore is a series of transactions. If it is interrupted, run it again with the zxid that the plan shows. It ends by comparing the live \
     data with the moment, and lists every difference that remains, including what it kept, skipped or could not read.\n\n\
     Exit codes:\n  \
@@ -98,7 +104,15 @@ impl Work {
         }
     }
 
-    /// Makes the writes of the last comparison.
+    /// The values that the writes of the last comparison carry.
+    fn written_values(&mut self) -> Vec<&mut Value> {
+        match self {
+            Self::Tree(tree) => tree.written_values(),
+            Self::Prefix(prefix) => prefix.written_values(),
+        }
+    }
+
+    /// Makes the writes of the last comparison, if they still fit the shared limits.
     async fn apply(&self, cli: &Cli, progress: &mut Progress) -> Result<(), Failure> {
         match self {
             Self::Tree(tree) => tree.apply(cli, progress).await,
@@ -108,6 +122,7 @@ impl Work {
 }
 
 pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
+    own_memory::watch();
     let prefix = given.path.strip_prefix(ETCD_PREFIX);
     let top = match prefix {
         Some(_) => given.path.clone(),
@@ -129,20 +144,20 @@ pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
         None => unseen::live_zxid(cli.client().await?).await?,
     };
     let excerpt = given.source.excerpt(moment, &absolute, &*cli.options)?;
-    let (state, sequel, source) = (excerpt.state, excerpt.sequel, excerpt.cluster);
-    let zxid = format!("{:#x}", state.last_zxid().0);
+    let zxid = format!("{:#x}", excerpt.state.last_zxid().0);
     // An age or `--latest` would select a later moment in the next run.
-    let next = state.last_zxid().0.saturating_add(1);
+    let next = excerpt.state.last_zxid().0.saturating_add(1);
     let resume = format!("to resume, run the command again with --before {next:#x} as the moment");
     let mut work = match prefix {
-        Some(prefix) => Work::Prefix(keys::Prefix::open(cli, given, &state, prefix).await?.into()),
-        None => Work::Tree(
-            tree::Tree::open(cli, given, (&state, &sequel), &top)
+        Some(prefix) => Work::Prefix(
+            keys::Prefix::open(cli, given, &excerpt, prefix)
                 .await?
                 .into(),
         ),
+        None => Work::Tree(tree::Tree::open(cli, given, &excerpt, &top).await?.into()),
     };
-    drop(state);
+    let (sequel, source) = (excerpt.sequel, excerpt.cluster);
+    drop(excerpt.state);
     let endpoint = given.endpoint.as_ref().filter(|_| prefix.is_some());
     let target = endpoint.unwrap_or(&cli.options.server);
     check_ensemble(given, source, (target, work.ensemble()))?;
@@ -159,9 +174,28 @@ pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
     describe_moment(&sequel, prefix.is_none());
     say(&format!("  if interrupted: {resume}"));
     summarize(&plan, if given.dry_run { 0 } else { NAMED_MAX });
-    match given.dry_run {
-        true => cli.output.rows(&plan).map(|()| Exit::Graceful),
-        false => restore(cli, work, &plan, zxid, &resume).await,
+    warn_of_earlier_deletes(&sequel);
+    if given.dry_run {
+        return cli.output.rows(&plan).map(|()| Exit::Graceful);
+    }
+    let past = (Moment::Before(Zxid(next)), &*absolute);
+    let replay = |visit| given.source.visit_values(past, &*cli.options, visit);
+    values::load(work.written_values(), replay)?;
+    let restored = restore(cli, work, &plan, zxid, &resume).await;
+    // Again, because "verified" says nothing about the choice of the moment.
+    warn_of_earlier_deletes(&sequel);
+    restored
+}
+
+fn warn_of_earlier_deletes(sequel: &Sequel) {
+    if let Some(deletes) = &sequel.earlier_deletes {
+        say(&format!(
+            "warning: this moment may be in the middle of the mistake: the same client had already deleted entries, last below \
+             {} at {}; to restore those too, pass --before {:#x}, or an earlier zxid from the list",
+            escaped(&deletes.path),
+            past::time_text(deletes.last_ms),
+            deletes.run
+        ));
     }
 }
 

@@ -78,7 +78,8 @@ pub(super) fn list(
     }
     if events.iter().any(|it| it.continues.is_some()) {
         say(
-            "a recursive delete can take several requests: to undo them all, use the zxid in CONTINUES",
+            "CONTINUES is a guess: that client's earlier rows, from that zxid on, may belong to the same recursive delete; \
+             compare the plans for both zxids with --dry-run",
         );
     }
     Ok(())

@@ -9,6 +9,7 @@ pub(super) const NAMED_MAX: usize = 10;
 
 pub(super) const CHANGED: &str = "changed since; --overwrite restores it";
 pub(super) const RACED: &str = "another client wrote it after the plan was made";
+const NO_CAPACITY: &str = "the restore does not fit a quota, a limit or the servers' memory";
 pub(super) const ADDED: &str = "added since; --delete removes it";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -90,6 +91,18 @@ impl Progress {
         self.refused.insert(path, why.to_owned());
         self.starved += 1;
         self.starved < 3
+    }
+}
+
+/// Turns the steps that add or change data into conflicts, because a shared limit has no capacity for them. Deletes remain:
+/// they may make room for a second run.
+pub(super) fn block(steps: &mut [Step], why: &str) {
+    say(why);
+    for step in steps
+        .iter_mut()
+        .filter(|it| it.action.writes() && it.action != Action::Delete)
+    {
+        (step.action, step.detail) = (Action::Conflict, NO_CAPACITY.to_owned());
     }
 }
 

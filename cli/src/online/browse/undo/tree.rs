@@ -6,20 +6,24 @@ use std::sync::Arc;
 
 use quorate_client::AclEntry;
 use quorate_protocol::frame::MAX_FRAME_BYTES_DEFAULT;
-use quorate_server::repair::history::Sequel;
-use quorate_state::{Numbers, State, StoredZnode};
+use quorate_server::repair::history::Excerpt;
+use quorate_state::{Numbers, StoredZnode};
 
 use super::super::contents::Contents;
 use super::super::walk::{Walk, below, is_system, relative};
 use super::Undo;
-use super::report::{Progress, Step};
+use super::report::{Progress, Step, block};
 use super::rights::Rights;
-use super::tree_plan::{Live, Old, Plan, Terms, compare};
-use super::{tree_writes, unseen};
+use super::tree_plan::{Current, Live, Old, Plan, Terms, compare};
+use super::values::Value;
+use super::{capacity, tree_writes, unseen};
 use crate::online::counters::{is_numbered, parent_of};
 use crate::online::ensemble::{self, Ensemble, read_virtual};
 use crate::online::throttle::unthrottled;
 use crate::online::verb::*;
+
+/// The live data that is read at a time. The command may share a memory limit with a server.
+const WINDOW_BYTES: u64 = 1 << 20;
 
 pub(super) struct Tree {
     client: Client,
@@ -40,14 +44,14 @@ impl Tree {
     pub(super) async fn open(
         cli: &Cli,
         given: &Undo,
-        (state, sequel): (&State, &Sequel),
+        past: &Excerpt,
         top: &str,
     ) -> Result<Self, Failure> {
         let client = cli.client().await?;
         if is_system(client, top) {
             bail!(Usage: "{} belongs to the ensemble and cannot be restored", escaped(top));
         }
-        if state.stat(&client.chroot().absolute(top)).is_none() {
+        if past.state.stat(&client.chroot().absolute(top)).is_none() {
             bail!(NotFound: "{} did not exist at that moment: omit the moment to list when it was deleted", escaped(top));
         }
         let ensemble = Ensemble::read(client).await?;
@@ -80,7 +84,7 @@ impl Tree {
         let highest = missing.first().copied().unwrap_or(top);
         let queue = parent_of(highest).filter(|_| is_numbered(highest));
         let ancestors: Vec<&str> = queue.into_iter().chain(missing).collect();
-        let mut olds = olds(client, (state, sequel), &ancestors, top);
+        let mut olds = olds(client, past, &ancestors, top);
         if let Some(first) = olds.first_mut() {
             first.is_outer = queue == Some(&*first.path);
         }
@@ -112,14 +116,29 @@ impl Tree {
 
     /// Compares the moment with the live znodes, and keeps the writes that follow from that for [`Tree::apply`].
     pub(super) async fn compare(&mut self, progress: &Progress) -> Result<Vec<Step>, Failure> {
+        self.plan = Plan::default();
         let live = self.live().await?;
         let mut steps;
-        (steps, self.plan) = compare(&self.terms, &self.olds, live, progress);
+        (steps, self.plan) = compare(&self.terms, &self.olds, &live, progress);
         steps.extend_from_slice(&self.unseen);
+        if let Some(why) = capacity::of_tree(&self.client, &self.plan.restores).await? {
+            block(&mut steps, &why);
+            self.plan.restores.clear();
+        }
         Ok(steps)
     }
 
+    pub(super) fn written_values(&mut self) -> Vec<&mut Value> {
+        let restores = self.plan.restores.iter_mut();
+        let writing = restores.filter(|it| it.live.is_none() || it.sets > 0);
+        writing.map(|it| &mut it.old.data).collect()
+    }
+
     pub(super) async fn apply(&self, cli: &Cli, progress: &mut Progress) -> Result<(), Failure> {
+        // The confirmation may have taken long.
+        if let Some(why) = capacity::of_tree(&self.client, &self.plan.restores).await? {
+            bail!(Conflict: "{why}");
+        }
         let bytes_max = self.terms.bytes_max;
         if bytes_max == MAX_FRAME_BYTES_DEFAULT {
             return Ok(tree_writes::apply(&self.client, &self.plan, progress).await?);
@@ -137,13 +156,28 @@ impl Tree {
         unthrottled(|| client.sync("/")).await?;
         let ancestors = self.olds.iter().take(self.ancestors);
         let ancestors = ancestors.map(|old| Walk::new(client, &old.path).depth(Some(0)));
-        let mut znodes = BTreeMap::new();
+        let olds: HashMap<&str, &Old> = self.olds.iter().map(|old| (&*old.path, old)).collect();
+        let (mut znodes, mut acl) = (BTreeMap::new(), Arc::<[AclEntry]>::default());
         for walk in ancestors.chain([Walk::new(client, &self.top)]) {
             let walk = walk.without_system().unthrottled();
-            let mut contents = Contents::new(client, walk).with_acls();
+            let mut contents = Contents::new(client, walk)
+                .with_acls()
+                .with_window(WINDOW_BYTES);
             loop {
                 match contents.next().await {
-                    Ok(Some(it)) => drop(znodes.insert(it.znode.path.to_string(), it)),
+                    Ok(Some(it)) => {
+                        // Neighbours mostly have the same ACL.
+                        if *acl != *it.acl {
+                            acl = it.acl.into();
+                        }
+                        let old = olds.get(&*it.znode.path);
+                        let current = Current {
+                            has_old_data: old.is_some_and(|old| old.data.equals(&it.data)),
+                            acl: Arc::clone(&acl),
+                            znode: it.znode,
+                        };
+                        znodes.insert(Arc::clone(&current.znode.path), current);
+                    }
                     Ok(None) => break,
                     // The top of the walk is missing.
                     Err(error) if error.is(Reason::NoNode) => break,
@@ -163,13 +197,8 @@ impl Tree {
     }
 }
 
-fn olds(
-    client: &Client,
-    (state, sequel): (&State, &Sequel),
-    ancestors: &[&str],
-    top: &str,
-) -> Vec<Old> {
-    let view = state.view();
+fn olds(client: &Client, past: &Excerpt, ancestors: &[&str], top: &str) -> Vec<Old> {
+    let (view, sequel) = (past.state.view(), &past.sequel);
     let mut acls: HashMap<_, Arc<[AclEntry]>> = HashMap::new();
     let mut old_of = |path: String, absolute: &str, znode: &StoredZnode<'_>| {
         let entries = || {
@@ -182,7 +211,7 @@ fn olds(
         let highest = sequel.highest.get(absolute).copied().unwrap_or_default();
         Old {
             path: path.into(),
-            data: znode.data.unwrap_or_default().to_vec().into(),
+            data: Value::of(znode.data.unwrap_or_default(), past.has_digests),
             acl: Arc::clone(acls.entry(znode.acl).or_insert_with(entries)),
             kind: znode.kind,
             numbers: Numbers::new(znode.version, znode.aversion, znode.children_created)

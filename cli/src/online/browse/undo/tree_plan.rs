@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use quorate_client::{AclEntry, Bytes, Perms, Stat, Zxid};
+use quorate_client::{AclEntry, Perms, Stat, Zxid};
 use quorate_state::{Numbers, ZnodeKind};
 
-use super::super::contents::Content;
+use super::super::walk::Znode;
 use super::report::{ADDED, Action, CHANGED, Progress, Step};
 use super::rights::Rights;
+use super::values::Value;
 use crate::online::counters::{
     Budget, COUNTER_VISIBLE_MAX, OPERATION_BYTES, counter_of, is_numbered, parent_of,
     steps_per_transaction,
@@ -31,7 +32,7 @@ const SET_BYTES: usize = 20;
 #[derive(Clone)]
 pub(super) struct Old {
     pub(super) path: Arc<str>,
-    pub(super) data: Bytes,
+    pub(super) data: Value,
     pub(super) acl: Arc<[AclEntry]>,
     pub(super) kind: ZnodeKind,
     /// The highest that it had then or since, and above the versions that it had with other content.
@@ -51,8 +52,15 @@ impl Old {
     }
 }
 
+/// A znode as it is. Its data is compared as it is read, and not kept.
+pub(super) struct Current {
+    pub(super) znode: Znode,
+    pub(super) has_old_data: bool,
+    pub(super) acl: Arc<[AclEntry]>,
+}
+
 pub(super) struct Live {
-    pub(super) znodes: BTreeMap<String, Content>,
+    pub(super) znodes: BTreeMap<Arc<str>, Current>,
     /// The ACL of the parent of the first znode to restore, if it could be read.
     pub(super) outer_acl: Option<Vec<AclEntry>>,
 }
@@ -86,6 +94,8 @@ pub(super) struct Restore {
     pub(super) old: Old,
     /// `None` if the znode is to be created.
     pub(super) live: Option<Stat>,
+    /// The live znode has other data, which is replaced.
+    pub(super) overwrites: bool,
     pub(super) carry: Carry,
     /// What to raise the numbers to in one write.
     pub(super) raise: Option<Numbers>,
@@ -97,14 +107,53 @@ pub(super) struct Restore {
     pub(super) checks_acl: bool,
 }
 
+impl Restore {
+    /// The number of znodes that it adds, and the bytes of data, which are negative if the data shrinks.
+    pub(super) fn growth(&self) -> (i64, i64) {
+        let bytes = (self.old.data.len() as u64).cast_signed();
+        match self.live {
+            None => (1, bytes),
+            Some(live) if self.overwrites => (0, bytes - i64::from(live.data_length)),
+            Some(_) => (0, 0),
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Plan {
-    /// Parents first.
+    /// Those that shrink first, because the others may need their share of a quota. Otherwise parents first.
     pub(super) restores: Vec<Restore>,
-    /// With their versions, children first.
-    pub(super) deletes: Vec<(String, i32)>,
-    /// The creation of each live znode that was compared. A version does not show that a znode was deleted and created again.
-    pub(super) czxids: HashMap<String, Zxid>,
+    /// Children first.
+    pub(super) deletes: Vec<(Arc<str>, Stat)>,
+    /// What the plan assumes about each existing znode that it writes.
+    pub(super) assumed: HashMap<Arc<str>, Assumption>,
+    /// The servers can check assumptions within a transaction.
+    pub(super) checks_stats: bool,
+}
+
+/// What must still be true of a znode when it is written, apart from its version.
+#[derive(Clone, Copy)]
+pub(super) struct Assumption {
+    /// A version does not show that a znode was deleted and created again.
+    pub(super) czxid: Zxid,
+    pub(super) aversion: i32,
+    /// Only if the data is replaced: a new child may be a lock's holder.
+    pub(super) pzxid: Option<Zxid>,
+}
+
+impl Assumption {
+    pub(super) fn of(stat: &Stat, overwrites: bool) -> Self {
+        Self {
+            czxid: stat.czxid,
+            aversion: stat.aversion,
+            pzxid: overwrites.then_some(stat.pzxid),
+        }
+    }
+
+    pub(super) fn holds(&self, stat: &Stat) -> bool {
+        (self.czxid, self.aversion) == (stat.czxid, stat.aversion)
+            && self.pzxid.is_none_or(|pzxid| pzxid == stat.pzxid)
+    }
 }
 
 pub(super) fn is_same_acl(old: &[AclEntry], live: &[AclEntry]) -> bool {
@@ -126,35 +175,60 @@ struct Draft<'a> {
     is_restored: bool,
 }
 
+impl Draft<'_> {
+    /// Returns false for a znode that needs nothing, so that a plan grows only with the change.
+    fn may_write(&self) -> bool {
+        let Restore {
+            old,
+            live,
+            sets,
+            acl_sets,
+            ..
+        } = &self.restore;
+        live.is_none_or(|stat| {
+            let now = Numbers::new(stat.version, stat.aversion, counter_of(&stat));
+            sets + acl_sets > 0 || now.max(old.numbers) != now
+        })
+    }
+}
+
 struct Comparison<'a> {
     terms: &'a Terms,
     live: &'a Live,
     steps: Vec<Step>,
+    /// The znodes with a sequential child that exists or is restored.
+    queues: BTreeSet<&'a str>,
 }
 
 /// `progress` has the responses to an earlier plan of this run, if there was one.
 pub(super) fn compare(
     terms: &Terms,
     olds: &[Old],
-    live: Live,
+    live: &Live,
     progress: &Progress,
 ) -> (Vec<Step>, Plan) {
     let mut comparison = Comparison {
         terms,
-        live: &live,
+        live,
         steps: Vec::new(),
+        queues: BTreeSet::new(),
     };
     let drafts = comparison.drafts(olds);
-    let restores = comparison.with_numbers(drafts, progress);
+    let mut restores = comparison.with_numbers(drafts, progress);
+    restores.sort_by_key(|it| it.growth().1 >= 0);
     let deletes = comparison.added_since(olds);
     let steps = comparison.steps;
-    let czxids = live.znodes.into_iter();
+    let existing = restores
+        .iter()
+        .filter_map(|it| Some((&it.old.path, it.live.as_ref()?, it.overwrites)));
+    let written = existing.chain(deletes.iter().map(|(path, stat)| (path, stat, false)));
+    let assumed = written
+        .map(|(path, stat, overwrites)| (Arc::clone(path), Assumption::of(stat, overwrites)));
     let plan = Plan {
+        assumed: assumed.collect(),
+        checks_stats: terms.advances,
         restores,
         deletes,
-        czxids: czxids
-            .map(|(path, it)| (path, it.znode.stat.czxid))
-            .collect(),
     };
     (steps, plan)
 }
@@ -206,7 +280,9 @@ impl<'a> Comparison<'a> {
             let as_parent = match draft {
                 Ok(draft) => {
                     let acl = draft.acl;
-                    drafts.push(draft);
+                    self.queues
+                        .extend(parent_of(&old.path).filter(|_| is_numbered(&old.path)));
+                    drafts.extend(Some(draft).filter(Draft::may_write));
                     Ok(acl)
                 }
                 Err(why) => {
@@ -221,7 +297,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// A parent that was created again would hand out the name of its restored child, and fail there for good.
-    fn outer(&mut self, old: &Old, now: &'a Content) -> Option<Draft<'a>> {
+    fn outer(&mut self, old: &Old, now: &'a Current) -> Option<Draft<'a>> {
         if now.znode.denied {
             self.conflict(&old.path, HIDDEN);
             return None;
@@ -230,6 +306,7 @@ impl<'a> Comparison<'a> {
             restore: Restore {
                 old: old.clone(),
                 live: Some(now.znode.stat),
+                overwrites: false,
                 carry: Carry::InTransaction,
                 raise: None,
                 sets: 0,
@@ -243,11 +320,11 @@ impl<'a> Comparison<'a> {
     }
 
     /// An ephemeral znode that its client has created again is equal, although it has another owner.
-    fn ephemeral(&mut self, old: &Old, now: Option<&Content>) {
+    fn ephemeral(&mut self, old: &Old, now: Option<&Current>) {
         let detail = match now {
             None => "ephemeral, and missing: only its client can create it again",
             Some(now) if !now.znode.is_ephemeral() => "it was ephemeral, and is persistent now",
-            Some(now) if now.data != old.data => "ephemeral, and changed: it belongs to its client",
+            Some(now) if !now.has_old_data => "ephemeral, and changed: it belongs to its client",
             Some(now) if self.terms.rights.may_be_masked(&now.acl) => MASKED,
             Some(now) if is_same_acl(&old.acl, &now.acl) => return,
             Some(_) => "ephemeral, with another ACL: it belongs to its client",
@@ -294,6 +371,7 @@ impl<'a> Comparison<'a> {
             restore: Restore {
                 old: old.clone(),
                 live: None,
+                overwrites: false,
                 carry,
                 raise: None,
                 sets: 0,
@@ -306,9 +384,9 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    fn existing(&mut self, old: &Old, now: &'a Content, is_in_use: bool) -> Draft<'a> {
+    fn existing(&mut self, old: &Old, now: &'a Current, is_in_use: bool) -> Draft<'a> {
         let (terms, carry) = (self.terms, self.carry(old));
-        let (new_data, new_acl) = (now.data != old.data, !is_same_acl(&old.acl, &now.acl));
+        let (new_data, new_acl) = (!now.has_old_data, !is_same_acl(&old.acl, &now.acl));
         let needs = |perms, name| {
             (!terms.rights.allow(&now.acl, perms))
                 .then(|| format!("changed since, and {}", denied(name)))
@@ -329,6 +407,7 @@ impl<'a> Comparison<'a> {
         let restore = Restore {
             old: old.clone(),
             live: Some(now.znode.stat),
+            overwrites: new_data && data_conflict.is_none(),
             carry: carry.unwrap_or(Carry::Alone),
             raise: None,
             sets: u64::from(new_data && data_conflict.is_none()),
@@ -353,12 +432,10 @@ impl<'a> Comparison<'a> {
     /// Decides how each znode's versions and counter catch up, and adds the steps that write.
     fn with_numbers(&mut self, drafts: Vec<Draft<'_>>, progress: &Progress) -> Vec<Restore> {
         // Each child that is created advances its parent's counter automatically.
-        let mut children: HashMap<String, (u64, bool)> = HashMap::new();
-        for Restore { old, live, .. } in drafts.iter().map(|draft| &draft.restore) {
-            let parent = parent_of(&old.path).unwrap_or_default().to_owned();
-            let (created, is_queue) = children.entry(parent).or_default();
-            *created += u64::from(live.is_none());
-            *is_queue |= is_numbered(&old.path);
+        let mut created: HashMap<String, u64> = HashMap::new();
+        for draft in drafts.iter().filter(|it| it.restore.live.is_none()) {
+            let parent = parent_of(&draft.restore.old.path).unwrap_or_default();
+            *created.entry(parent.to_owned()).or_default() += 1;
         }
         let mut wanted = Vec::new();
         for mut draft in drafts {
@@ -370,7 +447,10 @@ impl<'a> Comparison<'a> {
             };
             let was_written =
                 progress.written.contains(&*path) && !progress.refused.contains_key(&*path);
-            let children = children.get(&*path).copied().unwrap_or_default();
+            let children = (
+                created.get(&*path).copied().unwrap_or(0),
+                self.queues.contains(&*path),
+            );
             let lag = self.catch_up(&mut draft, children, was_written);
             wanted.push((action, draft.restore, lag));
         }
@@ -480,7 +560,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Decides about the live znodes that the past does not have.
-    fn added_since(&mut self, olds: &[Old]) -> Vec<(String, i32)> {
+    fn added_since(&mut self, olds: &[Old]) -> Vec<(Arc<str>, Stat)> {
         let (terms, znodes) = (self.terms, &self.live.znodes);
         let olds: BTreeSet<&str> = olds.iter().map(|old| &*old.path).collect();
         let (mut deletes, mut needed) = (Vec::new(), BTreeSet::new());
@@ -500,7 +580,7 @@ impl<'a> Comparison<'a> {
             };
             self.steps.push(Step::new(action, path, detail));
             match action {
-                Action::Delete => deletes.push((path.clone(), content.znode.stat.version)),
+                Action::Delete => deletes.push((Arc::clone(path), content.znode.stat)),
                 _ => needed.extend(parent_of(path)),
             }
         }

@@ -11,7 +11,7 @@ use quorate_client::{Stat, Transaction, Zxid};
 use quorate_state::{Numbers, ZnodeKind};
 
 use super::report::{Progress, RACED};
-use super::tree_plan::{Carry, Old, Plan, Restore, is_same_acl};
+use super::tree_plan::{Assumption, Carry, Old, Plan, Restore, is_same_acl};
 use crate::online::counters::{self, OPERATION_BYTES, TRANSACTION_BYTES};
 use crate::online::throttle::unthrottled;
 use crate::online::verb::*;
@@ -56,7 +56,7 @@ enum Unit<'a> {
     },
     Delete {
         path: &'a str,
-        version: i32,
+        stat: &'a Stat,
     },
 }
 
@@ -64,23 +64,13 @@ impl<'a> Write<'a> {
     fn data(self) -> &'a [u8] {
         let is_written = self.version.is_none() || self.sets > 0;
         match is_written && self.restore.carry == Carry::InTransaction {
-            true => &self.restore.old.data,
+            true => self.restore.old.data.bytes(),
             false => &[],
         }
     }
 
     fn add_to(self, mut transaction: Transaction) -> Transaction {
         let old = &self.restore.old;
-        // Raising the ACL version would hide a concurrent change of the ACL from the conditional `setACL` that follows.
-        if let Some(live) = self.restore.live.filter(|_| self.raise.is_some()) {
-            let (czxid, aversion) = (live.czxid, live.aversion);
-            let unchanged = Stat {
-                czxid,
-                aversion,
-                ..ANY
-            };
-            transaction = transaction.check_stat(&old.path, unchanged);
-        }
         // Only the last operation carries the data.
         let data = |sets_left: u64| if sets_left == 0 { self.data() } else { &[] };
         if self.version.is_none() {
@@ -173,6 +163,22 @@ impl<'a> Unit<'a> {
         }
     }
 
+    /// Returns what the plan assumes about the znode, if this is the first write to an existing one.
+    fn assumption(self) -> Option<Assumption> {
+        match self {
+            Self::Write(Write {
+                restore, version, ..
+            }) => {
+                let live = restore.live.filter(|live| Some(live.version) == version)?;
+                // After `Alone`, the data has been written already.
+                let overwrites = restore.overwrites && restore.carry == Carry::InTransaction;
+                Some(Assumption::of(&live, overwrites))
+            }
+            Self::Delete { stat, .. } => Some(Assumption::of(stat, false)),
+            Self::Alone { .. } | Self::Step { .. } => None,
+        }
+    }
+
     fn path(self) -> &'a str {
         match self {
             Self::Write(write) => &write.restore.old.path,
@@ -184,26 +190,41 @@ impl<'a> Unit<'a> {
     fn bytes(self) -> usize {
         let (operations, more) = match self {
             Self::Write(write) => (
-                write.sets + 1 + 2 * u64::from(write.raise.is_some()),
+                write.sets
+                    + 1
+                    + u64::from(write.raise.is_some())
+                    + u64::from(write.restore.live.is_some()),
                 write.data().len() + write.restore.old.acl_bytes(),
             ),
             // More than fits beside any other unit.
             Self::Alone { .. } => (1, TRANSACTION_BYTES),
             Self::Step { steps, .. } => (2 * steps, 0),
-            Self::Delete { .. } => (1, 0),
+            Self::Delete { .. } => (2, 0),
         };
         usize::try_from(operations).unwrap_or(0) * (self.path().len() + OPERATION_BYTES) + more
     }
 }
 
 /// Sends the units in one request.
-async fn send(client: &Client, units: &[Unit<'_>]) -> Result<(), Error> {
+async fn send(client: &Client, plan: &Plan, units: &[Unit<'_>]) -> Result<(), Error> {
     let mut transaction = client.transaction();
+    // First, because this transaction may create children itself.
+    for unit in units.iter().filter(|_| plan.checks_stats) {
+        if let Some(assumed) = unit.assumption() {
+            let unchanged = Stat {
+                czxid: assumed.czxid,
+                aversion: assumed.aversion,
+                pzxid: assumed.pzxid.unwrap_or(ANY.pzxid),
+                ..ANY
+            };
+            transaction = transaction.check_stat(unit.path(), unchanged);
+        }
+    }
     for unit in units {
         transaction = match *unit {
             Unit::Write(write) => write.add_to(transaction),
             Unit::Step { path, steps } => counters::step(transaction, path, steps),
-            Unit::Delete { path, version } => transaction.delete(path).if_version(version),
+            Unit::Delete { path, stat } => transaction.delete(path).if_version(stat.version),
             Unit::Alone { old, version } => return send_alone(client, old, version).await,
         };
     }
@@ -222,10 +243,12 @@ async fn send(client: &Client, units: &[Unit<'_>]) -> Result<(), Error> {
 
 async fn send_alone(client: &Client, old: &Old, version: Option<i32>) -> Result<(), Error> {
     if let Some(version) = version {
-        let set = client.set(&old.path, &old.data).if_version(version);
+        let set = client.set(&old.path, old.data.bytes()).if_version(version);
         return set.await.map(drop);
     }
-    let create = client.create(&old.path, &old.data).acl(old.acl.to_vec());
+    let create = client
+        .create(&old.path, old.data.bytes())
+        .acl(old.acl.to_vec());
     let create = match old.kind {
         ZnodeKind::Container => create.container(),
         ZnodeKind::Ttl(ms) => create.ttl(Duration::from_millis(ms.unsigned_abs())),
@@ -240,10 +263,10 @@ pub(super) async fn apply(
     plan: &Plan,
     progress: &mut Progress,
 ) -> Result<(), Error> {
-    let deletes = plan.deletes.iter().map(|(path, version)| Unit::Delete {
-        path,
-        version: *version,
-    });
+    let deletes = plan
+        .deletes
+        .iter()
+        .map(|(path, stat)| Unit::Delete { path, stat });
     let restores = plan.restores.iter().flat_map(Unit::all_of);
     let mut units = restores.chain(deletes).peekable();
     let mut line = Line::new();
@@ -257,7 +280,7 @@ pub(super) async fn apply(
         // A request that is refused, or is too large for a rate limit, is split until the znodes in the way are found.
         let mut parts = vec![batch];
         while let Some(mut part) = parts.pop() {
-            refuse_replaced(
+            refuse_changed(
                 client,
                 plan,
                 part.iter().map(|it| it.path()).collect(),
@@ -268,7 +291,7 @@ pub(super) async fn apply(
             if part.is_empty() {
                 continue;
             }
-            let Err(error) = send(client, &part).await else {
+            let Err(error) = send(client, plan, &part).await else {
                 part.iter()
                     .for_each(|unit| progress.note_written(unit.path().to_owned()));
                 continue;
@@ -280,7 +303,7 @@ pub(super) async fn apply(
             match part[..] {
                 [unit] => match unit.halves().filter(|_| is_throttled) {
                     Some((first, second)) => parts.extend([vec![second], vec![first]]),
-                    None => finish_unit(client, unit, error, progress).await?,
+                    None => finish_unit(client, plan, unit, error, progress).await?,
                 },
                 _ => parts.extend([part.split_off(part.len() / 2), part]),
             }
@@ -293,7 +316,7 @@ pub(super) async fn apply(
         .filter(|it| it.acl_sets > 0 || it.checks_acl)
     {
         let path = &*restore.old.path;
-        refuse_replaced(client, plan, BTreeSet::from([path]), progress).await?;
+        refuse_changed(client, plan, BTreeSet::from([path]), progress).await?;
         if !progress.refused.contains_key(path) {
             note(progress, path, restore_acl(client, restore).await)?;
         }
@@ -304,13 +327,14 @@ pub(super) async fn apply(
 /// Handles the refusal of a unit that cannot be split.
 async fn finish_unit(
     client: &Client,
+    plan: &Plan,
     unit: Unit<'_>,
     error: Error,
     progress: &mut Progress,
 ) -> Result<(), Error> {
     let units = [unit];
     let result = match error.is(Reason::Throttled) {
-        true => unthrottled(|| send(client, &units)).await,
+        true => unthrottled(|| send(client, plan, &units)).await,
         false => Err(error),
     };
     // A znode that may be created but not written still gets its data, at version 0.
@@ -323,7 +347,7 @@ async fn finish_unit(
         note(
             progress,
             unit.path(),
-            unthrottled(|| send(client, &units)).await,
+            unthrottled(|| send(client, plan, &units)).await,
         )?;
     }
     note(progress, unit.path(), result)
@@ -338,21 +362,25 @@ fn note(progress: &mut Progress, path: &str, result: Result<(), Error>) -> Resul
     Ok(())
 }
 
-/// Refuses those of `paths` that have been deleted, or created again, since the plan saw them.
-async fn refuse_replaced(
+/// Refuses those of `paths` of which the assumptions no longer hold. Not every write can check them itself.
+async fn refuse_changed(
     client: &Client,
     plan: &Plan,
     paths: BTreeSet<&str>,
     progress: &mut Progress,
 ) -> Result<(), Error> {
-    let look = |path| Some((path, *plan.czxids.get(path)?, client.exists(path).send()));
-    for (path, czxid, stat) in paths.into_iter().filter_map(look).collect::<Vec<_>>() {
+    let look = |path| Some((path, *plan.assumed.get(path)?, client.exists(path).send()));
+    for (path, assumed, stat) in paths.into_iter().filter_map(look).collect::<Vec<_>>() {
         let stat = match stat.await {
             Err(error) if error.is(Reason::Throttled) => unthrottled(|| client.exists(path)).await,
             stat => stat,
         };
         let why = match stat {
-            Ok(Some(stat)) if stat.czxid == czxid => continue,
+            Ok(Some(stat)) if assumed.holds(&stat) => continue,
+            // The restore itself raises ACL versions and creates children.
+            Ok(Some(stat)) if stat.czxid == assumed.czxid && progress.written.contains(path) => {
+                continue;
+            }
             Ok(_) => RACED.to_owned(),
             Err(error) => refusal(&error)?,
         };

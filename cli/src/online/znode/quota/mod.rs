@@ -2,10 +2,13 @@
 
 mod limits;
 
+use std::collections::BTreeMap;
+
 use self::limits::{Limits, NONE};
 use super::records;
 use crate::online::cluster::warn_of_unenforced_quotas;
 use crate::online::is_system;
+use crate::online::throttle::unthrottled;
 use crate::online::verb::*;
 
 /// Below it each znode that has a quota is named again, with two children.
@@ -173,6 +176,31 @@ async fn read(client: &Client, top: &str, path: &str) -> Result<Option<Quota>, E
         count: usage(used.count, limits.count, limits.hard_count),
         bytes: usage(used.bytes, limits.bytes, limits.hard_bytes),
     }))
+}
+
+/// Returns, for each absolute path with a quota, how many more znodes and bytes its hard limits allow. `client` has no chroot.
+/// Quotas that it may not read are left out.
+pub(in crate::online) async fn hard_limits(
+    client: &Client,
+) -> Result<BTreeMap<String, [u64; 2]>, Error> {
+    let mut found = BTreeMap::new();
+    let left = |it: &Usage| {
+        it.hard_limit.map_or(u64::MAX, |limit| {
+            u64::try_from(limit - it.used).unwrap_or(0)
+        })
+    };
+    let tops = match unthrottled(|| tops_below(client, TOP)).await {
+        Err(error) if error.is(Reason::NoAuth) => Vec::new(),
+        tops => tops?,
+    };
+    for top in tops {
+        match unthrottled(|| read(client, &top, &top[TOP.len()..])).await {
+            Ok(quota) => found.extend(quota.map(|it| (it.path, [&it.count, &it.bytes].map(left)))),
+            Err(error) if error.is(Reason::NoAuth) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(found)
 }
 
 fn show(cli: &Cli, quotas: &[Quota]) -> Result<(), Failure> {

@@ -52,7 +52,6 @@ fn room() -> Room {
         requests: 100,
         bytes: 1 << 20,
         is_short: false,
-        took_long: false,
     }
 }
 

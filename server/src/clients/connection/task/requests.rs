@@ -22,10 +22,11 @@ use crate::consensus::membership::change::Requester;
 use crate::consensus::membership::client_reconfig::PendingReconfig;
 use crate::consensus::membership::plan::ReconfigRequest;
 use crate::consensus::read_index::ReadIndexWaiter;
-use crate::replica::budget::LONG_REQUEST_BYTES;
-use crate::replica::outbox::{Disconnect, LocalReply, LocalRequest, PendingReply, ReplyHandle};
+use crate::replica::outbox::{
+    Disconnect, LocalReply, LocalRequest, PendingReply, QUEUE_KEPT, ReplyHandle,
+};
 use crate::serving::inside::OWN_ADDRESS;
-use crate::serving::memory::{MemoryClaim, growth};
+use crate::serving::memory::growth;
 use crate::serving::room::Writes;
 use crate::system::threads;
 
@@ -166,10 +167,11 @@ impl Connection {
                 break taken;
             }
         };
-        if room.took_long {
+        let taken = requests_max - room.requests;
+        // A reservation is always for the first request in the input.
+        if taken > 0 && self.reservation.has_room() {
             self.reservation.on_taken();
         }
-        let taken = requests_max - room.requests;
         // The socket is not read during a backlog, which can outlast the session timeout.
         if taken > 0 && !std::mem::take(&mut self.is_input_fresh) {
             self.touch_session();
@@ -187,7 +189,7 @@ impl Connection {
         room.is_short =
             self.shared.send_budget.is_short() || !server.backstop.affords_overflow(outbox_bytes);
         self.core.has_limits =
-            server.traffic.limits.has_rules() || server.backstop.rejects_clients();
+            server.traffic.limits.has_rules() || server.backstop.limits_watches();
         match self
             .core
             .next(&mut self.input, room, server.clock.monotonic_us())?
@@ -208,24 +210,32 @@ impl Connection {
             return true;
         };
         let server = &self.shared.server;
+        if server.backstop.limits_coordination() {
+            let released = |state: &State| growth::released_by(write, state);
+            self.allowance.credit(server.replica.inspect(released));
+        }
         let bytes = growth::of_write(write, request_bytes, identities);
-        let is_exempt = |state: &State| growth::is_exempt(write, request_bytes, *session, state);
-        !server.backstop.has_room_for(bytes) && server.replica.inspect(is_exempt)
-            || server.backstop.claim(MemoryClaim::Data(bytes)).is_ok()
+        let purpose =
+            |state: &State| growth::purpose_of_write(write, request_bytes, *session, state);
+        let purpose = || server.replica.inspect(purpose);
+        server
+            .backstop
+            .claim_growth(bytes, &self.allowance, purpose)
+            .is_ok()
     }
 
     /// Dispatches, delays or rejects a request, as the limits require.
     fn check(&mut self, routed: Box<Routed>) -> Result<Next, Disconnect> {
         if gate::sets_watch(&routed.route) {
+            // So that the watches of the requests before it are counted.
+            self.answer_locally();
             let is_resumed = matches!(routed.route, Route::Local(LocalRequest::SetWatches(_)));
-            let backstop = &self.shared.server.backstop;
-            if !is_resumed && backstop.claim(MemoryClaim::Client).is_err() {
+            let (server, own) = (&self.shared.server, (self.outbox.number(), &self.allowance));
+            if !is_resumed && !gate::has_memory_for_watches(server, own, &routed.route) {
                 self.core
                     .refuse(routed.received, routed.op, ErrorCode::QuotaExceeded);
                 return Ok(Next::Continue);
             }
-            // So that the watches of the requests before it are counted.
-            self.answer_locally();
         }
         let session = self
             .outbox
@@ -237,9 +247,8 @@ impl Connection {
             (self.outbox.number(), session),
             self.core.identities(),
             (&routed.route, routed.received.bytes),
-            // A long request would keep its share of the receive budget while it waits.
-            routed.received.bytes <= LONG_REQUEST_BYTES
-                || !self.shared.receive_budget.is_half_used(),
+            // The request would keep its reservation while it waits.
+            !self.reservation.has_room() || !self.reserved_budget(&self.shared).is_half_used(),
         );
         match checked {
             Ok(Duration::ZERO) => return self.dispatch(*routed),
@@ -291,12 +300,11 @@ impl Connection {
         let settings = &self.shared.settings;
         let inner = self.outbox.lock();
         let requests = settings.requests_per_connection_max;
-        let bytes = settings.request_bytes_per_connection_max;
+        let bytes = self.parked_bytes_max();
         Room {
             requests: requests.saturating_sub(inner.pending.count()),
             bytes: bytes.saturating_sub(inner.pending.bytes()),
             is_short: false,
-            took_long: false,
         }
     }
 
@@ -308,6 +316,9 @@ impl Connection {
         }
         let replica = &self.shared.server.replica;
         replica.answer(&self.outbox, &mut self.core.replies);
+        if self.core.replies.capacity() > QUEUE_KEPT {
+            self.core.replies = Vec::new();
+        }
     }
 
     /// Answers a command of the administrators', unless more of it is to come.

@@ -1,0 +1,105 @@
+//! Decides when to defragment the state, and runs the passes.
+//!
+//! A pass copies all values, so it is due only after enough were freed, and only if the memory may be needed.
+
+use std::time::Duration;
+
+use quorate_state::State;
+use quorate_state::internal::{Defragmentation, Defragmented};
+use tokio::time::{Instant, sleep};
+
+use super::Replica;
+use crate::system::memory::reserve_bytes;
+
+/// How long a step waits for the state. A worker must not wait for long work.
+const LOCK_TIMEOUT: Duration = Duration::from_millis(1);
+/// How long a pass waits for a snapshot or a large read to finish.
+const BLOCKED_PAUSE: Duration = Duration::from_millis(20);
+/// The rest after a pass, as a multiple of its work. It bounds the share of time in which passes hold the state.
+const REST: u32 = 9;
+const URGENT_REST: u32 = 2;
+
+#[derive(Debug, Default)]
+pub(crate) struct Defragmenter {
+    /// [`State::freed_bytes`] when the last pass began.
+    freed_before: u64,
+    /// When the last pass ended, and how long its steps took.
+    last_pass: Option<(Instant, Duration)>,
+}
+
+/// All sizes are in bytes.
+fn is_due((used, limit): (u64, u64), stored: u64, freed: u64, is_urgent: bool) -> bool {
+    let reserve = reserve_bytes(limit);
+    match is_urgent {
+        true => freed >= reserve / 32,
+        false => used > limit / 2 && used > stored + stored / 4 && freed >= reserve.max(stored) / 8,
+    }
+}
+
+impl Defragmenter {
+    /// Runs a pass if one is due, in steps between which other tasks can use the state. `memory` is what the process uses, and
+    /// its limit. `is_urgent` is true if writes are refused, or are about to be.
+    pub(crate) async fn run_if_due(
+        &mut self,
+        replica: &Replica,
+        memory: (u64, u64),
+        is_urgent: bool,
+    ) {
+        let rest = if is_urgent { URGENT_REST } else { REST };
+        if self
+            .last_pass
+            .is_some_and(|(ended, work)| ended.elapsed() < work * rest)
+        {
+            return;
+        }
+        let sizes = |state: &State| (state.footprint().stored_bytes, state.freed_bytes());
+        let (stored, freed) = replica.inspect(sizes);
+        // The count begins again when a snapshot replaces the state.
+        let freed_since = freed.checked_sub(self.freed_before).unwrap_or(freed);
+        if !is_due(memory, stored, freed_since, is_urgent) {
+            return;
+        }
+        self.freed_before = freed;
+        let (mut pass, mut work) = (Defragmentation::default(), Duration::ZERO);
+        loop {
+            let begun = Instant::now();
+            let step = replica.defragment(&mut pass);
+            match step {
+                Defragmented::Completely => break,
+                Defragmented::Blocked => sleep(BLOCKED_PAUSE).await,
+                Defragmented::Partly => {
+                    work += begun.elapsed();
+                    tokio::task::yield_now().await;
+                }
+            }
+        }
+        tracing::debug!(
+            stored_mib = stored >> 20,
+            ?work,
+            "defragmented the stored data"
+        );
+        self.last_pass = Some((Instant::now(), work));
+    }
+}
+
+impl Replica {
+    fn defragment(&self, pass: &mut Defragmentation) -> Defragmented {
+        let state = self.state.try_write_for(LOCK_TIMEOUT);
+        state.map_or(Defragmented::Blocked, |mut state| state.defragment(pass))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_due;
+
+    #[test]
+    fn a_pass_is_due_only_if_it_can_gain_memory_that_may_be_needed() {
+        assert!(is_due((600, 1_000), 300, 100, false));
+        assert!(!is_due((400, 1_000), 100, 300, false), "plenty is free");
+        assert!(!is_due((600, 1_000), 550, 900, false), "overwrites");
+        assert!(!is_due((600, 1_000), 300, 10, false), "watches");
+        assert!(is_due((800, 1_000), 700, 10, true));
+        assert!(!is_due((800, 1_000), 300, 0, true));
+    }
+}

@@ -1,0 +1,109 @@
+//! What the replica gives up when memory runs out: first the lock index, and last applying entries.
+
+use std::io;
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use super::{CONTENDERS_KEPT, Replica};
+
+/// Longer than the interval of the measurements near the limit.
+const MEASUREMENT_WAIT: Duration = Duration::from_millis(50);
+/// What may be applied after that wait, even if no measurement has come.
+const UNMEASURED_BYTES: i64 = 1 << 20;
+
+/// What the last measurement of the memory has left for replication.
+#[derive(Debug)]
+pub(crate) struct Affordable {
+    /// The memory that entries may take before the next measurement.
+    pub(crate) applied_bytes: AtomicI64,
+    /// The leader's entries that may wait for the disk.
+    pub(crate) appended_bytes: AtomicUsize,
+}
+
+impl Default for Affordable {
+    fn default() -> Self {
+        Self {
+            applied_bytes: i64::MAX.into(),
+            appended_bytes: usize::MAX.into(),
+        }
+    }
+}
+
+/// Whether entries may be applied, as far as memory decides that.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Applying {
+    is_out_of_memory: bool,
+    /// The leader's snapshot did not fit.
+    awaits_snapshot: bool,
+    is_shutting_down: bool,
+}
+
+impl Replica {
+    /// Drops the lock index, unless it is small. That may take long.
+    pub(crate) fn drop_lock_index(&self) {
+        self.locks.set_capacity(CONTENDERS_KEPT);
+        if self.locks.contender_count() > CONTENDERS_KEPT {
+            self.locks.suspend();
+        }
+    }
+
+    /// Returns true while this server has stopped applying entries, and so serving, for lack of memory.
+    pub(crate) fn is_out_of_memory(&self) -> bool {
+        let applying = *self.applying.borrow();
+        applying.is_out_of_memory || applying.awaits_snapshot
+    }
+
+    pub(crate) fn set_out_of_memory(&self, is_out: bool) {
+        self.applying.send_modify(|it| it.is_out_of_memory = is_out);
+    }
+
+    /// Returns true while the reason for [`Replica::is_out_of_memory`] is a snapshot that does not fit.
+    pub(crate) fn awaits_snapshot(&self) -> bool {
+        self.applying.borrow().awaits_snapshot
+    }
+
+    pub(crate) fn set_awaits_snapshot(&self, awaits: bool) {
+        self.applying.send_modify(|it| it.awaits_snapshot = awaits);
+    }
+
+    /// Ends every wait for memory, which would hold up a shutdown.
+    pub(crate) fn stop_waiting_for_memory(&self) {
+        self.applying.send_modify(|it| it.is_shutting_down = true);
+    }
+
+    /// Resolves when entries may be applied that take about `bytes`. A server that catches up must not outrun the measurements.
+    ///
+    /// # Errors
+    ///
+    /// The server is shutting down.
+    pub(crate) async fn until_memory_is_available(&self, bytes: u64) -> io::Result<()> {
+        let (affordable, bytes) = (&self.affordable.applied_bytes, bytes.cast_signed());
+        if affordable.fetch_sub(bytes, Relaxed) < 0 {
+            tokio::time::sleep(MEASUREMENT_WAIT).await;
+            affordable.fetch_max(UNMEASURED_BYTES, Relaxed);
+            affordable.fetch_sub(bytes, Relaxed);
+        }
+        if !self.is_out_of_memory() {
+            return Ok(());
+        }
+        let mut applying = self.applying.subscribe();
+        let available = applying.wait_for(|it| !it.is_out_of_memory);
+        self.unless_shutting_down(available).await
+    }
+
+    /// Waits for `event`. Cancel safe if that is.
+    ///
+    /// # Errors
+    ///
+    /// The server is shutting down.
+    pub(crate) async fn unless_shutting_down<F: Future>(&self, event: F) -> io::Result<()> {
+        let mut applying = self.applying.subscribe();
+        tokio::select! {
+            biased;
+            _ = event => Ok(()),
+            _ = applying.wait_for(|it| it.is_shutting_down) => {
+                Err(io::Error::other("shutting down without the memory to apply the log"))
+            }
+        }
+    }
+}

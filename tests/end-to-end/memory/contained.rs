@@ -1,0 +1,480 @@
+//! Servers in memory cgroups, where the kernel kills a process that exceeds its limit.
+
+use std::net::SocketAddr;
+use std::process::Command;
+
+use quorate_tests::cgroup::Cgroup;
+use quorate_tests::client::{
+    EPHEMERAL, PERSISTENT, SEQUENTIAL, create, create_record, delete, delete_record, exists,
+    get_data, set_data,
+};
+use quorate_tests::ensemble::PATIENCE;
+use quorate_tests::process::{Finished, run};
+use quorate_tests::server::quorate_binary;
+use quorate_tests::this_test::{assert_has, until};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use super::probe::Probe;
+use super::*;
+use crate::ensemble::scene::wait_for_line;
+
+pub(super) const LIMIT_BYTES: usize = 256 * MIB;
+/// What the sizing guide allows within that limit.
+pub(super) const GUIDE_BYTES: usize = 64 * MIB;
+pub(super) const ADMIN_PORT: u16 = 8080;
+/// `QuotaExceeded`.
+pub(super) const REFUSED: i32 = -125;
+const SUPERUSER: &str = "super:secret";
+const BATCH_BYTES: usize = 400_000;
+
+pub(super) struct Contained {
+    pub(super) ensemble: Ensemble,
+    /// After the ensemble, so that its processes end first.
+    pub(super) cgroups: Vec<Cgroup>,
+    pub(super) runtime: Runtime,
+}
+
+impl Contained {
+    /// Starts one server for each limit.
+    pub(super) fn start(limits: &[usize], settings: &[(&str, &str)]) -> Self {
+        let maximum = getrlimit(Resource::Nofile).maximum;
+        setrlimit(
+            Resource::Nofile,
+            Rlimit {
+                current: maximum,
+                maximum,
+            },
+        )
+        .unwrap();
+        let cgroups: Vec<_> = limits.iter().map(|bytes| Cgroup::new(*bytes)).collect();
+        let mut ensemble = servers(limits.len() as u64).with("maxClientCnxns", "0");
+        let digest = quorate_client::digest_id(SUPERUSER.as_bytes());
+        ensemble.set("DigestAuthenticationProvider.superDigest", &digest);
+        // The defaults: a debug build pauses for longer than the short ticks of other tests allow.
+        for (key, value) in [("tickTime", "2000"), ("admin.enableServer", "true")]
+            .iter()
+            .chain(settings)
+        {
+            ensemble.set(key, value);
+        }
+        for (id, cgroup) in (1..).zip(&cgroups) {
+            let address = ensemble.address(id).ip().to_string();
+            ensemble
+                .launch(id)
+                .flags
+                .extend(["--admin-address".to_owned(), address]);
+            ensemble.launch(id).wrapper = cgroup.wrapper();
+        }
+        Self {
+            ensemble: started(ensemble),
+            cgroups,
+            runtime: Runtime::new().unwrap(),
+        }
+    }
+
+    pub(super) fn session(&self, id: u64) -> Connection {
+        until(|| Connection::open(self.ensemble.address(id), SESSION_MS))
+    }
+
+    pub(super) fn admin(&self, id: u64) -> SocketAddr {
+        SocketAddr::new(self.ensemble.address(id).ip(), ADMIN_PORT)
+    }
+
+    fn until_metric(&self, id: u64, name: &str, is_reached: impl Fn(usize) -> bool) {
+        until(|| {
+            let page = http::get(self.admin(id), "/metrics").unwrap().body;
+            let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
+            let value = page.lines().find_map(value).expect(name);
+            is_reached(value).then_some(()).ok_or(value)
+        });
+    }
+
+    pub(super) fn etcd(&self, id: u64) -> Client {
+        let address = Gateway::of(&self.ensemble, id).address.to_string();
+        until(|| self.runtime.block_on(Client::connect(&address, None)))
+    }
+
+    pub(super) fn restart(&mut self, id: u64) {
+        self.ensemble.check_running().unwrap();
+        self.ensemble.kill(id);
+        self.ensemble.spawn(id).unwrap();
+        self.ensemble.wait_until_all_serve().unwrap();
+    }
+
+    pub(super) fn take_locks(&self, id: u64) {
+        until(|| Probe::of(&self.ensemble, id).take_locks(&self.runtime));
+    }
+
+    /// Runs a command as the superuser, against server `id` and in its directory.
+    pub(super) fn run(&self, id: u64, cgroup: Option<&Cgroup>, line: &str) -> Finished {
+        let wrapper = cgroup.map_or(vec!["env".to_owned()], Cgroup::wrapper);
+        let mut command = Command::new(&wrapper[0]);
+        command.args(&wrapper[1..]).arg(quorate_binary().unwrap());
+        command.args(line.split(' '));
+        command.args(["--auth", &format!("digest:{SUPERUSER}")]);
+        command.env("QUORATE_SERVER", self.ensemble.address(id).to_string());
+        let endpoint = Gateway::of(&self.ensemble, id).address.to_string();
+        command.env("QUORATE_ENDPOINT", endpoint);
+        command.current_dir(self.ensemble.folder(id));
+        run(command, "", 3 * PATIENCE).unwrap()
+    }
+
+    /// Returns a zxid that precedes every later write.
+    pub(super) fn next_zxid(&self, id: u64) -> i64 {
+        until(|| self.session(id).call(&Request::CloseSession)).zxid + 1
+    }
+
+    /// Writes until the awake servers have purged the log that they have now.
+    pub(super) fn outrun_log(&self) {
+        let snapshots = |id| {
+            let files = std::fs::read_dir(self.ensemble.data_dir(id)).unwrap();
+            let paths = files.flatten().map(|it| it.path());
+            paths.filter(|it| it.extension().is_some_and(|it| it == "snap"))
+        };
+        let (ids, writes) = (self.ensemble.awake(), vec![delete("/missing", -1); 500]);
+        let write_until = |is_done: &dyn Fn() -> bool| {
+            until(|| -> std::io::Result<()> {
+                let mut session = Connection::open(self.ensemble.address(ids[0]), SESSION_MS)?;
+                session.send_all(&writes)?;
+                session.call(&Request::CloseSession)?;
+                let missing = || std::io::Error::other("no snapshot was purged");
+                is_done().then_some(()).ok_or_else(missing)
+            });
+        };
+        for &id in &ids {
+            let newest = snapshots(id).max();
+            write_until(&|| snapshots(id).min() > newest);
+        }
+    }
+
+    /// Returns a session of server `id` with watches of about this size, or with as many as the server accepts.
+    pub(super) fn watcher(&self, id: u64, bytes: usize) -> Connection {
+        let (mut session, name) = (self.session(id), "w".repeat(4_000));
+        let own = session.session().id.get();
+        for batch in 0..bytes / BATCH_BYTES {
+            let watch = |number| exists(&format!("/{own}-{batch}-{number}-{name}"), true);
+            session.ask_all(&Vec::from_iter((0..BATCH_BYTES / name.len()).map(watch)));
+        }
+        session
+    }
+
+    /// Opens `count` sessions, each of which then sends one write of 60 KB.
+    pub(super) fn storm(&self, id: u64, count: usize) {
+        let write = set_data("/missing", &[0; 60_000], -1);
+        let mut sessions: Vec<_> = (0..count).map(|_| self.session(id)).collect();
+        // A paused server finds all requests at once.
+        self.ensemble
+            .signal(id, rustix::process::Signal::STOP)
+            .unwrap();
+        sessions
+            .iter_mut()
+            .for_each(|session| drop(session.send(&write)));
+        self.ensemble
+            .signal(id, rustix::process::Signal::CONT)
+            .unwrap();
+        // The pause may have cost the connections.
+        for mut session in sessions {
+            session.send(&Request::CloseSession).ok();
+            session.read_to_close().ok();
+        }
+    }
+}
+
+/// Returns the first error of a transaction, or 0.
+pub(super) fn commit(session: &mut Connection, ops: Vec<MultiOp>) -> std::io::Result<i32> {
+    let reply = session.call(&Request::Multi(ops))?;
+    let Ok(Response::Multi(results)) = &reply.result else {
+        return Ok(reply.code());
+    };
+    let error = |result: &MultiResult<'_>| match result {
+        MultiResult::Error(error) => error.map(|it| it.code()),
+        _ => None,
+    };
+    Ok(results.iter().find_map(error).unwrap_or(0))
+}
+
+pub(super) fn batch_len(value_bytes: usize) -> usize {
+    (BATCH_BYTES / (value_bytes + 200)).max(1)
+}
+
+/// Creates one batch of znodes below `parent`, numbered from `first`. Returns the error code.
+fn store(session: &mut Connection, parent: &str, first: usize, value_bytes: usize) -> i32 {
+    let (data, numbers) = (vec![1; value_bytes], first..first + batch_len(value_bytes));
+    let creates =
+        numbers.map(|n| MultiOp::Create(create_record(&format!("{parent}{n}"), &data, PERSISTENT)));
+    commit(session, creates.collect()).unwrap()
+}
+
+/// Returns how many znodes were created before the first refusal.
+fn flood(session: &mut Connection, parent: &str, value_bytes: usize) -> usize {
+    let firsts = (0..).step_by(batch_len(value_bytes));
+    let mut codes = firsts.map(|first| (first, store(session, parent, first, value_bytes)));
+    let (count, code) = codes.find(|(_, code)| *code != 0).unwrap();
+    assert_eq!(code, REFUSED);
+    count
+}
+
+/// Takes `count` distinct locks below `parent`. Returns the first error code, or 0.
+pub(super) fn hold_locks(
+    session: &mut Connection,
+    parent: &str,
+    count: usize,
+) -> std::io::Result<i32> {
+    for first in (0..count).step_by(500) {
+        let lock = |n| {
+            let directory = create_record(&format!("{parent}{n}"), b"", PERSISTENT);
+            let holder = create_record(
+                &format!("{parent}{n}/lock-"),
+                b"holder",
+                EPHEMERAL | SEQUENTIAL,
+            );
+            [directory, holder].map(MultiOp::Create)
+        };
+        match commit(session, (first..first + 500).flat_map(lock).collect())? {
+            0 => {}
+            code => return Ok(code),
+        }
+    }
+    Ok(0)
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn scattered_deletes_make_room_for_values_of_other_sizes_also_after_a_restart() {
+    let mut scene = Contained::start(&[LIMIT_BYTES], &[]);
+    let mut session = scene.session(1);
+    // Each flood leaves every page with a survivor.
+    for (parent, value_bytes) in [("/a", 2_000), ("/b", 7_000), ("/c", 60_000)] {
+        let count = flood(&mut session, parent, value_bytes);
+        assert!(count * value_bytes > GUIDE_BYTES, "{parent}: {count}");
+        scene.take_locks(1);
+        let old: Vec<usize> = (0..count).filter(|n| n % 8 != 0).collect();
+        for numbers in old.chunks(1_000) {
+            let delete = |n| MultiOp::Delete(delete_record(&format!("{parent}{n}"), -1));
+            assert_eq!(
+                commit(&mut session, numbers.iter().map(delete).collect()).unwrap(),
+                0
+            );
+        }
+        if parent == "/b" {
+            scene.restart(1);
+            session = scene.session(1);
+        }
+        scene.until_metric(1, "quorate_memory_headroom_bytes", |bytes| {
+            bytes > GUIDE_BYTES * 5 / 4
+        });
+    }
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn a_full_server_with_many_locks_restarts_and_indexes_them_when_there_is_room() {
+    let mut scene = Contained::start(&[LIMIT_BYTES], &[]);
+    let mut holder = scene.session(1);
+    assert_eq!(hold_locks(&mut holder, "/lock", 20_000).unwrap(), 0);
+    let count = flood(&mut holder, "/data", 100_000);
+    scene.ensemble.kill(1);
+    scene.cgroups[0].set_limit(LIMIT_BYTES / 4);
+    scene.ensemble.spawn(1).unwrap();
+    assert!(
+        scene.ensemble.wait_exit(1).unwrap().code().is_some(),
+        "it was killed"
+    );
+    assert_has(&scene.ensemble.log(1), "memory limit of 64 MiB");
+    scene.cgroups[0].set_limit(LIMIT_BYTES);
+    scene.restart(1);
+    scene.take_locks(1);
+    let mut session = scene.session(1);
+    for number in 0..count {
+        assert_eq!(
+            session.ask(&delete(&format!("/data{number}"), -1)).code(),
+            0
+        );
+    }
+    // A failed attempt to build the index is repeated only after half a minute.
+    scene.restart(1);
+    // The index counts as stored, and is several times as large as the znodes of its locks.
+    scene.until_metric(1, "quorate_stored_bytes", |bytes| bytes > 20_000 << 10);
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn growth_is_refused_when_only_the_receiving_server_has_room() {
+    let mut scene = Contained::start(&[LIMIT_BYTES; 3], &[]);
+    let _watchers = [2, 3].map(|id| scene.watcher(id, 90 * MIB));
+    flood(&mut scene.session(1), "/data", 100_000);
+    for id in scene.ensemble.ids() {
+        scene.take_locks(id);
+    }
+    scene.ensemble.check_running().unwrap();
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn no_flood_of_one_connection_keeps_others_from_their_locks() {
+    let scene = Contained::start(&[LIMIT_BYTES / 2], &[]);
+    let mut locker = scene.watcher(1, MIB);
+    flood(&mut scene.session(1), "/data", 100_000);
+    let contender = |data: &[u8]| create("/lock-", data, EPHEMERAL | SEQUENTIAL);
+    let mut flooder = scene.session(1);
+    let holder = flooder.ask(&contender(b""));
+    while flooder.ask(&contender(&[0; 8_000])).code() == 0 {
+        flooder.ask(&delete("/missing", -1));
+    }
+    let _watcher = scene.watcher(1, 20 * MIB);
+    let (client, mut renewal) = (scene.etcd(1), put(0, 8, 8_000));
+    renewal.key = "/registry/leases/node".into();
+    let renew = || client.call::<Acknowledgement>(PUT, &renewal);
+    let refusal = std::iter::repeat_with(|| scene.runtime.block_on(renew())).find_map(Result::err);
+    assert_has(refusal.unwrap().message(), "memory limit");
+
+    scene.take_locks(1);
+    // Many times its allowance, which the releases restore.
+    for _ in 0..1_000 {
+        let own = locker.ask(&contender(b"locker"));
+        for path in [holder.path().unwrap(), own.path().expect("a lock")] {
+            assert_eq!(locker.ask(&exists(path, true)).code(), 0);
+        }
+        assert_eq!(locker.ask(&delete(own.path().unwrap(), -1)).code(), 0);
+    }
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn a_server_that_cannot_fit_its_leaders_snapshot_keeps_its_state_until_its_limit_is_raised() {
+    let limits = [LIMIT_BYTES, LIMIT_BYTES, LIMIT_BYTES * 3 / 8];
+    let mut scene = Contained::start(&limits, &[("snapCount", "1000")]);
+    let mut session = scene.session(1);
+    let mut store_mib = |parent: &str, mib: usize| {
+        for batch in 0..mib * MIB / BATCH_BYTES {
+            let first = batch * batch_len(90_000);
+            assert_eq!(store(&mut session, parent, first, 90_000), 0);
+        }
+    };
+    // Too much to be kept beside another state.
+    store_mib("/old", 20);
+    scene.take_locks(3);
+    assert!(scene.ensemble.stop(3).unwrap().success());
+    scene.ensemble.wait_for_leader(&[1, 2]).unwrap();
+    store_mib("/new", 90);
+    scene.outrun_log();
+    scene.ensemble.spawn(3).unwrap();
+    wait_for_line(&scene.ensemble, 3, &["leader's snapshot", "96 MiB"]);
+    until(|| match scene.ensemble.word(3, "srvr") {
+        Ok(report) if report.contains("memory limit") => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    assert_eq!(http::get(scene.admin(3), "/readyz").unwrap().status, 503);
+    scene.until_metric(3, "quorate_stored_bytes", |bytes| bytes > 15 * MIB);
+    scene.take_locks(1);
+    scene.cgroups[2].set_limit(LIMIT_BYTES);
+    scene.take_locks(3);
+    assert_eq!(scene.session(3).ask(&exists("/new0", false)).code(), 0);
+    scene.ensemble.check_running().unwrap();
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn undo_needs_no_memory_for_the_values_that_it_leaves_alone() {
+    const COUNT: usize = 640;
+    let (scene, small) = (Contained::start(&[LIMIT_BYTES], &[]), Cgroup::new(64 * MIB));
+    let (mut session, client) = (scene.session(1), scene.etcd(1));
+    let value = |n: usize| n.to_le_bytes().repeat(12_500);
+    session.ask(&create("/app", b"", PERSISTENT));
+    for n in 0..COUNT {
+        let znode = create(&format!("/app/{n}"), &value(n), PERSISTENT);
+        assert_eq!(session.ask(&znode).code(), 0);
+        let mut key = put(n, 8, 0);
+        key.value = value(n).into();
+        let put = client.call::<Acknowledgement>(PUT, &key);
+        scene.runtime.block_on(put).unwrap();
+    }
+    let url = format!("http://{}", scene.admin(1));
+    for (n, from) in ["zoo.cfg", &url].into_iter().enumerate() {
+        let moment = scene.next_zxid(1);
+        assert_eq!(session.ask(&delete(&format!("/app/{n}"), -1)).code(), 0);
+        let overwrite = put(n, 8, 100_000);
+        let put = client.call::<Acknowledgement>(PUT, &overwrite);
+        scene.runtime.block_on(put).unwrap();
+        for top in ["/app", "etcd:k"] {
+            let undo = format!("undo {top} --from {from} --before {moment} --overwrite --yes");
+            let finished = scene.run(1, Some(&small), &undo);
+            assert!(finished.success, "{undo}: {}", finished.stderr);
+        }
+        let restored = session.ask(&get_data(&format!("/app/{n}"), false));
+        assert_eq!(restored.data(), Some(&value(n)[..]));
+    }
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn a_leader_that_cannot_fit_the_data_stops_serving_until_its_limit_is_raised() {
+    // Without snapshots, which could not be loaded within the lower limit below.
+    let mut scene = Contained::start(&[2 * LIMIT_BYTES; 3], &[("snapSizeLimitInKb", "0")]);
+    let small = scene.ensemble.leader().unwrap();
+    let (other, cgroup) = (
+        scene.ensemble.others(small)[0],
+        usize::try_from(small).unwrap() - 1,
+    );
+    scene.cgroups[cgroup].set_limit(LIMIT_BYTES / 2);
+    scene.until_metric(small, "quorate_memory_headroom_bytes", |bytes| {
+        bytes < LIMIT_BYTES / 2
+    });
+    let mut session = scene.session(other);
+    for batch in 0..LIMIT_BYTES * 5 / 8 / BATCH_BYTES {
+        assert_eq!(
+            store(&mut session, "/data", batch * batch_len(90_000), 90_000),
+            0
+        );
+    }
+    until(|| match scene.ensemble.word(small, "srvr") {
+        Ok(report) if report.contains("memory limit") => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    assert_eq!(
+        http::get(scene.admin(small), "/readyz").unwrap().status,
+        503
+    );
+    scene.take_locks(other);
+
+    assert!(scene.ensemble.stop(small).unwrap().success());
+    // Less than before, so that the replay cannot finish.
+    scene.cgroups[cgroup].set_limit(LIMIT_BYTES * 7 / 16);
+    scene.ensemble.spawn(small).unwrap();
+    wait_for_line(&scene.ensemble, small, &["cannot replay", "112 MiB"]);
+    // It still completes a quorum.
+    scene.ensemble.kill(scene.ensemble.others(small)[1]);
+    scene.take_locks(other);
+    scene.cgroups[cgroup].set_limit(2 * LIMIT_BYTES);
+    scene.take_locks(small);
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn thousands_of_sessions_with_one_write_each_stay_within_the_limit() {
+    let mut scene = Contained::start(&[LIMIT_BYTES / 2], &[]);
+    scene.storm(1, 2_500);
+    scene.take_locks(1);
+    scene.ensemble.check_running().unwrap();
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn clients_that_stall_within_a_request_do_not_hold_up_others() {
+    let scene = Contained::start(&[LIMIT_BYTES], &[]);
+    let frame = quorate_tests::client::request_frame(1, &set_data("/missing", &[0; 60_000], -1));
+    let mut stalled: Vec<_> = (0..400).map(|_| scene.session(1)).collect();
+    for session in &mut stalled {
+        session.send_raw(&frame[..50_000]).unwrap();
+    }
+    let write = create("/other", &[0; 30_000], PERSISTENT);
+    assert_eq!(scene.session(1).ask(&write).code(), 0);
+    for session in &mut stalled {
+        session.expect_reply(1, quorate_protocol::OpCode::SetData);
+        session.send_raw(&frame[50_000..]).unwrap();
+        assert_eq!(
+            session.reply().code(),
+            quorate_protocol::ErrorCode::NoNode.code()
+        );
+    }
+}

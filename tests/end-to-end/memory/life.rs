@@ -1,0 +1,486 @@
+//! A seeded, random life of three servers under a cgroup limit.
+//!
+//! No server may be killed, a probe can always take a lock, and writes succeed whenever the data is below the size that the
+//! sizing guide allows. `QUORATE_LIFE_SECONDS` makes the life last that long, beyond one round of all acts.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Mutex, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate_tests::client::{PERSISTENT, create, create_record, delete_record, exists, sync};
+use quorate_tests::this_test::{self, say, until};
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand::{Rng as _, SeedableRng as _};
+
+use super::contained::{
+    Contained, GUIDE_BYTES, LIMIT_BYTES, REFUSED, batch_len, commit, hold_locks,
+};
+use super::probe::Probe;
+use super::*;
+
+const PROBE_PAUSE: Duration = Duration::from_millis(500);
+/// The longest time in which no server grants a lock: an election, with a margin for a busy machine.
+const OUTAGE_MAX: Duration = Duration::from_secs(30);
+/// What a znode or key takes beside its value, at most.
+const ENTRY_BYTES: usize = 250;
+const LOCK_BYTES: usize = 300;
+const WATCHES_BYTES: usize = 24 * MIB;
+const NO_NODE: i32 = -101;
+const NODE_EXISTS: i32 = -110;
+
+#[derive(Clone, Copy, Debug)]
+enum Act {
+    /// A new team writes up to the guide's size.
+    Fill,
+    /// A new team writes until it is refused.
+    Flood,
+    /// Every team deletes a random part of its data.
+    Thin,
+    /// A session takes many distinct locks, in place of the previous one.
+    Locks,
+    /// One or two servers get watches, in place of the previous ones.
+    Watches,
+    Storm,
+    /// A team deletes some of its data by mistake, and restores it.
+    Undo(Route),
+    Restart,
+    /// A server loses its data, and installs the leader's snapshot.
+    Rejoin,
+    /// A server misses so many writes that it replaces its state with the leader's snapshot.
+    Lag,
+}
+
+/// Where `quorate undo` reads the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Route {
+    Url,
+    /// In the cgroup of the server whose files it reads.
+    Files,
+    Archive,
+    ArchiveByUrl,
+    Backup,
+}
+
+const ACTS: [Act; 15] = {
+    use Act::*;
+    [
+        Fill,
+        Undo(Route::Archive),
+        Locks,
+        Watches,
+        Flood,
+        Undo(Route::Files),
+        Restart,
+        Storm,
+        Thin,
+        Undo(Route::Url),
+        Lag,
+        Undo(Route::Backup),
+        Rejoin,
+        Undo(Route::ArchiveByUrl),
+        Thin,
+    ]
+};
+
+struct Team {
+    name: String,
+    uses_etcd: bool,
+    value_bytes: usize,
+    /// The numbers of its entries.
+    entries: Vec<usize>,
+    next: usize,
+}
+
+struct Life {
+    scene: Contained,
+    random: StdRng,
+    teams: Vec<Team>,
+    watchers: Vec<Connection>,
+    holder: Option<quorate_tests::client::Session>,
+    locks_taken: usize,
+}
+
+/// A connection to one server's ports.
+struct Writer {
+    id: u64,
+    session: Connection,
+    etcd: Client,
+}
+
+impl Life {
+    fn any_server(&mut self) -> u64 {
+        *self
+            .scene
+            .ensemble
+            .awake()
+            .choose(&mut self.random)
+            .unwrap()
+    }
+
+    fn writer(&mut self) -> Writer {
+        let id = self.any_server();
+        let (session, etcd) = (self.scene.session(id), self.scene.etcd(id));
+        Writer { id, session, etcd }
+    }
+
+    fn stored_bytes(&self) -> usize {
+        let of_team = |team: &Team| team.entries.len() * (team.value_bytes + ENTRY_BYTES);
+        self.teams.iter().map(of_team).sum::<usize>() + self.locks_taken * LOCK_BYTES
+    }
+
+    /// Creates or deletes entries of a team, and repeats that after a lost connection. Returns false if memory was refused.
+    fn write(&self, writer: &mut Writer, team: &Team, numbers: &[usize], creates: bool) -> bool {
+        let (value, name) = (vec![1; team.value_bytes], |n: &usize| {
+            format!("{}/{n:08}", team.name)
+        });
+        let znode = |n| match creates {
+            true => MultiOp::Create(create_record(&name(n), &value, PERSISTENT)),
+            false => MultiOp::Delete(delete_record(&name(n), -1)),
+        };
+        let key = |n| RequestOp {
+            request_put: creates.then(|| PutRequest {
+                key: name(n).into(),
+                value: value.clone().into(),
+                ..PutRequest::default()
+            }),
+            request_delete_range: (!creates).then(|| DeleteRangeRequest {
+                key: name(n).into(),
+                ..DeleteRangeRequest::default()
+            }),
+            ..RequestOp::default()
+        };
+        until(|| {
+            if team.uses_etcd {
+                let txn = TxnRequest {
+                    success: numbers.iter().map(key).collect(),
+                    ..TxnRequest::default()
+                };
+                return match self
+                    .scene
+                    .runtime
+                    .block_on(writer.etcd.call::<Acknowledgement>(TXN, &txn))
+                {
+                    Err(status) if !status.message().contains("memory limit") => {
+                        writer.etcd = self.scene.etcd(writer.id);
+                        Err(status.to_string())
+                    }
+                    result => Ok(result.is_ok()),
+                };
+            }
+            match commit(&mut writer.session, numbers.iter().map(znode).collect()) {
+                // An earlier attempt was applied.
+                Ok(0 | NO_NODE | NODE_EXISTS) => Ok(true),
+                Ok(code) => {
+                    assert_eq!(code, REFUSED);
+                    Ok(false)
+                }
+                Err(error) => {
+                    writer.session = self.scene.session(writer.id);
+                    Err(error.to_string())
+                }
+            }
+        })
+    }
+
+    /// Adds a team that writes until the data has `bytes`, or is refused beyond the guide's size.
+    fn fill(&mut self, bytes: usize) {
+        let mut writer = self.writer();
+        let mut team = Team {
+            name: format!("/team{}", self.teams.len()),
+            uses_etcd: self.random.random_ratio(1, 3),
+            // From 512 bytes to 256 KiB, with all orders of magnitude equally likely.
+            value_bytes: self.random.random_range(512..1_024) << self.random.random_range(0..9),
+            entries: Vec::new(),
+            next: 0,
+        };
+        say(&format!(
+            "{}: values of {} bytes, etcd: {}",
+            team.name, team.value_bytes, team.uses_etcd
+        ));
+        until(
+            || match writer.session.call(&create(&team.name, b"", PERSISTENT)) {
+                Ok(reply) => matches!(reply.code(), 0 | NODE_EXISTS)
+                    .then_some(())
+                    .ok_or(reply.code().to_string()),
+                Err(error) => {
+                    writer.session = self.scene.session(writer.id);
+                    Err(error.to_string())
+                }
+            },
+        );
+        let count = batch_len(team.value_bytes).min(if team.uses_etcd { 128 } else { usize::MAX });
+        let mut stored = self.stored_bytes();
+        while stored < bytes {
+            let numbers: Vec<usize> = (team.next..team.next + count).collect();
+            let is_written = until(|| match self.write(&mut writer, &team, &numbers, true) {
+                false if stored < GUIDE_BYTES => Err(format!("refused at {} MiB", stored / MIB)),
+                is_written => Ok(is_written),
+            });
+            if !is_written {
+                say(&format!("refused at {} MiB", stored / MIB));
+                break;
+            }
+            team.next += count;
+            team.entries.extend(numbers);
+            stored += count * (team.value_bytes + ENTRY_BYTES);
+        }
+        self.teams.push(team);
+    }
+
+    fn thin(&mut self) {
+        let mut writer = self.writer();
+        for index in 0..self.teams.len() {
+            let entries = &mut self.teams[index].entries;
+            entries.shuffle(&mut self.random);
+            let deleted = entries.split_off(entries.len() * self.random.random_range(2..30) / 100);
+            for numbers in deleted.chunks(128) {
+                assert!(self.write(&mut writer, &self.teams[index], numbers, false));
+            }
+        }
+        let compact = async |client: Client| {
+            let now: Acknowledgement = client.call(TXN, &TxnRequest::default()).await?;
+            let revision = now.header.unwrap().revision;
+            match client
+                .call::<Acknowledgement>(
+                    COMPACT,
+                    &CompactionRequest {
+                        revision,
+                        physical: true,
+                    },
+                )
+                .await
+            {
+                Err(status) if !status.message().contains("compacted") => Err(status),
+                _ => Ok(()),
+            }
+        };
+        until(|| {
+            self.scene
+                .runtime
+                .block_on(compact(self.scene.etcd(writer.id)))
+        });
+    }
+
+    fn take_many_locks(&mut self) {
+        let id = self.any_server();
+        if let Some(holder) = self.holder.take()
+            && let Some(mut resumed) =
+                until(|| Connection::resume(self.scene.ensemble.address(id), &holder, 0))
+        {
+            resumed.call(&Request::CloseSession).ok();
+        }
+        // Their directories stay.
+        let count = (self.random.random_range(2..50) * 500).min(60_000 - self.locks_taken);
+        let mut session = self.scene.session(id);
+        // A transaction of many locks is data, and may be refused.
+        hold_locks(&mut session, &format!("/locks{}-", self.locks_taken), count).ok();
+        (self.holder, self.locks_taken) = (Some(session.session()), self.locks_taken + count);
+    }
+
+    /// Returns the number of a team's entries on the servers.
+    fn count(&self, id: u64, team: &Team) -> usize {
+        until(|| -> Result<usize, Box<dyn std::error::Error>> {
+            if team.uses_etcd {
+                let request = RangeRequest {
+                    key: format!("{}/", team.name).into(),
+                    range_end: format!("{}0", team.name).into(),
+                    count_only: true,
+                    ..RangeRequest::default()
+                };
+                let client = self.scene.etcd(id);
+                let range = client.call::<RangeResponse>("/etcdserverpb.KV/Range", &request);
+                return Ok(self.scene.runtime.block_on(range)?.count.try_into()?);
+            }
+            let mut session = self.scene.session(id);
+            session.call(&sync("/"))?;
+            let stat = session.call(&exists(&team.name, false))?.stat().unwrap();
+            Ok(stat.num_children.try_into()?)
+        })
+    }
+
+    /// Beyond the guide's size, the command may decline for lack of memory. It must never stop halfway, or be killed.
+    fn undo(&mut self, route: Route) {
+        let (mut writer, is_small) = (self.writer(), self.stored_bytes() <= GUIDE_BYTES);
+        let teams = (0..self.teams.len()).filter(|it| !self.teams[*it].entries.is_empty());
+        let Some(&index) = Vec::from_iter(teams).choose(&mut self.random) else {
+            return;
+        };
+        let entries = &mut self.teams[index].entries;
+        entries.shuffle(&mut self.random);
+        let kept = entries.len() * self.random.random_range(50..100) / 100;
+        let (id, scene, team) = (writer.id, &self.scene, &self.teams[index]);
+        let moment = scene.next_zxid(id);
+        for numbers in team.entries[kept..].chunks(128) {
+            assert!(self.write(&mut writer, team, numbers, false));
+        }
+        let url = format!("http://{}", scene.admin(id));
+        let from = match route {
+            Route::Url => url,
+            Route::Files => "zoo.cfg".to_owned(),
+            Route::Archive => "zoo.cfg --archive".to_owned(),
+            Route::ArchiveByUrl => format!("{url} --archive"),
+            Route::Backup => {
+                std::fs::remove_file(scene.ensemble.folder(id).join("backup.tar")).ok();
+                let save = format!("snapshot save {url} backup.tar --with-history");
+                let saved = scene.run(id, None, &save);
+                assert!(saved.success, "{}", saved.stderr);
+                "backup.tar".to_owned()
+            }
+        };
+        let top = match team.uses_etcd {
+            true => format!("etcd:{}/", team.name),
+            false => team.name.clone(),
+        };
+        let cgroup = &scene.cgroups[usize::try_from(id).unwrap() - 1];
+        let cgroup = Some(cgroup).filter(|_| route == Route::Files);
+        let undo = format!("undo {top} --from {from} --before {moment} --yes");
+        // The archive is a moment behind the log.
+        let finished = until(|| match scene.run(id, cgroup, &undo) {
+            finished if finished.code == Some(6) => Err(finished.stderr),
+            finished => Ok(finished),
+        });
+        let outcome = format!("{:?} {}{}", finished.code, finished.stdout, finished.stderr);
+        if finished.success {
+            say(finished.stdout.trim());
+            assert_eq!(self.count(id, team), team.entries.len(), "{outcome}");
+            return;
+        }
+        say(outcome.lines().take(2).collect::<String>().trim());
+        let has_declined = matches!(finished.code, Some(1 | 3 | 7));
+        assert!(has_declined && !is_small, "{outcome}");
+        assert_eq!(self.count(id, team), kept, "{outcome}");
+        self.teams[index].entries.truncate(kept);
+    }
+
+    fn play(&mut self, act: Act) {
+        let id = self.any_server();
+        match act {
+            Act::Fill => self.fill(GUIDE_BYTES),
+            Act::Flood => self.fill(usize::MAX),
+            Act::Thin => self.thin(),
+            Act::Locks => self.take_many_locks(),
+            Act::Watches => {
+                self.watchers.clear();
+                let ids = [id, self.any_server()];
+                self.watchers
+                    .extend(ids.map(|id| self.scene.watcher(id, WATCHES_BYTES / 2)));
+            }
+            Act::Storm => self.scene.storm(id, 1_000),
+            Act::Undo(route) => self.undo(route),
+            Act::Restart => self.scene.restart(id),
+            Act::Rejoin => {
+                self.scene.ensemble.kill(id);
+                self.scene.ensemble.lose_data(id).unwrap();
+                self.scene.restart(id);
+            }
+            Act::Lag => {
+                self.scene.ensemble.freeze(id).unwrap();
+                self.thin();
+                self.fill(GUIDE_BYTES);
+                self.scene.outrun_log();
+                self.scene.ensemble.thaw(id).unwrap();
+            }
+        }
+    }
+
+    fn play_and_check(&mut self, act: Act) {
+        say(&format!("{act:?} with {} MiB", self.stored_bytes() / MIB));
+        // A new team needs room for its own directory.
+        if matches!(act, Act::Fill | Act::Flood) && self.stored_bytes() >= GUIDE_BYTES {
+            self.thin();
+        }
+        self.play(act);
+        self.scene.ensemble.wait_until_all_serve().unwrap();
+        for id in self.scene.ensemble.ids() {
+            self.scene.take_locks(id);
+        }
+        self.scene.ensemble.check_running().unwrap();
+    }
+}
+
+/// What the probes have seen.
+struct Outages {
+    last_lock: Instant,
+    longest: Duration,
+    locks: usize,
+}
+
+/// Takes locks on one server, whatever else happens there, until the life `is_over`.
+fn keep_probing(probe: &Probe, outages: &Mutex<Outages>, is_over: &AtomicBool) {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let runtime = runtime.unwrap();
+    while !is_over.load(Relaxed) {
+        if probe.take_locks(&runtime).is_ok() {
+            let mut outages = outages.lock().unwrap_or_else(PoisonError::into_inner);
+            outages.longest = outages.longest.max(outages.last_lock.elapsed());
+            (outages.last_lock, outages.locks) = (Instant::now(), outages.locks + 1);
+        }
+        thread::sleep(PROBE_PAUSE);
+    }
+}
+
+/// Ends the probes, also if the life fails.
+struct Ending<'a>(&'a AtomicBool);
+
+impl Drop for Ending<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
+    }
+}
+
+#[test]
+#[ignore = "full tier: needs memory cgroups, and minutes"]
+fn no_server_is_killed_and_locks_always_work() {
+    let archive = tempfile::tempdir().unwrap();
+    let settings = [
+        // Frequent snapshots, so that a lagging server needs one.
+        ("snapCount", "3000"),
+        ("quorate.archiveDir", archive.path().to_str().unwrap()),
+        ("quorate.archiveIntervalMs", "2000"),
+    ];
+    let scene = Contained::start(&[LIMIT_BYTES; 3], &settings);
+    let probes = [1, 2, 3].map(|id| Probe::of(&scene.ensemble, id));
+    let outages = Mutex::new(Outages {
+        last_lock: Instant::now(),
+        longest: Duration::ZERO,
+        locks: 0,
+    });
+    let is_over = AtomicBool::new(false);
+    let seconds = this_test::number("QUORATE_LIFE_SECONDS").unwrap_or(0);
+    let end = Instant::now() + Duration::from_secs(seconds);
+    thread::scope(|scope| {
+        let mut life = Life {
+            scene,
+            random: StdRng::seed_from_u64(this_test::seed()),
+            teams: Vec::new(),
+            watchers: Vec::new(),
+            holder: None,
+            locks_taken: 0,
+        };
+        let _ending = Ending(&is_over);
+        let probing = probes.each_ref();
+        let probing = probing.map(|it| scope.spawn(|| keep_probing(it, &outages, &is_over)));
+        let mut first_round = ACTS.into_iter();
+        while let Some(act) = first_round.next().or_else(|| {
+            let act = ACTS.choose(&mut life.random);
+            act.copied().filter(|_| Instant::now() < end)
+        }) {
+            life.play_and_check(act);
+            assert!(
+                probing.iter().all(|it| !it.is_finished()),
+                "a lock was rejected"
+            );
+            let outages = outages.lock().unwrap();
+            let longest = outages.longest.max(outages.last_lock.elapsed());
+            say(&format!(
+                "{} locks, at most {longest:.1?} apart",
+                outages.locks
+            ));
+            assert!(longest < OUTAGE_MAX, "no lock for {longest:?}");
+        }
+    });
+}
