@@ -15,6 +15,8 @@ pub(crate) const ALLOWANCE_BYTES: usize = 256 << 10;
 const OVERDRAFT_BYTES: usize = 16 << 20;
 /// Beyond that, an account may still hold what a lock needs.
 const LOCK_BYTES: usize = 32 << 10;
+/// While all accounts together hold no more than this, small requests are not checked against the measured memory.
+const UNMEASURED_BYTES: usize = 2 << 20;
 /// Charges up to this size, such as those of locks, still fit after larger ones are refused.
 pub(crate) const SMALL_BYTES: usize = 4 << 10;
 
@@ -120,6 +122,11 @@ impl Account {
             .saturating_sub(held)
             / 2;
         (share.max(ALLOWANCE_BYTES.saturating_sub(held)) / 8 / item_bytes).max(1)
+    }
+
+    /// Returns what all accounts hold together, if that is enough to matter near the memory limit.
+    pub(crate) fn crowd_bytes(&self) -> Option<usize> {
+        Some(self.budget.used_bytes.load(Relaxed)).filter(|used| *used > UNMEASURED_BYTES)
     }
 
     pub(crate) fn held_bytes(&self) -> usize {

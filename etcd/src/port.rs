@@ -304,6 +304,8 @@ enum Scope {
     Recovery,
 }
 
+/// No budget counts hyper's buffer. It also limits the head of a request.
+const HTTP1_BUFFER_BYTES: usize = 32 << 10;
 const RECOVERY_CALLS: [&str; 4] = [
     "/etcdserverpb.Maintenance/Snapshot",
     "/etcdserverpb.Maintenance/Status",
@@ -376,6 +378,11 @@ async fn converse(
         name,
         leave: leave.clone(),
     });
+    tokio::select! {
+        biased;
+        fits = timeout(patience, peer.client.until_buffers_fit()) => fits?,
+        () = leave.cancelled() => return Ok(()),
+    }
     let is_http2 = first.starts_with(PREFACE);
     if is_http2 && scope != Scope::Calls {
         let deadline = Instant::now() + RECOVERY_DELAY;
@@ -461,6 +468,7 @@ async fn serve_http1(
     builder.keep_alive(scope == Scope::Calls);
     // Otherwise hyper copies the chunks for a TLS socket into a buffer that is not charged to the budget, and never shrinks.
     builder.writev(true);
+    builder.max_buf_size(HTTP1_BUFFER_BYTES);
     let mut connection = pin!(
         builder
             .serve_connection(TokioIo::new(io), service)

@@ -62,11 +62,16 @@ impl State {
         self.tree.freed_bytes() + self.kv().map_or(0, |store| store.versions.freed_bytes())
     }
 
+    /// Returns true while a view shares this state's memory.
+    #[doc(hidden)]
+    pub fn is_shared(&self) -> bool {
+        self.tree.nodes().slots.is_shared() || self.kv().is_some_and(|it| it.versions.is_shared())
+    }
+
     /// Does one short step of `pass`.
     #[doc(hidden)]
     pub fn defragment(&mut self, pass: &mut Defragmentation) -> Defragmented {
-        let is_store_shared = self.kv().is_some_and(|it| it.versions.is_shared());
-        if self.tree.nodes().slots.is_shared() || is_store_shared {
+        if self.is_shared() {
             return Defragmented::Blocked;
         }
         // The originals are freed together, or each copy would take the place of the previous original.

@@ -122,14 +122,16 @@ pub(super) fn load_instead_of(
     tracing::warn!(
         "too little memory for two states: pausing to replace this server's state with the leader's snapshot"
     );
-    *old = State::new();
-    let loaded = read_within_limit(file).and_then(|loaded| match (loaded, saved) {
-        (Ok(state), _) => Ok((state, Ok(()))),
+    // A backup keeps its memory in any case.
+    let kept = Some(std::mem::replace(old, State::new())).filter(State::is_shared);
+    let loaded = read_within_limit(file).and_then(|loaded| match (loaded, kept, saved) {
+        (Ok(state), ..) => Ok((state, Ok(()))),
+        (Err(reason), Some(kept), _) => Ok((kept, Err(reason))),
         // Without a limit, because it has fitted before.
-        (Err(reason), Some(saved)) => State::load(&mut saved.read()?)
+        (Err(reason), None, Some(saved)) => State::load(&mut saved.read()?)
             .map(|state| (state, Err(reason)))
             .map_err(|error| damaged(saved, &error)),
-        (Err(reason), None) => Err(too_large(file, reason)),
+        (Err(reason), None, None) => Err(too_large(file, reason)),
     });
     loaded.unwrap_or_else(|error| {
         // Not through the log, whose writer is another thread.

@@ -22,6 +22,10 @@ use crate::peers::wire::{
 use crate::peers::{
     ExtraRequest, ExtraResponse, Forwarded, Lane, PeerRequest, PeerResponse, Service, ServiceError,
 };
+use crate::storage::log::EntryId;
+
+/// With this much memory for the leader's entries, their size is not checked.
+const AMPLE_BYTES: usize = 1 << 30;
 
 impl Consensus {
     /// Returns false while this server's log may be too short to judge a candidate by.
@@ -39,6 +43,46 @@ impl Consensus {
     fn expect_leader(&self, candidate: Ballot) {
         self.peers
             .dial_ahead(candidate.server, Lane::Forward, candidate.term);
+    }
+
+    /// Returns as much of the leader's commit index as fits into memory: the Raft library reads all entries up to it at once.
+    /// Later requests and heartbeats bring the rest.
+    fn affordable_commit(&self, append: &Append) -> Option<LogPosition> {
+        // A stopped server keeps storing entries for the quorum.
+        let committed = append
+            .committed
+            .filter(|_| !self.replica.is_out_of_memory())?;
+        let bytes_max = self.replica.affordable.appended_bytes.load(Relaxed);
+        if bytes_max >= AMPLE_BYTES {
+            return Some(committed);
+        }
+        let start = self.raft.applied_index().map_or(0, |index| index + 1);
+        let Some(end) = self
+            .log
+            .end_within(start, committed.index.saturating_add(1), bytes_max)
+        else {
+            return Some(committed);
+        };
+        // The log equals the leader's up to an entry that both have. Only then is the term below that of a committed entry.
+        let is_shared = |it: LogPosition| {
+            it.index >= end - 1
+                && self
+                    .log
+                    .id_at(it.index)
+                    .is_some_and(|id| id.term == it.term)
+        };
+        let own = self
+            .log
+            .state()
+            .last
+            .filter(|it| it.term == append.leader.term);
+        let own = own.map(|EntryId { term, index }| LogPosition { term, index });
+        [Some(committed), append.previous, own]
+            .into_iter()
+            .flatten()
+            .find(|it| is_shared(*it))?;
+        let EntryId { term, index } = self.log.id_at(end - 1)?;
+        Some(LogPosition { term, index })
     }
 
     /// The response of a server that may not vote. A leader recognises it by the missing log position.
@@ -73,10 +117,7 @@ impl Service for Consensus {
 
     async fn append(&self, _from: u64, mut append: Append) -> Result<Appended, ServiceError> {
         self.backstop.check_append(&append)?;
-        // It keeps storing entries for the quorum, but none may queue up to be applied, now or at the next startup.
-        append
-            .committed
-            .take_if(|_| self.replica.is_out_of_memory());
+        append.committed = self.affordable_commit(&append);
         let entries = append.entries.len() as u64;
         let request = translate::append_request(append)?;
         // The response waits for the disk. An election may begin meanwhile, and this leader must not seem to have won it.

@@ -58,6 +58,8 @@ pub(crate) struct Tracker {
     locks: BTreeMap<Arc<str>, Queue>,
     by_path: BTreeMap<Arc<str>, (Arc<str>, Position)>,
     history: History,
+    /// Saved tenures that had not ended. Only the index can tell whether they still last, so they wait while it is dropped.
+    unresolved: Vec<Tenure>,
     directories: Directories,
     /// The locks for which [`Lock::has_conflict`] is true.
     conflicts: BTreeSet<Arc<str>>,
@@ -171,6 +173,10 @@ impl Locks {
                 tracker.by_path.clear();
                 tracker.conflicts.clear();
                 tracker.directories.tracked.clear();
+            } else if was_suspended && !is_suspended {
+                for tenure in std::mem::take(&mut tracker.unresolved) {
+                    tracker.restore(tenure);
+                }
             }
         }
     }
@@ -273,18 +279,11 @@ impl Locks {
 
     /// Adds saved tenures. The log may have been replayed already, or not.
     pub(super) fn restore(&self, tenures: Vec<Tenure>) {
-        for mut tenure in tenures {
+        for tenure in tenures {
             let mut tracker = self.tracker();
-            let is_open = tenure.cause.is_none();
-            match tracker.find(&tenure.znode) {
-                Some(it) if is_open && it.contender.created == tenure.created => {
-                    it.contender.since_ms = it.contender.since_ms.max(tenure.since_ms);
-                    it.address = it.address.take().or(tenure.address);
-                }
-                _ => {
-                    tenure.cause.get_or_insert(Cause::Unknown);
-                    tracker.history.add(tenure);
-                }
+            match tenure.cause.is_none() && self.is_suspended() {
+                true => tracker.unresolved.push(tenure),
+                false => tracker.restore(tenure),
             }
         }
     }
@@ -358,6 +357,19 @@ impl Tracker {
                 && let Some(queue) = self.locks.get(&lock)
             {
                 self.directories.track(&lock, queue, &step);
+            }
+        }
+    }
+
+    fn restore(&mut self, mut tenure: Tenure) {
+        match self.find(&tenure.znode) {
+            Some(it) if tenure.cause.is_none() && it.contender.created == tenure.created => {
+                it.contender.since_ms = it.contender.since_ms.max(tenure.since_ms);
+                it.address = it.address.take().or(tenure.address);
+            }
+            _ => {
+                tenure.cause.get_or_insert(Cause::Unknown);
+                self.history.add(tenure);
             }
         }
     }

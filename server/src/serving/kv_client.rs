@@ -22,6 +22,7 @@ const DELAY_MAX_US: u64 = 1_000_000;
 const RELEASES_PER_SECOND: usize = 1_000;
 /// Roughly what a watch takes.
 const WATCH_BYTES: u64 = 512;
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SCHEME: &str = "etcd";
 
 /// One connection to the key-value store. It counts as a session from its first call until it is dropped.
@@ -123,6 +124,14 @@ impl KvClient {
         }
     }
 
+    /// Resolves when the server can afford this connection's buffers, which it allocates for the first request. Cancel safe.
+    #[doc(hidden)]
+    pub async fn until_buffers_fit(&self) {
+        while !self.server.backstop.admits_buffers() && !self.server.connections.are_few() {
+            tokio::time::sleep(MEMORY_POLL_INTERVAL).await;
+        }
+    }
+
     /// Like [`KvClient::claim_memory`], for what a write adds to the store. Deletes and keep-alives always pass.
     ///
     /// # Errors
@@ -130,7 +139,12 @@ impl KvClient {
     /// [`LowMemory`].
     pub fn claim_growth(&self, request: &Request) -> Result<(), LowMemory> {
         let bytes = growth::of_kv_request(request);
-        let purpose = || growth::purpose_of_kv_request(request, bytes);
+        let purpose = |store: &_| growth::purpose_of_kv_request(request, bytes, store);
+        let purpose = || {
+            self.server
+                .inspect_kv(purpose)
+                .unwrap_or(growth::Purpose::Data)
+        };
         self.server
             .backstop
             .claim_growth(bytes, &self.allowance, purpose)

@@ -62,6 +62,13 @@ impl ConnectionSlots {
         self.is_out_of_memory.store(is_out, Relaxed);
     }
 
+    /// Returns true if there are so few connections that low memory refuses none.
+    pub(crate) fn are_few(&self) -> bool {
+        let addresses = self.addresses.lock();
+        let counts = addresses.values().take(CONNECTIONS_ALWAYS_ADMITTED + 1);
+        counts.sum::<u32>() as usize <= CONNECTIONS_ALWAYS_ADMITTED
+    }
+
     /// `None`, and a line in the log, if there are as many as there may be.
     pub fn take(self: &Arc<Self>, peer: SocketAddr) -> Option<ConnectionSlot> {
         let address = peer.ip();

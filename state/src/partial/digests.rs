@@ -23,7 +23,7 @@ impl Digester {
     }
 
     /// Returns the stub of a value, unless the value is kept.
-    pub(crate) fn stub(&self, value: &[u8]) -> Option<Vec<u8>> {
+    pub fn stub(&self, value: &[u8]) -> Option<Vec<u8>> {
         let length = u32::try_from(value.len()).ok()?.to_le_bytes();
         (value.len() >= STUB_BYTES)
             .then(|| [&value[..KEPT_BYTES], &length, &self.0(value)].concat())

@@ -1,6 +1,7 @@
 //! Servers in memory cgroups, where the kernel kills a process that exceeds its limit.
 
-use std::net::SocketAddr;
+use std::io::Write as _;
+use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 
 use quorate_tests::cgroup::Cgroup;
@@ -375,7 +376,7 @@ fn a_server_that_cannot_fit_its_leaders_snapshot_keeps_its_state_until_its_limit
 
 #[test]
 #[ignore = "CI tier: needs a memory cgroup"]
-fn undo_needs_no_memory_for_the_values_that_it_leaves_alone() {
+fn undo_restores_a_subtree_that_is_larger_than_its_own_memory() {
     const COUNT: usize = 640;
     let (scene, small) = (Contained::start(&[LIMIT_BYTES], &[]), Cgroup::new(64 * MIB));
     let (mut session, client) = (scene.session(1), scene.etcd(1));
@@ -404,6 +405,14 @@ fn undo_needs_no_memory_for_the_values_that_it_leaves_alone() {
         let restored = session.ask(&get_data(&format!("/app/{n}"), false));
         assert_eq!(restored.data(), Some(&value(n)[..]));
     }
+    // More than its own limit.
+    let moment = scene.next_zxid(1);
+    for n in 0..COUNT {
+        assert_eq!(session.ask(&delete(&format!("/app/{n}"), -1)).code(), 0);
+    }
+    let undo = format!("undo /app --from zoo.cfg --before {moment} --yes");
+    let finished = scene.run(1, Some(&small), &undo);
+    assert!(finished.success, "{}", finished.stderr);
 }
 
 #[test]
@@ -445,6 +454,14 @@ fn a_leader_that_cannot_fit_the_data_stops_serving_until_its_limit_is_raised() {
     // It still completes a quorum.
     scene.ensemble.kill(scene.ensemble.others(small)[1]);
     scene.take_locks(other);
+    // Enough to resume, with a backlog that does not fit.
+    scene.cgroups[cgroup].set_limit(124 * MIB);
+    wait_for_line(
+        &scene.ensemble,
+        small,
+        &["stopped applying", "limit_mib=124"],
+    );
+    scene.take_locks(other);
     scene.cgroups[cgroup].set_limit(2 * LIMIT_BYTES);
     scene.take_locks(small);
 }
@@ -454,6 +471,27 @@ fn a_leader_that_cannot_fit_the_data_stops_serving_until_its_limit_is_raised() {
 fn thousands_of_sessions_with_one_write_each_stay_within_the_limit() {
     let mut scene = Contained::start(&[LIMIT_BYTES / 2], &[]);
     scene.storm(1, 2_500);
+    scene.take_locks(1);
+    scene.ensemble.check_running().unwrap();
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn thousands_of_etcd_clients_that_stall_within_a_request_stay_within_the_limit() {
+    let mut scene = Contained::start(&[LIMIT_BYTES / 2], &[]);
+    let address = Gateway::of(&scene.ensemble, 1).address;
+    let head = "POST /v3/kv/put HTTP/1.1\r\nHost: quorate\r\nContent-Length: 60000\r\n\r\n";
+    let mut stalled = Vec::new();
+    // A round trip now and then keeps the listen queue from overflowing.
+    for _ in 0..40 {
+        stalled.extend((0..100).map(|_| TcpStream::connect(address).unwrap()));
+        http::get(address, "/version").unwrap();
+    }
+    for (mut stream, bytes) in stalled.iter().zip([14_000, 50_000].into_iter().cycle()) {
+        stream
+            .write_all(format!("{head}{}", " ".repeat(bytes)).as_bytes())
+            .ok();
+    }
     scene.take_locks(1);
     scene.ensemble.check_running().unwrap();
 }

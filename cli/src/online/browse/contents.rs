@@ -33,6 +33,8 @@ struct Reading {
 pub(super) struct Contents {
     client: Client,
     walk: Walk,
+    /// The znodes that the walk has returned in advance.
+    walked: VecDeque<Znode>,
     has_walked: bool,
     wants_acls: bool,
     reading: VecDeque<Reading>,
@@ -45,6 +47,7 @@ impl Contents {
         Self {
             client: client.clone(),
             walk,
+            walked: VecDeque::new(),
             has_walked: false,
             wants_acls: false,
             reading: VecDeque::new(),
@@ -58,10 +61,14 @@ impl Contents {
         self
     }
 
-    /// Limits the data in flight. The client's buffers take several times as much.
-    pub(super) fn with_window(mut self, bytes: u64) -> Self {
+    /// Holds only about `bytes` of data at a time. It finishes the walk first, because each response that the walk has not
+    /// taken yet keeps a receive buffer alive, with the data in it.
+    pub(super) async fn within(mut self, bytes: u64) -> Result<Self, Error> {
+        while let Some(znode) = self.walk.next().await? {
+            self.walked.push_back(znode);
+        }
         self.bytes_max = bytes;
-        self
+        Ok(self)
     }
 
     /// The next znode; `None` after the last. Of one that may not be read there is the stat alone.
@@ -72,7 +79,11 @@ impl Contents {
                 && self.reading.len() < UNDER_WAY
                 && (self.bytes < self.bytes_max || self.reading.is_empty())
             {
-                match self.walk.next().await? {
+                let znode = match self.walked.pop_front() {
+                    None => self.walk.next().await?,
+                    walked => walked,
+                };
+                match znode {
                     Some(znode) => self.read(znode),
                     None => self.has_walked = true,
                 }

@@ -109,6 +109,37 @@ fn a_restore_that_fits_a_limit_only_after_it_has_shrunk_a_value_is_complete() {
 }
 
 #[test]
+fn a_restore_that_fits_a_limit_only_after_its_deletes_is_complete() {
+    let scene = with_superuser("");
+    scene.out("create /app top", 0);
+    let fill = |name: &str| {
+        for number in 0..3 {
+            scene.out(&format!("create /app/{name}{number} x"), 0);
+            scene.out(&format!("kv put /k/{name}{number} x"), 0);
+        }
+    };
+    fill("old");
+    scene.out("set /app changed", 0);
+    let moment = scene.json("undo /app --from $/zoo.cfg", 0)[0]["zxid"].clone();
+    for number in 0..3 {
+        scene.out(&format!("rm /app/old{number}"), 0);
+    }
+    scene.out("kv del /k/ --prefix -y", 0);
+    fill("new");
+    let admin = format!("--admin {} --auth {ROOT}", scene.admin);
+    scene.out("quota set /app --hard-count 5", 0);
+    scene.out(&format!("limits enforce-quotas on {admin}"), 0);
+    scene.out(&format!("limits set --prefix /k/ --keys 4 {admin}"), 0);
+    for path in ["/app", "etcd:/k/"] {
+        let moment = moment.as_str().unwrap();
+        let undo =
+            format!("undo {path} --from $/zoo.cfg --before {moment} --overwrite --delete -y");
+        let outcome = scene.json(&undo, 0);
+        assert_eq!([&outcome["created"], &outcome["deleted"]], [3, 3]);
+    }
+}
+
+#[test]
 fn a_moment_within_a_run_of_deletes_names_the_beginning_of_that_run() {
     let scene = Scene::start("");
     scene.out("create -p /app/a/1 x", 0);

@@ -644,3 +644,21 @@ fn a_tenure_that_was_saved_while_it_lasted_and_then_evicted_does_not_come_back()
     let all = HistoryQuery::new("/", None, None);
     assert_eq!(locks.history(&all), scene.locks.history(&all));
 }
+
+#[test]
+fn a_saved_tenure_does_not_count_as_ended_while_the_index_is_dropped() {
+    let mut scene = Scene::default();
+    scene.join("holder");
+    let directory = tempfile::tempdir().unwrap();
+    let file = HistoryFile::new(Arc::new(RealDisk), directory.path());
+    file.save(&scene.locks, None).unwrap();
+    let (locks, all) = (
+        index_of(&scene.state, 0),
+        HistoryQuery::new("/", None, None),
+    );
+    file.load(&locks).unwrap();
+    assert_eq!(locks.history(&all), []);
+    locks.set_capacity(10);
+    locks.resume(&scene.state);
+    assert_eq!(locks.history(&all), scene.locks.history(&all));
+}

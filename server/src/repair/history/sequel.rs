@@ -6,7 +6,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::{Acl, Response, SessionId, Zxid};
-use quorate_state::internal::{Action, Command, Digest, digest_in_stub};
+use quorate_state::internal::{Action, Command, Digest, Digester, digest_in_stub};
 use quorate_state::{
     Applied, ChangeKind, Numbers, Query, Reader, State, StoredZnode, Write, ZnodeKind,
 };
@@ -126,9 +126,10 @@ impl Content {
         let entries = acl.iter().map(|it| hasher.hash_one(it));
         // A replay may begin with stubs, and continue with values.
         let data = data.unwrap_or_default();
-        let digest = digest_in_stub(data).map_or_else(|| value_digest(data), |it| it.1);
+        let may_be_stub = digest_in_stub(data).is_some();
+        let stub = (!may_be_stub).then(|| Digester::new(value_digest).stub(data));
         Self {
-            data: hasher.hash_one(digest),
+            data: hasher.hash_one(stub.flatten().as_deref().unwrap_or(data)),
             acl: entries.fold(0, u64::wrapping_add),
         }
     }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64};
 use parking_lot::Mutex;
 
 use super::growth::{OPERATION_BYTES, Purpose};
-use super::pressure::Headroom;
+use super::pressure::{Headroom, signed};
 use super::quorum::MemoryReport;
 
 /// Smaller operations are never refused.
@@ -19,8 +19,12 @@ const SMALL_OPERATION_BYTES: u64 = 256 << 10;
 const FIRST_RESTORED_WATCHES_BYTES: u64 = 256 << 10;
 /// What an idle session takes, with the buffers that no pool counts.
 const SESSION_BYTES: u64 = 8 << 10;
+/// Several times what an HTTP connection takes, because its buffers may still grow after the next measurement.
+const CONNECTION_BYTES: u64 = 256 << 10;
 /// An [`Allowance`] is one part in this many of the memory that is left.
 const ALLOWANCE_SHARE: i64 = 100;
+/// Concurrent requests leave one part in this many of their size spare: the connections of rejected ones take memory too.
+const KEPT_SHARE: u64 = 3;
 /// The buffers of output that cannot wait grow by doubling, the allocator returns the old ones late, and a disconnected
 /// client's task frees its buffer later.
 pub(super) const OVERFLOW_COST: i64 = 6;
@@ -35,6 +39,10 @@ pub enum MemoryClaim {
     Client,
     /// Holding this many bytes for a response or a delete.
     Operation(u64),
+    /// Holding this many more bytes for one of many concurrent requests, and what they all hold.
+    Request(u64, u64),
+    /// Holding this many more bytes for a concurrent request that is as small as that of a lock.
+    SmallRequest(u64),
 }
 
 /// The server is too close to its memory limit for a request. The request had no effect.
@@ -44,6 +52,8 @@ pub enum MemoryClaim {
         data: delete data, compact etcd's history, or add memory",
     MemoryClaim::Client => "this server is close to its memory limit, and rejects new streams and watches: use another server, \
         close clients, or add memory",
+    MemoryClaim::Request(..) | MemoryClaim::SmallRequest(_) => "this server is close to its memory limit, and rejects further concurrent \
+        requests: send fewer, or add memory",
     MemoryClaim::Operation(_) => "this server is close to its memory limit, and rejects large responses and deletes: use smaller \
         ranges, compact etcd's history, or add memory",
 })]
@@ -79,10 +89,11 @@ pub(crate) struct Backstop {
     coordination: AtomicI64,
     rationed: AtomicI64,
     operations: AtomicI64,
+    small_requests: AtomicI64,
+    connections: AtomicI64,
     /// Every [`Allowance`] is renewed when this changes.
     pub(super) period: AtomicU64,
-    /// The memory of deleted data that has not been released yet.
-    pub(super) reusable: AtomicU64,
+    capacity: AtomicI64,
     /// For the peers.
     pub(crate) report: Mutex<MemoryReport>,
     pub(crate) rejected: AtomicU64,
@@ -96,8 +107,10 @@ impl Default for Backstop {
             coordination: i64::MAX.into(),
             rationed: 0.into(),
             operations: i64::MAX.into(),
+            small_requests: i64::MAX.into(),
+            connections: i64::MAX.into(),
             period: 0.into(),
-            reusable: 0.into(),
+            capacity: i64::MAX.into(),
             report: Mutex::default(),
             rejected: 0.into(),
         }
@@ -112,6 +125,12 @@ impl Backstop {
             MemoryClaim::Operation(bytes) => {
                 bytes <= SMALL_OPERATION_BYTES || take(&self.operations, bytes)
             }
+            MemoryClaim::Request(bytes, held) => {
+                let kept = signed(held / KEPT_SHARE).max(self.kept_for_locks());
+                // It passes through a buffer of its connection, which nothing else counts.
+                take_above(&self.watches, 2 * bytes, kept)
+            }
+            MemoryClaim::SmallRequest(bytes) => take(&self.small_requests, bytes),
         };
         self.count(fits).then_some(()).ok_or(LowMemory(claim))
     }
@@ -127,7 +146,14 @@ impl Backstop {
             || take(&self.data, bytes)
             || match purpose() {
                 Purpose::Data => false,
-                Purpose::Coordination => self.take_share(&self.coordination, bytes, allowance),
+                Purpose::Renewal
+                    if take_above(&self.coordination, bytes, self.kept_for_locks()) =>
+                {
+                    true
+                }
+                Purpose::Renewal | Purpose::Coordination => {
+                    self.take_share(&self.coordination, bytes, allowance)
+                }
                 Purpose::Exempt => true,
             };
         let shortage = LowMemory(MemoryClaim::Data(bytes));
@@ -156,6 +182,11 @@ impl Backstop {
         self.count(fits).then_some(()).ok_or(shortage)
     }
 
+    /// The part of the rationed memory that only allowances and sessions may use.
+    fn kept_for_locks(&self) -> i64 {
+        self.rationed.load(Relaxed) / 2
+    }
+
     /// Takes `bytes` from `room`. The rationed part of it is taken only within the connection's allowance.
     fn take_share(&self, room: &AtomicI64, bytes: u64, allowance: &Allowance) -> bool {
         if take_above(room, bytes, self.rationed.load(Relaxed)) {
@@ -171,6 +202,11 @@ impl Backstop {
             usage.bytes += bytes;
         }
         fits
+    }
+
+    /// Returns true if a connection to the etcd port may allocate its buffers before the next measurement.
+    pub(crate) fn admits_buffers(&self) -> bool {
+        take(&self.connections, CONNECTION_BYTES)
     }
 
     /// Returns true if a new ZooKeeper session may open.
@@ -220,10 +256,8 @@ impl Backstop {
 
     /// Estimates how much data can be added before writes are refused for long. `None` if memory is not measured.
     pub(crate) fn data_capacity(&self) -> Option<u64> {
-        let room = self
-            .data_headroom()?
-            .saturating_add_unsigned(self.reusable.load(Relaxed));
-        Some(room.max(0).unsigned_abs())
+        self.data_headroom()?;
+        Some(self.capacity.load(Relaxed).max(0).unsigned_abs())
     }
 
     /// Returns true if even the smallest write that adds data is refused.
@@ -233,10 +267,18 @@ impl Backstop {
 
     pub(super) fn set(&self, headroom: Headroom) {
         self.data.store(headroom.data, Relaxed);
-        self.watches.store(headroom.watches, Relaxed);
+        self.capacity.store(headroom.capacity, Relaxed);
         self.coordination.store(headroom.coordination, Relaxed);
         self.rationed.store(headroom.rationed, Relaxed);
+        self.renew_transient(headroom);
+    }
+
+    /// Forgets what requests have claimed, because they release it soon. That must happen even if a measurement fails.
+    pub(super) fn renew_transient(&self, headroom: Headroom) {
+        self.watches.store(headroom.watches, Relaxed);
         self.operations.store(headroom.operations, Relaxed);
+        self.small_requests.store(headroom.applying, Relaxed);
+        self.connections.store(headroom.applying, Relaxed);
     }
 }
 
@@ -313,6 +355,20 @@ mod tests {
             assert!((1..50).contains(&flood(&backstop, &flooder)));
         }
         assert!(flood(&backstop, &Allowance::default()) >= 10);
+    }
+
+    #[test]
+    fn renewals_and_concurrent_requests_need_no_allowance_and_leave_room_for_locks() {
+        let (backstop, holder) = (full(900_000), Allowance::default());
+        let renew = || backstop.claim_growth(1_000, &holder, || Purpose::Renewal);
+        assert_eq!((0..).take_while(|_| renew().is_ok()).count(), 400 + 4);
+        let request = || backstop.claim(MemoryClaim::Request(10_000, 0));
+        backstop
+            .claim(MemoryClaim::Request(1, 3_000_000))
+            .unwrap_err();
+        assert_eq!((0..).take_while(|_| request().is_ok()).count(), 20);
+        assert_eq!(backstop.claim(MemoryClaim::SmallRequest(1_000)), Ok(()));
+        assert!(flood(&backstop, &Allowance::default()) > 20);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request::{Create, Delete, SetData};
 use quorate_protocol::{Id, SessionId};
 use quorate_state::internal::LEASE_MEMORY_BYTES;
-use quorate_state::kv::{AuthChange, Import, Op, Request, Step};
+use quorate_state::kv::{AuthChange, Import, Keys, Op, Put, Request, Step, Store};
 use quorate_state::{State, Write};
 
 use crate::locks::KUBERNETES_LEASES;
@@ -23,6 +23,7 @@ const RECORD_START: &[u8] = br#"{"recipe":"#;
 /// A semaphore's directory has its number of permits.
 const NUMBER_BYTES_MAX: usize = 20;
 const EPHEMERAL: i32 = 1;
+const PERSISTENT_SEQUENTIAL: i32 = 2;
 const EPHEMERAL_SEQUENTIAL: i32 = 3;
 
 /// What a write that adds something is for.
@@ -30,10 +31,22 @@ const EPHEMERAL_SEQUENTIAL: i32 = 3;
 pub(crate) enum Purpose {
     /// It must pass: it releases a lock, replaces data with no more data, or sets the limits.
     Exempt,
+    /// It is coordination, and its znode or key exists. A holder renews, and a standby polls, for as long as it likes.
+    Renewal,
     /// It may be part of a lock, an election or a registration: a lease, a leased key, a Kubernetes Lease, an ephemeral
     /// znode, or a lock's directory.
     Coordination,
     Data,
+}
+
+impl Purpose {
+    fn of(is_coordination: bool, exists: bool) -> Self {
+        match (is_coordination, exists) {
+            (false, _) => Self::Data,
+            (true, false) => Self::Coordination,
+            (true, true) => Self::Renewal,
+        }
+    }
 }
 
 pub(crate) fn of_kv_request(request: &Request) -> u64 {
@@ -85,24 +98,25 @@ pub(crate) fn of_write(write: &Write, request_bytes: usize, identities: &[Id]) -
 }
 
 /// `bytes` is the result of [`of_kv_request`].
-pub(crate) fn purpose_of_kv_request(request: &Request, bytes: u64) -> Purpose {
-    fn of_op(op: &Op) -> Purpose {
+pub(crate) fn purpose_of_kv_request(request: &Request, bytes: u64, store: &Store) -> Purpose {
+    fn of_op(op: &Op, store: &Store) -> Purpose {
         match op {
             Op::Range(_) | Op::Delete(_) => Purpose::Exempt,
-            Op::Put(put) if put.key.starts_with(KUBERNETES_LEASES.as_bytes()) => {
-                Purpose::Coordination
-            }
-            Op::Put(put) if put.lease.unwrap_or(0) == 0 => Purpose::Data,
-            Op::Put(_) => Purpose::Coordination,
+            Op::Put(Put { key, lease, .. }) => Purpose::of(
+                lease.unwrap_or(0) != 0 || key.starts_with(KUBERNETES_LEASES.as_bytes()),
+                store.pairs(&Keys::one(key.clone())).next().is_some(),
+            ),
             Op::Txn(txn) => {
                 let ops = txn.success.iter().chain(&txn.failure);
-                ops.map(of_op).max().unwrap_or(Purpose::Exempt)
+                ops.map(|op| of_op(op, store))
+                    .max()
+                    .unwrap_or(Purpose::Exempt)
             }
         }
     }
     match request {
         Request::Grant { .. } => Purpose::Coordination,
-        Request::Op(op) if bytes <= COORDINATION_BYTES_MAX as u64 => of_op(op),
+        Request::Op(op) if bytes <= COORDINATION_BYTES_MAX as u64 => of_op(op, store),
         _ => Purpose::Data,
     }
 }
@@ -140,20 +154,21 @@ pub(crate) fn purpose_of_write(
     if request_bytes > COORDINATION_BYTES_MAX {
         return Purpose::Data;
     }
-    let purpose = |is_coordination| match is_coordination {
-        true => Purpose::Coordination,
-        false => Purpose::Data,
-    };
     let of_create = |create: &Create| {
         let data = create.data.as_deref().unwrap_or_default();
         let is_ephemeral = matches!(create.flags, EPHEMERAL | EPHEMERAL_SEQUENTIAL);
-        purpose(is_ephemeral || data.is_empty() || data.starts_with(RECORD_START))
+        let is_sequential = matches!(create.flags, PERSISTENT_SEQUENTIAL | EPHEMERAL_SEQUENTIAL);
+        Purpose::of(
+            is_ephemeral || data.is_empty() || data.starts_with(RECORD_START),
+            !is_sequential && state.stat(&create.path).is_some(),
+        )
     };
     let of_set = |set: &SetData| {
         let data = set.data.as_deref().unwrap_or_default();
         let stat = state.stat(&set.path).unwrap_or_default();
         let is_number = stat.data_length == 0 && data.len() <= NUMBER_BYTES_MAX;
-        purpose(stat.ephemeral_owner != 0 || is_number || data.starts_with(RECORD_START))
+        let is_record = data.starts_with(RECORD_START);
+        Purpose::of(stat.ephemeral_owner != 0 || is_number || is_record, true)
     };
     let of_op = |op: &MultiOp| match op {
         MultiOp::Create(it)

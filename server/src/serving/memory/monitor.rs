@@ -108,6 +108,7 @@ impl Monitor<'_> {
                 if limit.is_none() {
                     self.latest.send_replace(None);
                 }
+                self.server.backstop.renew_transient(own);
                 continue;
             };
             own = reading.headroom(own);
@@ -116,9 +117,9 @@ impl Monitor<'_> {
                 own.data = own.data.min(room);
                 own.coordination = own.coordination.min(room + reading.reserve() / 2);
             }
+            own.capacity = own.data.saturating_add_unsigned(gaps.update(reading));
             let shared = self.act_on(reading, own);
             let (backstop, extensions) = (&self.server.backstop, self.server.replica.extensions());
-            backstop.reusable.store(gaps.update(reading), Relaxed);
             extensions.set_data_capacity(backstop.data_capacity());
             let period = started.elapsed().as_secs() / ALLOWANCE_PERIOD_S;
             backstop.period.store(period, Relaxed);

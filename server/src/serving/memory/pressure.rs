@@ -32,6 +32,8 @@ pub(super) struct Reading {
 pub(super) struct Headroom {
     pub(super) lock_index: i64,
     pub(super) data: i64,
+    /// `data`, with the memory that defragmentation can still gain.
+    pub(super) capacity: i64,
     pub(super) watches: i64,
     /// Equal to `watches`, until the peers' memory reduces it.
     pub(super) coordination: i64,
@@ -46,6 +48,7 @@ impl Headroom {
     pub(super) const UNLIMITED: Self = Self {
         lock_index: i64::MAX,
         data: i64::MAX,
+        capacity: i64::MAX,
         watches: i64::MAX,
         coordination: i64::MAX,
         rationed: 0,
@@ -79,6 +82,7 @@ impl Reading {
         Headroom {
             lock_index: lasting - reserve * 5 / 4,
             data: steady(lasting - reserve, last.data),
+            capacity: lasting - reserve,
             watches: lasting - reserve / 2,
             coordination: lasting - reserve / 2,
             rationed: reserve / 4,

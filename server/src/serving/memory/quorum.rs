@@ -16,6 +16,8 @@ use super::pressure::Headroom;
 #[serde(default)]
 pub(crate) struct MemoryReport {
     data_max: i64,
+    /// `data_max` after a defragmentation.
+    capacity_max: i64,
     coordination_max: i64,
     /// It is itself close to the point at which it would stop applying.
     is_short: bool,
@@ -37,6 +39,7 @@ impl MemoryReport {
         };
         Self {
             data_max: size_max(own.data),
+            capacity_max: size_max(own.capacity),
             coordination_max: size_max(own.coordination),
             is_short: has_stopped || own.operations < 0,
             has_stopped,
@@ -73,9 +76,16 @@ impl<Q: Fn(&BTreeSet<u64>) -> bool> Peers<Q> {
     /// Reduces this server's headroom to that of a quorum.
     pub(super) fn limit(&self, own: Headroom, data_size: i64) -> Headroom {
         let room = |of| self.size_max(of).saturating_sub(data_size);
+        // Stopped servers still complete a quorum, so locks need room only on all that apply.
+        let applying = self.reports.values().filter(|it| !it.has_stopped);
+        let of_all = applying.map(|it| it.coordination_max).min();
+        let of_all = of_all.unwrap_or(i64::MAX).saturating_sub(data_size);
         Headroom {
             data: own.data.min(room(|it| it.data_max)),
-            coordination: own.coordination.min(room(|it| it.coordination_max)),
+            capacity: own.capacity.min(room(|it| it.capacity_max)),
+            coordination: own
+                .coordination
+                .min(room(|it| it.coordination_max).max(of_all)),
             ..own
         }
     }
@@ -105,6 +115,7 @@ mod tests {
     fn peer(room: i64) -> Option<MemoryReport> {
         let own = Headroom {
             data: room,
+            capacity: room + 20,
             coordination: room + 50,
             operations: room + 50,
             ..Headroom::UNLIMITED
@@ -144,6 +155,14 @@ mod tests {
     }
 
     #[test]
+    fn stopped_servers_keep_no_lock_from_those_that_apply() {
+        let room = |reports: &[_]| peers(reports).limit(Headroom::UNLIMITED, 100).coordination;
+        assert!(room(&[stopped(), stopped()]) > 1 << 60);
+        assert_eq!(room(&[stopped(), peer(-60)]), -10);
+        assert_eq!(room(&[stopped(), stopped(), stopped(), peer(5)]), 55);
+    }
+
+    #[test]
     fn a_server_stops_applying_only_if_its_peers_serve_without_it() {
         let stops = |reports: &[_]| [false, true].map(|was| peers(reports).may_stop(was));
         assert_eq!(stops(&[]), [false, false]);
@@ -158,8 +177,7 @@ mod tests {
 
     #[test]
     fn a_report_keeps_its_field_names_and_lacks_nothing_that_it_omits() {
-        let json =
-            r#"{"data_max":107,"coordination_max":157,"is_short":false,"has_stopped":false}"#;
+        let json = r#"{"data_max":107,"capacity_max":127,"coordination_max":157,"is_short":false,"has_stopped":false}"#;
         assert_eq!(serde_json::to_string(&peer(7)).unwrap(), json);
         let empty: MemoryReport = serde_json::from_str("{}").unwrap();
         assert_eq!((empty.data_max, empty.is_short), (i64::MAX, false));

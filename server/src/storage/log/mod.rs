@@ -487,6 +487,15 @@ impl Log {
         Selection::new(on_disk, plan.cached, bytes_max, self.shared.seed, folder)
     }
 
+    /// Returns the index after the entries that [`Log::find`] selects, if it leaves out some of `start..end` for their size.
+    pub(crate) fn end_within(&self, start: u64, end: u64, bytes_max: usize) -> Option<u64> {
+        let inner = self.shared.inner.lock();
+        let plan = inner.view.plan(start, end, bytes_max);
+        let cached = plan.cached.last().map(|entry| entry.id.index);
+        let next = cached.or(plan.runs.last().map(|run| run.last))? + 1;
+        (next < end && inner.view.id_at(next).is_some()).then_some(next)
+    }
+
     /// Whether to accept new writes: `false` while the disk has no space for another segment and
     /// the current one is nearly full. Accepted writes have their space.
     pub fn has_space(&self) -> bool {

@@ -8,7 +8,7 @@ use quorate_etcd::wire::{CapacityResponse, Empty, StatusResponse};
 use quorate_state::internal::VERSION_BYTES;
 
 use super::key_writes::Write;
-use super::tree_plan::Restore;
+use super::tree_plan::Plan;
 use crate::online::counters::parent_of;
 use crate::online::ensemble::Ensemble;
 use crate::online::etcd::{Etcd, is_unimplemented};
@@ -36,14 +36,28 @@ fn memory_shortage(bytes: u64, free_bytes: Option<u64>) -> Option<String> {
     ))
 }
 
+/// A sum, and the highest value that it has had.
+#[derive(Clone, Copy, Default)]
+struct Peak {
+    sum: i64,
+    highest: u64,
+}
+
+impl Peak {
+    fn plus(self, amount: i64) -> Self {
+        let sum = self.sum + amount;
+        let highest = self.highest.max(sum.max(0).unsigned_abs());
+        Self { sum, highest }
+    }
+}
+
 /// Returns why the znodes cannot be restored, if they cannot.
-pub(super) async fn of_tree(
-    client: &Client,
-    restores: &[Restore],
-) -> Result<Option<String>, Error> {
-    let growing = restores.iter().map(|it| (&*it.old.path, it.growth()));
-    let growing = growing.filter(|(_, growth)| *growth != (0, 0));
-    if growing.clone().next().is_none() {
+pub(super) async fn of_tree(client: &Client, plan: &Plan) -> Result<Option<String>, Error> {
+    let growing = plan.growth();
+    if !growing
+        .clone()
+        .any(|(_, (count, bytes))| count > 0 || bytes > 0)
+    {
         return Ok(None);
     }
     let Some(ensemble) = Ensemble::read(client).await? else {
@@ -51,21 +65,23 @@ pub(super) async fn of_tree(
     };
     if ensemble.enforces_quotas {
         let limits = hard_limits(&client.at_root()).await?;
-        let mut added: BTreeMap<&str, (i64, i64)> = BTreeMap::new();
+        let mut added: BTreeMap<&str, (Peak, Peak)> = BTreeMap::new();
         for (path, (count, bytes)) in growing.clone() {
             // Only the deepest quota counts a znode.
             let path = client.chroot().absolute(path);
             let mut ancestors = std::iter::successors(Some(&*path), |path| parent_of(path));
             if let Some((top, _)) = ancestors.find_map(|it| limits.get_key_value(it)) {
                 let sums = added.entry(top).or_default();
-                *sums = (sums.0 + count, sums.1 + bytes);
+                *sums = (sums.0.plus(count), sums.1.plus(bytes));
             }
         }
         for (top, (count, bytes)) in added {
             let [count_left, bytes_left] = limits[top];
-            for (added, left, unit) in [(count, count_left, "znodes"), (bytes, bytes_left, "bytes")]
-            {
-                if u64::try_from(added).is_ok_and(|added| added > left) {
+            for (added, left, unit) in [
+                (count.highest, count_left, "znodes"),
+                (bytes.highest, bytes_left, "bytes"),
+            ] {
+                if added > left {
                     return Ok(Some(format!(
                         "the restore adds {added} {unit}, and the hard quota of {top} allows {left} more: raise it with \
                          'quorate quota set'"
@@ -78,7 +94,7 @@ pub(super) async fn of_tree(
     let bytes = growing.map(|(path, (count, bytes))| {
         bytes + count * (ZNODE_BYTES + name_bytes(path)).cast_signed()
     });
-    let bytes = u64::try_from(bytes.sum::<i64>()).unwrap_or(0);
+    let bytes = bytes.fold(Peak::default(), Peak::plus).highest;
     Ok(memory_shortage(bytes, ensemble.free_bytes))
 }
 
@@ -140,25 +156,21 @@ impl Store {
         })
     }
 
-    /// Returns why these puts cannot be made, if they cannot.
-    pub(super) fn shortage(&self, puts: &[&Write]) -> Option<String> {
-        let puts = || puts.iter().copied();
+    /// Returns why these writes cannot be made in this order, if they cannot.
+    pub(super) fn shortage(&self, writes: &[Write]) -> Option<String> {
+        let puts = || writes.iter().filter(|it| it.value.is_some());
         if let Some(why) = self.quota_shortage(puts()) {
             return Some(why);
         }
         let capacity = self.capacity.as_ref()?;
         for limit in &capacity.limits {
-            let covered = puts().filter(|it| it.key.starts_with(&limit.prefix));
-            let (added, unit): (u64, _) = match limit.counts_keys {
-                true => (
-                    covered.filter(|it| it.mod_revision == 0).count() as u64,
-                    "keys",
-                ),
-                false => {
-                    let bytes: i64 = covered.map(Write::growth).sum();
-                    (bytes.max(0).unsigned_abs(), "bytes")
-                }
-            };
+            let covered = writes.iter().filter(|it| it.key.starts_with(&limit.prefix));
+            let growth = covered.map(|it| match limit.counts_keys {
+                true => i64::from(it.value.is_some()) - i64::from(it.mod_revision != 0),
+                false => it.growth(),
+            });
+            let added = growth.fold(Peak::default(), Peak::plus).highest;
+            let unit = if limit.counts_keys { "keys" } else { "bytes" };
             if added > limit.left {
                 return Some(format!(
                     "the restore adds {added} {unit}, and the limit of the prefix {} allows {} more: raise it with 'quorate \

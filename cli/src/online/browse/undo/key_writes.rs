@@ -12,7 +12,7 @@ use quorate_etcd::wire::{
 use super::capacity::Store;
 use super::keys::name;
 use super::report::{Progress, RACED};
-use super::values::Value;
+use super::values::{Loader, Value};
 use crate::online::counters::TRANSACTION_BYTES;
 use crate::online::etcd::{Etcd, is_rate_limit};
 use crate::online::verb::*;
@@ -42,13 +42,10 @@ impl Write {
         self.key.len() + self.value.as_ref().map_or(0, Value::len)
     }
 
-    /// The bytes that it adds to the live keys. They are negative if the value shrinks.
+    /// The bytes that it adds to the live keys. They are negative if the value shrinks or is deleted.
     pub(super) fn growth(&self) -> i64 {
-        (self.bytes() as u64).cast_signed() - (self.live_bytes as u64).cast_signed()
-    }
-
-    pub(super) fn shrinks(&self) -> bool {
-        self.value.is_some() && self.growth() < 0
+        let bytes = self.value.as_ref().map_or(0, |_| self.bytes());
+        (bytes as u64).cast_signed() - (self.live_bytes as u64).cast_signed()
     }
 
     fn put(&self) -> Option<PutRequest> {
@@ -121,16 +118,36 @@ pub(super) async fn check(
 pub(super) async fn apply(
     etcd: &Etcd,
     mut store: Store,
+    (mut rest, loader): (&mut [Write], &Loader<'_>),
+    progress: &mut Progress,
+) -> Result<(), Failure> {
+    while !rest.is_empty() {
+        let count = loader.load_piece(rest, |it| it.value.as_mut())?;
+        let piece;
+        (piece, rest) = rest.split_at_mut(count);
+        write(etcd, &mut store, piece, progress).await?;
+        piece
+            .iter_mut()
+            .flat_map(|it| &mut it.value)
+            .for_each(Value::release);
+    }
+    Ok(())
+}
+
+async fn write(
+    etcd: &Etcd,
+    store: &mut Store,
     mut rest: &[Write],
     progress: &mut Progress,
 ) -> Result<(), Failure> {
     while !rest.is_empty() {
         let mut bytes = 0;
-        // A prefix's limit does not credit what the same transaction shrinks.
-        let shrinks = rest[0].shrinks();
+        // A prefix's limit does not credit what the same transaction frees.
+        let mut frees = false;
         let fits = |write: &&Write| {
             bytes += write.key.len() + write.bytes();
-            bytes <= TRANSACTION_BYTES && write.shrinks() == shrinks
+            frees |= write.growth() < 0;
+            bytes <= TRANSACTION_BYTES && !(frees && write.growth() > 0)
         };
         let fitting = rest.iter().take(OPERATIONS_MAX).take_while(fits).count();
         let batch;
@@ -156,6 +173,11 @@ pub(super) async fn apply(
                     progress.refused.insert(first, TOO_LARGE.to_owned());
                 }
                 Err(failure) if !is_rate_limit(&failure) => {
+                    if failure.message.contains("memory limit") && progress.wait_for_memory().await
+                    {
+                        parts.push(part);
+                        continue;
+                    }
                     progress.refused.insert(first, failure.message);
                 }
                 Err(_) if progress.note_starved(first) => {}

@@ -15,7 +15,7 @@ use super::Undo;
 use super::capacity::Store;
 use super::key_writes::{self, RANGE, Write};
 use super::report::{ADDED, Action, CHANGED, Progress, Step, block};
-use super::values::Value;
+use super::values::{Loader, Value};
 use crate::online::connection::ETCD_SCHEME;
 use crate::online::etcd::Etcd;
 use crate::online::verb::*;
@@ -188,24 +188,17 @@ impl Prefix {
             steps.push(Step::new(action, &name(&write.key), detail));
             self.writes.extend(Some(write).filter(|_| action.writes()));
         }
-        // The others may need their share of a prefix's limit.
-        self.writes.sort_by_key(|it| !it.shrinks());
-        if let Some(why) = store.shortage(&self.puts()) {
+        // What shrinks goes first, because the other puts may need its share of a prefix's limit. Deletes do only if they must.
+        self.writes
+            .sort_by_key(|it| it.value.is_none() || it.growth() >= 0);
+        if store.shortage(&self.writes).is_some() {
+            self.writes.sort_by_key(|it| it.value.is_some());
+        }
+        if let Some(why) = store.shortage(&self.writes) {
             block(&mut steps, &why);
             self.writes.retain(|it| it.value.is_none());
         }
         Ok(steps)
-    }
-
-    pub(super) fn written_values(&mut self) -> Vec<&mut Value> {
-        self.writes
-            .iter_mut()
-            .flat_map(|it| &mut it.value)
-            .collect()
-    }
-
-    fn puts(&self) -> Vec<&Write> {
-        self.writes.iter().filter(|it| it.value.is_some()).collect()
     }
 
     fn verdict(
@@ -245,12 +238,16 @@ impl Prefix {
         Ok(expired)
     }
 
-    pub(super) async fn apply(&self, progress: &mut Progress) -> Result<(), Failure> {
+    pub(super) async fn apply(
+        &mut self,
+        loader: &Loader<'_>,
+        progress: &mut Progress,
+    ) -> Result<(), Failure> {
         // The confirmation may have taken long.
         let store = Store::read(&self.etcd).await?;
-        if let Some(why) = store.shortage(&self.puts()) {
+        if let Some(why) = store.shortage(&self.writes) {
             bail!(Conflict: "{why}");
         }
-        key_writes::apply(&self.etcd, store, &self.writes, progress).await
+        key_writes::apply(&self.etcd, store, (&mut self.writes, loader), progress).await
     }
 }

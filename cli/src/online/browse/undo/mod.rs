@@ -22,7 +22,7 @@ use quorate_server::locks::ETCD_PREFIX;
 use quorate_server::repair::history::{Moment, Record, Sequel};
 
 use self::report::{NAMED_MAX, Outcome, Progress, Step, summarize};
-use self::values::Value;
+use self::values::Loader;
 use super::arguments::path_of;
 use crate::online::contexts::unless_empty;
 use crate::online::counters::Budget;
@@ -104,19 +104,16 @@ impl Work {
         }
     }
 
-    /// The values that the writes of the last comparison carry.
-    fn written_values(&mut self) -> Vec<&mut Value> {
-        match self {
-            Self::Tree(tree) => tree.written_values(),
-            Self::Prefix(prefix) => prefix.written_values(),
-        }
-    }
-
     /// Makes the writes of the last comparison, if they still fit the shared limits.
-    async fn apply(&self, cli: &Cli, progress: &mut Progress) -> Result<(), Failure> {
+    async fn apply(
+        &mut self,
+        cli: &Cli,
+        loader: &Loader<'_>,
+        progress: &mut Progress,
+    ) -> Result<(), Failure> {
         match self {
-            Self::Tree(tree) => tree.apply(cli, progress).await,
-            Self::Prefix(prefix) => prefix.apply(progress).await,
+            Self::Tree(tree) => tree.apply(cli, loader, progress).await,
+            Self::Prefix(prefix) => prefix.apply(loader, progress).await,
         }
     }
 }
@@ -178,10 +175,12 @@ pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
     if given.dry_run {
         return cli.output.rows(&plan).map(|()| Exit::Graceful);
     }
-    let past = (Moment::Before(Zxid(next)), &*absolute);
-    let replay = |visit| given.source.visit_values(past, &*cli.options, visit);
-    values::load(work.written_values(), replay)?;
-    let restored = restore(cli, work, &plan, zxid, &resume).await;
+    let loader = Loader {
+        source: &given.source,
+        past: (Moment::Before(Zxid(next)), &absolute),
+        login: &*cli.options,
+    };
+    let restored = restore(cli, (work, loader), &plan, zxid, &resume).await;
     // Again, because "verified" says nothing about the choice of the moment.
     warn_of_earlier_deletes(&sequel);
     restored
@@ -233,17 +232,18 @@ fn describe_moment(sequel: &Sequel, has_numbers: bool) {
 /// Applies the plan, compares again, and reports what still differs, however the writes have ended.
 async fn restore(
     cli: &Cli,
-    mut work: Work,
+    (mut work, loader): (Work, Loader<'_>),
     plan: &[Step],
     zxid: String,
     resume: &str,
 ) -> Result<Exit, Failure> {
     let (mut progress, mut remaining) = (Progress::default(), None);
-    let mut result = Ok(());
+    let (mut result, incomplete) = (Ok(()), format!("; the restore is incomplete: {resume}"));
     if plan.iter().any(|step| step.action.writes()) {
         cli.confirm("Apply this plan?")?;
+        own_memory::IF_INCOMPLETE.get_or_init(|| incomplete.clone());
         let applied_and_compared = async {
-            let applied = work.apply(cli, &mut progress).await;
+            let applied = work.apply(cli, &loader, &mut progress).await;
             let compared = work.compare(&progress).await;
             applied.and(compared.map(|steps| remaining = Some(steps)))
         };
@@ -262,7 +262,7 @@ async fn restore(
         _ if outcome.is_verified() => Ok(Exit::Graceful),
         Ok(()) => Ok(Exit::Conflict),
         Err(mut failure) => {
-            failure.message += &format!("; the restore is incomplete: {resume}");
+            failure.message += &incomplete;
             Err(failure)
         }
     }

@@ -1,11 +1,15 @@
 //! The lines of a plan, and the report of what still differs after a restore.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::online::verb::*;
 
 /// How many paths of each kind are named in a summary.
 pub(super) const NAMED_MAX: usize = 10;
+
+const MEMORY_WAIT: Duration = Duration::from_millis(250);
+const MEMORY_WAITS_MAX: u32 = 80;
 
 pub(super) const CHANGED: &str = "changed since; --overwrite restores it";
 pub(super) const RACED: &str = "another client wrote it after the plan was made";
@@ -77,12 +81,24 @@ pub(super) struct Progress {
     pub(super) refused: BTreeMap<String, String>,
     /// How many writes in a row a rate limit has kept rejecting.
     starved: u32,
+    /// How often the restore has waited for the servers' memory.
+    memory_waits: u32,
 }
 
 impl Progress {
     pub(super) fn note_written(&mut self, path: String) {
         self.starved = 0;
         self.written.insert(path);
+    }
+
+    /// Waits for the servers to reclaim the memory of deleted data. Returns false once the restore has waited long enough.
+    pub(super) async fn wait_for_memory(&mut self) -> bool {
+        self.memory_waits += 1;
+        if self.memory_waits > MEMORY_WAITS_MAX {
+            return false;
+        }
+        tokio::time::sleep(MEMORY_WAIT).await;
+        true
     }
 
     /// Notes a write that a rate limit has kept rejecting. Returns false if the limit seems to reject all writes.

@@ -15,7 +15,7 @@ use super::Undo;
 use super::report::{Progress, Step, block};
 use super::rights::Rights;
 use super::tree_plan::{Current, Live, Old, Plan, Terms, compare};
-use super::values::Value;
+use super::values::{Loader, Value};
 use super::{capacity, tree_writes, unseen};
 use crate::online::counters::{is_numbered, parent_of};
 use crate::online::ensemble::{self, Ensemble, read_virtual};
@@ -121,34 +121,38 @@ impl Tree {
         let mut steps;
         (steps, self.plan) = compare(&self.terms, &self.olds, &live, progress);
         steps.extend_from_slice(&self.unseen);
-        if let Some(why) = capacity::of_tree(&self.client, &self.plan.restores).await? {
+        let mut shortage = capacity::of_tree(&self.client, &self.plan).await?;
+        if shortage.is_some() && !self.plan.deletes.is_empty() {
+            self.plan.delete_before_creating();
+            shortage = capacity::of_tree(&self.client, &self.plan).await?;
+        }
+        if let Some(why) = shortage {
             block(&mut steps, &why);
-            self.plan.restores.clear();
+            (self.plan.restores, self.plan.deletes_at) = (Vec::new(), 0);
         }
         Ok(steps)
     }
 
-    pub(super) fn written_values(&mut self) -> Vec<&mut Value> {
-        let restores = self.plan.restores.iter_mut();
-        let writing = restores.filter(|it| it.live.is_none() || it.sets > 0);
-        writing.map(|it| &mut it.old.data).collect()
-    }
-
-    pub(super) async fn apply(&self, cli: &Cli, progress: &mut Progress) -> Result<(), Failure> {
+    pub(super) async fn apply(
+        &mut self,
+        cli: &Cli,
+        loader: &Loader<'_>,
+        progress: &mut Progress,
+    ) -> Result<(), Failure> {
         // The confirmation may have taken long.
-        if let Some(why) = capacity::of_tree(&self.client, &self.plan.restores).await? {
+        if let Some(why) = capacity::of_tree(&self.client, &self.plan).await? {
             bail!(Conflict: "{why}");
         }
         let bytes_max = self.terms.bytes_max;
         if bytes_max == MAX_FRAME_BYTES_DEFAULT {
-            return Ok(tree_writes::apply(&self.client, &self.plan, progress).await?);
+            return tree_writes::apply(&self.client, &mut self.plan, loader, progress).await;
         }
         // A session's request limit is fixed when it connects.
         let connected = cli.options.connect(|it| it.frame_bytes_max(bytes_max));
         let client = connected.await?;
-        let applied = tree_writes::apply(&client, &self.plan, progress).await;
+        let applied = tree_writes::apply(&client, &mut self.plan, loader, progress).await;
         let _closed = tokio::time::timeout(cli.options.timeout, client.close()).await;
-        Ok(applied?)
+        applied
     }
 
     async fn live(&self) -> Result<Live, Error> {
@@ -160,29 +164,24 @@ impl Tree {
         let (mut znodes, mut acl) = (BTreeMap::new(), Arc::<[AclEntry]>::default());
         for walk in ancestors.chain([Walk::new(client, &self.top)]) {
             let walk = walk.without_system().unthrottled();
-            let mut contents = Contents::new(client, walk)
-                .with_acls()
-                .with_window(WINDOW_BYTES);
-            loop {
-                match contents.next().await {
-                    Ok(Some(it)) => {
-                        // Neighbours mostly have the same ACL.
-                        if *acl != *it.acl {
-                            acl = it.acl.into();
-                        }
-                        let old = olds.get(&*it.znode.path);
-                        let current = Current {
-                            has_old_data: old.is_some_and(|old| old.data.equals(&it.data)),
-                            acl: Arc::clone(&acl),
-                            znode: it.znode,
-                        };
-                        znodes.insert(Arc::clone(&current.znode.path), current);
-                    }
-                    Ok(None) => break,
-                    // The top of the walk is missing.
-                    Err(error) if error.is(Reason::NoNode) => break,
-                    Err(error) => return Err(error),
+            let contents = Contents::new(client, walk).with_acls();
+            let mut contents = match contents.within(WINDOW_BYTES).await {
+                // The top of the walk is missing.
+                Err(error) if error.is(Reason::NoNode) => continue,
+                contents => contents?,
+            };
+            while let Some(it) = contents.next().await? {
+                // Neighbours mostly have the same ACL.
+                if *acl != *it.acl {
+                    acl = it.acl.into();
                 }
+                let old = olds.get(&*it.znode.path);
+                let current = Current {
+                    has_old_data: old.is_some_and(|old| old.data.equals(&it.data)),
+                    acl: Arc::clone(&acl),
+                    znode: it.znode,
+                };
+                znodes.insert(Arc::clone(&current.znode.path), current);
             }
         }
         let mut outer_acl = None;

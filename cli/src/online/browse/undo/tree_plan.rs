@@ -108,6 +108,11 @@ pub(super) struct Restore {
 }
 
 impl Restore {
+    /// Its data, if a write carries that.
+    pub(super) fn written_value(&mut self) -> Option<&mut Value> {
+        (self.live.is_none() || self.sets > 0).then_some(&mut self.old.data)
+    }
+
     /// The number of znodes that it adds, and the bytes of data, which are negative if the data shrinks.
     pub(super) fn growth(&self) -> (i64, i64) {
         let bytes = (self.old.data.len() as u64).cast_signed();
@@ -125,10 +130,31 @@ pub(super) struct Plan {
     pub(super) restores: Vec<Restore>,
     /// Children first.
     pub(super) deletes: Vec<(Arc<str>, Stat)>,
+    /// How many of `restores` precede the deletes.
+    pub(super) deletes_at: usize,
     /// What the plan assumes about each existing znode that it writes.
     pub(super) assumed: HashMap<Arc<str>, Assumption>,
     /// The servers can check assumptions within a transaction.
     pub(super) checks_stats: bool,
+}
+
+impl Plan {
+    /// Moves the deletes before the creates, which may need their room. Other writes assume that the children are unchanged.
+    pub(super) fn delete_before_creating(&mut self) {
+        self.restores.sort_by_key(|it| it.live.is_none());
+        self.deletes_at = self.restores.partition_point(|it| it.live.is_some());
+    }
+
+    /// The [growth](Restore::growth) of each write, in their order.
+    pub(super) fn growth(&self) -> impl Iterator<Item = (&str, (i64, i64))> + Clone {
+        fn of(restores: &[Restore]) -> impl Iterator<Item = (&str, (i64, i64))> + Clone {
+            restores.iter().map(|it| (&*it.old.path, it.growth()))
+        }
+        let (before, after) = self.restores.split_at(self.deletes_at);
+        let deletes = self.deletes.iter();
+        let deletes = deletes.map(|(path, stat)| (&**path, (-1, -i64::from(stat.data_length))));
+        of(before).chain(deletes).chain(of(after))
+    }
 }
 
 /// What must still be true of a znode when it is written, apart from its version.
@@ -227,6 +253,7 @@ pub(super) fn compare(
     let plan = Plan {
         assumed: assumed.collect(),
         checks_stats: terms.advances,
+        deletes_at: restores.len(),
         restores,
         deletes,
     };

@@ -12,6 +12,7 @@ use quorate_state::{Numbers, ZnodeKind};
 
 use super::report::{Progress, RACED};
 use super::tree_plan::{Assumption, Carry, Old, Plan, Restore, is_same_acl};
+use super::values::{Loader, Value};
 use crate::online::counters::{self, OPERATION_BYTES, TRANSACTION_BYTES};
 use crate::online::throttle::unthrottled;
 use crate::online::verb::*;
@@ -260,15 +261,47 @@ async fn send_alone(client: &Client, old: &Old, version: Option<i32>) -> Result<
 /// Continues after a znode that the servers refuse to write. Fails if they cannot be reached.
 pub(super) async fn apply(
     client: &Client,
+    plan: &mut Plan,
+    loader: &Loader<'_>,
+    progress: &mut Progress,
+) -> Result<(), Failure> {
+    let (mut start, mut deletes_at) = (0, Some(plan.deletes_at));
+    while start < plan.restores.len() || deletes_at.is_some() {
+        let end = start + loader.load_piece(&mut plan.restores[start..], Restore::written_value)?;
+        let split = deletes_at.take_if(|at| *at <= end);
+        let deletes = plan.deletes.iter().filter(|_| split.is_some());
+        let deletes = deletes.map(|(path, stat)| Unit::Delete { path, stat });
+        let (before, after) = plan.restores[start..end].split_at(split.unwrap_or(end) - start);
+        let [before, after] = [before, after].map(|it| it.iter().flat_map(Unit::all_of));
+        write(client, plan, before.chain(deletes).chain(after), progress).await?;
+        let written = plan.restores[start..end].iter_mut();
+        written
+            .filter_map(Restore::written_value)
+            .for_each(Value::release);
+        start = end;
+    }
+    // Last, because an ACL can forbid the writes above.
+    for restore in plan
+        .restores
+        .iter()
+        .filter(|it| it.acl_sets > 0 || it.checks_acl)
+    {
+        let path = &*restore.old.path;
+        refuse_changed(client, plan, BTreeSet::from([path]), progress).await?;
+        if !progress.refused.contains_key(path) {
+            note(progress, path, restore_acl(client, restore).await)?;
+        }
+    }
+    Ok(())
+}
+
+async fn write(
+    client: &Client,
     plan: &Plan,
+    units: impl Iterator<Item = Unit<'_>>,
     progress: &mut Progress,
 ) -> Result<(), Error> {
-    let deletes = plan
-        .deletes
-        .iter()
-        .map(|(path, stat)| Unit::Delete { path, stat });
-    let restores = plan.restores.iter().flat_map(Unit::all_of);
-    let mut units = restores.chain(deletes).peekable();
+    let mut units = units.peekable();
     let mut line = Line::new();
     while let Some(first) = units.next() {
         let (mut batch, mut bytes) = (vec![first], first.bytes());
@@ -296,6 +329,14 @@ pub(super) async fn apply(
                     .for_each(|unit| progress.note_written(unit.path().to_owned()));
                 continue;
             };
+            // The plan has checked the quotas, so the reason is probably memory.
+            if error.is(Reason::QuotaExceeded)
+                && part.len() == 1
+                && progress.wait_for_memory().await
+            {
+                parts.push(part);
+                continue;
+            }
             let is_throttled = error.is(Reason::Throttled);
             if !is_throttled {
                 refusal(&error)?;
@@ -307,18 +348,6 @@ pub(super) async fn apply(
                 },
                 _ => parts.extend([part.split_off(part.len() / 2), part]),
             }
-        }
-    }
-    // Last, because an ACL can forbid the writes above.
-    for restore in plan
-        .restores
-        .iter()
-        .filter(|it| it.acl_sets > 0 || it.checks_acl)
-    {
-        let path = &*restore.old.path;
-        refuse_changed(client, plan, BTreeSet::from([path]), progress).await?;
-        if !progress.refused.contains_key(path) {
-            note(progress, path, restore_acl(client, restore).await)?;
         }
     }
     Ok(())

@@ -35,7 +35,7 @@ impl Connection {
             self.is_long = self.core.long_request(&self.input).is_some();
             if self.is_long {
                 self.reservation.ask(&self.shared.receive_budget, bytes);
-            } else if is_short && bytes > self.unqueued_bytes_max() {
+            } else if is_short && bytes > self.unqueued_bytes_max() && self.may_take() {
                 self.reservation
                     .ask(&self.shared.buffer_budget.queue, bytes);
             }
@@ -56,7 +56,7 @@ impl Connection {
         }
         self.charge.set(held_bytes);
         // A complete request waits for the log, or for the client to read what comes before.
-        let sends = partial.is_some() && !self.holds_request();
+        let sends = partial.is_some() && self.may_take();
         self.reservation.overdue(sends || is_congested)
     }
 
