@@ -312,6 +312,22 @@ fn growth_is_refused_when_only_the_receiving_server_has_room() {
 
 #[test]
 #[ignore = "CI tier: needs a memory cgroup"]
+fn a_server_that_its_peers_have_filled_beyond_half_of_its_reserve_still_grants_locks() {
+    let scene = Contained::start(&[LIMIT_BYTES * 2, LIMIT_BYTES * 2, LIMIT_BYTES], &[]);
+    let (mut session, pid) = (scene.session(1), scene.ensemble.pid(3).unwrap());
+    let _watcher = scene.watcher(3, 170 * MIB);
+    for batch in 0.. {
+        let first = batch * batch_len(90_000);
+        assert_eq!(store(&mut session, "/data", first, 90_000), 0);
+        if memory_of(pid, "RssAnon") > LIMIT_BYTES / 100 * 91 {
+            break;
+        }
+    }
+    scene.take_locks(3);
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
 fn no_flood_of_one_connection_keeps_others_from_their_locks() {
     let scene = Contained::start(&[LIMIT_BYTES / 2], &[]);
     let mut locker = scene.watcher(1, MIB);

@@ -135,12 +135,15 @@ impl Scene {
 
     /// A field of the kernel's status of server 1, in bytes.
     fn memory(&self, field: &str) -> usize {
-        let path = format!("/proc/{}/status", self.ensemble.pid(1).unwrap());
-        let status = std::fs::read_to_string(path).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix(field));
-        let kib = line.unwrap().trim_matches([':', '\t', ' ', 'k', 'B']);
-        kib.parse::<usize>().unwrap() << 10
+        memory_of(self.ensemble.pid(1).unwrap(), field)
     }
+}
+
+fn memory_of(pid: u32, field: &str) -> usize {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
+    let kib = line.unwrap().trim_matches([':', '\t', ' ', 'k', 'B']);
+    kib.parse::<usize>().unwrap() << 10
 }
 
 /// A put of the key `k` and `number`, padded to `key_bytes`.

@@ -85,6 +85,7 @@ impl Allowance {
 #[derive(Debug)]
 pub(crate) struct Backstop {
     data: AtomicI64,
+    clients: AtomicI64,
     watches: AtomicI64,
     coordination: AtomicI64,
     rationed: AtomicI64,
@@ -103,6 +104,7 @@ impl Default for Backstop {
     fn default() -> Self {
         Self {
             data: i64::MAX.into(),
+            clients: i64::MAX.into(),
             watches: i64::MAX.into(),
             coordination: i64::MAX.into(),
             rationed: 0.into(),
@@ -128,7 +130,7 @@ impl Backstop {
             MemoryClaim::Request(bytes, held) => {
                 let kept = signed(held / KEPT_SHARE).max(self.kept_for_locks());
                 // It passes through a buffer of its connection, which nothing else counts.
-                take_above(&self.watches, 2 * bytes, kept)
+                take_above(&self.clients, 2 * bytes, kept)
             }
             MemoryClaim::SmallRequest(bytes) => take(&self.small_requests, bytes),
         };
@@ -211,7 +213,7 @@ impl Backstop {
 
     /// Returns true if a new ZooKeeper session may open.
     pub(crate) fn admits_session(&self) -> bool {
-        self.count(take(&self.coordination, SESSION_BYTES))
+        self.count(take(&self.clients, SESSION_BYTES))
     }
 
     /// Returns true if a connection whose watches take `held` bytes may restore watches that take `more`.
@@ -268,6 +270,7 @@ impl Backstop {
     pub(super) fn set(&self, headroom: Headroom) {
         self.data.store(headroom.data, Relaxed);
         self.capacity.store(headroom.capacity, Relaxed);
+        self.watches.store(headroom.watches, Relaxed);
         self.coordination.store(headroom.coordination, Relaxed);
         self.rationed.store(headroom.rationed, Relaxed);
         self.renew_transient(headroom);
@@ -275,7 +278,7 @@ impl Backstop {
 
     /// Forgets what requests have claimed, because they release it soon. That must happen even if a measurement fails.
     pub(super) fn renew_transient(&self, headroom: Headroom) {
-        self.watches.store(headroom.watches, Relaxed);
+        self.clients.store(headroom.clients, Relaxed);
         self.operations.store(headroom.operations, Relaxed);
         self.small_requests.store(headroom.applying, Relaxed);
         self.connections.store(headroom.applying, Relaxed);
@@ -329,6 +332,7 @@ mod tests {
         let backstop = Backstop::default();
         backstop.set(Headroom {
             data: -1,
+            clients: left,
             watches: left,
             coordination: left,
             rationed: 1_000_000,

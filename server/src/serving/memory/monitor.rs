@@ -116,6 +116,7 @@ impl Monitor<'_> {
                 let room = address_space.data_headroom(used, limit, reading.footprint.stored_bytes);
                 own.data = own.data.min(room);
                 own.coordination = own.coordination.min(room + reading.reserve() / 2);
+                own.clients = own.coordination;
             }
             own.capacity = own.data.saturating_add_unsigned(gaps.update(reading));
             let shared = self.act_on(reading, own);

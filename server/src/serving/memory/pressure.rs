@@ -34,10 +34,11 @@ pub(super) struct Headroom {
     pub(super) data: i64,
     /// `data`, with the memory that defragmentation can still gain.
     pub(super) capacity: i64,
+    /// For new sessions and concurrent requests. The next two differ from it only through the peers' memory.
+    pub(super) clients: i64,
     pub(super) watches: i64,
-    /// Equal to `watches`, until the peers' memory reduces it.
     pub(super) coordination: i64,
-    /// The last part of the two above, of which each connection gets only an allowance.
+    /// The last part of `watches` and `coordination`, of which each connection gets only an allowance.
     pub(super) rationed: i64,
     pub(super) operations: i64,
     pub(super) applying: i64,
@@ -49,6 +50,7 @@ impl Headroom {
         lock_index: i64::MAX,
         data: i64::MAX,
         capacity: i64::MAX,
+        clients: i64::MAX,
         watches: i64::MAX,
         coordination: i64::MAX,
         rationed: 0,
@@ -83,6 +85,7 @@ impl Reading {
             lock_index: lasting - reserve * 5 / 4,
             data: steady(lasting - reserve, last.data),
             capacity: lasting - reserve,
+            clients: lasting - reserve / 2,
             watches: lasting - reserve / 2,
             coordination: lasting - reserve / 2,
             rationed: reserve / 4,

@@ -61,21 +61,29 @@ impl<Q: Fn(&BTreeSet<u64>) -> bool> Peers<Q> {
         self.voters.iter().copied().filter(counts).collect()
     }
 
-    /// Returns the largest size that a quorum can hold, if this server can.
-    fn size_max(&self, of: fn(&MemoryReport) -> i64) -> i64 {
+    /// Returns the largest size that a quorum can hold, with this server as one that can, or without it.
+    fn size_max(&self, of: fn(&MemoryReport) -> i64, with_own: bool) -> Option<i64> {
         let fits = |size: &i64| {
             let mut servers = self.voters_with(|it| of(it) >= *size);
-            servers.insert(self.own);
+            servers.extend(with_own.then_some(self.own));
             (self.is_quorum)(&servers)
         };
         let sizes = self.reports.values().map(of).chain([i64::MAX]);
-        // Nothing fits only if this server knows no voters yet.
-        sizes.filter(fits).max().unwrap_or(i64::MAX)
+        sizes.filter(fits).max()
     }
 
-    /// Reduces this server's headroom to that of a quorum.
+    /// Returns the headroom that this server shares with a quorum.
     pub(super) fn limit(&self, own: Headroom, data_size: i64) -> Headroom {
-        let room = |of| self.size_max(of).saturating_sub(data_size);
+        // Nothing fits only if this server knows no voters yet.
+        let room = |of| {
+            self.size_max(of, true)
+                .unwrap_or(i64::MAX)
+                .saturating_sub(data_size)
+        };
+        // The writes of peers with room fill this server in any case. Its clients keep their allowances until it stops.
+        let of_peers = self.size_max(|it| it.coordination_max, false);
+        let of_peers = of_peers.map_or(i64::MIN, |it| it.saturating_sub(data_size));
+        let of_peers = of_peers.min(own.rationed - 1);
         // Stopped servers still complete a quorum, so locks need room only on all that apply.
         let applying = self.reports.values().filter(|it| !it.has_stopped);
         let of_all = applying.map(|it| it.coordination_max).min();
@@ -83,9 +91,11 @@ impl<Q: Fn(&BTreeSet<u64>) -> bool> Peers<Q> {
         Headroom {
             data: own.data.min(room(|it| it.data_max)),
             capacity: own.capacity.min(room(|it| it.capacity_max)),
+            watches: own.watches.max(of_peers),
             coordination: own
                 .coordination
-                .min(room(|it| it.coordination_max).max(of_all)),
+                .min(room(|it| it.coordination_max).max(of_all))
+                .max(of_peers),
             ..own
         }
     }
@@ -152,6 +162,24 @@ mod tests {
         assert_eq!(room(&[peer(1), peer(2), peer(3), SILENT], 100), 3);
         assert!(room(&[stopped(), peer(-5)], 100) < 0);
         assert!(room(&[stopped(), stopped()], 0) < 0);
+    }
+
+    #[test]
+    fn a_server_that_its_peers_have_filled_still_grants_locks() {
+        let own = Headroom {
+            watches: -10,
+            coordination: -10,
+            rationed: 25,
+            ..Headroom::UNLIMITED
+        };
+        let room = |reports: &[_]| {
+            let shared = peers(reports).limit(own, 100);
+            (shared.watches, shared.coordination)
+        };
+        assert_eq!(room(&[peer(0), peer(0)]), (24, 24));
+        assert_eq!(room(&[peer(0), peer(-45)]), (5, 5));
+        assert_eq!(room(&[peer(0), stopped()]), (-10, -10));
+        assert_eq!(room(&[]), (-10, -10));
     }
 
     #[test]
