@@ -15,7 +15,7 @@ pub(crate) const ALLOWANCE_BYTES: usize = 256 << 10;
 const OVERDRAFT_BYTES: usize = 16 << 20;
 /// Beyond that, an account may still hold what a lock needs.
 const LOCK_BYTES: usize = 32 << 10;
-/// While all accounts together hold no more than this, small requests are not checked against the measured memory.
+/// While all accounts together hold no more than this, unfinished requests are not checked against the measured memory.
 const UNMEASURED_BYTES: usize = 2 << 20;
 /// Charges up to this size, such as those of locks, still fit after larger ones are refused.
 pub(crate) const SMALL_BYTES: usize = 4 << 10;

@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status};
 
-use crate::budget::{ALLOWANCE_BYTES, Account, Budget, Charge, SMALL_BYTES};
+use crate::budget::{Account, Budget, Charge, SMALL_BYTES};
 use crate::errors::{self, failed, limited, refused};
 use crate::outgoing::{BUFFERED_BYTES_MAX, Outgoing, Responses};
 use crate::services::METHODS;
@@ -604,20 +604,27 @@ impl Call {
             charge.force(bytes);
         }
         let more = bytes.saturating_sub(charge.bytes());
-        // Each connection may overdraw the budget, and the budget may exceed the free memory.
-        let crowd = self.peer.account.crowd_bytes();
-        self.claim_memory(
-            match crowd.filter(|_| (1..=ALLOWANCE_BYTES).contains(&more)) {
-                Some(_) if bytes <= SMALL_BYTES => {
-                    MemoryClaim::SmallRequest((more + CALL_BYTES) as u64)
-                }
-                Some(held) => MemoryClaim::Request(more as u64, held as u64),
-                None => MemoryClaim::Operation(more as u64),
-            },
-        )?;
+        self.claim_memory(MemoryClaim::Operation(more as u64))?;
         charge
             .resize(bytes)
             .map_err(|_| self.peer.over_budget(self.streams))
+    }
+
+    /// Like [`Call::resize`], for a request whose rest has not arrived. Thousands of senders may stall, and their charges
+    /// may exceed both the budget and the free memory.
+    pub(crate) fn resize_unfinished(
+        &self,
+        charge: &mut Charge,
+        bytes: usize,
+    ) -> Result<(), Status> {
+        let more = bytes.saturating_sub(charge.bytes());
+        if let Some(held) = self.peer.account.crowd_bytes()
+            && bytes > SMALL_BYTES
+            && more > 0
+        {
+            self.claim_memory(MemoryClaim::Request(more as u64, held as u64))?;
+        }
+        self.resize(charge, bytes)
     }
 
     /// Checks that the server is far enough from its memory limit.

@@ -169,7 +169,10 @@ async fn read(call: &Call, mut body: Body) -> Result<(Bytes, Charge), Status> {
         }
         call.authorize_size(whole.len() + part.len()).await?;
         whole.extend_from_slice(&part);
-        call.resize(&mut charge, whole.capacity())?;
+        match hyper::body::Body::is_end_stream(&body) {
+            true => call.resize(&mut charge, whole.capacity())?,
+            false => call.resize_unfinished(&mut charge, whole.capacity())?,
+        }
     }
     Ok((whole.into(), charge))
 }

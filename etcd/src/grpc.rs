@@ -168,7 +168,10 @@ impl Reader {
                 .split_to(self.chunk.len().min(length - whole.len()));
             if whole.len() + part.len() > whole.capacity() {
                 let capacity = length.min(2 * (whole.len() + part.len()));
-                self.call.resize(&mut charge, capacity)?;
+                match whole.len() + part.len() == length {
+                    true => self.call.resize(&mut charge, capacity)?,
+                    false => self.call.resize_unfinished(&mut charge, capacity)?,
+                }
                 whole.reserve_exact(capacity - whole.len());
             }
             whole.extend_from_slice(&part);

@@ -26,6 +26,8 @@ use crate::storage::log::EntryId;
 
 /// With this much memory for the leader's entries, their size is not checked.
 const AMPLE_BYTES: usize = 1 << 30;
+/// What an entry that has not arrived is assumed to take.
+const ENTRY_BYTES: usize = 1 << 20;
 
 impl Consensus {
     /// Returns false while this server's log may be too short to judge a candidate by.
@@ -61,7 +63,15 @@ impl Consensus {
             .log
             .end_within(start, committed.index.saturating_add(1), bytes_max)
         else {
-            return Some(committed);
+            // The library remembers the index, and would read entries that are still to come as they arrive.
+            let sent = append.previous.map(|previous| LogPosition {
+                term: append.entries.last().map_or(previous.term, |it| it.term),
+                index: previous.index.saturating_add(append.entries.len() as u64),
+            });
+            let stored = self.log.state().last.map(|it| it.index);
+            let known = stored.max(sent.map(|it| it.index)).unwrap_or(0);
+            let is_near = committed.index.saturating_sub(known) <= (bytes_max / ENTRY_BYTES) as u64;
+            return if is_near { Some(committed) } else { sent };
         };
         // The log equals the leader's up to an entry that both have. Only then is the term below that of a committed entry.
         let is_shared = |it: LogPosition| {

@@ -508,6 +508,7 @@ fn thousands_of_etcd_clients_that_stall_within_a_request_stay_within_the_limit()
             .write_all(format!("{head}{}", " ".repeat(bytes)).as_bytes())
             .ok();
     }
+    scene.until_metric(1, "quorate_memory_rejected_total", |count| count > 500);
     scene.take_locks(1);
     scene.ensemble.check_running().unwrap();
 }

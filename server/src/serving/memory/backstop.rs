@@ -39,10 +39,8 @@ pub enum MemoryClaim {
     Client,
     /// Holding this many bytes for a response or a delete.
     Operation(u64),
-    /// Holding this many more bytes for one of many concurrent requests, and what they all hold.
+    /// Holding this many more bytes for a request that is still arriving, and what all of its port's clients hold.
     Request(u64, u64),
-    /// Holding this many more bytes for a concurrent request that is as small as that of a lock.
-    SmallRequest(u64),
 }
 
 /// The server is too close to its memory limit for a request. The request had no effect.
@@ -52,8 +50,8 @@ pub enum MemoryClaim {
         data: delete data, compact etcd's history, or add memory",
     MemoryClaim::Client => "this server is close to its memory limit, and rejects new streams and watches: use another server, \
         close clients, or add memory",
-    MemoryClaim::Request(..) | MemoryClaim::SmallRequest(_) => "this server is close to its memory limit, and rejects further concurrent \
-        requests: send fewer, or add memory",
+    MemoryClaim::Request(..) => "this server is close to its memory limit, and rejects large \
+        requests: send smaller ones, close clients, or add memory",
     MemoryClaim::Operation(_) => "this server is close to its memory limit, and rejects large responses and deletes: use smaller \
         ranges, compact etcd's history, or add memory",
 })]
@@ -90,7 +88,6 @@ pub(crate) struct Backstop {
     coordination: AtomicI64,
     rationed: AtomicI64,
     operations: AtomicI64,
-    small_requests: AtomicI64,
     connections: AtomicI64,
     /// Every [`Allowance`] is renewed when this changes.
     pub(super) period: AtomicU64,
@@ -109,7 +106,6 @@ impl Default for Backstop {
             coordination: i64::MAX.into(),
             rationed: 0.into(),
             operations: i64::MAX.into(),
-            small_requests: i64::MAX.into(),
             connections: i64::MAX.into(),
             period: 0.into(),
             capacity: i64::MAX.into(),
@@ -132,7 +128,6 @@ impl Backstop {
                 // It passes through a buffer of its connection, which nothing else counts.
                 take_above(&self.clients, 2 * bytes, kept)
             }
-            MemoryClaim::SmallRequest(bytes) => take(&self.small_requests, bytes),
         };
         self.count(fits).then_some(()).ok_or(LowMemory(claim))
     }
@@ -280,7 +275,6 @@ impl Backstop {
     pub(super) fn renew_transient(&self, headroom: Headroom) {
         self.clients.store(headroom.clients, Relaxed);
         self.operations.store(headroom.operations, Relaxed);
-        self.small_requests.store(headroom.applying, Relaxed);
         self.connections.store(headroom.applying, Relaxed);
     }
 }
@@ -371,7 +365,6 @@ mod tests {
             .claim(MemoryClaim::Request(1, 3_000_000))
             .unwrap_err();
         assert_eq!((0..).take_while(|_| request().is_ok()).count(), 20);
-        assert_eq!(backstop.claim(MemoryClaim::SmallRequest(1_000)), Ok(()));
         assert!(flood(&backstop, &Allowance::default()) > 20);
     }
 

@@ -179,6 +179,7 @@ pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
         source: &given.source,
         past: (Moment::Before(Zxid(next)), &absolute),
         login: &*cli.options,
+        found: std::sync::OnceLock::new(),
     };
     let restored = restore(cli, (work, loader), &plan, zxid, &resume).await;
     // Again, because "verified" says nothing about the choice of the moment.

@@ -114,6 +114,9 @@ impl Progress {
 /// they may make room for a second run.
 pub(super) fn block(steps: &mut [Step], why: &str) {
     say(why);
+    if steps.iter().any(|it| it.action == Action::Delete) {
+        say("the deletes may make room: if so, a second run restores the rest");
+    }
     for step in steps
         .iter_mut()
         .filter(|it| it.action.writes() && it.action != Action::Delete)

@@ -1,9 +1,13 @@
 //! The values of the past. A long value is compared by its digest, and is loaded only if the plan writes it.
 //!
-//! Where memory is scarce, the values are loaded in pieces, each with its own replay of the history.
+//! All values are taken from the history before the first write, because the restore's own writes can make the servers purge it.
+//! Where memory is scarce, they wait in a temporary file, and are loaded in pieces.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::mpsc;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::sync::{Arc, OnceLock, mpsc};
 
 use bytes::Bytes;
 use quorate_server::internal::value_digest;
@@ -27,6 +31,27 @@ pub(super) struct Loader<'a> {
     /// The moment, and the absolute path or the prefix.
     pub(super) past: (Moment, &'a str),
     pub(super) login: &'a dyn Login,
+    pub(super) found: OnceLock<HashMap<Digest, Found>>,
+}
+
+/// A value that was taken from the history.
+pub(super) enum Found {
+    InMemory(Bytes),
+    /// At this offset.
+    InFile(Arc<File>, u64),
+}
+
+/// Creates a file without a name in the temporary directory.
+fn temporary_file() -> io::Result<File> {
+    let path = std::env::temp_dir().join(format!("quorate-undo-{}", std::process::id()));
+    let mut options = File::options();
+    let file = options
+        .read(true)
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&path)?;
+    fs::remove_file(path).map(|()| file)
 }
 
 impl Value {
@@ -76,49 +101,81 @@ impl Loader<'_> {
         writes: &mut [T],
         value_of: fn(&mut T) -> Option<&mut Value>,
     ) -> Result<usize, Failure> {
-        let (mut piece, mut count, mut bytes) = (Vec::new(), 0, 0);
         let bytes_max = own_memory::piece_bytes_max();
+        if self.found.get().is_none() {
+            let found = self.find(writes.iter_mut().filter_map(value_of), bytes_max)?;
+            self.found.set(found).ok();
+        }
+        let (mut count, mut bytes) = (0, 0);
         for value in writes.iter_mut().map(value_of) {
             if bytes > bytes_max {
                 break;
             }
             count += 1;
-            if let Some(value @ Value::Known { .. }) = value {
-                bytes += value.len() as u64;
-                piece.push(value);
-            }
+            let Some(value) = value else {
+                continue;
+            };
+            let Value::Known { length, digest } = *value else {
+                continue;
+            };
+            *value = Value::Loaded(match self.found.get().and_then(|it| it.get(&digest)) {
+                Some(Found::InMemory(data)) => data.clone(),
+                Some(Found::InFile(file, offset)) => {
+                    let mut data = vec![0; length];
+                    file.read_exact_at(&mut data, *offset).map_err(
+                        |error| failure!(Other: "cannot read a temporary file: {error}"),
+                    )?;
+                    bytes += length as u64;
+                    data.into()
+                }
+                None => unreachable!("every value was found before the first write"),
+            });
         }
-        self.load(piece).map(|()| count)
+        Ok(count)
     }
 
-    fn load(&self, values: Vec<&mut Value>) -> Result<(), Failure> {
-        let (mut lengths, mut wanted) = (HashSet::new(), HashSet::new());
-        for value in &values {
-            if let Value::Known { length, digest } = value {
+    /// Takes `values` from the history. Beyond `bytes_max` they go into a temporary file, as far as one can be written.
+    fn find<'a>(
+        &self,
+        values: impl Iterator<Item = &'a mut Value>,
+        bytes_max: u64,
+    ) -> Result<HashMap<Digest, Found>, Failure> {
+        let (mut lengths, mut wanted, mut bytes) = (HashSet::new(), HashSet::new(), 0);
+        for value in values {
+            if let Value::Known { length, digest } = value
+                && wanted.insert(*digest)
+            {
                 lengths.insert(*length);
-                wanted.insert(*digest);
+                bytes += *length as u64;
             }
         }
-        if wanted.is_empty() {
-            return Ok(());
+        let count = wanted.len();
+        if count == 0 {
+            return Ok(HashMap::new());
         }
-        let (sender, found) = mpsc::channel();
+        let mut file = (bytes > bytes_max)
+            .then(temporary_file)
+            .and_then(Result::ok)
+            .map(Arc::new);
+        let ((sender, found), mut end) = (mpsc::channel(), 0);
         self.source
             .visit_values(self.past, self.login, move |value| {
                 let digest = lengths.contains(&value.len()).then(|| value_digest(value));
-                if let Some(digest) = digest.filter(|it| wanted.remove(it)) {
-                    sender.send((digest, Bytes::copy_from_slice(value))).ok();
-                }
-            })?;
-        let found: HashMap<Digest, Bytes> = found.try_iter().collect();
-        for value in values {
-            if let Value::Known { digest, .. } = value {
-                let Some(bytes) = found.get(digest) else {
-                    bail!(DataDirectory: "the history has changed while it was read");
+                let Some(digest) = digest.filter(|it| wanted.remove(it)) else {
+                    return;
                 };
-                *value = Value::Loaded(bytes.clone());
-            }
+                file.take_if(|file| (&**file).write_all(value).is_err());
+                let place = match &file {
+                    Some(file) => Found::InFile(Arc::clone(file), end),
+                    None => Found::InMemory(Bytes::copy_from_slice(value)),
+                };
+                end += value.len() as u64;
+                sender.send((digest, place)).ok();
+            })?;
+        let found: HashMap<_, _> = found.try_iter().collect();
+        if found.len() < count {
+            bail!(DataDirectory: "the history has changed while it was read");
         }
-        Ok(())
+        Ok(found)
     }
 }
