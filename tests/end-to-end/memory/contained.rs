@@ -315,7 +315,7 @@ fn growth_is_refused_when_only_the_receiving_server_has_room() {
 fn a_server_that_its_peers_have_filled_beyond_half_of_its_reserve_still_grants_locks() {
     let scene = Contained::start(&[LIMIT_BYTES * 2, LIMIT_BYTES * 2, LIMIT_BYTES], &[]);
     let (mut session, pid) = (scene.session(1), scene.ensemble.pid(3).unwrap());
-    let _watcher = scene.watcher(3, 170 * MIB);
+    let _watchers = [85 * MIB; 2].map(|bytes| scene.watcher(3, bytes));
     for batch in 0.. {
         let first = batch * batch_len(90_000);
         assert_eq!(store(&mut session, "/data", first, 90_000), 0);
