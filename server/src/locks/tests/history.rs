@@ -567,7 +567,7 @@ fn a_contender_that_gives_up_during_its_lock_delay_has_no_tenure() {
         data: Some(r#"{"recipe":"lock","node":"unrecorded","hasLockDelay":true}"#.into()),
         version: -1,
     };
-    scene.write(session, Write::SetData(mark));
+    scene.write(session, Write::Multi(vec![MultiOp::SetData(mark)]));
     scene.delete(session, node);
     assert_eq!(causes(&scene.history()), []);
 }
