@@ -267,7 +267,7 @@ impl Applier {
         snapshot: SnapshotData,
     ) -> io::Result<Result<(), DoesNotFit>> {
         let loaded = if self.has_room_for_both(&snapshot) {
-            match tasks::blocking(move || snapshot_io::read_within_limit(&snapshot)).await?? {
+            match tasks::blocking(move || snapshot_io::read_within_limit(&snapshot, true)).await?? {
                 Ok(state) => Ok(state),
                 Err(reason) => return Ok(Err(reason)),
             }

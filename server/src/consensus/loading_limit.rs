@@ -24,7 +24,7 @@ const MARGIN_BYTES_MIN: u64 = 6 << 20;
 /// A snapshot's contents take up to four times their size.
 const CHECK_EVERY_BYTES: usize = 512 << 10;
 /// The allocator returns free pages after a second.
-const RELEASE_TIME: Duration = Duration::from_millis(2_500);
+pub(super) const RELEASE_TIME: Duration = Duration::from_millis(2_500);
 
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the data does not fit into the memory limit of {} MiB", .0 >> 20)]
@@ -137,15 +137,22 @@ fn indexing_bytes_max(limit: u64) -> u64 {
 pub(super) struct LimitedReader<R> {
     reader: R,
     limit: LoadingLimit,
+    share: u64,
     unchecked_bytes: usize,
     pub(super) failure: Option<DoesNotFit>,
 }
 
 impl<R> LimitedReader<R> {
-    pub(super) fn new(reader: R) -> Self {
+    /// A running server needs a larger margin, because it receives entries and requests meanwhile.
+    pub(super) fn new(reader: R, is_running: bool) -> Self {
         Self {
             reader,
             limit: LoadingLimit::read(),
+            share: if is_running {
+                STOPPING_SHARE
+            } else {
+                FAILING_SHARE
+            },
             unchecked_bytes: 0,
             failure: None,
         }
@@ -155,7 +162,7 @@ impl<R> LimitedReader<R> {
 impl<R: Read> Read for LimitedReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.unchecked_bytes >= CHECK_EVERY_BYTES {
-            (self.unchecked_bytes, self.failure) = (0, self.limit.check(FAILING_SHARE).err());
+            (self.unchecked_bytes, self.failure) = (0, self.limit.check(self.share).err());
         }
         if let Some(failure) = self.failure {
             return Err(io::Error::other(failure));

@@ -124,13 +124,17 @@ pub(super) fn load_instead_of(
     );
     // A backup keeps its memory in any case.
     let kept = Some(std::mem::replace(old, State::new())).filter(State::is_shared);
-    let loaded = read_within_limit(file).and_then(|loaded| match (loaded, kept, saved) {
+    let loaded = read_within_limit(file, true).and_then(|loaded| match (loaded, kept, saved) {
         (Ok(state), ..) => Ok((state, Ok(()))),
         (Err(reason), Some(kept), _) => Ok((kept, Err(reason))),
         // Without a limit, because it has fitted before.
-        (Err(reason), None, Some(saved)) => State::load(&mut saved.read()?)
-            .map(|state| (state, Err(reason)))
-            .map_err(|error| damaged(saved, &error)),
+        (Err(reason), None, Some(saved)) => {
+            // The pages of the abandoned state count against the limit until the allocator has returned them.
+            std::thread::sleep(loading_limit::RELEASE_TIME);
+            State::load(&mut saved.read()?)
+                .map(|state| (state, Err(reason)))
+                .map_err(|error| damaged(saved, &error))
+        }
         (Err(reason), None, None) => Err(too_large(file, reason)),
     });
     loaded.unwrap_or_else(|error| {
@@ -239,13 +243,14 @@ pub(super) fn describe(file: SnapshotFile) -> Result<Snapshot, io::Error> {
 }
 
 pub(crate) fn read_state(file: &SnapshotFile) -> Result<State, StorageError> {
-    read_within_limit(file)?.map_err(|reason| too_large(file, reason))
+    read_within_limit(file, false)?.map_err(|reason| too_large(file, reason))
 }
 
 pub(super) fn read_within_limit(
     file: &SnapshotFile,
+    is_running: bool,
 ) -> Result<Result<State, DoesNotFit>, StorageError> {
-    let mut reader = LimitedReader::new(file.read()?);
+    let mut reader = LimitedReader::new(file.read()?, is_running);
     match (State::load(&mut reader), reader.failure) {
         (Ok(state), _) => Ok(Ok(state)),
         (Err(_), Some(reason)) => Ok(Err(reason)),

@@ -97,7 +97,7 @@ fn recover_fences_the_servers_of_the_old_ensemble() {
     recover(&ensemble, 1);
     serve_alone(&mut ensemble, 1, "/of-one");
     spawn(&mut ensemble, &[2, 3]);
-    let empty = "myid";
+    let empty = "set-aside";
     for id in [2, 3] {
         wait_for_line(&ensemble, id, &["quorate recover", empty]);
     }
@@ -282,7 +282,7 @@ fn three_that_ran_alone_serve_nobody_together_until_people_say_whose_data_are_ke
     for id in &ids {
         for other in ensemble.others(*id) {
             let whose = format!("server {other} has data of ensemble");
-            wait_for_line(&ensemble, *id, &[&whose, "myid"]);
+            wait_for_line(&ensemble, *id, &[&whose, "set-aside"]);
         }
     }
     serve_nobody(&ensemble, &ids);
