@@ -1,5 +1,6 @@
 //! The servers of this ensemble, and those of all contexts.
 
+use futures_util::future::join;
 use maud::{Markup, html};
 use quorate_server::consensus::leadership::Leadership;
 use quorate_server::peers::wire::ServerReport;
@@ -8,11 +9,16 @@ use crate::host::{Context, Glance};
 use crate::page::Shown;
 use crate::page::{action, badge, bytes, count, maybe, moment, said, table, trouble};
 use crate::text::escaped;
+use crate::views::sessions::EtcdClients;
 use crate::visit::Visit;
 
 pub(crate) async fn own(visit: &Visit) -> Shown {
     let server = visit.server()?;
-    let reports = server.consensus.reports(&[], None).await;
+    let (reports, etcd) = join(
+        server.consensus.reports(&[], None),
+        EtcdClients::of(&server),
+    )
+    .await;
     let own = u64::from(server.config.server_id);
     let leader = match server.consensus.leadership() {
         Leadership::Mine { .. } => Some(own),
@@ -80,13 +86,19 @@ pub(crate) async fn own(visit: &Visit) -> Shown {
         "Version",
         "",
     ];
-    let figures = server.replica.inspect(|state| {
-        [
-            ("Znodes", state.node_count() - 1),
-            ("Ephemerals", state.ephemeral_count()),
-            ("Sessions", state.session_count()),
-        ]
+    let mut figures = server.replica.inspect(|state| {
+        let mut figures = vec![
+            ("Znodes", count(state.node_count() - 1)),
+            ("Ephemerals", count(state.ephemeral_count())),
+            ("Sessions", count(state.session_count())),
+        ];
+        if let Some(store) = state.kv() {
+            figures.push(("etcd keys", count(store.key_count())));
+            figures.push(("etcd leases", count(store.leases().len())));
+        }
+        figures
     });
+    figures.extend(etcd.map(|clients| ("etcd connections", clients.connections())));
     let (heard, past) = (
         reports.values().flatten().count(),
         visit.console.past.lock(),
@@ -102,11 +114,11 @@ pub(crate) async fn own(visit: &Visit) -> Shown {
             Some(_) if heard < reports.len() => (badge(false, &format!("{heard} of {} servers responding", reports.len()))),
             Some(_) => (badge(true, "all servers responding")),
         } }
-        dl.figures { @for (name, number) in figures { div { dt { (name) } dd { (count(number)) } } } }
+        dl.figures { @for (name, number) in figures { div { dt { (name) } dd { (number) } } } }
         h2 { "Servers" }
-        (table(headings, reports.iter().map(row), ""))
-        p.none { "Lag is in log entries. Write and sync latencies cover the last few minutes. A server that runs an \
-            earlier release appears as not responding." }
+        div.servers { (table(headings, reports.iter().map(row), "")) }
+        p.none { "Lag is in log entries. Latencies cover the last few minutes. Clients are ZooKeeper connections. A server \
+            that runs an earlier release appears as not responding." }
         @for finding in &diagnosis.findings {
             p { (badge(false, if finding.is_fault { "fault" } else { "slow" })) " " (finding.explanation) }
         }

@@ -1,10 +1,13 @@
-//! The sessions of the whole ensemble, each as its server and the leader know it.
+//! The sessions of the whole ensemble, each as its server and the leader know it, and the clients of the etcd port.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use futures_util::future::join;
 use maud::{Markup, html};
 use quorate_client::SessionId;
 use quorate_protocol::Response;
+use quorate_server::ClientUsage;
 use quorate_server::consensus::reports::REPORTED_MAX;
 use quorate_server::locks::lock_of;
 use quorate_server::peers::wire::ClientReport;
@@ -24,6 +27,8 @@ const EPHEMERALS_SHOWN: usize = 100;
 const PATH_BYTES_MAX: usize = 16 << 10;
 /// To list more would hold up writes.
 const EPHEMERALS_LISTED_MAX: usize = 20_000;
+/// A server reports the usage of only this many clients, its busiest.
+const USAGE_LINES_MAX: usize = 100;
 
 /// What servers say of some sessions.
 #[derive(Default)]
@@ -56,6 +61,55 @@ impl Contacts {
     /// How long it lives if it is not heard of again.
     pub(crate) fn left_ms(&self, session: SessionId) -> Option<u64> {
         self.left_ms.get(&session.get()).copied()
+    }
+}
+
+/// The connections to the etcd ports of all servers, grouped by address and user.
+pub(crate) struct EtcdClients {
+    clients: Vec<ClientUsage>,
+    /// False if a server did not respond, or may have omitted clients.
+    is_complete: bool,
+}
+
+impl EtcdClients {
+    /// Returns `None` if the etcd API is not enabled.
+    pub(crate) async fn of(server: &Arc<Services>) -> Option<Self> {
+        if server.replica.inspect(|state| state.kv().is_none()) {
+            return None;
+        }
+        let usage = server.usage().await;
+        let is_complete = usage.missing_servers.is_empty() && usage.clients.len() < USAGE_LINES_MAX;
+        let mut clients = usage.clients;
+        clients.retain(|it| it.protocol == "etcd" && it.sessions > 0);
+        // The order by load would change with every refresh.
+        clients.sort_by(|a, b| (&a.address, &a.user).cmp(&(&b.address, &b.user)));
+        Some(Self {
+            clients,
+            is_complete,
+        })
+    }
+
+    /// Formats the number of connections, with a plus sign if there may be more.
+    pub(crate) fn connections(&self) -> String {
+        let known: u64 = self.clients.iter().map(|it| it.sessions).sum();
+        count(known) + if self.is_complete { "" } else { "+" }
+    }
+
+    fn listed(&self, shows_users: bool) -> Markup {
+        let rows = self.clients.iter().map(|it| {
+            let is_named = shows_users && !it.user.is_empty();
+            [
+                said(&it.address),
+                foreign(if is_named { &it.user } else { "–" }),
+                said(count(it.sessions)),
+                said(count(it.watches)),
+            ]
+        });
+        html! {
+            h2 { "etcd connections (" (self.connections()) ")" }
+            (table(["Address", "User", "Connections", "Watches"], rows, "None."))
+            @if !self.is_complete { p.none { "There may be more: each server that responds reports its " (USAGE_LINES_MAX) " busiest clients." } }
+        }
     }
 }
 
@@ -126,7 +180,7 @@ pub(crate) async fn all(visit: &Visit) -> Shown {
     ids.sort_unstable();
     let has_more = ids.len() > REPORTED_MAX;
     ids.truncate(REPORTED_MAX);
-    let table = listed(visit, &server, &ids).await;
+    let (table, etcd) = join(listed(visit, &server, &ids), EtcdClients::of(&server)).await;
     Ok(html! {
         h1 { "Sessions (" (count(total)) ")" }
         (table)
@@ -136,6 +190,7 @@ pub(crate) async fn all(visit: &Visit) -> Shown {
                 a.button href=(link("sessions", &[("after", &last.to_string())])) { "Next " (REPORTED_MAX) }
             }
         }
+        @if let Some(etcd) = etcd { (etcd.listed(visit.may_read().is_ok())) }
     })
 }
 

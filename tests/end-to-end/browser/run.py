@@ -189,6 +189,21 @@ def confirm(page, done):
     shows(page, done)
 
 
+def look_at_the_counters(page):
+    """The landing page and Sessions include etcd's keys and clients, and no figure wraps away from its unit."""
+    watch = json.dumps({"create_request": {"key": "YQ=="}}).encode()
+    with urllib.request.urlopen(f"http://{HOSTS[2]}:2379/v3/watch", watch, 20) as stream:
+        stream.readline()
+        page.goto(address(""))
+        for name in ["etcd keys", "etcd leases", "etcd connections"]:
+            expect(page.locator(".figures div", has_text=name).locator("dd")).to_have_text("1")
+        shows(page, "to 3: ")
+        heights = page.locator(".servers tbody tr").evaluate_all("rows => rows.map(row => row.offsetHeight)")
+        assert max(heights) < 65, f"a server takes more than two lines: {heights}"
+        page.goto(address("sessions"))
+        expect(page.locator('td[data-h="Connections"], td[data-h="Connections"] + td')).to_have_text(["1", "1"])
+
+
 def look(page, scene):
     page.goto(f"http://{HOSTS[1]}:8080/")
     shows(page, "all servers responding")
@@ -211,6 +226,7 @@ def look(page, scene):
         page.goto(address(view))
         heights = page.locator(".history tbody tr").evaluate_all("rows => rows.map(row => row.offsetHeight)")
         assert max(heights) < 45, f"a row of {view} wraps: {heights}"
+    look_at_the_counters(page)
     page.goto(address("tree?path=/odd"))
     page.get_by_role("link", name="<img src=x").click()
     shows(page, "</pre><script>alert(1)</script>")
