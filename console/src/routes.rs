@@ -1,7 +1,7 @@
 //! The tables of everything below `/console/`, with what each entry needs. The router is built from them, and checks that need
 //! before a handler runs or a body is read.
 //!
-//! `docs/reference/entry-points.md` has the same rows, and an end-to-end test tries each of them.
+//! `tests/end-to-end/entry_points/README.md` has the same rows, and an end-to-end test tries each of them.
 
 use axum::extract::Request;
 use axum::response::{Html, IntoResponse as _, Response};
@@ -212,7 +212,7 @@ mod tests {
         let rows = rows.collect::<Vec<_>>().join("\n");
         let page = concat!(
             env!("CARGO_MANIFEST_DIR"),
-            "/../docs/reference/entry-points.md"
+            "/../tests/end-to-end/entry_points/README.md"
         );
         let has_rows = std::fs::read_to_string(page)
             .unwrap()

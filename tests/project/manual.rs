@@ -81,6 +81,24 @@ fn every_link_leads_somewhere() {
     assert!(links > 50, "{links} links");
 }
 
+#[test]
+fn the_index_and_the_book_list_every_page() {
+    let pages = files(".md").unwrap();
+    for list in ["README.md", "SUMMARY.md"] {
+        let text = &pages[&Path::new("docs").join(list)];
+        for page in pages.keys().filter_map(|it| it.strip_prefix("docs").ok()) {
+            // The pages in `project` exist only for the book. The index links to their sources.
+            let is_exempt =
+                page.starts_with("project") || [list, "SUMMARY.md"].map(Path::new).contains(&page);
+            let link = format!("]({})", page.display());
+            assert!(
+                is_exempt || text.contains(&link),
+                "docs/{list} lacks {link}"
+            );
+        }
+    }
+}
+
 /// Whether a source defines a type, function or constant of this name.
 fn defines(text: &str, name: &str) -> bool {
     let is_end = |next: char| !next.is_alphanumeric() && next != '_';
@@ -302,7 +320,7 @@ fn is_test_name(name: &str) -> bool {
 #[test]
 fn every_test_that_the_manual_names_is_there() {
     let sources = files(".rs").unwrap();
-    for (page, least) in [("docs/security.md", 50), ("docs/trust.md", 15)] {
+    for (page, least) in [("tests/security.md", 50), ("tests/suites.md", 15)] {
         let text = fs::read_to_string(root().join(page)).unwrap();
         let names = prose(&text).flat_map(quoted);
         let tests: Vec<&str> = names.filter(|name| is_test_name(name)).collect();

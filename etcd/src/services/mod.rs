@@ -1,6 +1,6 @@
 //! The table of calls: their names in gRPC and at the gateway, the login that each needs, and how rate limits apply.
 //!
-//! `docs/reference/entry-points.md` has the same table, and an end-to-end test tries each of its rows.
+//! `tests/end-to-end/entry_points/README.md` has the same table, and an end-to-end test tries each of its rows.
 
 mod auth;
 mod capacity;
@@ -156,7 +156,7 @@ mod tests {
         let pages = PAGES.map(|(path, _)| format!("| `{path}` | Nothing |\n"));
         let page = concat!(
             env!("CARGO_MANIFEST_DIR"),
-            "/../docs/reference/entry-points.md"
+            "/../tests/end-to-end/entry_points/README.md"
         );
         let text = std::fs::read_to_string(page).unwrap();
         for rows in [calls.collect(), pages.concat()] {

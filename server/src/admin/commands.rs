@@ -1,4 +1,4 @@
-//! The table of the admin port's commands, with the authority that each needs. `docs/reference/entry-points.md` has the same rows.
+//! The table of the admin port's commands, with the authority that each needs. `tests/end-to-end/entry_points/README.md` has the same rows.
 
 use super::answers::{self, Data};
 use super::json::Json;

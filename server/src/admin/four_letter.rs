@@ -44,7 +44,7 @@ pub enum Word {
 }
 
 impl Word {
-    /// The table of words, which `docs/reference/entry-points.md` repeats. A word without a row is not recognized.
+    /// The table of words, which `tests/end-to-end/entry_points/README.md` repeats. A word without a row is not recognized.
     const ALL: [(Self, &'static str, Needs); 22] = [
         (Self::Ruok, "ruok", Needs::Whitelist),
         (Self::Srvr, "srvr", Needs::Nothing),

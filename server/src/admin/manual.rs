@@ -4,7 +4,7 @@
 pub(crate) fn assert_has_table(rows: impl IntoIterator<Item = String>) {
     let page = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../docs/reference/entry-points.md"
+        "/../tests/end-to-end/entry_points/README.md"
     );
     let rows = Vec::from_iter(rows).join("\n");
     let text = std::fs::read_to_string(page).expect("the page exists");

@@ -309,7 +309,7 @@ fn bind(address: SocketAddr) -> io::Result<Listener> {
 
 type Page = fn() -> MethodRouter<Arc<Shared>>;
 
-/// The pages that need no authority, and are served under any host name. `docs/reference/entry-points.md` has the same rows.
+/// The pages that need no authority, and are served under any host name. `tests/end-to-end/entry_points/README.md` has the same rows.
 const PAGES: [(&str, Page); 4] = [
     ("/livez", || get(livez)),
     ("/metrics", || get(metrics)),

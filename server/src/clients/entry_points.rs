@@ -1,7 +1,7 @@
 //! The table of ZooKeeper operations: the permission that each needs, and how much of it is replicated before that is checked.
 //!
 //! Every request is looked up here before it is decoded, and the match is exhaustive, so a new operation needs a row. The state
-//! machine checks ACLs. `docs/reference/entry-points.md` has the same table, and an end-to-end test tries each of its rows.
+//! machine checks ACLs. `tests/end-to-end/entry_points/README.md` has the same table, and an end-to-end test tries each of its rows.
 
 use quorate_protocol::OpCode;
 

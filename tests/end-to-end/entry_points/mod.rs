@@ -1,4 +1,4 @@
-//! Tries every row of `docs/reference/entry-points.md` as an anonymous client, an ordinary user of each port, and each superuser.
+//! Tries every row of `tests/end-to-end/entry_points/README.md` as an anonymous client, an ordinary user of each port, and each superuser.
 //!
 //! Unit tests check that the page has the rows of the tables that the server dispatches by.
 
@@ -15,7 +15,7 @@ use quorate_tests::etcd::{Gateway, base64, ensemble, started};
 use quorate_tests::this_test::until;
 use serde_json::json;
 
-const PAGE: &str = include_str!("../../../docs/reference/entry-points.md");
+const PAGE: &str = include_str!("README.md");
 const SESSION_MS: i32 = 600_000;
 
 /// Returns the cells of the table under a heading, without backticks.
