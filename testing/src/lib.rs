@@ -220,3 +220,10 @@ pub use self::ensemble::{Ensemble, TestServer};
 pub use self::error::Error;
 pub use self::proxy::{Corruption, Fault, Which};
 pub use self::server::Server;
+
+/// For `quorate dev`. Not a stable API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::port::Port;
+    pub use crate::proxy::{Link, LinkState};
+}

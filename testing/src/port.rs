@@ -13,22 +13,34 @@ use tokio::net::{TcpListener, TcpSocket};
 /// Connections waiting to be accepted: more than one test opens at once.
 const BACKLOG: u32 = 1024;
 
+/// A reserved loopback port.
 #[derive(Debug)]
-pub(crate) struct Port {
+pub struct Port {
     address: SocketAddr,
     _holds: TcpSocket,
 }
 
 impl Port {
-    pub(crate) fn reserve() -> io::Result<Self> {
-        let socket = bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
+    /// Reserves a free port.
+    ///
+    /// # Errors
+    ///
+    /// The operating system's.
+    pub fn reserve() -> io::Result<Self> {
+        // On macOS and the BSDs, `SO_REUSEADDR` lets two sockets share a port only if their addresses differ.
+        let held = match cfg!(target_os = "linux") {
+            true => Ipv4Addr::LOCALHOST,
+            false => Ipv4Addr::UNSPECIFIED,
+        };
+        let socket = bind(SocketAddr::from((held, 0)))?;
         Ok(Self {
-            address: socket.local_addr()?,
+            address: (Ipv4Addr::LOCALHOST, socket.local_addr()?.port()).into(),
             _holds: socket,
         })
     }
 
-    pub(crate) fn address(&self) -> SocketAddr {
+    /// Returns the address at which a server may listen.
+    pub fn address(&self) -> SocketAddr {
         self.address
     }
 

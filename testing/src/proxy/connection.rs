@@ -114,13 +114,15 @@ async fn converse(shared: &Shared, client: TcpStream) -> io::Result<()> {
         fault.happened();
         Err(cut())
     };
-    tokio::try_join!(
+    let ended = tokio::try_join!(
         read(from_client, sent),
         requests,
         read(from_server, answered),
         replies
-    )?;
-    Ok(())
+    );
+    // A reset from one side must not reach the other while traffic is stalled. The write halves keep both sockets open.
+    settings.wait_for(|now| !now.hangs).await.ok();
+    ended.map(drop)
 }
 
 fn cut() -> io::Error {

@@ -8,6 +8,7 @@
 mod connection;
 mod conversation;
 mod faults;
+mod link;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use tokio::task::JoinSet;
 
 pub(crate) use self::faults::Action;
 pub use self::faults::{Corruption, Fault, Which};
+pub use self::link::{Link, LinkState};
 
 use self::faults::Faults;
 use crate::port::Port;
@@ -55,23 +57,37 @@ pub(crate) struct Proxy {
 struct Shared {
     port: Port,
     settings: watch::Sender<Settings>,
-    /// The settings by which it now listens, or does not.
-    applied: watch::Sender<Settings>,
+    /// The settings that are in effect, and whether the port is listening.
+    applied: watch::Sender<(Settings, bool)>,
     faults: Faults,
     /// The sessions of the clients that are connected, one for each connection.
     sessions: watch::Sender<Vec<SessionId>>,
 }
 
-impl Proxy {
-    /// Begins, with a server that is down.
-    pub(crate) fn start(port: Port, runtime: RuntimeHandle) -> Self {
-        let shared = Arc::new(Shared {
+impl Shared {
+    fn new(port: Port) -> Arc<Self> {
+        Arc::new(Self {
             port,
             settings: watch::Sender::default(),
             applied: watch::Sender::default(),
             faults: Faults::default(),
             sessions: watch::Sender::default(),
-        });
+        })
+    }
+
+    /// Waits until the port has been opened or closed as the settings require. Returns true if it is listening.
+    async fn until_applied(&self) -> bool {
+        let wanted = self.settings.borrow().way();
+        let mut applied = self.applied.subscribe();
+        let applied = applied.wait_for(|(now, _)| now.way() == wanted).await;
+        applied.is_ok_and(|applied| applied.1)
+    }
+}
+
+impl Proxy {
+    /// Begins, with a server that is down.
+    pub(crate) fn start(port: Port, runtime: RuntimeHandle) -> Self {
+        let shared = Shared::new(port);
         runtime.spawn(accept(Arc::clone(&shared)));
         Self { shared, runtime }
     }
@@ -87,10 +103,7 @@ impl Proxy {
     /// Changes what decides whether it listens, and waits until it does so.
     pub(crate) async fn listen(&self, change: impl FnOnce(&mut Settings)) {
         self.change(change);
-        let wanted = self.shared.settings.borrow().way();
-        let mut applied = self.shared.applied.subscribe();
-        // The sender is ours.
-        applied.wait_for(|now| now.way() == wanted).await.ok();
+        self.shared.until_applied().await;
     }
 
     pub(crate) fn strike(&self, which: Which, action: Action) -> Fault {
@@ -129,7 +142,7 @@ async fn accept(shared: Arc<Shared>) {
             // The port is ours: nobody else can listen there.
             listener = shared.port.listen().ok();
         }
-        shared.applied.send_replace(now);
+        shared.applied.send_replace((now, listener.is_some()));
         tokio::select! {
             biased;
             // The sender is in `shared`.
