@@ -9,7 +9,7 @@ use std::process::Command;
 /// Digits that tell all commits of this project apart.
 const DIGITS: usize = 10;
 /// What the binary is made of, from here. A test compares it with what Cargo says.
-const SOURCES: [&str; 17] = [
+const SOURCES: [&str; 18] = [
     "../Cargo.lock",
     "../Cargo.toml",
     "src",
@@ -26,6 +26,7 @@ const SOURCES: [&str; 17] = [
     "../etcd-files/src",
     "../kerberos/src",
     "../state/src",
+    "../testing/src",
     "../zookeeper-files/src",
 ];
 /// Written by `cargo package`.
@@ -43,12 +44,29 @@ fn main() {
         "" => version.to_owned(),
         commit => format!("{version} ({commit})"),
     };
+    let slow_build = slow_build().unwrap_or_default();
+    // After the words that scripts read, and on the same line.
+    let version = match slow_build {
+        "" => version,
+        build => format!("{version} [{build} build]"),
+    };
+    println!("cargo::rustc-env=QUORATE_SLOW_BUILD={slow_build}");
     println!("cargo::rustc-env=QUORATE_LONG_VERSION={version}");
     println!("cargo::rustc-env={VARIABLE}={commit}");
     println!(
         "cargo::rustc-env=QUORATE_COMMIT_TIME={}",
         time().unwrap_or_default()
     );
+}
+
+/// Names the build if it is not fully optimized. Cargo reports only the built-in profile that a profile inherits from.
+fn slow_build() -> Option<&'static str> {
+    let variable = |name| std::env::var(name).unwrap_or_default();
+    match (&*variable("OPT_LEVEL"), &*variable("PROFILE")) {
+        ("0" | "1", "release") => Some("quick"),
+        ("0" | "1", _) => Some("debug"),
+        _ => None,
+    }
 }
 
 fn packed() -> Option<String> {

@@ -1,8 +1,13 @@
 //! The first page of the help: commands by what they are for.
 
+mod summary;
+
+use std::ffi::OsString;
 use std::fmt::Write;
 
 use clap::Command;
+
+pub(crate) use self::summary::summary;
 
 /// Headings, and which commands stand below them. A command that is in none of them is among the last.
 #[rustfmt::skip]
@@ -71,6 +76,21 @@ pub(crate) fn group(command: Command) -> Command {
     command.help_template(format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{listing}Options:\n{{options}}{{after-help}}"
     ))
+}
+
+/// Turns `quorate version` into `quorate --version`, and `quorate help COMMAND` into `quorate COMMAND --help`.
+pub(crate) fn verbs_as_flags(mut arguments: Vec<OsString>) -> Vec<OsString> {
+    match arguments.get(1).and_then(|verb| verb.to_str()) {
+        Some("version") => arguments[1] = "--version".into(),
+        Some("help") => {
+            let is_own = |word: &&OsString| *word == "help" || *word == "version";
+            let own = arguments[1..].iter().take_while(is_own).count();
+            arguments.drain(1..=own);
+            arguments.push("--help".into());
+        }
+        _ => {}
+    }
+    arguments
 }
 
 /// The command for a task that people look for under another name.

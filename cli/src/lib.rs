@@ -43,6 +43,7 @@ mod logging;
 mod online;
 mod platform;
 mod print;
+mod profile;
 mod shared;
 mod supervisor;
 
@@ -217,13 +218,24 @@ fn run() -> Result<Exit, Failure> {
     if let Some(part) = online::part_of_a_lock(&name) {
         return part(words.collect());
     }
+    if name == dev::cleanup::PROGRAM {
+        return dev::cleanup::run(words.next());
+    }
     let arguments = online::flags_behind_the_verb(std::env::args_os().collect());
+    let arguments = help::verbs_as_flags(arguments);
     let verb = arguments.get(1).and_then(|verb| verb.to_str());
     let verb = verb.unwrap_or_default().to_owned();
-    let arguments = check::with_folders(arguments.into_iter());
-    let matches = match command().try_get_matches_from(arguments) {
+    let parsed = command().try_get_matches_from(check::with_folders(arguments.iter().cloned()));
+    let matches = match parsed {
         Ok(matches) => matches,
-        Err(error) => return answer_or_refuse(&verb, &error),
+        Err(error) => {
+            if error.kind() == ErrorKind::DisplayHelp
+                && let Some(summary) = help::summary(command(), &arguments)
+            {
+                return Ok(print::text(&summary)?.into());
+            }
+            return answer_or_refuse(&verb, &error);
+        }
     };
     let verb = Verb::from_arg_matches(&matches).or_fail(Exit::Usage)?;
     // Where the servers are, of those who ask some.
@@ -305,7 +317,7 @@ fn command() -> clap::Command {
              quorate ls / -s zk1:2181,zk2:2181   list znodes on a remote Quorate or ZooKeeper ensemble\n  \
              quorate lock /locks/job -- ./job    run ./job on one machine at a time\n\n\
              Each server has a web console on its admin port, by default http://127.0.0.1:8080/console/\n\n\
-             Run 'quorate COMMAND --help' for a command's arguments, examples and exit codes.",
+             Run 'quorate COMMAND --help' for a command's arguments, examples and exit codes, or use -h for a summary.",
         );
     let command =
         Verb::augment_subcommands(command).mut_subcommands(|command| match command.get_name() {

@@ -22,7 +22,7 @@ mod linux {
     use std::{fs, io};
 
     use rustix::net::RecvFlags;
-    use rustix::process::{Rlimit, Signal, getpid};
+    use rustix::process::{Pid, Rlimit, Signal, getpid};
     use rustix::time::ClockId;
 
     /// Whether all descendants of a process can be found and stopped, even after their parent has exited.
@@ -57,6 +57,17 @@ mod linux {
     /// Returns the arguments of a running process, separated by NUL.
     pub(crate) fn command_line(process: i32) -> Option<Vec<u8>> {
         fs::read(format!("/proc/{process}/cmdline")).ok()
+    }
+
+    /// Returns the leader of a process's session, unless that is outside this PID namespace.
+    pub(crate) fn session_of(process: Pid) -> Option<Pid> {
+        // The process IDs in /proc are of no use if it belongs to another namespace.
+        let own = fs::read_link("/proc/self").ok()?;
+        (own.to_str()? == std::process::id().to_string()).then_some(())?;
+        let stat = fs::read_to_string(format!("/proc/{}/stat", process.as_raw_nonzero())).ok()?;
+        // After the name come the state, the parent, the process group and the session.
+        let session = stat.rsplit_once(") ")?.1.split(' ').nth(3)?;
+        Pid::from_raw(session.parse().ok().filter(|id| *id > 0)?)
     }
 
     /// Returns a mask with bit N - 1 set for each signal N that this process ignores.
@@ -99,7 +110,7 @@ mod other {
     use std::process::Command;
 
     use rustix::net::RecvFlags;
-    use rustix::process::Rlimit;
+    use rustix::process::{Pid, Rlimit};
     use rustix::time::ClockId;
 
     pub(crate) const TRACKS_DESCENDANTS: bool = false;
@@ -131,6 +142,10 @@ mod other {
             output.status.success().then_some(value)
         };
         Some([column("comm=")?, column("args=")?].join(&0))
+    }
+
+    pub(crate) fn session_of(process: Pid) -> Option<Pid> {
+        rustix::process::getsid(Some(process)).ok()
     }
 
     /// Reading a signal's disposition needs `unsafe` code here, so `nohup` is not detected.

@@ -96,9 +96,9 @@ impl EtcdPort {
             let listener = socket::listen(network, config, address);
             let bound = listener.and_then(|listener| Ok((listener.local_addr()?, listener)));
             let (address, listener) = bound.map_err(|error| (address, error))?;
-            scope.report(&address);
             Ok(Socket {
                 listener: Acceptor::Network(listener),
+                name: address.to_string(),
                 port: address.port(),
                 tls,
                 scope,
@@ -126,9 +126,9 @@ impl EtcdPort {
                 true => Scope::Pages,
                 false => Scope::Calls,
             };
-            scope.report(&path);
             sockets.push(Socket {
                 listener,
+                name: path.to_string(),
                 port: 0,
                 tls: socket.tls,
                 scope,
@@ -171,6 +171,8 @@ impl EtcdPort {
 /// One of the addresses, and what is served there.
 struct Socket {
     listener: Acceptor,
+    /// The address or path, for the log.
+    name: String,
     port: u16,
     tls: bool,
     scope: Scope,
@@ -197,6 +199,12 @@ async fn serve(
                 return;
             };
             let api = Arc::new(Api::new(server));
+            let report = |scope| {
+                for socket in sockets.iter().filter(|socket| socket.scope == scope) {
+                    scope.report(&socket.name);
+                }
+            };
+            report(Scope::Pages);
             let enlist = async {
                 api.server.open_kv(sockets[0].port).await;
                 tokio::join!(
@@ -204,6 +212,7 @@ async fn serve(
                     api.server.prepare_large_kv_transactions(),
                     async {
                         api.server.until_kv_member_is_ready().await;
+                        report(Scope::Calls);
                         is_ready.send_replace(true);
                     }
                 );

@@ -9,14 +9,18 @@ const FOR_A_SERVER: u64 = 16;
 /// Clients for which there should be room where nobody has said how many there are.
 const CLIENTS: u64 = 4000;
 
-/// Takes as many as the system lets the process have: the usual limit of 1024 is meant for programs that put them into
-/// fixed tables. Says so if that is not enough.
-pub(super) fn take(config: &Config) {
+/// Raises the open file limit as far as the system allows: the usual 1024 is meant for programs that use `select`.
+pub(super) fn raise_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = crate::platform::open_files_max(limit);
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
         tracing::debug!(%error, "cannot raise the open file limit");
     }
+}
+
+/// Raises the limit, and warns if it is still too low for a server.
+pub(super) fn take(config: &Config) {
+    raise_limit();
     let others = config.members.len() as u64;
     let clients = config
         .connections_max

@@ -3,6 +3,7 @@
 mod settings;
 mod signals;
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use quorate_etcd::EtcdPort;
@@ -15,6 +16,7 @@ use quorate_server::peers::Links;
 use quorate_server::storage::DataDir;
 use quorate_server::system::threads;
 use quorate_server::{Server, StartError};
+use rustix::net::SendFlags;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
@@ -23,9 +25,9 @@ pub(super) use self::settings::{overrides, server_lines};
 pub(crate) use self::signals::Signals;
 use super::{bootstrap, descriptors};
 use crate::online::console::CommandLine;
-use crate::{Exit, Failure, OrFail as _, allocator, logging, supervisor};
+use crate::{Exit, Failure, OrFail as _, allocator, logging, profile, supervisor};
 
-/// The server stops when its standard input ends: it is to end with whoever holds the other end.
+/// The server stops when its standard input ends. If that is a socket, the server also reports its readiness there.
 pub(crate) const STOP_WITH_STDIN: &str = "--stop-with-stdin";
 
 pub(crate) fn run(given: &Serve) -> Result<Exit, Failure> {
@@ -43,6 +45,9 @@ pub(super) fn run_with(
     // The first line of a log: what the others are to be read by.
     let commit = build::commit().unwrap_or("unknown");
     tracing::info!(version = build::VERSION, commit, "quorate is starting");
+    if let Some(warning) = profile::warning() {
+        tracing::warn!("{warning}");
+    }
     for warning in warnings {
         tracing::warn!("{warning}");
     }
@@ -125,7 +130,15 @@ async fn serve(full: FullConfig, given: &Serve) -> Result<Exit, Failure> {
     let mut server = started.or_fail(Exit::Other)?.map_err(refuse_to_start)?;
     admin.serves(server.services());
     etcd.serves(Some(server.services()));
-    while let End::GivesWay = attend((&server, &etcd), &mut stop, patience, given.is_etcd).await? {
+    loop {
+        let ports = (config.admin.address.and(Some(&admin)), &etcd);
+        let end = tokio::select! {
+            end = attend((&server, &etcd), &mut stop, patience, given.is_etcd) => end?,
+            never = report_ready_on_stdin(&server, ports), if given.stop_with_stdin => match never {},
+        };
+        if !matches!(end, End::GivesWay) {
+            break;
+        }
         admin.starts_again();
         etcd.serves(None);
         let restart = on_its_own_thread(server.begin_anew());
@@ -146,6 +159,22 @@ async fn serve(full: FullConfig, given: &Serve) -> Result<Exit, Failure> {
     let ended = end(server, &mut stop).await;
     admin.close().await;
     ended
+}
+
+/// Notifies `quorate dev` once every port is serving and the ensemble can count on this server's vote.
+async fn report_ready_on_stdin(
+    server: &Server,
+    (admin, etcd): (Option<&AdminPort>, &EtcdPort),
+) -> Infallible {
+    const BIND_POLL: Duration = Duration::from_millis(10);
+    server.voting().await;
+    etcd.ready().await;
+    while admin.is_some_and(|admin| admin.address().is_none()) {
+        tokio::time::sleep(BIND_POLL).await;
+    }
+    // If `quorate dev` is gone, the end of the input stops the server.
+    let _ = rustix::net::send(std::io::stdin(), b"\n", SendFlags::empty());
+    std::future::pending().await
 }
 
 /// Starts a server: that reads all that is on disk without a pause, and signals are to be heard meanwhile.

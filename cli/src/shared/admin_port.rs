@@ -79,7 +79,8 @@ impl AdminPort {
         })
     }
 
-    fn here(places: &Places) -> Result<Self, Failure> {
+    /// The admin port of the local server that has these directories.
+    pub(crate) fn here(places: &Places) -> Result<Self, Failure> {
         let (address, key) = access(places)?;
         let path = match &places.config {
             Some(config) => config.admin.command_url.clone(),

@@ -77,6 +77,11 @@ fn help_and_version_go_to_standard_output_and_succeed() {
 fn the_version_is_the_second_word_and_the_commit_stands_behind_it() {
     let version = run(&["--version"]);
     let version = text(&version.stdout);
+    assert_eq!(version.lines().count(), 1, "{version}");
+    let (version, build) = version.split_once(" [").unwrap_or((version, ""));
+    if cfg!(debug_assertions) {
+        assert!(build.contains("debug"), "{build}");
+    }
     let words: Vec<&str> = version.split_whitespace().collect();
     assert_eq!(words[..2], ["quorate", env!("CARGO_PKG_VERSION")]);
     // An archive does not say of which commit it is.
@@ -87,6 +92,39 @@ fn the_version_is_the_second_word_and_the_commit_stands_behind_it() {
             digits.bytes().all(|digit| digit.is_ascii_hexdigit()),
             "{version}"
         );
+    }
+}
+
+#[test]
+fn help_and_version_are_also_commands() {
+    for (verbs, flags) in [
+        (&["version"][..], &["--version"][..]),
+        (&["help"], &["--help"]),
+        (&["help", "help"], &["--help"]),
+        (&["help", "lock"], &["lock", "--help"]),
+        (&["help", "kv", "put"], &["kv", "put", "--help"]),
+    ] {
+        let output = run(verbs);
+        assert_eq!(output.status.code(), Some(0), "{verbs:?}");
+        assert_eq!(text(&output.stdout), text(&run(flags).stdout));
+    }
+    assert!(refusal(&run(&["help", "nonsense"])).contains("nonsense"));
+}
+
+#[test]
+fn the_short_help_is_a_summary_that_names_every_flag() {
+    for command in [&[][..], &["lock"], &["serve"], &["snapshot", "save"]] {
+        let [summary, full] = ["-h", "--help"].map(|flag| run(&[command, &[flag]].concat()));
+        assert_eq!(summary.status.code(), Some(0), "{command:?}");
+        let (summary, full) = (text(&summary.stdout), text(&full.stdout));
+        assert!(summary.lines().count() <= 45, "{summary}");
+        assert!(summary.len() < full.len(), "{summary}");
+        let flags = full
+            .lines()
+            .filter_map(|line| line.strip_prefix("      --"));
+        for flag in flags.filter_map(|rest| rest.split(' ').next()) {
+            assert!(summary.contains(&format!("--{flag}")), "{flag}: {summary}");
+        }
     }
 }
 

@@ -150,7 +150,7 @@ fn signal(pid: u32, name: &str) {
 }
 
 /// Gone, or nothing but an entry for its parent to read.
-fn has_ended(pid: u32) -> bool {
+pub(crate) fn has_ended(pid: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     match stat.rsplit_once(") ") {
         Some((_, rest)) => rest.starts_with('Z'),

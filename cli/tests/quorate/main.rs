@@ -9,6 +9,7 @@ mod dev;
 mod ending;
 mod ensemble_of_one_machine;
 mod etcd;
+mod fixture;
 mod https;
 mod lines;
 mod log_entries;
