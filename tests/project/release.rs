@@ -49,7 +49,8 @@ fn whatever_names_the_version_names_this_one() {
         ("docs/install.md", "quorate_"),
         ("docs/install.md", "quorate-"),
         ("docs/install.md", "quorate:"),
-        ("docs/cli.md", "quorate "),
+        ("docs/install.md", "quorate_server-"),
+        ("docs/install.md", "quorate-server-"),
         ("docs/coming-from-zookeeper.md", "-quorate-"),
     ] {
         let text = read(path);
