@@ -8,11 +8,12 @@ check:
 full *suites:
     .ci/full {{suites}}
 
-# Check format, lints and dependencies, and run the README's test command; needs cargo-deny
+# Check format, lints and dependencies, and run all tests that need only Rust; needs cargo-deny
 verify:
     .ci/suite format
     .ci/suite clippy
     .ci/suite readme
+    .ci/suite end-to-end
     .ci/suite dependencies
 
 # Build the debug binary that the end-to-end and compatibility tests run
@@ -74,8 +75,8 @@ switch-gap rounds="5":
 
 # Test real processes under concurrent random faults: `just faults --runs 100 --seed 1 --jobs 2`
 faults *arguments:
-    cargo build --release -p quorate-cli
-    QUORATE_BIN="$PWD/target/release/quorate" cargo test --config 'profile.dev.package.quorate-checker.opt-level=2' -p quorate-tests --test fault_injection -- {{arguments}}
+    cargo build --profile quick -p quorate-cli
+    QUORATE_BIN="$PWD/target/quick/quorate" cargo test --config 'profile.dev.package.quorate-checker.opt-level=2' -p quorate-tests --test fault_injection -- {{arguments}}
 
 # Test bootstrap, takeover, restore and recovery under crashes: `just founding kill/restore schedule/ --seeds 1..20`
 founding *arguments:
@@ -83,9 +84,9 @@ founding *arguments:
 
 # Third-party clients under faults, checked by Porcupine; requires Go: `just linearizability -seed 2 -rounds 5`
 linearizability *arguments:
-    test -n "${QUORATE_BIN:-}" || cargo build --release -p quorate-cli
+    test -n "${QUORATE_BIN:-}" || cargo build --profile quick -p quorate-cli
     go build -C tests/crash/linearizability -o "$PWD/target/linearizability/check" .
-    QUORATE_BIN="${QUORATE_BIN:-target/release/quorate}" target/linearizability/check -output target/linearizability {{arguments}}
+    QUORATE_BIN="${QUORATE_BIN:-target/quick/quorate}" target/linearizability/check -output target/linearizability {{arguments}}
 
 # Run one fuzz target for N seconds, starting from its seed corpus
 fuzz target seconds="60":
@@ -97,7 +98,7 @@ fuzz target seconds="60":
 fuzz-all *arguments:
     cargo run -p quorate-fuzz-targets --bin campaign -- --build {{arguments}}
 
-# Build the Debian package, archive and container image (or the named ones) in target/release-files
+# Build all packages, or those named (deb, archive, image, wheel, maven), in target/release-files
 release *kinds:
     packaging/release {{kinds}}
 

@@ -24,7 +24,7 @@ build_once() {
 # A git pathspec that excludes documents, their images and recorded results. Any other file counts as code or as a build file.
 without_documents=(':!*.md' ':!docs/*.png' ':!docs/*.svg' ':!docs/trust')
 # The pages that contain code which a suite of the full tier runs.
-tested_documents=(docs/recipes/fencing.md)
+tested_documents=(docs/recipes/fencing.md docs/test-fixture.md)
 
 # Prints a hash of the code and build files in the working tree. Neither recording a result nor committing changes it.
 sources_id() {

@@ -42,6 +42,9 @@ jobs:
         with:
           go-version: stable
           cache: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       # The image lacks rustfmt and clippy.
       - run: rustup toolchain install
       - run: .ci/run
@@ -58,6 +61,7 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup toolchain install
       - run: .ci/suite readme
+      - run: .ci/suite end-to-end
 
   macos:
     runs-on: macos-15

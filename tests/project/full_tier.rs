@@ -78,7 +78,7 @@ mod ci_tier {
     #[test]
     #[ignore = "CI tier: needs git and bash"]
     fn a_failure_in_any_list_fails_the_whole_tier_and_only_that_suite_is_repeated() {
-        for failing in ["smoke", "simulation", "fuzz-campaign"] {
+        for failing in ["browser", "simulation", "fuzz-campaign"] {
             let repository = Repository::new();
             let ran = repository.run(&format!("FAILING={failing} .ci/full"), 1);
             assert!(ran.ends_with("performance-guard "), "{ran}");

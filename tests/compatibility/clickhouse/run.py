@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs one ClickHouse workload against a server with Keeper's feature flags and against one without.
 
-Requires `pip install chdb-core`. QUORATE_BIN names the binary (default: target/release/quorate).
+Requires `pip install chdb-core`. QUORATE_BIN names the binary (default: target/quick/quorate).
 """
 
 import os
@@ -12,7 +12,7 @@ import tempfile
 import time
 from pathlib import Path
 
-QUORATE = os.environ.get("QUORATE_BIN", "target/release/quorate")
+QUORATE = os.environ.get("QUORATE_BIN", "target/quick/quorate")
 CLICKHOUSE = """<clickhouse>
   <zookeeper><node><host>127.0.0.1</host><port>{port}</port></node></zookeeper>
   <keeper_map_path_prefix>/maps</keeper_map_path_prefix>

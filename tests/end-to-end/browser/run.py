@@ -6,7 +6,7 @@
     run.py [DIR] --large   also creates a million znodes and 10,000 contenders, and prints the cost of each view
 
 Requires Debian's chromium and libcurator-recipes-java, and `pip install playwright kazoo`. QUORATE_BIN names the
-binary (default: target/release/quorate). The servers listen on 127.0.37.1 to 127.0.37.3.
+binary (default: target/quick/quorate). The servers listen on 127.0.37.1 to 127.0.37.3.
 """
 
 import base64
@@ -29,7 +29,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
 from playwright.sync_api import expect, sync_playwright
 
-QUORATE = os.environ.get("QUORATE_BIN", "target/release/quorate")
+QUORATE = os.environ.get("QUORATE_BIN", "target/quick/quorate")
 HOSTS = {number: f"127.0.37.{number}" for number in (1, 2, 3)}
 SERVERS = ",".join(f"{host}:2181" for host in HOSTS.values())
 JARS = "zookeeper zookeeper-jute zookeeper-recipes-election zookeeper-recipes-lock curator-client curator-framework"

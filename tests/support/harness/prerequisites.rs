@@ -1,7 +1,7 @@
 //! What a test needs beyond Rust, a C compiler and base utilities.
 //!
 //! No test is skipped: [`require`] fails the test and names what to install. It also keeps such tests out of
-//! `cargo test --workspace`, by failing unless the test runs in a higher tier.
+//! `cargo test --workspace` and of the plain `end_to_end` run, by failing unless the test runs in a higher tier.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,7 +18,7 @@ pub const C_LOCK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/c-lock"
 /// An Apache ZooKeeper server.
 pub const ZOOKEEPER: Need = Need::Jars(&["zookeeper", "slf4j-simple"]);
 
-/// The test binaries that `cargo test --workspace` does not run (`test = false` in `tests/Cargo.toml`).
+/// The test binaries whose tests may all have prerequisites.
 const HIGHER_TIER_BINARIES: [&str; 2] = ["compatibility", "fault_injection"];
 
 /// A prerequisite of a test.
@@ -57,7 +57,7 @@ pub fn require(needs: &[Need]) {
     }
 }
 
-/// Fails a test that uses `what` although plain `cargo test --workspace` runs it, even if `what` is installed.
+/// Fails a test that uses `what` although it runs without `--ignored`, even if `what` is installed.
 #[track_caller]
 pub fn require_higher_tier(what: &str) {
     let binary = std::env::current_exe().unwrap_or_default();
@@ -68,7 +68,7 @@ pub fn require_higher_tier(what: &str) {
     let runs_ignored = std::env::args_os().any(|it| it == "--ignored" || it == "--include-ignored");
     assert!(
         is_higher || runs_ignored,
-        "this test needs {what}, but `cargo test --workspace` may need only Rust and a C compiler: \
+        "this test needs {what}, but a test that runs by default may need only Rust and a C compiler: \
          mark the test #[ignore = \"CI tier: needs ...\"] and run it with --ignored"
     );
 }
