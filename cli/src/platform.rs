@@ -59,15 +59,15 @@ mod linux {
         fs::read(format!("/proc/{process}/cmdline")).ok()
     }
 
-    /// Returns the leader of a process's session, unless that is outside this PID namespace.
-    pub(crate) fn session_of(process: Pid) -> Option<Pid> {
+    /// Returns the ID of a process's session, which is 0 if the session began outside this PID namespace.
+    pub(crate) fn session_of(process: Pid) -> Option<i32> {
         // The process IDs in /proc are of no use if it belongs to another namespace.
         let own = fs::read_link("/proc/self").ok()?;
         (own.to_str()? == std::process::id().to_string()).then_some(())?;
         let stat = fs::read_to_string(format!("/proc/{}/stat", process.as_raw_nonzero())).ok()?;
         // After the name come the state, the parent, the process group and the session.
         let session = stat.rsplit_once(") ")?.1.split(' ').nth(3)?;
-        Pid::from_raw(session.parse().ok().filter(|id| *id > 0)?)
+        session.parse().ok()
     }
 
     /// Returns a mask with bit N - 1 set for each signal N that this process ignores.
@@ -144,8 +144,8 @@ mod other {
         Some([column("comm=")?, column("args=")?].join(&0))
     }
 
-    pub(crate) fn session_of(process: Pid) -> Option<Pid> {
-        rustix::process::getsid(Some(process)).ok()
+    pub(crate) fn session_of(process: Pid) -> Option<i32> {
+        Some(rustix::process::getsid(Some(process)).ok()?.as_raw_pid())
     }
 
     /// Reading a signal's disposition needs `unsafe` code here, so `nohup` is not detected.

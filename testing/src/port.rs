@@ -27,12 +27,21 @@ impl Port {
     ///
     /// The operating system's.
     pub fn reserve() -> io::Result<Self> {
+        Self::reserve_number(0)
+    }
+
+    /// Reserves a given port, or a free one for 0.
+    ///
+    /// # Errors
+    ///
+    /// The operating system's, for example if a socket is listening there.
+    pub fn reserve_number(number: u16) -> io::Result<Self> {
         // On macOS and the BSDs, `SO_REUSEADDR` lets two sockets share a port only if their addresses differ.
         let held = match cfg!(target_os = "linux") {
             true => Ipv4Addr::LOCALHOST,
             false => Ipv4Addr::UNSPECIFIED,
         };
-        let socket = bind(SocketAddr::from((held, 0)))?;
+        let socket = bind(SocketAddr::from((held, number)))?;
         Ok(Self {
             address: (Ipv4Addr::LOCALHOST, socket.local_addr()?.port()).into(),
             _holds: socket,

@@ -13,8 +13,8 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::dev::has_ended;
-use crate::run::{quorate, said, text, until};
+use crate::dev::{free_ports, has_ended};
+use crate::run::{quorate, quorate_with, said, text, until};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_quorate");
 const FLAGS: &str = "dev --client-port 0 --json --control --exit-with-parent";
@@ -233,11 +233,39 @@ fn a_fixture_whose_output_has_no_reader_exits() {
 }
 
 #[test]
-fn a_kept_directory_keeps_its_free_ports_and_its_data() {
+fn a_named_parent_counts_even_behind_a_wrapper_or_if_it_has_already_exited() {
+    let cat = Command::new("cat").stdin(Stdio::piped()).spawn();
+    let mut parent = cat.expect("it starts");
+    let flags = format!("{FLAGS}={} --servers 1", parent.id());
+    let mut fixture = Fixture::of(Command::new(BINARY).args(flags.split(' ')));
+    fixture.assert_serves(&fixture.servers()[0]);
+    parent.wait().expect("it exits at the end of its input");
+    fixture.assert_leaves_nothing();
+    assert!(fixture.child.wait().expect("a child").success());
+
+    let environment = [("TMPDIR", text(fixture.temporary.path()))];
+    let flags: Vec<&str> = flags.split(' ').collect();
+    assert_eq!(said(&quorate_with(&flags, &environment), 0), "");
+    fixture.assert_leaves_nothing();
+}
+
+/// The first run has reserved ports, which no other test can take between the runs.
+fn start_kept(flags: &[&str]) -> Fixture {
+    let mut command = Command::new(BINARY);
+    let port = free_ports().to_string();
+    Fixture::of(
+        command
+            .args(["dev", "--json", "--client-port", &port])
+            .args(flags),
+    )
+}
+
+#[test]
+fn a_kept_directory_keeps_its_ports_and_its_data() {
     for servers in ["1", "3"] {
         let kept = TempDir::new().expect("a temporary directory");
         let flags = ["--servers", servers, "--dir", text(kept.path())];
-        let first = Fixture::start(&flags);
+        let first = start_kept(&[&flags[..], &["--control"]].concat());
         let connect = first.get("connect").to_owned();
         said(&quorate(&["create", "/kept", "yes", "-s", &connect]), 0);
         drop(first);
@@ -245,6 +273,40 @@ fn a_kept_directory_keeps_its_free_ports_and_its_data() {
         assert_eq!(second.get("connect"), connect);
         assert_eq!(said(&quorate(&["get", "/kept", "-s", &connect]), 0), "yes");
     }
+}
+
+#[test]
+fn a_kept_ensemble_that_advertises_its_client_addresses_gets_no_control_interface() {
+    let kept = TempDir::new().expect("a temporary directory");
+    let flags = ["--dir", text(kept.path())];
+    drop(start_kept(&flags));
+    let flags: Vec<&str> = FLAGS.split(' ').chain(flags).collect();
+    assert!(said(&quorate(&flags), 2).contains("--control"));
+}
+
+#[test]
+fn a_server_that_is_killed_during_startup_fails_the_command() {
+    // With a file size limit, the kernel kills the server when it creates its first log segment.
+    let script = format!("ulimit -c 0; ulimit -f 100; exec \"$0\" {FLAGS} --servers 1");
+    let output = Command::new("sh").args(["-c", &script, BINARY]).output();
+    let output = output.expect("it starts");
+    assert!(said(&output, 1).contains("server 1"));
+    assert!(output.stdout.is_empty());
+}
+
+#[test]
+fn a_server_restarts_after_the_binary_has_been_deleted() {
+    let directory = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let copy = directory.path().join("quorate");
+    fs::hard_link(BINARY, &copy).expect("the same file system");
+    let fixture = Fixture::of(
+        Command::new(&copy)
+            .args(FLAGS.split(' '))
+            .args(["--servers", "1"]),
+    );
+    fs::remove_file(&copy).expect("it exists");
+    fixture.post("/servers/1/restart", 200);
+    fixture.assert_serves(&fixture.servers()[0]);
 }
 
 #[test]

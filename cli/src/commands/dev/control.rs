@@ -26,14 +26,12 @@ use super::server::Server;
 use crate::commands::descriptors;
 use crate::shared::admin_port::{AdminPort, DEFAULT_LIMIT};
 use crate::shared::files::Places;
-use crate::{Exit, Failure};
+use crate::{Exit, Failure, OrFail as _};
 
 const BACKLOG: u32 = 128;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a follower, which may be paused, gets to apply an expiry.
-const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(2);
-const LEADER_POLL: Duration = Duration::from_millis(20);
+const POLL: Duration = Duration::from_millis(20);
 /// Each link has a port for each client port and etcd port.
 const LINKS_MAX: usize = 1000;
 
@@ -184,17 +182,18 @@ impl Faults {
             return Err(Rejection(StatusCode::BAD_REQUEST, text));
         };
         let leader = self.leader().await?;
-        let outcome = end_session(leader, session, DEFAULT_LIMIT).await;
-        let mut existed = match outcome {
-            Ok(()) => true,
-            Err(failure) if failure.exit == Exit::NotFound => false,
-            Err(failure) => return Err(failure.into()),
-        };
+        let mut existed = end_session(leader, session).await?;
         let followers = self.ensemble.servers().iter();
         let followers = followers.filter(|it| it.id != leader.id && it.is_ready());
-        let outcomes = followers.map(|it| end_session(it, session, FOLLOWER_TIMEOUT));
-        // A new leader may not have applied the session's creation yet.
-        existed |= join_all(outcomes).await.iter().any(Result::is_ok);
+        let outcomes = followers.map(async |it| (it, end_session(it, session).await));
+        for (follower, outcome) in join_all(outcomes).await {
+            match outcome {
+                // A new leader may not have applied the session's creation yet.
+                Ok(was_open) => existed |= was_open,
+                Err(failure) if follower.is_running() => return Err(failure.into()),
+                Err(_) => {}
+            }
+        }
         if !existed {
             let text = format!("session {session} does not exist, or has already ended");
             return Err(Rejection(StatusCode::NOT_FOUND, text));
@@ -220,8 +219,9 @@ impl Faults {
             return Err(Rejection(StatusCode::NOT_FOUND, text));
         };
         server.start()?;
-        if self.ensemble.can_have_quorum() {
-            server.ready().await;
+        // A concurrent request can kill this server, or one that the quorum needs.
+        while self.ensemble.can_have_quorum() && !server.is_down() && !server.is_ready() {
+            sleep(POLL).await;
         }
         Ok(json!({ "id": server.id }))
     }
@@ -232,23 +232,27 @@ impl Faults {
             if let Some(leader) = self.ensemble.leader().await {
                 return Ok(leader);
             }
-            sleep(LEADER_POLL).await;
+            sleep(POLL).await;
         }
         let text = "too few servers are running for a quorum: start one with /servers/ID/restart";
         Err(Rejection(StatusCode::CONFLICT, text.to_owned()))
     }
 }
 
-async fn end_session(server: &Server, session: SessionId, limit: Duration) -> Result<(), Failure> {
-    let data = server.data();
+/// Returns false if the server does not have the session.
+async fn end_session(server: &Server, session: SessionId) -> Result<bool, Failure> {
+    let (id, data) = (server.id, server.data());
     let request = tokio::task::spawn_blocking(move || {
-        let port = AdminPort::here(&Places::find(&data, None)?)?;
-        port.ask("POST", &format!("end_session?session={session}"), limit)
+        let command = format!("end_session?session={session}");
+        AdminPort::here(&Places::find(&data, None)?)?.ask("POST", &command, DEFAULT_LIMIT)
     });
-    let response = request.await;
-    response
-        .map_err(|error| failure!(Other: "cannot send the request to the server: {error}"))?
-        .map(drop)
+    match request.await.or_fail(Exit::Other)? {
+        Ok(_) => Ok(true),
+        Err(failure) if failure.exit == Exit::NotFound => Ok(false),
+        Err(failure) => {
+            bail!(Other: "server {id} has not confirmed the expiry: {}", failure.message)
+        }
+    }
 }
 
 /// Accepts the forms in which clients expose a session ID: signed or unsigned decimal, and hexadecimal.

@@ -51,7 +51,7 @@ impl Directory {
             is_temporary,
             cleanup: None,
         };
-        if is_temporary && given.exit_with_parent {
+        if is_temporary && given.exit_with_parent.is_some() {
             let cleanup = Cleanup::start(&directory.path)
                 .map_err(|error| failure!(Other: "cannot start the cleanup process: {error}"))?;
             directory.cleanup = Some(cleanup);

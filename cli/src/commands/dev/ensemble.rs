@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::io::Write as _;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -20,8 +21,9 @@ const SHUTDOWN_POLL: Duration = Duration::from_millis(10);
 pub(super) struct Ensemble {
     /// In the order of their IDs, from 1.
     servers: Vec<Server>,
-    /// With `--json`, standard output has nothing but the description.
-    reports_on_stderr: bool,
+    /// With `--json`, standard output has nothing but the description, and a server that exits before it fails the command.
+    is_json: bool,
+    has_been_ready: AtomicBool,
     _reservations: Vec<Port>,
 }
 
@@ -37,7 +39,8 @@ impl Ensemble {
         }
         Ok(Self {
             servers,
-            reports_on_stderr: given.json,
+            is_json: given.json,
+            has_been_ready: AtomicBool::new(false),
             _reservations: reservations,
         })
     }
@@ -65,6 +68,7 @@ impl Ensemble {
         while let Some(server) = self.servers.iter().find(|it| !it.is_ready()) {
             server.ready().await;
         }
+        self.has_been_ready.store(true, Relaxed);
     }
 
     pub(super) async fn leader(&self) -> Option<&Server> {
@@ -87,11 +91,15 @@ impl Ensemble {
                     None => continue,
                     Some(Event::Restarted) => format!("process {}", server.pid()),
                     Some(Event::Exited(status)) => {
+                        if self.is_json && !self.has_been_ready.load(Relaxed) {
+                            bail!(Other: "server {} exited during startup ({status}): {}", server.id,
+                                server.last_log_line());
+                        }
                         let delay = RESTART_DELAY.as_secs();
                         format!("exited ({status}), restarting in {delay} s")
                     }
                 };
-                match self.reports_on_stderr {
+                match self.is_json {
                     true => say!(err: "quorate: server {}: {event}", server.id),
                     false => say!(std: "server {}: {event}", server.id),
                 }

@@ -15,11 +15,11 @@ mod server;
 use std::convert::Infallible;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::value_parser;
+use rustix::process::Pid;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
@@ -31,8 +31,10 @@ use self::ports::CLIENT_PORT_MAX;
 use crate::commands::serve::Signals;
 use crate::{Exit, Failure, profile};
 
-/// After this time, the servers that are not serving yet are reported.
-const SLOW_STARTUP: Duration = Duration::from_secs(20);
+/// How long the description waits for all servers. With `--json` the command then fails, so that no test hangs.
+const JSON_STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
+/// Without `--json` it continues: a person can use the other servers, for example after removing one from a kept ensemble.
+const TEXT_STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
 const LEADER_POLL: Duration = Duration::from_millis(200);
 
 /// Run a local ensemble for development and tests
@@ -60,12 +62,11 @@ pub(crate) struct Dev {
     /// Keep the data in this directory for later runs [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Client port of the first server; the other servers use the following ports. 0 chooses free client, peer and admin
-    /// ports
+    /// Client port of the first server, or 0 for free ports; the other servers use the following ports
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(0..=CLIENT_PORT_MAX), default_value = "2181")]
     client_port: u16,
-    /// Serve the etcd API on this port of the first server; the other servers use the following ports. 0 chooses free
-    /// ports [default: disabled]
+    /// etcd API port of the first server, or 0 for free ports; the other servers use the following ports [default:
+    /// disabled]
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(0..=CLIENT_PORT_MAX))]
     etcd_port: Option<u16>,
     /// Print only one line of JSON that describes the ensemble
@@ -74,20 +75,20 @@ pub(crate) struct Dev {
     /// Serve the control interface, which injects faults, on a free loopback port
     #[arg(long)]
     control: bool,
-    /// Stop when the parent process exits, even if it is killed
-    #[arg(long)]
-    exit_with_parent: bool,
+    /// Stop when the parent process, or the process PID, exits or is killed
+    #[arg(long, value_name = "PID", require_equals = true, value_parser = value_parser!(i32).range(1..))]
+    exit_with_parent: Option<Option<i32>>,
 }
 
 impl Dev {
     /// Returns true if a test has started the ensemble, which should then start and stop as fast as it can.
     fn is_fixture(&self) -> bool {
-        self.json || self.control || self.exit_with_parent || self.client_port == 0
+        self.json || self.control || self.exit_with_parent.is_some() || self.client_port == 0
     }
 }
 
 pub(crate) fn run(given: &Dev) -> Result<Exit, Failure> {
-    let parent = given.exit_with_parent.then(Parent::current);
+    let parent = (given.exit_with_parent).map(|named| Parent::find(named.and_then(Pid::from_raw)));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -140,15 +141,18 @@ async fn present(
         };
         say!(std: "data: {} ({fate})", directory.path().display());
     }
-    let mut ready = pin!(ensemble.ready());
-    if timeout(SLOW_STARTUP, &mut ready).await.is_err() {
+    let limit = match given.json {
+        true => JSON_STARTUP_TIMEOUT,
+        false => TEXT_STARTUP_TIMEOUT,
+    };
+    if timeout(limit, ensemble.ready()).await.is_err() {
         for server in ensemble.servers().iter().filter(|it| !it.is_ready()) {
-            say!(err: "quorate: server {} is not serving after {} s: see {}", server.id, SLOW_STARTUP.as_secs(),
-                server.log().display());
-        }
-        // A person can still use the other servers, for example after removing one from a kept ensemble.
-        if given.json {
-            ready.await;
+            let (id, limit, line) = (server.id, limit.as_secs(), server.last_log_line());
+            let problem = format!("server {id} is not serving after {limit} s: {line}");
+            if given.json {
+                bail!(Late: "{problem}");
+            }
+            say!(err: "quorate: {problem}");
         }
     }
     let url = control.as_ref().map(Control::url);

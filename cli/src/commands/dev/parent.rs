@@ -5,7 +5,8 @@
 use std::future::pending;
 use std::time::Duration;
 
-use rustix::process::{Pid, getpid, getppid};
+use rustix::io::Errno;
+use rustix::process::{Pid, getpid, getppid, test_kill_process};
 use tokio::time::sleep;
 
 use crate::platform::session_of;
@@ -14,31 +15,46 @@ const POLL: Duration = Duration::from_millis(50);
 
 pub(super) enum Parent {
     /// `None` if the parent is outside this process's PID namespace.
-    Running(Option<Pid>),
+    Direct(Option<Pid>),
+    /// A process that was named, and is not or no longer the parent.
+    Other(Pid),
     /// The parent exited before this process could check.
     Exited,
 }
 
 impl Parent {
-    pub(super) fn current() -> Self {
-        let (own, parent) = (getpid(), getppid());
-        // A process stays in its parent's session unless it leads a new one. So a parent in another session has adopted it.
-        match (session_of(own), parent.and_then(session_of)) {
-            (Some(session), Some(parents)) if session != own && session != parents => Self::Exited,
-            _ => Self::Running(parent),
+    /// Without a `named` process, a parent that has already exited cannot always be told from the process that adopted this one.
+    pub(super) fn find(named: Option<Pid>) -> Self {
+        let parent = getppid();
+        match named {
+            Some(named) if Some(named) != parent => Self::Other(named),
+            None if parent.is_some_and(has_adopted_this_process) => Self::Exited,
+            _ => Self::Direct(parent),
+        }
+    }
+
+    fn is_running(&self) -> bool {
+        match self {
+            Self::Direct(parent) => getppid() == *parent,
+            Self::Other(process) => test_kill_process(*process) != Err(Errno::SRCH),
+            Self::Exited => false,
         }
     }
 }
 
+/// A process stays in its parent's session unless it leads a new one.
+fn has_adopted_this_process(parent: Pid) -> bool {
+    let own = getpid();
+    let sessions = session_of(own).zip(session_of(parent));
+    sessions.is_some_and(|(ours, theirs)| ours != own.as_raw_pid() && ours != theirs)
+}
+
 /// Resolves when the parent has exited, or never without one.
 pub(super) async fn exit_of(parent: Option<Parent>) {
-    match parent {
-        None => pending().await,
-        Some(Parent::Exited) => {}
-        Some(Parent::Running(parent)) => {
-            while getppid() == parent {
-                sleep(POLL).await;
-            }
-        }
+    let Some(parent) = parent else {
+        return pending().await;
+    };
+    while parent.is_running() {
+        sleep(POLL).await;
     }
 }

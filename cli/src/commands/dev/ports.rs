@@ -35,7 +35,7 @@ pub(super) fn choose(
     given: &Dev,
 ) -> Result<(Vec<Ports>, Vec<Port>), Failure> {
     let mut claims = Claims::default();
-    let mut all = Vec::new();
+    let (mut all, mut kept) = (Vec::new(), Vec::new());
     for id in 1..=given.servers {
         let nth = |first: u16| if first == 0 { 0 } else { first + (id - 1) };
         let (wanted, remedy) = match nth(given.client_port) {
@@ -49,6 +49,9 @@ pub(super) fn choose(
                 "choose other ports with --client-port",
             ),
         };
+        if given.client_port == 0 {
+            kept.extend(wanted);
+        }
         let [client, peer, election] = wanted.map(|port| claims.take(id, port, remedy));
         let remedy = "choose other ports with --etcd-port";
         let etcd = (given.etcd_port).map(|first| claims.take(id, nth(first), remedy));
@@ -69,7 +72,19 @@ pub(super) fn choose(
             None => claims.take(id, 0, "")?,
         };
     }
-    Ok((all, claims.reserved))
+    let Claims {
+        checked,
+        mut reserved,
+    } = claims;
+    drop(checked);
+    // Stored ports are in the range from which the system assigns ports, so they need a reservation too.
+    for port in kept.into_iter().filter(|port| *port != 0) {
+        let reservation = Port::reserve_number(port);
+        reserved.push(
+            reservation.map_err(|error| failure!(Bind: "cannot reserve port {port}: {error}"))?,
+        );
+    }
+    Ok((all, reserved))
 }
 
 #[derive(Default)]

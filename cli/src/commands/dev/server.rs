@@ -24,7 +24,7 @@ use super::Dev;
 use super::directory::{Directory, failure};
 use super::ports::Ports;
 use crate::commands::serve::STOP_WITH_STDIN;
-use crate::{Exit, Failure};
+use crate::{Exit, Failure, platform};
 
 /// The settings that differ between servers. Other variables in the environment apply to all of them.
 const OWN_VARIABLES: [&str; 5] = [
@@ -154,6 +154,10 @@ impl Server {
         }
         let path = self.directory.join("zoo.cfg");
         match fs::read_to_string(&path) {
+            Ok(known) if known == with_ports && given.control => {
+                bail!(Usage: "{} was created without --control, so its membership has client addresses through which \
+                    clients would bypass their links: use another --dir", path.display());
+            }
             Ok(known) if known == with_ports || known == without_ports => return Ok(()),
             Ok(known) if known == standalone && all.len() == 1 => return Ok(()),
             Ok(_) => {
@@ -202,7 +206,9 @@ impl Server {
             Some(hold) => hold.try_clone()?.into(),
             None => log.try_clone()?.into(),
         };
-        let mut command = Command::new(std::env::current_exe()?);
+        // The path gives the process its name, but a fixture may have deleted its copy of the binary.
+        let path = std::env::current_exe().ok().filter(|path| path.exists());
+        let mut command = Command::new(path.unwrap_or_else(platform::own_executable));
         for variable in OWN_VARIABLES {
             command.env_remove(variable);
         }
@@ -268,7 +274,7 @@ impl Server {
         }
     }
 
-    fn last_log_line(&self) -> String {
+    pub(super) fn last_log_line(&self) -> String {
         let log = fs::read_to_string(self.log()).unwrap_or_default();
         let line = log.lines().last().unwrap_or("its log is empty");
         line.strip_prefix("quorate: ").unwrap_or(line).to_owned()
