@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::election_pause::ElectionPause;
 use super::raft::Raft;
 use super::timings::{LEASE_HEARTBEATS, SILENCE_HEARTBEATS};
 use crate::peers::{PeerError, Peers};
+use crate::system::ticks::tick;
 
 /// Whether this server, as the leader, sends nothing to its followers. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -63,20 +64,27 @@ pub(crate) struct QuorumLoss {
 impl QuorumLoss {
     pub(crate) async fn run(self) {
         let (mut heard, mut unanswered) = (None, 0);
+        let mut changes = self.raft.changes();
         loop {
-            sleep(self.heartbeat).await;
+            tick(self.heartbeat).await;
             let now = self.raft.view();
             let leads_others = now.leads() && now.members().voter_ids().nth(1).is_some();
+            if !leads_others {
+                (heard, unanswered) = (None, 0);
+                if !changes.next().await {
+                    return std::future::pending().await;
+                }
+                continue;
+            }
             // Answers to entries count as well: where packets are lost, one connection stalls while the other goes on.
-            let answered = leads_others.then(|| self.raft.acknowledged_at());
+            let answered = self.raft.acknowledged_at();
             // A new leader first has to connect.
-            let is_due = answered == Some(None) && !self.election_pause.is_paused()
-                || answered.flatten().is_some();
-            unanswered = match is_due && answered == heard && !self.silenced.is_silent() {
+            let is_due = answered.is_some() || !self.election_pause.is_paused();
+            unanswered = match is_due && Some(answered) == heard && !self.silenced.is_silent() {
                 true => unanswered + 1,
                 false => 0,
             };
-            heard = answered;
+            heard = Some(answered);
             // Replacing a broken connection takes up to four round trips.
             let reconnect = 4 * self.peers.traffic.quorum_round_trip();
             if unanswered >= LEASE_HEARTBEATS

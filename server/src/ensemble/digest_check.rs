@@ -13,13 +13,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::join_all;
 use quorate_protocol::Zxid;
-use tokio::time::sleep;
 
 use super::membership::{Abstention, Members};
 use crate::consensus_layer::timings::{ANSWER_PATIENCE, DIGEST_INTERVAL};
 use crate::peers::{PeerRequest, PeerResponse};
 use crate::replica::checkpoints::{Checkpoints, Digests};
 use crate::replica::outbox::OutOfService;
+use crate::system::ticks::tick;
 
 /// After so many checks without a write the newest states are compared.
 const IDLE_CHECKS: u32 = 2;
@@ -139,7 +139,7 @@ impl Members {
     pub(super) async fn compare_digests(self: Arc<Self>) {
         let mut found = Findings::default();
         loop {
-            sleep(DIGEST_INTERVAL).await;
+            tick(DIGEST_INTERVAL).await;
             self.check_digests(&mut found).await;
             self.settle_dispute().await;
         }

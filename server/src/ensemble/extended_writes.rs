@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use tokio::time::sleep;
 
 use super::Consensus;
 use super::messages::{Message, NoFields};
 use crate::consensus_layer::leadership::Leadership;
 use crate::consensus_layer::timings::ANSWER_PATIENCE;
 use crate::peers::{PeerError, PeerRequest, PeerResponse};
+use crate::system::ticks::tick;
 
 /// How often all members are asked. A member that was rolled back to an earlier release must be noticed before the operator
 /// has rolled back the next one, because a write that neither can apply would stop a majority.
@@ -84,21 +84,20 @@ impl Consensus {
             if self.leadership() != Leadership::Unknown {
                 let ask = async |server: &u64| {
                     let request = PeerRequest::KnowExtendedWrites;
-                    let answer = self.peers.ask(*server, request, ANSWER_PATIENCE).await;
-                    let is_up = answer.is_ok();
+                    let message = Message::Advances(NoFields {});
+                    let (answer, advances) = tokio::join!(
+                        self.peers.ask(*server, request, ANSWER_PATIENCE),
+                        message.send(&self.peers, *server, ANSWER_PATIENCE)
+                    );
                     self.knowing.note(*server, answer);
-                    conclude();
-                    if is_up {
-                        let message = Message::Advances(NoFields {});
-                        match message.send(&self.peers, *server, ANSWER_PATIENCE).await {
-                            Ok(true) => drop(advancing.lock().insert(*server)),
-                            Ok(false) | Err(PeerError::Failed { .. }) => {
-                                advancing.lock().remove(server);
-                            }
-                            Err(_) => {}
+                    match advances {
+                        Ok(true) => drop(advancing.lock().insert(*server)),
+                        Ok(false) | Err(PeerError::Failed { .. }) => {
+                            advancing.lock().remove(server);
                         }
-                        conclude();
+                        Err(_) => {}
                     }
+                    conclude();
                 };
                 join_all(others.iter().map(ask)).await;
             }
@@ -118,7 +117,7 @@ impl Consensus {
             }
             refusing = now;
             tokio::select! {
-                () = sleep(POLL_INTERVAL) => {}
+                () = tick(POLL_INTERVAL) => {}
                 () = self.raft.new_leader() => {}
             }
         }

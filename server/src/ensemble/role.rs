@@ -6,13 +6,14 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::Consensus;
 use super::membership::Members;
 use crate::consensus_layer::Role;
 use crate::consensus_layer::leadership::Leadership;
 use crate::consensus_layer::timings::LEADER_LOOK;
+use crate::system::ticks::tick;
 
 impl Consensus {
     /// Who leads, if that was confirmed a moment ago.
@@ -70,7 +71,7 @@ impl Members {
                 },
                 // The first answers make a new leader one.
                 () = confirmed, if now == Leadership::Unknown => {}
-                () = sleep(LEADER_LOOK) => {}
+                () = tick(LEADER_LOOK) => {}
             }
         }
     }

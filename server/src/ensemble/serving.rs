@@ -9,6 +9,7 @@ use super::Consensus;
 use crate::consensus_layer::leadership::Leadership;
 use crate::consensus_layer::read_index::ReadIndex;
 use crate::consensus_layer::timings::{READ_INDEXES_PER_LIMIT, RETRY};
+use crate::system::ticks::next_tick;
 
 impl Consensus {
     /// Whether this server may serve clients: it has caught up with what it served before its
@@ -84,7 +85,7 @@ impl Consensus {
     pub(super) async fn confirm_quorum(self: Arc<Self>) {
         let interval = self.progress.interval;
         loop {
-            let begun = Instant::now();
+            let due = next_tick(interval);
             // A leader needs no probe while a quorum confirms it. The Raft library's view is not enough: a leader that its
             // successor cannot connect to never learns that it was replaced.
             let leads = self.is_settled() && matches!(self.leadership(), Leadership::Mine { .. });
@@ -114,7 +115,7 @@ impl Consensus {
             let pause = match is_heard || leads {
                 // Contact counts from the start of the request, and applying the log may have taken
                 // long.
-                true => interval.saturating_sub(begun.elapsed()),
+                true => due - Instant::now(),
                 // There is no hurry any more, and a server that was removed never succeeds.
                 false if self.is_settled() => interval / READ_INDEXES_PER_LIMIT,
                 false => RETRY,

@@ -19,6 +19,7 @@ use crate::replica::Replica;
 use crate::replica::outbox::Disconnect;
 use crate::replica::session_tracker::{Overdue, SessionHeartbeat, SessionTracker};
 use crate::system::clock::Clock;
+use crate::system::ticks;
 
 /// Paths in one clean-up entry. `State::reapable` bounds their bytes.
 const REAPED_PER_ENTRY: usize = 1000;
@@ -202,7 +203,7 @@ pub(crate) async fn disconnect_when_isolated(
             replica.cut_sessions(true, Disconnect::QuorumBack);
         }
         tokio::select! {
-            () = tokio::time::sleep(tick / 2) => {}
+            () = ticks::tick(tick / 2) => {}
             () = stop.cancelled() => return,
         }
     }

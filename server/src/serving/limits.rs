@@ -8,9 +8,10 @@ use quorate_state::kv::{Caller, Done, Keys, Op, Range};
 use quorate_state::{Query, Reader};
 
 use super::node::Node;
+use crate::system::ticks::tick;
 use crate::traffic::limits::{PATH, Rule};
 
-const POLL: Duration = Duration::from_millis(200);
+const POLL: Duration = Duration::from_millis(125);
 /// Keys that are counted under one lock.
 const COUNTED_AT_ONCE: usize = 2_000;
 
@@ -89,14 +90,14 @@ pub(crate) async fn follow(server: Arc<Node>) {
     let load = async {
         loop {
             server.load_limits();
-            tokio::time::sleep(POLL).await;
+            tick(POLL).await;
         }
     };
     // Separately, because counting a large prefix takes a while.
     let count = async {
         loop {
             server.count_stored().await;
-            tokio::time::sleep(POLL).await;
+            tick(POLL).await;
         }
     };
     tokio::join!(load, count);

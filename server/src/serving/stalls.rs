@@ -23,6 +23,7 @@ use super::node::Node;
 use crate::consensus::Consensus;
 use crate::consensus::progress::{Probe, ServingPeer, Term};
 use crate::replica::outbox::Disconnect;
+use crate::system::ticks::tick;
 
 /// Checks for progress in one probe interval.
 const CHECKS_PER_PROBE: u32 = 4;
@@ -61,7 +62,10 @@ impl Watcher<'_> {
     /// Sleeps in steps, so that a pause of this process does not count.
     async fn wait(&self, mut left: Duration) {
         while !left.is_zero() {
-            sleep(self.step.min(left)).await;
+            match left < self.step {
+                true => sleep(left).await,
+                false => tick(self.step).await,
+            }
             left = left.saturating_sub(self.step);
         }
     }
@@ -69,7 +73,7 @@ impl Watcher<'_> {
     /// Sleeps before the first check, so that a loop around it cannot spin.
     async fn until(&self, is_reached: impl Fn() -> bool) {
         loop {
-            sleep(self.step).await;
+            tick(self.step).await;
             if is_reached() {
                 return;
             }
@@ -87,7 +91,7 @@ impl Watcher<'_> {
     async fn watch_probes(&self) {
         let consensus = self.consensus;
         loop {
-            sleep(self.step).await;
+            tick(self.step).await;
             let Some(probe) = consensus.unfinished_probe() else {
                 continue;
             };
@@ -114,7 +118,7 @@ impl Watcher<'_> {
     async fn peer_stays_ahead(&self) {
         let consensus = self.consensus;
         loop {
-            sleep(self.step).await;
+            tick(self.step).await;
             if let Some(peer) = consensus.first_serving_peer().await {
                 let applied = self.server.replica.last_zxid();
                 self.wait(self.allowance(&peer) + consensus.time_to_follow(peer.term))
@@ -143,7 +147,7 @@ impl Watcher<'_> {
             );
             let peer = consensus.first_serving_peer().await;
             for _ in 0..CHECKS_PER_PROBE {
-                sleep(self.step).await;
+                tick(self.step).await;
                 let unfinished = consensus.unfinished_probe();
                 let has_recovered = match &peer {
                     Some(peer) => {

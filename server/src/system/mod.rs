@@ -15,5 +15,6 @@ pub(crate) mod summary;
 pub mod tasks;
 pub(crate) mod text;
 pub mod threads;
+pub(crate) mod ticks;
 pub(crate) mod times;
 pub(crate) mod view_slot;

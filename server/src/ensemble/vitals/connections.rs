@@ -15,6 +15,7 @@ use crate::ensemble::Consensus;
 use crate::ensemble::membership::Members;
 use crate::peers::{Lane, PeerError};
 use crate::replica::outbox::OutOfService;
+use crate::system::ticks::next_tick;
 
 /// The time between two tests of a link.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -34,7 +35,7 @@ impl Consensus {
                 biased;
                 Some(server) = tests.next() => testing.retain(|it| *it != server),
                 () = sleep_until(next) => {
-                    next = Instant::now() + INTERVAL;
+                    next = next_tick(INTERVAL);
                     for server in members.peers_to_test() {
                         if !testing.contains(&server) {
                             testing.push(server);

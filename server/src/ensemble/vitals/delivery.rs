@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::Vitals;
 use crate::consensus_layer::leadership::Leadership;
@@ -22,6 +22,7 @@ use crate::consensus_layer::timings::{
 };
 use crate::ensemble::Consensus;
 use crate::ensemble::membership::Abstention;
+use crate::system::ticks::tick;
 
 /// The most that one report adds to a follower's time without progress. Either server may have been paused before it.
 const CREDIT_MAX: Duration = Duration::from_millis(500);
@@ -171,7 +172,7 @@ impl Consensus {
                     timeout(MAINTENANCE_INTERVAL, join_all(probes)).await.ok();
                 }
             };
-            tokio::join!(probes, sleep(MAINTENANCE_INTERVAL));
+            tokio::join!(probes, tick(MAINTENANCE_INTERVAL));
             let logs = self.raft.logs();
             let is_pending = logs.leads() && logs.committed() < logs.last();
             let pending = is_pending.then(|| (self.raft.leadership(), logs.committed()));

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::board::micros;
 use super::preference::Preference;
@@ -19,6 +19,7 @@ use crate::ensemble::membership::Members;
 use crate::ensemble::messages::Message;
 use crate::peers::PeerError;
 use crate::replica::outbox::OutOfService;
+use crate::system::ticks::{next_tick, tick};
 
 /// Also the timeout of a request. A connection that takes longer to open is used by the next one.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
@@ -61,7 +62,7 @@ impl Consensus {
     async fn probe_voters(&self) {
         let members = &self.members;
         loop {
-            let next = Instant::now() + INTERVAL;
+            let next = next_tick(INTERVAL);
             let now = self.raft.view();
             let mut voters = now.voters();
             voters.remove(&now.server);
@@ -168,7 +169,7 @@ impl Members {
     pub(in crate::ensemble) async fn prefer_leaders(self: Arc<Self>) {
         let mut preference = Preference::default();
         loop {
-            sleep(MAINTENANCE_INTERVAL).await;
+            tick(MAINTENANCE_INTERVAL).await;
             let (reports, replicating) = (self.reports(), self.replicating_voters());
             if let Some(to) = preference.decide(&reports, &replicating, Instant::now()) {
                 self.hand_over_to_preferred(to, reports.has_to_hand_over())

@@ -18,6 +18,7 @@ use crate::ensemble::Consensus;
 use crate::ensemble::membership::Members;
 use crate::ensemble::messages::Message;
 use crate::peers::PeerError;
+use crate::system::ticks::tick;
 
 /// More than a jumbo frame holds, and less than TCP's initial window.
 static PADDING: [u8; 10_000] = [0; 10_000];
@@ -34,7 +35,7 @@ impl Consensus {
     pub(super) async fn test_links(&self) {
         let members = &self.members;
         loop {
-            sleep(INTERVAL).await;
+            tick(INTERVAL).await;
             if self.raft.view().has_vote(members.server) {
                 let due = members.vitals.links_to_test(members.server, Instant::now());
                 join_all(due.into_iter().map(|peer| members.test_link(peer))).await;

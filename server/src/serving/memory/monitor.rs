@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_state::State;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::backstop::{LowMemory, MemoryClaim, OVERFLOW_COST};
 use super::pressure::{AddressSpace, Gaps, Headroom, Reading};
@@ -20,6 +20,7 @@ use crate::replica::outbox::Disconnect;
 use crate::replica::{CONTENDER_BYTES, CONTENDERS_KEPT, Replica};
 use crate::serving::node::Node;
 use crate::system::tasks;
+use crate::system::ticks::next_tick;
 
 /// The pause between measurements is the time in which this rate would use up the headroom.
 const GROWTH_BYTES_PER_MS: i64 = 1 << 20;
@@ -81,6 +82,16 @@ fn pause_for(headroom: i64, ms_min: i64) -> Duration {
     Duration::from_millis(pause_ms.unsigned_abs())
 }
 
+/// Never waits longer than [`pause_for`].
+fn pause(headroom: i64, ms_min: i64) -> Sleep {
+    let longest = pause_for(headroom, ms_min);
+    let next = next_tick(longest);
+    match next > Instant::now() + longest {
+        true => sleep_until(next - longest),
+        false => sleep_until(next),
+    }
+}
+
 impl Monitor<'_> {
     fn read(&self, limit: Option<u64>) -> Option<Reading> {
         Some(Reading {
@@ -129,7 +140,7 @@ impl Monitor<'_> {
                 log_change(reading, is_refused);
             }
             self.latest.send_replace(Some((reading, own)));
-            sleep(pause_for(shared.data, MEASUREMENT_PAUSE_MS_MIN)).await;
+            pause(shared.data, MEASUREMENT_PAUSE_MS_MIN).await;
         }
     }
 
@@ -185,7 +196,7 @@ impl Monitor<'_> {
                 .lock()
                 .extend(reports.filter_map(|(id, report)| Some((id, (report?, now)))));
             let headroom = server.backstop.data_headroom().unwrap_or(i64::MAX);
-            sleep(pause_for(headroom, POLL_PAUSE_MS_MIN)).await;
+            pause(headroom, POLL_PAUSE_MS_MIN).await;
         }
     }
 
