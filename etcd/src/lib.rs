@@ -18,6 +18,7 @@ mod errors;
 pub mod fuzzing;
 mod gateway;
 mod grpc;
+mod heads;
 mod http2;
 mod outgoing;
 mod pages;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures_util::future::join_all;
 use http::{HeaderMap, Request, Response, header};
+use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -41,6 +42,7 @@ use tonic::body::Body;
 
 use crate::authority::{AnyAuthority, PREFACE};
 use crate::call::{Api, Peer};
+use crate::heads::{Buffered, ChargedReader};
 use crate::turns::Turns;
 use crate::{cors, gateway, grpc, http2, pages, websocket};
 
@@ -313,8 +315,6 @@ enum Scope {
     Recovery,
 }
 
-/// No budget counts hyper's buffer. It also limits the head of a request.
-const HTTP1_BUFFER_BYTES: usize = 32 << 10;
 const RECOVERY_CALLS: [&str; 4] = [
     "/etcdserverpb.Maintenance/Snapshot",
     "/etcdserverpb.Maintenance/Status",
@@ -406,12 +406,11 @@ async fn converse(
         }
     }
     let reader = AnyAuthority::new(Cursor::new(first).chain(reader), is_http2);
-    let io = tokio::io::join(reader, writer);
     let serving = async {
         match is_http2 {
             true => {
                 http2::serve(
-                    io,
+                    tokio::io::join(reader, writer),
                     &peer.account,
                     |request| match scope.permits(&request) {
                         true => Some(route(Arc::clone(&peer), request)),
@@ -424,7 +423,7 @@ async fn converse(
                 )
                 .await
             }
-            false => serve_http1(io, &peer, scope).await,
+            false => serve_http1(reader, writer, &peer, scope).await,
         }
     };
     let overdue = async {
@@ -449,13 +448,19 @@ async fn first_words(reader: &mut ReadHalf) -> io::Result<BytesMut> {
 }
 
 async fn serve_http1(
-    io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    reader: impl AsyncRead + Unpin + Send + 'static,
+    writer: impl AsyncWrite + Unpin + Send + 'static,
     peer: &Arc<Peer>,
     scope: Scope,
 ) -> io::Result<()> {
+    let buffered = &Arc::new(Buffered::default());
+    let io = tokio::io::join(ChargedReader::new(reader, peer, buffered), writer);
     let upgrade = &Mutex::new(None);
     let service = service_fn(|request: Request<Incoming>| async move {
-        let mut request = request.map(Body::new);
+        buffered.on_passed();
+        let of_body = Arc::clone(buffered);
+        let mut request =
+            request.map(|body| Body::new(body.inspect_frame(move |_| of_body.on_passed())));
         let is_gateway = is_for_gateway(peer, &request);
         // An error closes the connection without a response.
         if !scope.permits(&request) {
@@ -466,6 +471,7 @@ async fn serve_http1(
         }
         Ok(match websocket::accept(Arc::clone(peer), &mut request) {
             Ok((response, accepted)) => {
+                buffered.on_upgrade();
                 *upgrade.lock() = Some(accepted);
                 response
             }
@@ -477,7 +483,6 @@ async fn serve_http1(
     builder.keep_alive(scope == Scope::Calls);
     // Otherwise hyper copies the chunks for a TLS socket into a buffer that is not charged to the budget, and never shrinks.
     builder.writev(true);
-    builder.max_buf_size(HTTP1_BUFFER_BYTES);
     let mut connection = pin!(
         builder
             .serve_connection(TokioIo::new(io), service)

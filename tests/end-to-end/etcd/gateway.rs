@@ -66,6 +66,14 @@ fn a_timeout_header_ends_a_call_that_waits() {
 }
 
 #[test]
+fn a_request_may_have_large_headers() {
+    let ensemble = started(ensemble(1));
+    let one = Gateway::of(&ensemble, 1).with("Cookie", &"x".repeat(300_000));
+    let put = json!({ "key": base64("key") });
+    assert_eq!(post(&one, "kv/put", &put).status, 200);
+}
+
+#[test]
 fn probes_have_named_checks() {
     let ensemble = started(ensemble(1));
     let get = |path| http::get(Gateway::of(&ensemble, 1).address, path).unwrap();
