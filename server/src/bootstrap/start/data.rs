@@ -158,7 +158,7 @@ impl Data {
                 joining: dir.joining().joined_at()?.map(|_| cluster),
                 spent: dir.joining().is_so()?.then(|| format!(
                     "this server has begun to join ensemble {cluster:016x}: start its members; only if they are permanently \
-                     lost, restore a backup, or move all but myid out of dataDir to bootstrap a new ensemble"
+                     lost, restore a backup, or empty this server with `quorate set-aside` to bootstrap a new ensemble"
                 )),
                 provisional: self.loaded.membership.voter_ids().nth(1).map(|_| cluster),
                 ..Local::default()

@@ -463,8 +463,8 @@ pub(crate) fn leave_rolled_back(
     if has_own_writes {
         return Ok(dir.mark_unusable(&format!(
             "it is an old copy of a server's disk, and clients have written to it while its ensemble ({}) has continued \
-             without it: save those writes with `quorate snapshot save DIR FILE`, then move all but myid out of \
-             the directory, and start the server with all members listed",
+             without it: save those writes with `quorate snapshot save DIR FILE`, then empty the server with \
+             `quorate set-aside`, and start it with all members listed",
             real.lines.join(", ")
         ))?);
     }
