@@ -24,7 +24,7 @@ use crate::consensus_layer::types::{EntryPayload, Membership};
 use crate::peers::dialer::HostCheck;
 use crate::peers::wire::{Ballot, Kind, VoteAsked, Voted};
 use crate::peers::{PeerIdentity, Peers, Refusal, RefusalCode};
-use crate::storage::log::Log;
+use crate::storage::log::{EntryId, Log};
 
 /// Bytes of the log's tail to read at a time.
 const PIECE_BYTES: usize = 1 << 20;
@@ -82,6 +82,8 @@ pub(crate) struct Roster {
     applied: Mutex<Names>,
     /// `applied` reflects at least the entries before this index.
     applied_next: AtomicU64,
+    /// The names as of the last entry that was read from the tail. Readers take turns, so a long tail is read once.
+    tail: tokio::sync::Mutex<Option<(EntryId, Names)>>,
     sightings: Mutex<Sightings>,
     new_sighting: Notify,
     /// This directory has joined an existing ensemble, and its log has not named it yet.
@@ -103,6 +105,7 @@ impl Roster {
             peers: parts.peers.clone(),
             applied: Mutex::default(),
             applied_next: AtomicU64::new(0),
+            tail: tokio::sync::Mutex::default(),
             sightings: Mutex::default(),
             new_sighting: Notify::new(),
             is_joining: AtomicBool::new(parts.is_joining),
@@ -172,9 +175,16 @@ impl Roster {
 
     /// The names and voters as of the last entry in the log.
     async fn at_tail(&self) -> Result<Names, Unreadable> {
+        let mut tail = self.tail.lock().await;
         // In this order: replaying an entry that the names reflect already changes nothing in the end.
         let mut next = self.applied_next.load(Ordering::Acquire);
         let mut names = self.applied.lock().clone();
+        // A log that still has an entry also has the same entries before it.
+        let is_stored = |id: &EntryId| self.log.id_at(id.index) == Some(*id);
+        tail.take_if(|(last, _)| last.index < next || !is_stored(last));
+        if let Some((last, known)) = &*tail {
+            (next, names) = (last.index + 1, known.clone());
+        }
         let end = self.log.state().last.map_or(0, |last| last.index + 1);
         let mut decoder = CommandDecoder::default();
         while next < end {
@@ -183,9 +193,11 @@ impl Roster {
             if entries
                 .first()
                 .is_none_or(|first| first.log_id.index != next)
+                || tail.as_ref().is_some_and(|(last, _)| !is_stored(last))
             {
                 return Err(Unreadable);
             }
+            let last = entries.last().map(|it| log_store::to_entry_id(it.log_id));
             for entry in entries {
                 match entry.payload {
                     EntryPayload::Normal(proposal) => {
@@ -197,6 +209,7 @@ impl Roster {
                 }
                 next += 1;
             }
+            *tail = last.map(|last| (last, names.clone()));
         }
         Ok(names)
     }

@@ -20,7 +20,8 @@ use super::ADVICE;
 use super::compaction::Progress;
 #[expect(deprecated, reason = "a released name")]
 pub use super::compat::Zxids;
-use super::loading_limit::DoesNotFit;
+use super::loading_limit::{DoesNotFit, RELEASE_TIME};
+use super::log_store::Refill;
 use super::proposals::Proposals;
 use super::snapshot_io::Source;
 use super::start::Resources;
@@ -32,6 +33,7 @@ use super::{ServerRun, snapshot_io};
 use crate::metrics::{Metrics, Sizes, process};
 use crate::replica::outbox::Disconnect;
 use crate::replica::{CommittedEntry, Outcome, Replica};
+use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotStore;
 use crate::system::tasks;
 
@@ -69,6 +71,7 @@ pub(crate) struct Shared {
 pub struct Applier {
     pub(crate) shared: Shared,
     pub(super) replica: Arc<Replica>,
+    log: Arc<Log>,
     snapshots: SnapshotStore,
     metrics: Arc<Metrics>,
     run: ServerRun,
@@ -89,10 +92,10 @@ impl RaftStateMachine<TypeConfig> for Applier {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut chunk = Chunk::default();
+        let (mut chunk, mut refill) = (Chunk::default(), Refill::new(&self.log));
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
-            let entry = Decoded::of(entry, &mut self.decoder)?;
+            let entry = Decoded::of(refill.replace(entry).await?, &mut self.decoder)?;
             self.check_follows(entry.log_id, 1..=1)?;
             chunk.responders.extend(responder);
             self.add(&mut chunk, entry);
@@ -237,6 +240,7 @@ impl Applier {
                 zxids: Arc::new(zxids::Zxids::new(parts.replica.inspect(base))),
             },
             replica: Arc::clone(parts.replica),
+            log: Arc::clone(parts.log.log()),
             snapshots: parts.snapshots.clone(),
             metrics: Arc::clone(parts.metrics),
             run: parts.run,
@@ -266,14 +270,23 @@ impl Applier {
         meta: &SnapshotMeta,
         snapshot: SnapshotData,
     ) -> io::Result<Result<(), DoesNotFit>> {
-        let loaded = if self.has_room_for_both(&snapshot) {
-            match tasks::blocking(move || snapshot_io::read_within_limit(&snapshot, true)).await?? {
-                Ok(state) => Ok(state),
-                Err(reason) => return Ok(Err(reason)),
+        let mut beside = None;
+        if self.has_room_for_both(snapshot.length()) {
+            let file = snapshot.clone();
+            match tasks::blocking(move || snapshot_io::read_within_limit(&file, true)).await?? {
+                Ok(state) => beside = Some(state),
+                // The state is too small for freeing it to help.
+                Err(reason) if self.has_room_for_both(u64::MAX) => return Ok(Err(reason)),
+                // The file's length says little if its data compresses well.
+                Err(_) => tokio::time::sleep(RELEASE_TIME).await,
             }
-        } else {
-            self.shared.progress.until_none_is_written().await;
-            Err((snapshot, self.save_state().await))
+        }
+        let loaded = match beside {
+            Some(state) => Ok(state),
+            None => {
+                self.shared.progress.until_none_is_written().await;
+                Err((snapshot, self.save_state().await))
+            }
         };
         let last = meta.last_log_id.map(|id| id.index);
         let (shared, membership) = (self.shared.clone(), meta.last_membership.clone());
@@ -317,8 +330,8 @@ impl Applier {
         find()
     }
 
-    /// Returns false if the old state must be freed before `snapshot` is loaded.
-    fn has_room_for_both(&self, snapshot: &SnapshotData) -> bool {
+    /// Returns false if the old state must be freed before a snapshot of this length is loaded.
+    fn has_room_for_both(&self, snapshot_bytes: u64) -> bool {
         if tasks::is_simulated() {
             return true;
         }
@@ -326,7 +339,7 @@ impl Applier {
             return true;
         };
         let stored = self.replica.inspect(State::footprint).stored_bytes;
-        may_keep_old_state(limit, status.anonymous_bytes, stored, snapshot.length())
+        may_keep_old_state(limit, status.anonymous_bytes, stored, snapshot_bytes)
     }
 
     /// Returns true if the last applied membership has several voters.

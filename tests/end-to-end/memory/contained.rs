@@ -199,7 +199,12 @@ pub(super) fn batch_len(value_bytes: usize) -> usize {
 }
 
 /// Creates one batch of znodes below `parent`, numbered from `first`. Returns the error code.
-fn store(session: &mut Connection, parent: &str, first: usize, value_bytes: usize) -> i32 {
+pub(super) fn store(
+    session: &mut Connection,
+    parent: &str,
+    first: usize,
+    value_bytes: usize,
+) -> i32 {
     let (data, numbers) = (vec![1; value_bytes], first..first + batch_len(value_bytes));
     let creates =
         numbers.map(|n| MultiOp::Create(create_record(&format!("{parent}{n}"), &data, PERSISTENT)));
@@ -207,7 +212,7 @@ fn store(session: &mut Connection, parent: &str, first: usize, value_bytes: usiz
 }
 
 /// Returns how many znodes were created before the first refusal.
-fn flood(session: &mut Connection, parent: &str, value_bytes: usize) -> usize {
+pub(super) fn flood(session: &mut Connection, parent: &str, value_bytes: usize) -> usize {
     let firsts = (0..).step_by(batch_len(value_bytes));
     let mut codes = firsts.map(|first| (first, store(session, parent, first, value_bytes)));
     let (count, code) = codes.find(|(_, code)| *code != 0).unwrap();
@@ -503,10 +508,16 @@ fn thousands_of_etcd_clients_that_stall_within_a_request_stay_within_the_limit()
         stalled.extend((0..100).map(|_| TcpStream::connect(address).unwrap()));
         http::get(address, "/version").unwrap();
     }
-    for (mut stream, bytes) in stalled.iter().zip([14_000, 50_000].into_iter().cycle()) {
-        stream
-            .write_all(format!("{head}{}", " ".repeat(bytes)).as_bytes())
-            .ok();
+    let bodies = [14_000, 50_000].map(|bytes| format!("{head}{}", " ".repeat(bytes)));
+    let long_head = format!("GET /version HTTP/1.1\r\nCookie: {}", "x".repeat(300_000));
+    for (number, mut stream) in stalled.iter().enumerate() {
+        let start = match number % 8 {
+            0 => &long_head,
+            other => &bodies[other % 2],
+        };
+        // The server does not read from a connection that waits for memory.
+        stream.set_nonblocking(true).unwrap();
+        stream.write_all(start.as_bytes()).ok();
     }
     scene.until_metric(1, "quorate_memory_rejected_total", |count| count > 500);
     scene.take_locks(1);
@@ -532,4 +543,107 @@ fn clients_that_stall_within_a_request_do_not_hold_up_others() {
             quorate_protocol::ErrorCode::NoNode.code()
         );
     }
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn idle_watches_do_not_keep_a_full_server_from_deleting_keys() {
+    let scene = Contained::start(&[LIMIT_BYTES / 2], &[]);
+    let (client, runtime) = (scene.etcd(1), &scene.runtime);
+    let key = put(0, 8, 6_000);
+    let stored = runtime.block_on(client.call::<Acknowledgement>(PUT, &key));
+    let revision = stored.unwrap().header.unwrap().revision;
+    let watcher = async |_| {
+        let address = Gateway::of(&scene.ensemble, 1).address.to_string();
+        let client = Client::connect(&address, None).await.unwrap();
+        let mut streams = Vec::new();
+        for number in 0..100 {
+            let request = watch(format!("idle{number}"));
+            let mut stream: Responses<WatchResponse> =
+                client.stream(WATCH, &request).await.unwrap();
+            stream.next().await.unwrap();
+            streams.push(stream);
+        }
+        (client, streams)
+    };
+    let _watchers = Vec::from_iter((0..5).map(|n| runtime.block_on(watcher(n))));
+    flood(&mut scene.session(1), "/data", 50_000);
+    // Less than a quarter of the reserve is free.
+    let used = memory_of(scene.ensemble.pid(1).unwrap(), "RssAnon");
+    scene.cgroups[0].set_limit(used + 9 * MIB);
+    until(|| {
+        let probe = async {
+            let mut stream = client
+                .stream::<WatchResponse>(WATCH, &watch("probe"))
+                .await?;
+            stream.next().await
+        };
+        match runtime.block_on(probe) {
+            Ok(response) if !response.canceled => Err("watches are still accepted"),
+            _ => Ok(()),
+        }
+    });
+
+    let read = RangeRequest {
+        key: key.key.clone(),
+        ..RangeRequest::default()
+    };
+    let delete = DeleteRangeRequest {
+        key: key.key,
+        ..DeleteRangeRequest::default()
+    };
+    let physical = false;
+    let compact = CompactionRequest { revision, physical };
+    let calls = async {
+        let _: RangeResponse = client.call("/etcdserverpb.KV/Range", &read).await?;
+        let _: Acknowledgement = client.call(DELETE_RANGE, &delete).await?;
+        client.call::<Acknowledgement>(COMPACT, &compact).await
+    };
+    runtime.block_on(calls).unwrap();
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn undo_finishes_although_its_source_is_purged_after_its_first_write() {
+    const COUNT: usize = 400;
+    let scene = Contained::start(&[2 * LIMIT_BYTES], &[("snapCount", "100")]);
+    let (mut session, small) = (scene.session(1), Cgroup::new(48 * MIB));
+    session.ask(&create("/app", b"", PERSISTENT));
+    for n in 0..COUNT {
+        let znode = create(
+            &format!("/app/{n}"),
+            &n.to_le_bytes().repeat(7_500),
+            PERSISTENT,
+        );
+        assert_eq!(session.ask(&znode).code(), 0);
+    }
+    let moment = scene.next_zxid(1);
+    let delete_one = |n| MultiOp::Delete(delete_record(&format!("/app/{n}"), -1));
+    assert_eq!(
+        commit(&mut session, (0..COUNT).map(delete_one).collect()).unwrap(),
+        0
+    );
+    let undo = format!(
+        "undo /app --from http://{} --before {moment} --yes",
+        scene.admin(1)
+    );
+    let finished = std::thread::scope(|scope| {
+        let undoing = scope.spawn(|| scene.run(1, Some(&small), &undo));
+        until(|| {
+            match session
+                .ask(&exists("/app", false))
+                .stat()
+                .unwrap()
+                .num_children
+            {
+                0 if !undoing.is_finished() => Err("nothing is restored yet"),
+                _ => Ok(()),
+            }
+        });
+        scene.outrun_log();
+        undoing.join().unwrap()
+    });
+    assert!(finished.success, "{}", finished.stderr);
+    let restored = session.ask(&exists("/app", false)).stat().unwrap();
+    assert_eq!(usize::try_from(restored.num_children).unwrap(), COUNT);
 }

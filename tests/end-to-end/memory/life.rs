@@ -50,6 +50,8 @@ enum Act {
     Rejoin,
     /// A server misses so many writes that it replaces its state with the leader's snapshot.
     Lag,
+    /// A server gets a lower limit while its peers are filled, so that it stops applying, and catches up afterwards.
+    Squeeze,
 }
 
 /// Where `quorate undo` reads the history.
@@ -63,7 +65,7 @@ enum Route {
     Backup,
 }
 
-const ACTS: [Act; 15] = {
+const ACTS: [Act; 17] = {
     use Act::*;
     [
         Fill,
@@ -80,6 +82,8 @@ const ACTS: [Act; 15] = {
         Undo(Route::Backup),
         Rejoin,
         Undo(Route::ArchiveByUrl),
+        Thin,
+        Squeeze,
         Thin,
     ]
 };
@@ -100,6 +104,8 @@ struct Life {
     watchers: Vec<Connection>,
     holder: Option<quorate_tests::client::Session>,
     locks_taken: usize,
+    /// The server that has a lower limit than its peers.
+    squeezed: Option<u64>,
 }
 
 /// A connection to one server's ports.
@@ -111,12 +117,9 @@ struct Writer {
 
 impl Life {
     fn any_server(&mut self) -> u64 {
-        *self
-            .scene
-            .ensemble
-            .awake()
-            .choose(&mut self.random)
-            .unwrap()
+        let mut ids = self.scene.ensemble.awake();
+        ids.retain(|id| Some(*id) != self.squeezed);
+        *ids.choose(&mut self.random).unwrap()
     }
 
     fn writer(&mut self) -> Writer {
@@ -354,6 +357,24 @@ impl Life {
         self.teams[index].entries.truncate(kept);
     }
 
+    fn squeeze(&mut self, id: u64) {
+        let cgroup = usize::try_from(id).unwrap() - 1;
+        let used = memory_of(self.scene.ensemble.pid(id).unwrap(), "RssAnon");
+        self.scene.cgroups[cgroup].set_limit((used + 48 * MIB).min(LIMIT_BYTES));
+        // A running server would take a while to notice.
+        self.scene.restart(id);
+        self.squeezed = Some(id);
+        self.fill(usize::MAX);
+        let report = self.scene.ensemble.word(id, "srvr").unwrap_or_default();
+        say(&format!(
+            "stopped applying: {}",
+            report.contains("memory limit")
+        ));
+        self.squeezed = None;
+        self.scene.ensemble.check_running().unwrap();
+        self.scene.cgroups[cgroup].set_limit(LIMIT_BYTES);
+    }
+
     fn play(&mut self, act: Act) {
         let id = self.any_server();
         match act {
@@ -375,6 +396,7 @@ impl Life {
                 self.scene.ensemble.lose_data(id).unwrap();
                 self.scene.restart(id);
             }
+            Act::Squeeze => self.squeeze(id),
             Act::Lag => {
                 self.scene.ensemble.freeze(id).unwrap();
                 self.thin();
@@ -388,7 +410,9 @@ impl Life {
     fn play_and_check(&mut self, act: Act) {
         say(&format!("{act:?} with {} MiB", self.stored_bytes() / MIB));
         // A new team needs room for its own directory.
-        if matches!(act, Act::Fill | Act::Flood) && self.stored_bytes() >= GUIDE_BYTES {
+        if matches!(act, Act::Fill | Act::Flood | Act::Squeeze)
+            && self.stored_bytes() >= GUIDE_BYTES
+        {
             self.thin();
         }
         self.play(act);
@@ -460,6 +484,7 @@ fn no_server_is_killed_and_locks_always_work() {
             watchers: Vec::new(),
             holder: None,
             locks_taken: 0,
+            squeezed: None,
         };
         let _ending = Ending(&is_over);
         let probing = probes.each_ref();

@@ -1,6 +1,7 @@
 //! The real memory of servers: near its limit, against the estimates, and during large operations.
 
 mod backstop;
+mod catch_up;
 mod charges;
 mod contained;
 mod life;
