@@ -16,11 +16,13 @@ use tonic::{Code, Status};
 
 use crate::budget::Charge;
 use crate::call::{Call, Method, Peer};
-use crate::outgoing::{self, Framing, PIECE_BYTES};
+use crate::outgoing::{self, BUFFERED_BYTES_MAX, Framing, PIECE_BYTES};
 use crate::services;
 use crate::wire::{Format, first_json_object};
 
 const BODY_PATIENCE: Duration = Duration::from_secs(30);
+/// hyper queues up to 16 frames for an HTTP/1.1 client that does not read.
+const FRAME_BYTES: usize = BUFFERED_BYTES_MAX / 16;
 
 pub(crate) const JSON: &str = "application/json";
 
@@ -145,7 +147,18 @@ async fn answered(
     });
     let pieces = stream::iter(first)
         .chain(rest.map(|piece| piece.unwrap_or_else(|status| error_line(&status))));
-    let frames = pieces.map(|piece| Ok::<_, Infallible>(Frame::data(piece)));
+    let frame_bytes = match method.streams() {
+        true => usize::MAX,
+        false => FRAME_BYTES,
+    };
+    let split = move |mut piece: Bytes| {
+        let next = move || Some(piece.split_to(piece.len().min(frame_bytes)));
+        stream::iter(std::iter::from_fn(next).take_while(|frame| !frame.is_empty()))
+    };
+    let frames = pieces
+        .flat_map(split)
+        .map(Frame::data)
+        .map(Ok::<_, Infallible>);
     Ok(with_body(
         StatusCode::OK,
         JSON,

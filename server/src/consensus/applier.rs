@@ -21,7 +21,7 @@ use super::compaction::Progress;
 #[expect(deprecated, reason = "a released name")]
 pub use super::compat::Zxids;
 use super::loading_limit::{DoesNotFit, RELEASE_TIME};
-use super::log_store::Refill;
+use super::log_store::streaming::{Refill, is_placeholder};
 use super::proposals::Proposals;
 use super::snapshot_io::Source;
 use super::start::Resources;
@@ -92,17 +92,18 @@ impl RaftStateMachine<TypeConfig> for Applier {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let (mut chunk, mut refill) = (Chunk::default(), Refill::new(&self.log));
+        let (mut chunk, mut refill) = (Chunk::default(), Refill::default());
         while let Some(next) = entries.next().await {
-            let (entry, responder) = next?;
-            let entry = Decoded::of(refill.replace(entry).await?, &mut self.decoder)?;
-            self.check_follows(entry.log_id, 1..=1)?;
-            chunk.responders.extend(responder);
-            self.add(&mut chunk, entry);
-            if chunk.is_full() {
-                self.apply_chunk(&mut chunk).await?;
-                tokio::task::yield_now().await;
+            let (mut entry, responder) = next?;
+            if is_placeholder(&entry) {
+                let last = entry.log_id;
+                for index in self.last_applied.map_or(0, |it| it.index + 1)..last.index {
+                    let earlier = refill.read(&self.log, index, last).await?;
+                    self.take(&mut chunk, earlier, None).await?;
+                }
+                entry = refill.read(&self.log, last.index, last).await?;
             }
+            self.take(&mut chunk, entry, responder).await?;
         }
         self.apply_chunk(&mut chunk).await
     }
@@ -250,6 +251,24 @@ impl Applier {
         }
     }
 
+    /// Adds the next entry to `chunk`, and applies that when it is full.
+    async fn take(
+        &mut self,
+        chunk: &mut Chunk,
+        entry: Entry,
+        responder: Option<ApplyResponder<TypeConfig>>,
+    ) -> io::Result<()> {
+        let entry = Decoded::of(entry, &mut self.decoder)?;
+        self.check_follows(entry.log_id, 1..=1)?;
+        chunk.responders.extend(responder);
+        self.add(chunk, entry);
+        if chunk.is_full() {
+            self.apply_chunk(chunk).await?;
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
     /// A backstop: the state only moves forward, by a number of entries in `distance`, and never to an older term.
     fn check_follows(&self, next: LogId, distance: RangeInclusive<u64>) -> Result<(), io::Error> {
         let Some(last) = self.last_applied else {
@@ -274,18 +293,25 @@ impl Applier {
         if self.has_room_for_both(snapshot.length()) {
             let file = snapshot.clone();
             match tasks::blocking(move || snapshot_io::read_within_limit(&file, true)).await?? {
-                Ok(state) => beside = Some(state),
+                Ok(state) => beside = Some(Ok(state)),
                 // The state is too small for freeing it to help.
                 Err(reason) if self.has_room_for_both(u64::MAX) => return Ok(Err(reason)),
                 // The file's length says little if its data compresses well.
-                Err(_) => tokio::time::sleep(RELEASE_TIME).await,
+                Err(reason) => {
+                    beside = Some(Err(reason));
+                    tokio::time::sleep(RELEASE_TIME).await;
+                }
             }
         }
         let loaded = match beside {
-            Some(state) => Ok(state),
-            None => {
+            Some(Ok(state)) => Ok(state),
+            failed => {
                 self.shared.progress.until_none_is_written().await;
-                Err((snapshot, self.save_state().await))
+                match (self.save_state().await, failed) {
+                    // Without a saved state, a second failure would abort the process.
+                    (None, Some(Err(reason))) => return Ok(Err(reason)),
+                    (saved, _) => Err((snapshot, saved)),
+                }
             }
         };
         let last = meta.last_log_id.map(|id| id.index);

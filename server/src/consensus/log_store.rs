@@ -5,9 +5,11 @@
 //! durable. Only a vote is waited for. Truncations, purges and commit marks are queued in the same
 //! order. Entries in memory are read directly, others on a blocking thread.
 
+pub(super) mod streaming;
+
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
+use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
@@ -17,6 +19,7 @@ use openraft::storage::{LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload as Payload, OptionalSend};
 use tokio::sync::oneshot;
 
+use self::streaming::Cursor;
 use super::ADVICE;
 use super::types::{
     CommittedLeaderId, Entry, IOFlushed, LeaderId, LogId, Membership, Proposal, TypeConfig, Vote,
@@ -29,8 +32,6 @@ use crate::storage::log::{Completion, EntryId, Log, LogEntry, Reader, SavedVote,
 pub(super) const REPLICATION_BYTES_MAX: usize = 1 << 20;
 /// Bytes that the applier reads at a time, so that the lock is held briefly.
 const STREAM_BYTES_MAX: usize = 256 << 10;
-/// Bytes of commands after which a stream for the applier yields placeholders.
-const PREFETCHED_BYTES_MAX: usize = 1 << 20;
 
 /// Payload kinds. They are stored, so numbers must not change.
 pub(crate) const KIND_BLANK: u8 = 0;
@@ -48,14 +49,14 @@ pub struct LogStore {
     /// See [`LogStore::set_omits_commands`].
     omits_commands: Arc<AtomicBool>,
     /// See [`LogStore::use_placeholders`].
-    prefetched_bytes_max: usize,
+    uses_placeholders: bool,
 }
 
 impl Clone for LogStore {
     fn clone(&self) -> Self {
         let mut clone = Self::new(Arc::clone(&self.log));
         clone.omits_commands = Arc::clone(&self.omits_commands);
-        clone.prefetched_bytes_max = self.prefetched_bytes_max;
+        clone.uses_placeholders = self.uses_placeholders;
         clone
     }
 }
@@ -68,14 +69,13 @@ impl LogStore {
             reader: None,
             shown_commit: None,
             omits_commands: Arc::default(),
-            prefetched_bytes_max: usize::MAX,
+            uses_placeholders: false,
         }
     }
 
-    /// Makes a long `entries_stream` end in placeholders, which the applier replaces through a [`Refill`]. The library collects
-    /// the whole stream before it applies the first entry, and a new leader commits a backlog of any size in one step.
+    /// Makes a long `entries_stream` end in placeholders, which the applier replaces: see [`streaming`].
     pub(super) fn use_placeholders(&mut self) {
-        self.prefetched_bytes_max = PREFETCHED_BYTES_MAX;
+        self.uses_placeholders = true;
     }
 
     /// Makes the library start with `last` as the last committed entry. It learns of later ones from the leader.
@@ -259,7 +259,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = bounds(&range);
-        let cursor = Cursor::new(&self.log, start..end, self.prefetched_bytes_max);
+        let cursor = Cursor::new(&self.log, start..end, self.uses_placeholders);
         Box::pin(stream::unfold(Some(cursor), Cursor::advance))
     }
 
@@ -276,88 +276,6 @@ impl RaftLogReader<TypeConfig> for LogStore {
             .collect();
         ids.push(last);
         Ok(ids)
-    }
-}
-
-/// The position of a stream.
-struct Cursor {
-    log: Arc<Log>,
-    next: u64,
-    end: u64,
-    fetched: std::vec::IntoIter<Entry>,
-    /// The bytes of commands that may still be read. Placeholders follow.
-    bytes_left: usize,
-}
-
-impl Cursor {
-    fn new(log: &Arc<Log>, range: Range<u64>, bytes_left: usize) -> Self {
-        Self {
-            log: Arc::clone(log),
-            next: range.start,
-            end: range.end,
-            fetched: Vec::new().into_iter(),
-            bytes_left,
-        }
-    }
-
-    async fn advance(cursor: Option<Cursor>) -> Option<(Result<Entry, io::Error>, Option<Cursor>)> {
-        let mut cursor = cursor?;
-        let mut entry = cursor.fetched.next();
-        if entry.is_none() && cursor.next < cursor.end && cursor.bytes_left == 0 {
-            entry = Some(Entry {
-                log_id: to_log_id(cursor.log.id_at(cursor.next)?),
-                payload: Payload::Normal(Proposal(Bytes::new())),
-            });
-        } else if entry.is_none() && cursor.next < cursor.end {
-            cursor.log.note_applied(cursor.next);
-            let selection = cursor.log.find(cursor.next, cursor.end, STREAM_BYTES_MAX);
-            match read(selection).await {
-                Ok(entries) => cursor.fetched = entries.into_iter(),
-                Err(error) => return Some((Err(error), None)),
-            }
-            entry = cursor.fetched.next();
-        }
-        let entry = entry?;
-        cursor.next = entry.log_id.index + 1;
-        if let Payload::Normal(command) = &entry.payload {
-            cursor.bytes_left = cursor.bytes_left.saturating_sub(command.0.len());
-        }
-        Some((Ok(entry), Some(cursor)))
-    }
-}
-
-/// Replaces the placeholders of one stream with the log's entries, which it reads in pieces.
-pub(super) struct Refill {
-    log: Arc<Log>,
-    fetched: std::vec::IntoIter<Entry>,
-}
-
-impl Refill {
-    pub(super) fn new(log: &Arc<Log>) -> Self {
-        Self {
-            log: Arc::clone(log),
-            fetched: Vec::new().into_iter(),
-        }
-    }
-
-    /// # Errors
-    ///
-    /// The log cannot be read, or does not have that entry.
-    pub(super) async fn replace(&mut self, entry: Entry) -> Result<Entry, io::Error> {
-        // No real command is empty.
-        if !matches!(&entry.payload, Payload::Normal(command) if command.0.is_empty()) {
-            return Ok(entry);
-        }
-        let (id, is_same) = (entry.log_id, |it: &Entry| it.log_id == entry.log_id);
-        if let Some(fetched) = self.fetched.find(is_same) {
-            return Ok(fetched);
-        }
-        self.log.note_applied(id.index);
-        let piece = self.log.find(id.index, u64::MAX, STREAM_BYTES_MAX);
-        self.fetched = read(piece).await?.into_iter();
-        let missing =
-            || io::Error::other(format!("the log lacks the committed entry {id}: {ADVICE}"));
-        self.fetched.next().filter(is_same).ok_or_else(missing)
     }
 }
 

@@ -16,7 +16,7 @@ const UNMEASURED_BYTES: i64 = 1 << 20;
 pub(crate) struct Affordable {
     /// The memory that entries may take before the next measurement.
     pub(crate) applied_bytes: AtomicI64,
-    /// The leader's entries that may wait for the disk, and those that may wait to be applied.
+    /// The leader's entries that may wait for the disk, those that may wait to be applied, and a chunk of the archive.
     pub(crate) appended_bytes: AtomicUsize,
 }
 

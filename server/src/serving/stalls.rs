@@ -16,14 +16,14 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::admission::Service;
 use super::node::Node;
 use crate::consensus::Consensus;
 use crate::consensus::progress::{Probe, ServingPeer, Term};
 use crate::replica::outbox::Disconnect;
-use crate::system::ticks::tick;
+use crate::system::ticks::{next_tick, tick};
 
 /// Checks for progress in one probe interval.
 const CHECKS_PER_PROBE: u32 = 4;
@@ -62,11 +62,9 @@ impl Watcher<'_> {
     /// Sleeps in steps, so that a pause of this process does not count.
     async fn wait(&self, mut left: Duration) {
         while !left.is_zero() {
-            match left < self.step {
-                true => sleep(left).await,
-                false => tick(self.step).await,
-            }
-            left = left.saturating_sub(self.step);
+            let step = (next_tick(self.step) - Instant::now()).min(left);
+            sleep(step).await;
+            left -= step;
         }
     }
 

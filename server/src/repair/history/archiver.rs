@@ -9,6 +9,8 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::archive::{self, Listing};
@@ -16,6 +18,7 @@ use super::archive_space::Sizes;
 use super::chunk::{self, Chunk};
 use super::timeline::time_of;
 use crate::repair::offline::Folders;
+use crate::replica::Replica;
 use crate::storage::file::sync_name;
 use crate::storage::log::Log;
 use crate::storage::retention::Remainder;
@@ -55,6 +58,8 @@ pub(super) struct Archiver {
     checked_snapshot: Option<(u64, u64)>,
     /// What was left when the archive last shrank for lack of space.
     pub(super) shortened: Option<Remainder>,
+    /// The server whose free memory limits a chunk.
+    pub(super) replica: Option<Arc<Replica>>,
 }
 
 impl Archiver {
@@ -69,6 +74,7 @@ impl Archiver {
             checked_chunk: None,
             checked_snapshot: None,
             shortened: None,
+            replica: None,
         }
     }
 
@@ -120,7 +126,10 @@ impl Archiver {
         };
         let mut reach = self.listing.reach(purged.max(*oldest));
         while reach < applied {
-            let entries = log.find(reach + 1, applied + 1, CHUNK_BYTES).read()?;
+            let affordable = |it: &Arc<Replica>| it.affordable.appended_bytes.load(Relaxed);
+            let bytes_max = self.replica.as_ref().map_or(usize::MAX, affordable);
+            let selection = log.find(reach + 1, applied + 1, bytes_max.min(CHUNK_BYTES));
+            let entries = selection.read()?;
             // Otherwise they were purged meanwhile, which the next round sees.
             let Some((first, last)) = entries
                 .first()

@@ -35,6 +35,7 @@ fn free_bytes(folder: &Path) -> Option<u64> {
 pub(crate) async fn run(settings: Settings, consensus: Arc<Consensus>, metrics: Arc<Metrics>) {
     let settings = Arc::new(settings);
     let mut archiver = Archiver::new(&settings.root, settings.identity, settings.retention);
+    archiver.replica = Some(Arc::clone(&consensus.replica));
     let errors = LogLimit::new(1, settings.interval);
     let mut shares_disk = false;
     loop {

@@ -4,6 +4,7 @@
 //! of all that. Its name has the first index, the last index and the latest timestamp, so a listing is enough to find one.
 
 use std::fs;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -48,7 +49,20 @@ impl Chunk {
 
     /// Returns true if the file can be read and fails its checksum.
     pub(super) fn is_torn(self, folder: &Path) -> bool {
-        fs::read(self.path(folder)).is_ok_and(|bytes| checked(&bytes).is_none())
+        // In pieces, because a running server calls this.
+        let has_wrong_sum = || -> io::Result<bool> {
+            let mut file = fs::File::open(self.path(folder))?;
+            let mut stored = [0; 4];
+            let Some(length) = file.metadata()?.len().checked_sub(4) else {
+                return Ok(true);
+            };
+            let mut summed = crc32c::Crc32cReader::new((&mut file).take(length));
+            io::copy(&mut summed, &mut io::sink())?;
+            let sum = summed.crc32c();
+            file.read_exact(&mut stored)?;
+            Ok(sum != u32::from_le_bytes(stored))
+        };
+        has_wrong_sum().unwrap_or(false)
     }
 
     /// Reads the entries, and checks that they are the ones that the name promises.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_state::State;
 use tokio::sync::watch;
-use tokio::time::{Instant, Sleep, sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep};
 
 use super::backstop::{LowMemory, MemoryClaim, OVERFLOW_COST};
 use super::pressure::{AddressSpace, Gaps, Headroom, Reading};
@@ -20,7 +20,7 @@ use crate::replica::outbox::Disconnect;
 use crate::replica::{CONTENDER_BYTES, CONTENDERS_KEPT, Replica};
 use crate::serving::node::Node;
 use crate::system::tasks;
-use crate::system::ticks::next_tick;
+use crate::system::ticks::tick;
 
 /// The pause between measurements is the time in which this rate would use up the headroom.
 const GROWTH_BYTES_PER_MS: i64 = 1 << 20;
@@ -82,13 +82,12 @@ fn pause_for(headroom: i64, ms_min: i64) -> Duration {
     Duration::from_millis(pause_ms.unsigned_abs())
 }
 
-/// Never waits longer than [`pause_for`].
 fn pause(headroom: i64, ms_min: i64) -> Sleep {
-    let longest = pause_for(headroom, ms_min);
-    let next = next_tick(longest);
-    match next > Instant::now() + longest {
-        true => sleep_until(next - longest),
-        false => sleep_until(next),
+    let pause = pause_for(headroom, ms_min);
+    // A tick may come half a period late.
+    match headroom > 2 * PAUSE_MS_MAX * GROWTH_BYTES_PER_MS {
+        true => tick(pause),
+        false => sleep(pause),
     }
 }
 
