@@ -59,15 +59,26 @@ mod linux {
         fs::read(format!("/proc/{process}/cmdline")).ok()
     }
 
-    /// Returns the ID of a process's session, which is 0 if the session began outside this PID namespace.
-    pub(crate) fn session_of(process: Pid) -> Option<i32> {
+    /// Returns a field of `/proc/PID/stat` after the name, by its number in `proc_pid_stat(5)`.
+    fn stat_field(process: Pid, number: usize) -> Option<String> {
         // The process IDs in /proc are of no use if it belongs to another namespace.
         let own = fs::read_link("/proc/self").ok()?;
         (own.to_str()? == std::process::id().to_string()).then_some(())?;
-        let stat = fs::read_to_string(format!("/proc/{}/stat", process.as_raw_nonzero())).ok()?;
-        // After the name come the state, the parent, the process group and the session.
-        let session = stat.rsplit_once(") ")?.1.split(' ').nth(3)?;
-        session.parse().ok()
+        let stat = fs::read_to_string(format!("/proc/{}/stat", process.as_raw_pid())).ok()?;
+        let field = stat.rsplit_once(") ")?.1.split(' ').nth(number - 3)?;
+        Some(field.to_owned())
+    }
+
+    /// Returns the ID of a process's session, which is 0 if the session began outside this PID namespace.
+    pub(crate) fn session_of(process: Pid) -> Option<i32> {
+        stat_field(process, 6)?.parse().ok()
+    }
+
+    /// Returns true if all threads of a process have exited, but its parent has not reaped it.
+    pub(crate) fn is_zombie(process: Pid) -> bool {
+        // The state is that of the main thread, which can exit before the others.
+        let (state, threads) = (stat_field(process, 3), stat_field(process, 20));
+        state.as_deref() == Some("Z") && threads.as_deref() == Some("1")
     }
 
     /// Returns a mask with bit N - 1 set for each signal N that this process ignores.
@@ -142,6 +153,10 @@ mod other {
             output.status.success().then_some(value)
         };
         Some([column("comm=")?, column("args=")?].join(&0))
+    }
+
+    pub(crate) fn is_zombie(_: Pid) -> bool {
+        false
     }
 
     pub(crate) fn session_of(process: Pid) -> Option<i32> {

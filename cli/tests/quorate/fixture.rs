@@ -239,13 +239,15 @@ fn a_named_parent_counts_even_behind_a_wrapper_or_if_it_has_already_exited() {
     let flags = format!("{FLAGS}={} --servers 1", parent.id());
     let mut fixture = Fixture::of(Command::new(BINARY).args(flags.split(' ')));
     fixture.assert_serves(&fixture.servers()[0]);
-    parent.wait().expect("it exits at the end of its input");
+    // Its own parent may reap it only after the fixture has closed an inherited pipe.
+    parent.kill().expect("it is running");
     fixture.assert_leaves_nothing();
+    parent.wait().expect("a child");
     assert!(fixture.child.wait().expect("a child").success());
 
     let environment = [("TMPDIR", text(fixture.temporary.path()))];
     let flags: Vec<&str> = flags.split(' ').collect();
-    assert_eq!(said(&quorate_with(&flags, &environment), 0), "");
+    assert!(said(&quorate_with(&flags, &environment), 1).contains("--exit-with-parent"));
     fixture.assert_leaves_nothing();
 }
 

@@ -71,6 +71,10 @@ impl Ensemble {
         self.has_been_ready.store(true, Relaxed);
     }
 
+    pub(super) fn has_been_ready(&self) -> bool {
+        self.has_been_ready.load(Relaxed)
+    }
+
     pub(super) async fn leader(&self) -> Option<&Server> {
         let leads = join_all(self.servers.iter().map(Server::leads)).await;
         let mut servers = self.servers.iter().zip(leads);
@@ -91,7 +95,7 @@ impl Ensemble {
                     None => continue,
                     Some(Event::Restarted) => format!("process {}", server.pid()),
                     Some(Event::Exited(status)) => {
-                        if self.is_json && !self.has_been_ready.load(Relaxed) {
+                        if self.is_json && !self.has_been_ready() {
                             bail!(Other: "server {} exited during startup ({status}): {}", server.id,
                                 server.last_log_line());
                         }

@@ -107,7 +107,11 @@ async fn supervise(given: &Dev, parent: Option<Parent>) -> Result<Exit, Failure>
     let ended = tokio::select! {
         Err(failure) = present(&ensemble, &directory, given) => Err(failure),
         Err(failure) = ensemble.restart_exited_servers() => Err(failure),
-        () = parent::exit_of(parent) => Ok(Exit::Graceful),
+        () = parent::exit_of(parent) => match ensemble.has_been_ready() {
+            true => Ok(Exit::Graceful),
+            false => Err(failure!(Other: "--exit-with-parent: the process is not running: it has exited during startup, or its \
+                PID is from another namespace")),
+        },
         _ = signals.next() => Ok(Exit::Graceful),
     };
     if !given.json {

@@ -9,7 +9,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, getpid, getppid, test_kill_process};
 use tokio::time::sleep;
 
-use crate::platform::session_of;
+use crate::platform::{is_zombie, session_of};
 
 const POLL: Duration = Duration::from_millis(50);
 
@@ -36,7 +36,9 @@ impl Parent {
     fn is_running(&self) -> bool {
         match self {
             Self::Direct(parent) => getppid() == *parent,
-            Self::Other(process) => test_kill_process(*process) != Err(Errno::SRCH),
+            Self::Other(process) => {
+                test_kill_process(*process) != Err(Errno::SRCH) && !is_zombie(*process)
+            }
             Self::Exited => false,
         }
     }
