@@ -1,0 +1,391 @@
+"""The scenarios of the lock contract (docs/recipes/README.md). Each states the rules that it checks.
+
+A driver's work reports the stop signal and then waits, so a scenario decides how long the clean-up takes.
+"""
+
+import queue
+import time
+
+from holders import IMPLEMENTATIONS, LIBRARIES, Overlap
+from proxy import CREATE, MULTI, SYNC
+from servers import LIMIT_S, wait_until
+
+# For scenarios that wait for a deadline. All others use 40 s, and expect the signal before any deadline could send it.
+SHORT_S, PROMPT_S = 12, 15
+CELLS = []
+
+
+def cell_for(implementations):
+    def register(scenario):
+        CELLS.extend((scenario, it) for it in implementations)
+        return scenario
+
+    return register
+
+
+every = cell_for(IMPLEMENTATIONS)
+
+
+def stopped(cell):
+    """The result of work that has obeyed a stop signal in time. `quorate lock` reports each stop as a loss."""
+    return "lost" if cell.implementation == "cli" else "ok"
+
+
+def check_history(cell, holder, cause):
+    if cell.servers.has_history:
+
+        def causes():
+            tenures = cell.quorate("who", "--history")
+            return [it["cause"] for it in tenures if (it["identity"], it["token"]) == (holder.identity, holder.token)]
+
+        found = wait_until(lambda: [it for it in causes() if it], "the end of the tenure in the history")
+        assert found == [cause], f"the history has {found}, not {cause}"
+
+
+def check_empty(cell):
+    wait_until(lambda: not cell.children(), "the contenders' znodes to be deleted")
+
+
+def stops_before_the_successor(cell, holder, fault):
+    successor = cell.queue_up()
+    fault()
+    holder.expect("signal")
+    holder.tell("finish")
+    successor.expect("start")
+    holder.expect("result ok", "result lost")
+    successor.finish()
+
+
+def learns_of_its_loss(holder):
+    # `quorate lock` may kill its command before that has reported the signal.
+    if holder.expect("signal", *["result lost"] * holder.identity.startswith("cli"), limit_s=PROMPT_S) == "signal":
+        holder.finish("lost")
+
+
+@every
+def frozen_link(cell):
+    """Rules 1, 2 and 6."""
+    holder = cell.hold(timeout_s=SHORT_S)
+    stops_before_the_successor(cell, holder, holder.link.freeze)
+
+
+@every
+def cut_link_with_a_shortened_timeout(cell):
+    """Rules 1, 2 and 6: the client asks for 40 s, and is granted less."""
+    holder = cell.hold(link=cell.link(timeout_s_max=SHORT_S))
+    stops_before_the_successor(cell, holder, holder.link.cut)
+
+
+@every
+def lost_heartbeat(cell):
+    """Rule 1: a holder that reconnects in time keeps its lock beyond the first deadline."""
+    holder = cell.hold(timeout_s=24)
+    if cell.implementation in LIBRARIES:
+        holder.link.lose_response(SYNC)
+        assert holder.link.has_lost.wait(LIMIT_S)
+    holder.link.cut()
+    holder.link.heal()
+    holder.expect_nothing(for_s=17)
+    holder.finish()
+    check_history(cell, holder, "released")
+
+
+@every
+def expired_session(cell):
+    """Rules 2, 5 and 6: the client's new session does not keep the lock."""
+    rounds = 1 if cell.implementation == "cli" else 2
+    holder = cell.hold(rounds=rounds)
+    cell.servers.expire(holder.link)
+    learns_of_its_loss(holder)
+    holder = holder if rounds == 2 else cell.start()
+    holder.expect("start")
+    holder.finish()
+
+
+@every
+def deleted_znode(cell):
+    """Rules 2, 5 and 6, also when the whole lock is deleted."""
+    holder = cell.hold()
+    cell.admin.delete(cell.path, recursive=True)
+    learns_of_its_loss(holder)
+    cell.hold().finish()
+
+
+@cell_for(LIBRARIES)
+def deleted_znode_behind_a_frozen_link(cell):
+    """Rule 5: only the release can reveal this loss, and its first attempt fails with the connection."""
+    holder = cell.hold()
+    holder.link.freeze()
+    cell.admin.delete(f"{cell.path}/{cell.children()[0]}")
+    holder.tell("finish")
+    wait_until(lambda: "end" in holder.seen, "the work to end")
+    holder.link.cut()
+    holder.link.heal()
+    holder.expect("result lost")
+
+
+@every
+def lost_create_response(cell):
+    """Rule 6: no orphan stays, and the token exceeds that of a holder that came and went meanwhile."""
+    cell.hold(implementation="go").finish()
+    other = cell.admin.create(f"{cell.path}/lock-", ephemeral=True, sequence=True)
+    link = cell.link()
+    link.lose_response(CREATE, containing=b"-lock-")
+    holder = cell.start(link=link)
+    assert link.has_lost.wait(LIMIT_S)
+    cell.tokens.append(cell.admin.set(other, b"").mzxid)
+    cell.admin.delete(other)
+    link.heal()
+    holder.expect("start")
+    assert len(cell.children()) == 1
+    holder.finish()
+    assert not cell.children()
+
+
+@every
+def lost_grant_and_release_responses(cell):
+    """Rules 3 and 5: the result is a success, although the successor has replaced the record."""
+    cell.admin.ensure_path(cell.path)
+    link = cell.link()
+    link.lose_response(MULTI)
+    holder = cell.start(link=link)
+    assert link.has_lost.wait(LIMIT_S)
+    link.heal()
+    holder.expect("start")
+    successor = cell.queue_up()
+    link.lose_response(MULTI)
+    holder.tell("finish")
+    assert link.has_lost.wait(LIMIT_S)
+    successor.expect("start")
+    successor.finish()
+    link.heal()
+    holder.expect("result ok")
+    assert not cell.children()
+
+
+@every
+def exception(cell):
+    """Rules 3 and 5."""
+    holder = cell.hold()
+    holder.tell("fail")
+    holder.expect("result failed")
+    assert not cell.children()
+    check_history(cell, holder, "failed")
+
+
+@every
+def revocation_with_a_slow_clean_up(cell):
+    """Rules 2, 3 and 5."""
+    holder = cell.hold()
+    wait_until(lambda: cell.record().get("holderIdentity") == holder.identity, "the record")
+    successor = cell.queue_up()
+    holders = [(it["identity"], it["token"]) for it in cell.quorate("who") if it["state"] == "holds"]
+    assert holders == [(holder.identity, holder.token)], holders
+    cell.quorate("revoke", "--wait=0")
+    holder.expect("signal", limit_s=PROMPT_S)
+    successor.expect_nothing(for_s=2)
+    holder.finish(stopped(cell))
+    successor.expect("start", limit_s=PROMPT_S)
+    check_history(cell, holder, "stepped_down")
+
+
+@cell_for([*LIBRARIES, "rust"])
+def ignored_signal(cell):
+    """Rules 4 and 5: the overrun is reported, the process lives, and the result does not wait for the network."""
+    holder = cell.hold(timeout_s=SHORT_S)
+    holder.link.freeze()
+    holder.expect("signal")
+    wait_until(lambda: "still running" in holder.log.read_text(), "the report of the overrun")
+    holder.finish("lost")
+    assert holder.process.poll() is None
+
+
+@every
+def ignored_signal_with_exit(cell):
+    """Rule 4: the process, or the command of `quorate lock`, ends before the successor starts."""
+    holder = cell.hold("exit", timeout_s=2 * SHORT_S)
+    successor = cell.queue_up()
+    holder.link.cut()
+    holder.expect("signal")
+    holder.expect("exit", "result lost")
+    assert holder.process.returncode != 0 and cell.path in holder.log.read_text()
+    successor.expect("start")
+
+
+@every
+def taken_lock(cell):
+    """A contender that gives up leaves no znode, although its session lives."""
+    holder = cell.hold(implementation="go")
+    znodes = cell.children()
+    for option in ("try", "wait"):
+        cell.start(option).expect("result busy")
+        wait_until(lambda: cell.children() == znodes, "the waiter's znode to be deleted")
+    holder.finish()
+    cell.hold("try").finish()
+
+
+@cell_for(LIBRARIES)
+def waiter_that_gives_up_after_a_lost_response(cell):
+    cell.hold(implementation="go")
+    znodes = cell.children()
+    link = cell.link()
+    link.lose_response(CREATE, containing=b"-lock-")
+    # On ZooKeeper, the first rounds may end before the session is confirmed.
+    waiter = cell.start("wait", link=link, rounds=60)
+    while not link.has_lost.is_set():
+        waiter.expect("result busy")
+    orphan = set(cell.children()) - set(znodes)
+    assert len(orphan) == 1
+    waiter.expect("result busy")
+    link.heal()
+    wait_until(lambda: not orphan & set(cell.children()), "the orphan to be deleted")
+
+
+@every
+def waiter_whose_session_expires(cell):
+    holder = cell.hold(implementation="go")
+    waiter = cell.queue_up(implementation=cell.implementation)
+    before = cell.children()
+    cell.servers.expire(waiter.link)
+    wait_until(lambda: len(now := cell.children()) == 2 and now != before, "the waiter to queue again")
+    holder.finish()
+    waiter.expect("start")
+    waiter.finish()
+
+
+@every
+def step_down_and_shutdown(cell):
+    """Rules 2, 3 and 6 for a leader."""
+    leader = cell.hold("elect")
+    standby = cell.queue_up("elect")
+    cell.quorate("step-down", "--wait=0")
+    leader.expect("signal", limit_s=PROMPT_S)
+    leader.tell("finish")
+    standby.expect("start")
+    check_history(cell, leader, "stepped_down")
+    wait_until(lambda: len(cell.children()) == 2, "the former leader to campaign again")
+    standby.tell("finish")
+    standby.expect("result ok")
+    leader.expect("start")
+    standby = cell.queue_up("elect")
+    leader.shut_down()
+    leader.expect("signal", limit_s=PROMPT_S)
+    standby.expect_nothing(for_s=2)
+    leader.finish()
+    standby.expect("start", limit_s=PROMPT_S)
+    assert "unhealthy" not in leader.seen
+
+
+@cell_for([*LIBRARIES, "rust"])
+def partitioned_leader(cell):
+    """Rules 4 and 6: the health signal fails during an overrun, and the next term has a new session and token."""
+    leader = cell.hold("elect", timeout_s=SHORT_S)
+    leader.link.cut()
+    leader.expect("signal")
+    wait_until(lambda: "unhealthy" in leader.seen, "the health signal")
+    check_empty(cell)
+    leader.tell("finish")
+    leader.link.heal()
+    leader.expect("start")
+    leader.tell("fail")
+    leader.expect("result failed")
+
+
+@cell_for(["python", "go", "java"])
+def other_recipes(cell):
+    """Read locks, semaphores and data on the path are refused, and stay untouched."""
+    cell.admin.create(cell.path, b"precious", makepath=True)
+    cell.start().expect("result refused")
+    cell.admin.set(cell.path, b"")
+    cell.admin.create(f"{cell.path}/_c_0ab2aa34-7c3d-4c29-af09-78a84d5e9b36-__READ__", ephemeral=True, sequence=True)
+    before = cell.admin.exists(cell.path)
+    cell.start().expect("result refused")
+    cell.admin.sync(cell.path)
+    assert cell.admin.exists(cell.path) == before
+
+
+@cell_for(["python", "go", "java"])
+def lock_delay_of_another_contender(cell):
+    """A holder is recorded before it works and stays recorded as lost, so that the next contender's delay applies."""
+    cell.hold("delay", implementation="cli").finish()
+    link = cell.link()
+    link.lose_response(MULTI)
+    holder = cell.start(link=link)
+    assert link.has_lost.wait(LIMIT_S)
+    holder.expect_nothing(for_s=1)
+    link.heal()
+    holder.expect("start")
+    cell.admin.delete(f"{cell.path}/{cell.children()[0]}")
+    holder.expect("signal")
+    holder.finish("lost")
+    record = cell.record()
+    assert record["hasLockDelay"] and not record["released"] and record["holderIdentity"] == holder.identity
+    cell.start("delay", "try", implementation="cli").expect("result busy")
+
+
+def take_turns(cell, contenders, rounds):
+    """Lets each contender hold the lock `rounds` times. All are queued before the first one starts."""
+    gate = cell.admin.create(f"{cell.path}/gate-lock-", ephemeral=True, sequence=True, makepath=True)
+    pending = {}
+    for implementation, options in contenders:
+        holder = cell.queue_up(*options, implementation=implementation, rounds=rounds)
+        pending[holder] = 1 if implementation == "cli" else rounds
+    cell.admin.delete(gate)
+    deadline = time.monotonic() + 2 * LIMIT_S
+    while any(pending.values()):
+        assert time.monotonic() < deadline, "the contenders did not finish"
+        for holder in (it for it, left in pending.items() if left):
+            try:
+                event = holder.events.get(timeout=0.005)
+            except queue.Empty:
+                continue
+            assert event == "start", f"{holder.identity}: {event}"
+            holder.finish()
+            pending[holder] -= 1
+    cell.check()
+
+
+@cell_for(["all"])
+def one_lock_with_plain_curator(cell):
+    """Rule 6 across languages."""
+    take_turns(cell, [*((it, []) for it in IMPLEMENTATIONS), ("java", ["plain"])], rounds=10)
+
+
+@cell_for(["all"])
+def one_lock_with_plain_kazoo(cell):
+    first = cell.hold("kazoo", implementation="go")
+    plain = cell.queue_up("plain", implementation="python")
+    plain.expect_nothing(for_s=1)
+    waiters = [plain, *(cell.queue_up("kazoo", implementation=it) for it in IMPLEMENTATIONS)]
+    first.finish()
+    for waiter in waiters:
+        waiter.expect("start")
+        waiter.finish()
+
+
+@cell_for(["python"])
+def plain_kazoo_fails(cell):
+    """The suite can fail: kazoo's own lock sends no stop signal, and the flock detects the overlap."""
+    holder = cell.hold("plain", timeout_s=SHORT_S)
+    successor = cell.queue_up()
+    holder.link.freeze()
+    try:
+        successor.expect("start")
+    except Overlap:
+        assert "signal" not in holder.seen
+    else:
+        raise AssertionError("the flock did not detect the overlap")
+
+
+def leader_kill(cell, barrier):
+    """Rules 1, 5 and 6: the holder keeps its lock beyond the deadline that was in force when the leader died."""
+    try:
+        holder = cell.hold(timeout_s=30)
+        successor = cell.queue_up()
+    except BaseException:
+        barrier.abort()
+        raise
+    barrier.wait()
+    holder.expect_nothing(for_s=21)
+    holder.finish()
+    successor.expect("start")

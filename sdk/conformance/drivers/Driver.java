@@ -1,0 +1,161 @@
+import io.quorate.locks.DistributedLock;
+import io.quorate.locks.Election;
+import io.quorate.locks.LockException;
+import io.quorate.locks.Options;
+import io.quorate.locks.Work;
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.BooleanSupplier;
+import org.apache.curator.framework.CuratorFramework;
+import org.apache.curator.framework.CuratorFrameworkFactory;
+import org.apache.curator.framework.recipes.locks.InterProcessMutex;
+import org.apache.curator.retry.RetryNTimes;
+
+/** The conformance suite's driver for Java. sdk/README.md describes its arguments and events. */
+final class Driver {
+    private static final BlockingQueue<String> COMMANDS = new LinkedBlockingQueue<>();
+    private static String witness;
+    private static List<String> options;
+
+    private static final class WorkFailed extends Exception {
+        private static final long serialVersionUID = 1;
+    }
+
+    private static final class PlainMutex extends InterProcessMutex {
+        private final CuratorFramework client;
+
+        PlainMutex(CuratorFramework client, String path) {
+            super(client, path);
+            this.client = client;
+        }
+
+        boolean hold() throws Exception {
+            acquire();
+            work(client.setData().forPath(getLockPath(), client.getData().forPath(getLockPath())).getMzxid(), () -> false);
+            release();
+            return true;
+        }
+    }
+
+    private static void work(long token, BooleanSupplier isStopping) throws Exception {
+        // Java has no flock, so a child holds it until its input ends.
+        Process flock = new ProcessBuilder("flock", "--nonblock", witness, "sh", "-c", "echo; exec cat").start();
+        if (flock.getInputStream().read() < 0) {
+            System.out.println("overlap");
+        }
+        System.out.println("start " + token);
+        String command = null;
+        while (command == null) {
+            try {
+                command = COMMANDS.take();
+            } catch (InterruptedException error) {
+                System.out.println(isStopping.getAsBoolean() ? "signal" : "interrupt-without-flag");
+            }
+        }
+        flock.getOutputStream().close();
+        flock.onExit().join();
+        System.out.println("end");
+        if (command.equals("fail")) {
+            throw new WorkFailed();
+        }
+    }
+
+    private static void conclude(Callable<Boolean> action) throws Exception {
+        try {
+            System.out.println(action.call() ? "result ok" : "result busy");
+        } catch (WorkFailed error) {
+            System.out.println("result failed");
+        } catch (LockException.Lost error) {
+            System.out.println("result lost");
+        } catch (LockException.IncompatiblePath error) {
+            System.out.println("result refused");
+        }
+    }
+
+    private static void lead(Election election, Work work) throws Exception {
+        CompletableFuture<Void> reported = new CompletableFuture<>();
+        new Thread(() -> {
+            while (election.isLive()) {
+                LockSupport.parkNanos(20_000_000);
+            }
+            System.out.println("unhealthy");
+        }).start();
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> {
+            election.close();
+            reported.join();
+        }));
+        conclude(() -> {
+            election.run(work);
+            return true;
+        });
+        reported.complete(null);
+    }
+
+    private static void measure(DistributedLock lock, PlainMutex plain, long milliseconds) throws Exception {
+        while (COMMANDS.take() != null) {
+            List<Long> waits = new ArrayList<>();
+            for (long end = System.nanoTime() + milliseconds * 1_000_000; System.nanoTime() < end;) {
+                long begun = System.nanoTime();
+                if (options.contains("plain")) {
+                    plain.acquire();
+                    waits.add(System.nanoTime() - begun);
+                    plain.release();
+                } else {
+                    lock.run(held -> waits.add(System.nanoTime() - begun));
+                }
+            }
+            Collections.sort(waits);
+            System.out.println("measured " + waits.size() + " " + waits.get(waits.size() / 2) / 1000);
+        }
+    }
+
+    public static void main(String[] arguments) throws Exception {
+        String path = arguments[1];
+        witness = arguments[4];
+        int rounds = Integer.parseInt(arguments[5]);
+        options = List.of(arguments[6].split(","));
+        new Thread(() -> {
+            new BufferedReader(new InputStreamReader(System.in)).lines().forEach(COMMANDS::add);
+            Runtime.getRuntime().halt(0);
+        }).start();
+        // Curator would otherwise adopt the servers' own addresses, and bypass the proxy.
+        CuratorFramework client = CuratorFrameworkFactory.builder().connectString(arguments[0]).ensembleTracker(false)
+                .sessionTimeoutMs(Integer.parseInt(arguments[3])).retryPolicy(new RetryNTimes(10, 100)).build();
+        client.start();
+        client.blockUntilConnected();
+        System.out.println("ready");
+        Options settings = Options.DEFAULT.withIdentity(arguments[2]);
+        settings = options.contains("kazoo") ? settings.withKazooNames() : settings;
+        settings = options.contains("exit") ? settings.withExitOnOverrun() : settings;
+        Work work = held -> work(held.token(), held::isStopping);
+        if (options.contains("elect")) {
+            lead(new Election(client, path, settings), work);
+            return;
+        }
+        DistributedLock lock = new DistributedLock(client, path, settings);
+        if (options.contains("measure")) {
+            measure(lock, new PlainMutex(client, path), rounds);
+        }
+        for (int round = 0; round < rounds; round++) {
+            conclude(() -> {
+                if (options.contains("plain")) {
+                    return new PlainMutex(client, path).hold();
+                }
+                if (options.contains("try") || options.contains("wait")) {
+                    return lock.tryRun(Duration.ofSeconds(options.contains("try") ? 0 : 1), work);
+                }
+                lock.run(work);
+                return true;
+            });
+        }
+    }
+}

@@ -1,0 +1,144 @@
+// The conformance suite's driver for Go. sdk/README.md describes its arguments and events.
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+	quorate "quorate/sdk/go"
+)
+
+var (
+	connect, path, identity, witness = os.Args[1], os.Args[2], os.Args[3], os.Args[5]
+	timeoutMs, rounds                = must(strconv.Atoi(os.Args[4])), must(strconv.Atoi(os.Args[6]))
+	commands                         = make(chan string)
+	errWork                          = errors.New("the work failed")
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		log.Fatal(err)
+	}
+	return value
+}
+
+func has(option string) bool { return slices.Contains(strings.Split(os.Args[7], ","), option) }
+
+func work(ctx context.Context, token int64) error {
+	file := must(os.Open(witness))
+	if syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) != nil {
+		fmt.Println("overlap")
+	}
+	fmt.Println("start", token)
+	var command string
+	select {
+	case command = <-commands:
+	case <-ctx.Done():
+		fmt.Println("signal")
+		command = <-commands
+	}
+	file.Close()
+	fmt.Println("end")
+	if command == "fail" {
+		return errWork
+	}
+	return nil
+}
+
+func conclude(err error) {
+	switch {
+	case err == nil:
+		fmt.Println("result ok")
+	case errors.Is(err, quorate.ErrLost):
+		fmt.Println("result lost")
+	case errors.Is(err, errWork):
+		fmt.Println("result failed")
+	case errors.Is(err, quorate.ErrNotAcquired):
+		fmt.Println("result busy")
+	case errors.Is(err, quorate.ErrIncompatiblePath):
+		fmt.Println("result refused")
+	default:
+		log.Fatal(err)
+	}
+}
+
+func lead(election *quorate.Election) error {
+	go func() {
+		for election.IsLive() {
+			time.Sleep(20 * time.Millisecond)
+		}
+		fmt.Println("unhealthy")
+	}()
+	ctx, _ := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	return election.Run(ctx, work)
+}
+
+func measure(conn *zk.Conn, lock *quorate.Lock) {
+	plain := zk.NewLock(conn, path, zk.WorldACL(zk.PermAll))
+	for range commands {
+		var waits []time.Duration
+		for end := time.Now().Add(time.Duration(rounds) * time.Millisecond); time.Now().Before(end); {
+			begun := time.Now()
+			note := func(context.Context, int64) error { waits = append(waits, time.Since(begun)); return nil }
+			if has("plain") {
+				must(0, errors.Join(plain.Lock(), note(context.Background(), 0), plain.Unlock()))
+			} else {
+				must(0, lock.Run(context.Background(), note))
+			}
+		}
+		slices.Sort(waits)
+		fmt.Println("measured", len(waits), waits[len(waits)/2].Microseconds())
+	}
+}
+
+func main() {
+	go func() {
+		for input := bufio.NewScanner(os.Stdin); input.Scan(); {
+			commands <- input.Text()
+		}
+		os.Exit(0)
+	}()
+	conn, _, err := zk.Connect(strings.Split(connect, ","), time.Duration(timeoutMs)*time.Millisecond)
+	must(0, err)
+	for conn.State() != zk.StateHasSession {
+		time.Sleep(10 * time.Millisecond)
+	}
+	fmt.Println("ready")
+	options := []quorate.Option{quorate.WithIdentity(identity)}
+	if has("kazoo") {
+		options = append(options, quorate.WithKazooNames())
+	}
+	if has("exit") {
+		options = append(options, quorate.WithExitOnOverrun())
+	}
+	if has("elect") {
+		conclude(lead(quorate.NewElection(conn, path, options...)))
+		select {}
+	}
+	lock := quorate.NewLock(conn, path, options...)
+	if has("measure") {
+		measure(conn, lock)
+	}
+	for range rounds {
+		switch {
+		case has("try"):
+			conclude(lock.TryRun(context.Background(), 0, work))
+		case has("wait"):
+			conclude(lock.TryRun(context.Background(), time.Second, work))
+		default:
+			conclude(lock.Run(context.Background(), work))
+		}
+	}
+	select {}
+}

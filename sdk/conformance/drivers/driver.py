@@ -1,0 +1,148 @@
+"""The conformance suite's driver for Python. sdk/README.md describes its arguments and events."""
+
+import asyncio
+import contextlib
+import fcntl
+import os
+import queue
+import signal
+import statistics
+import sys
+import threading
+import time
+
+from kazoo.client import KazooClient
+from quorate_locks import Election, IncompatiblePath, Lock, LockLost, NotAcquired
+
+POLL_S = 0.02
+connect, path, identity, timeout_ms, witness, rounds, option_list = sys.argv[1:]
+options = option_list.split(",")
+commands = queue.Queue()
+
+
+class WorkFailed(Exception):
+    pass
+
+
+def report(event):
+    os.write(1, f"{event}\n".encode())
+
+
+def read_commands():
+    for line in sys.stdin:
+        commands.put(line.strip())
+    os._exit(0)
+
+
+@contextlib.contextmanager
+def witnessed(token):
+    with open(witness) as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            report("overlap")
+        report(f"start {token}")
+        yield
+    report("end")
+
+
+def obey(command):
+    if command == "fail":
+        raise WorkFailed
+
+
+def work(token, stopping):
+    with witnessed(token):
+        while commands.empty() and not stopping.wait(POLL_S):
+            pass
+        if commands.empty():
+            report("signal")
+        command = commands.get()
+    obey(command)
+
+
+async def work_async(lease):
+    with witnessed(lease.token):
+        while commands.empty():
+            try:
+                await asyncio.sleep(POLL_S)
+            except asyncio.CancelledError:
+                report("signal")
+    obey(commands.get())
+
+
+def lead(election):
+    def watch_health():
+        while election.is_live:
+            time.sleep(POLL_S)
+        report("unhealthy")
+
+    threading.Thread(target=watch_health, daemon=True).start()
+    signal.signal(signal.SIGTERM, lambda *_: election.shutdown())
+    if "asyncio" in options:
+        asyncio.run(election.run_async(work_async))
+    else:
+        election.run(lambda lease: work(lease.token, lease.stopping))
+
+
+def hold(client, lock):
+    async def hold_async(timeout):
+        async with lock.hold(timeout) as lease:
+            await work_async(lease)
+
+    timeout = 0 if "try" in options else 1 if "wait" in options else None
+    if "plain" in options:
+        with lock:
+            work(client.set(f"{path}/{lock.node}", lock.data).mzxid, threading.Event())
+    elif "asyncio" in options:
+        asyncio.run(hold_async(timeout))
+    else:
+        with lock.hold(timeout) as lease:
+            work(lease.token, lease.stopping)
+
+
+def measure(lock):
+    while commands.get():
+        waits, end = [], time.monotonic() + int(rounds) / 1000
+        while (begun := time.monotonic()) < end:
+            with lock if "plain" in options else lock.hold():
+                waits.append(time.monotonic() - begun)
+        report(f"measured {len(waits)} {statistics.median(waits) * 1e6:.0f}")
+
+
+def conclude(action, *arguments):
+    results = {WorkFailed: "failed", LockLost: "lost", NotAcquired: "busy", IncompatiblePath: "refused"}
+    try:
+        action(*arguments)
+        report("result ok")
+    except tuple(results) as error:
+        report(f"result {results[type(error)]}")
+
+
+def main():
+    threading.Thread(target=read_commands, daemon=True).start()
+    if token := os.environ.get("QUORATE_LOCK_TOKEN"):
+        # The command that `quorate lock` or `quorate elect` runs. It exits without finalizing, while a thread reads.
+        stopping = threading.Event()
+        signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=stopping.set).start())
+        try:
+            work(token, stopping)
+        except WorkFailed:
+            os._exit(1)
+        os._exit(0)
+    client = KazooClient(connect, timeout=int(timeout_ms) / 1000, connection_retry={"max_tries": -1, "max_delay": 0.5})
+    client.start(timeout=120)
+    report("ready")
+    settings = {"identity": identity, "kazoo_names": "kazoo" in options, "exit_on_overrun": "exit" in options}
+    if "elect" in options:
+        conclude(lead, Election(client, path, **settings))
+    else:
+        lock = client.Lock(path, identity) if "plain" in options else Lock(client, path, **settings)
+        if "measure" in options:
+            measure(lock)
+        for _ in range(int(rounds)):
+            conclude(hold, client, lock)
+    threading.Event().wait()
+
+
+main()

@@ -1,0 +1,148 @@
+//! The conformance suite's driver for the Rust recipes. `sdk/README.md` describes its arguments and events.
+#![expect(clippy::print_stdout, reason = "the suite reads the events")]
+
+use std::error::Error as StdError;
+use std::fs::File;
+use std::io;
+use std::sync::mpsc::{self, Receiver};
+use std::sync::{Arc, Mutex as StdMutex};
+use std::time::Duration;
+
+use quorate_client::{Client, OnExpiry};
+use quorate_recipes::{CancellationToken, Cause, Election, Error, Lease, Mutex, Naming, Overrun};
+use tokio::signal::unix::{SignalKind, signal};
+
+const POLL: Duration = Duration::from_millis(20);
+
+#[derive(Clone)]
+struct Work {
+    witness: String,
+    /// Only an election records an error of its work by itself.
+    is_election: bool,
+    commands: Arc<StdMutex<Receiver<String>>>,
+}
+
+impl Work {
+    async fn run(self, lease: Lease) -> io::Result<()> {
+        let held = lease.clone();
+        let done = lease.spawn_blocking(move || self.block(&held)).await?;
+        done.unwrap_or(Ok(()))
+    }
+
+    fn block(&self, lease: &Lease) -> io::Result<()> {
+        let witness = File::open(&self.witness)?;
+        if witness.try_lock().is_err() {
+            println!("overlap");
+        }
+        println!("start {}", lease.token());
+        let commands = self.commands.lock().expect("no holder of it panics");
+        let mut is_signalled = false;
+        let command = loop {
+            match commands.recv_timeout(POLL) {
+                Err(mpsc::RecvTimeoutError::Timeout) => {}
+                command => break command.unwrap_or_default(),
+            }
+            if !is_signalled && lease.is_stopping() {
+                is_signalled = true;
+                println!("signal");
+            }
+        };
+        drop(witness);
+        println!("end");
+        if command == "fail" {
+            if !self.is_election {
+                lease.relinquish_as(Cause::Failed, "the work failed");
+            }
+            return Err(io::Error::other("the work failed"));
+        }
+        Ok(())
+    }
+}
+
+async fn lead(election: Election, work: &Work) -> io::Result<&'static str> {
+    let (shutdown, mut terminate) = (CancellationToken::new(), signal(SignalKind::terminate())?);
+    let election = election.shutdown(shutdown.clone());
+    let health = election.health();
+    tokio::spawn(async move {
+        terminate.recv().await;
+        shutdown.cancel();
+    });
+    tokio::spawn(async move {
+        while health.is_live() {
+            tokio::time::sleep(POLL).await;
+        }
+        println!("unhealthy");
+    });
+    let led = election.run(|term| work.clone().run(term.lease().clone()));
+    Ok(led.await.map_or("failed", |_| "ok"))
+}
+
+#[tokio::main(worker_threads = 2)]
+async fn main() -> Result<(), Box<dyn StdError>> {
+    tracing_subscriber::fmt().with_writer(io::stderr).init();
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [
+        connect,
+        path,
+        identity,
+        timeout_ms,
+        witness,
+        rounds,
+        options,
+    ] = &arguments[..]
+    else {
+        return Err("expected seven arguments: see sdk/README.md".into());
+    };
+    let has = |option| options.split(',').any(|it| it == option);
+    let (sender, commands) = mpsc::channel();
+    let input = std::thread::spawn(move || {
+        let mut lines = io::stdin().lines().map_while(Result::ok);
+        lines.try_for_each(|line| sender.send(line)).ok();
+    });
+    let work = Work {
+        witness: witness.clone(),
+        is_election: has("elect"),
+        commands: Arc::new(StdMutex::new(commands)),
+    };
+    let client = Client::builder(connect)
+        .session_timeout(Duration::from_millis(timeout_ms.parse()?))
+        .on_expiry(OnExpiry::NewSession)
+        .connect()
+        .await?;
+    println!("ready");
+    let overrun = match has("exit") {
+        true => Overrun::Abort,
+        false => Overrun::Tolerate,
+    };
+    if has("elect") {
+        let election = Election::new(&client, path).identity(identity);
+        println!("result {}", lead(election.overrun(overrun), &work).await?);
+    } else {
+        let mut lock = Mutex::new(&client, path).identity(identity);
+        if has("kazoo") {
+            lock = lock.naming(Naming::Kazoo);
+        }
+        let lock = lock.overrun(overrun);
+        for _ in 0..rounds.parse::<u32>()? {
+            let request = match (has("try"), has("wait")) {
+                (true, _) => lock.acquire().try_now(),
+                (_, true) => lock.acquire().wait_at_most(Duration::from_secs(1)),
+                _ => lock.acquire(),
+            };
+            let result = match request.run(|lease| work.clone().run(lease)).await {
+                Ok(Ok(())) => "ok",
+                Ok(Err(_)) => "failed",
+                Err(Error::Lost { .. }) => "lost",
+                Err(
+                    Error::WouldBlock { .. } | Error::HeldByAnother { .. } | Error::TimedOut { .. },
+                ) => "busy",
+                Err(Error::OtherRecipe { .. } | Error::Foreign { .. }) => "refused",
+                Err(error) => return Err(error.into()),
+            };
+            println!("result {result}");
+        }
+    }
+    tokio::task::spawn_blocking(move || input.join().ok()).await?;
+    client.close().await;
+    Ok(())
+}

@@ -1,0 +1,132 @@
+"""One client's link to an ensemble. It knows ZooKeeper's framing, so it can lose a single response on either server."""
+
+import contextlib
+import random
+import socket
+import struct
+import threading
+
+CREATE, MULTI, SYNC = {1, 15}, {14}, {9}
+_CLOSE_SESSION = -11
+
+
+def _frames(connection):
+    with contextlib.suppress(OSError), connection.makefile("rb") as stream:
+        while len(length := stream.read(4)) == 4:
+            body = stream.read(int.from_bytes(length))
+            if len(body) != int.from_bytes(length):
+                return
+            yield body
+
+
+def _send(connection, body):
+    connection.sendall(len(body).to_bytes(4) + body)
+
+
+def _dial(servers):
+    for server in random.sample(servers, len(servers)):
+        host, port = server.rsplit(":", 1)
+        with contextlib.suppress(OSError):
+            return socket.create_connection((host, int(port)))
+    raise ConnectionError(f"no server accepts connections: {servers}")
+
+
+def _close(*connections):
+    for connection in connections:
+        with contextlib.suppress(OSError):
+            connection.shutdown(socket.SHUT_RDWR)
+
+
+class Link:
+    def __init__(self, servers, timeout_ms_max=None):
+        """With `timeout_ms_max`, the servers grant no more than that, whatever the client asks for."""
+        self._servers, self._timeout_ms_max = servers, timeout_ms_max
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self.connect = f"127.0.0.1:{self._listener.getsockname()[1]}"
+        self.session, self._password = 0, b""
+        self.has_lost = threading.Event()
+        self._flowing = threading.Event()
+        self._flowing.set()
+        self._is_cut = False
+        self._to_lose = None
+        self._connections = []
+        threading.Thread(target=self._accept, daemon=True).start()
+
+    def freeze(self):
+        self._flowing.clear()
+
+    def cut(self):
+        self._is_cut = True
+        _close(*self._connections)
+
+    def heal(self):
+        self._is_cut = False
+        self._flowing.set()
+
+    def lose_response(self, opcodes, containing=b""):
+        """Lets the server process the next matching request, and cuts the link in place of delivering the response."""
+        self.has_lost.clear()
+        self._to_lose = (opcodes, containing)
+
+    def close_session(self):
+        """Takes over the client's session and ends it."""
+        self.cut()
+        with _dial(self._servers) as server:
+            _send(server, struct.pack(">iqiqi", 0, 0, 30_000, self.session, len(self._password)) + self._password)
+            responses = _frames(server)
+            next(responses)
+            _send(server, struct.pack(">ii", 1, _CLOSE_SESSION))
+            next(responses, None)
+        self.heal()
+
+    def close(self):
+        _close(self._listener)
+        self._listener.close()
+        self.cut()
+        self._flowing.set()
+
+    def _accept(self):
+        with contextlib.suppress(OSError):
+            while True:
+                client, _ = self._listener.accept()
+                threading.Thread(target=self._serve, args=(client,), daemon=True).start()
+
+    def _serve(self, client):
+        with contextlib.suppress(OSError), client, _dial(self._servers) as server:
+            self._connections += [client, server]
+            if self._is_cut:
+                return
+            for connection in (client, server):
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            doomed = set()
+            responses = threading.Thread(target=self._pump, args=(server, client, self._response, doomed), daemon=True)
+            responses.start()
+            self._pump(client, server, self._request, doomed)
+            responses.join()
+
+    def _pump(self, source, sink, inspect, doomed):
+        with contextlib.suppress(OSError):
+            for number, body in enumerate(_frames(source)):
+                self._flowing.wait()
+                _send(sink, inspect(body, number == 0, doomed))
+        self._flowing.wait()
+        _close(source, sink)
+
+    def _request(self, body, is_handshake, doomed):
+        if is_handshake:
+            requested = int.from_bytes(body[12:16])
+            return body[:12] + min(requested, self._timeout_ms_max or requested).to_bytes(4) + body[16:]
+        if self._to_lose and int.from_bytes(body[4:8]) in self._to_lose[0] and self._to_lose[1] in body:
+            self._to_lose = None
+            doomed.add(body[:4])
+        return body
+
+    def _response(self, body, is_handshake, doomed):
+        if is_handshake:
+            _, timeout_ms, session, length = struct.unpack_from(">iiqi", body)
+            if timeout_ms > 0:
+                self.session, self._password = session, body[20 : 20 + length]
+        elif body[:4] in doomed:
+            self.cut()
+            self.has_lost.set()
+        return body

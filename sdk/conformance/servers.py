@@ -1,0 +1,77 @@
+"""Three servers of Quorate or of Apache ZooKeeper, with the faults that need the servers' help."""
+
+import contextlib
+import socket
+import subprocess
+import time
+
+from quorate_locks.testing import Ensemble
+
+LIMIT_S = 90
+
+
+def wait_until(condition, what):
+    deadline = time.monotonic() + LIMIT_S
+    while not (result := condition()):
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(0.1)
+    return result
+
+
+class Quorate:
+    has_history = True
+
+    def __init__(self, _directory):
+        self._ensemble = Ensemble()
+        self.addresses = self._ensemble.connect.split(",")
+        self.kill_leader, self.close = self._ensemble.kill_leader, self._ensemble.close
+
+    def expire(self, link):
+        self._ensemble.expire(link.session)
+
+
+class ZooKeeper:
+    has_history = False
+
+    def __init__(self, directory):
+        with contextlib.ExitStack() as stack:
+            ports = [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(9)]
+        self.addresses = [f"127.0.0.1:{port}" for port in ports[:3]]
+        members = [f"server.{n}=127.0.0.1:{ports[3 + n]}:{ports[6 + n]};{self.addresses[n]}" for n in range(3)]
+        settings = ["tickTime=2000", "initLimit=30", "syncLimit=5", "maxClientCnxns=0", "admin.enableServer=false"]
+        java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+        java += ["-cp", "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar"]
+        self._processes = []
+        for number in range(3):
+            home = directory / f"zookeeper-{number}"
+            home.mkdir()
+            (home / "myid").write_text(str(number))
+            (home / "zoo.cfg").write_text("\n".join([*settings, *members, f"dataDir={home}", "preAllocSize=1024", ""]))
+            with open(home / "log", "w") as log:
+                command = [*java, "org.apache.zookeeper.server.quorum.QuorumPeerMain", home / "zoo.cfg"]
+                self._processes.append(subprocess.Popen(command, stdout=log, stderr=log))
+        try:
+            wait_until(lambda: all("Mode: " in self._status(it) for it in self.addresses), "ZooKeeper")
+        except BaseException:
+            self.close()
+            raise
+
+    @staticmethod
+    def _status(address):
+        host, port = address.split(":")
+        with contextlib.suppress(OSError), socket.create_connection((host, int(port)), timeout=5) as server:
+            server.sendall(b"srvr")
+            return server.makefile().read()
+        return ""
+
+    def expire(self, link):
+        link.close_session()
+
+    def kill_leader(self):
+        modes = ["Mode: leader" in self._status(it) for it in self.addresses]
+        self._processes[modes.index(True)].kill()
+
+    def close(self):
+        for process in self._processes:
+            process.kill()
+            process.wait()

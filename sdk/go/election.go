@@ -1,0 +1,60 @@
+package quorate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/go-zookeeper/zk"
+)
+
+// An Election is one candidate in a leader election.
+type Election struct {
+	target               *target
+	tenure               atomic.Pointer[tenure]
+	isRunning, hasFailed atomic.Bool
+}
+
+// NewElection returns a candidate for the election at path, which is created when it is first used.
+func NewElection(conn *zk.Conn, path string, options ...Option) *Election {
+	return &Election{target: newTarget(conn, path, recipeElection, "latch-", options)}
+}
+
+// Run calls work once for each term, and campaigns again after a stop signal.
+//
+// Cancel ctx to shut down: Run then returns nil once the work has returned and the candidate has resigned, unless the work
+// has an error of its own. Work that returns without a stop signal ends the election, with its result.
+func (e *Election) Run(ctx context.Context, work Work) error {
+	if e.isRunning.Swap(true) {
+		return fmt.Errorf("this candidate is already running for %s: create another Election", e.target.path)
+	}
+	e.hasFailed.Store(false)
+	hasFailed := true // Stays true if the work panics.
+	defer func() {
+		e.hasFailed.Store(hasFailed)
+		e.isRunning.Store(false)
+	}()
+	for {
+		term := newTenure(ctx, e.target)
+		e.tenure.Store(term)
+		err := term.run(noLimit, work)
+		if ctx.Err() != nil && (errors.Is(err, ErrStopped) || errors.Is(err, ctx.Err())) {
+			err = nil
+		}
+		if ctx.Err() != nil || !term.wasStopped() {
+			hasFailed = err != nil
+			return err
+		}
+		if err != nil {
+			slog.Warn("the term has ended", "path", e.target.path, "error", err)
+		}
+	}
+}
+
+// IsLive is the liveness probe. It is false while work outlives its lease, and after Run has failed.
+func (e *Election) IsLive() bool {
+	term := e.tenure.Load()
+	return !e.hasFailed.Load() && (term == nil || !term.isOverdue.Load() || isClosed(term.ended))
+}

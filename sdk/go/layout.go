@@ -1,0 +1,190 @@
+package quorate
+
+// Version 1 of the znode layout (docs/reference/lock-layout.md): contenders' names and the record. No I/O.
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	recipeLock     = "lock"
+	recipeElection = "election"
+	releasesMax    = 8
+)
+
+var (
+	requestPattern   = regexp.MustCompile(`(?s)^__(REVOKE|TRANSFER|TAKE_OVER)__(?: (.*))?$`)
+	numberedPattern  = regexp.MustCompile(`(?:(?:^|[^A-Za-z])(lock|latch|lease)-|__(lock|rlock|READ|WRIT)__)?-?([0-9]{9,10})$`)
+	semaphorePattern = regexp.MustCompile(`^(leases|lease_holder|[0-9a-fA-F]{32})$`)
+	markedPattern    = regexp.MustCompile(`^_c_[0-9a-f]{32}-`)
+	recipeOfWord     = map[string]string{
+		"latch": recipeElection, "lease": "semaphore",
+		"rlock": "read-write-lock", "READ": "read-write-lock", "WRIT": "read-write-lock",
+	}
+)
+
+type child struct {
+	number int64
+	name   string
+	// A child of an unknown library is a contender only if it is ephemeral.
+	isKnown bool
+}
+
+func incompatible(path, why string) error {
+	return fmt.Errorf("%w: %s %s: choose another path", ErrIncompatiblePath, path, why)
+}
+
+// queueOf returns the numbered children in order. It fails if a child belongs to another recipe.
+func queueOf(path string, names []string, r *record) ([]child, error) {
+	var queue []child
+	for _, name := range names {
+		if semaphorePattern.MatchString(name) {
+			return nil, incompatible(path, "is used by a semaphore or lease (its child "+name+")")
+		}
+		match := numberedPattern.FindStringSubmatch(name)
+		if match == nil {
+			continue
+		}
+		word := match[1] + match[2]
+		// A misplaced Quorate contender withdraws when it finds the record, so it is only waited for.
+		if recipe := recipeOfWord[word]; recipe != "" && recipe != r.recipe && !(r.exists() && markedPattern.MatchString(name)) {
+			return nil, incompatible(path, "is used by the recipe "+recipe+" (its child "+name+")")
+		}
+		number, _ := strconv.ParseInt(match[3], 10, 64)
+		queue = append(queue, child{number, name, word != ""})
+	}
+	slices.SortFunc(queue, func(a, b child) int { return cmp.Or(cmp.Compare(a.number, b.number), cmp.Compare(a.name, b.name)) })
+	return queue, nil
+}
+
+// revocation returns the reason to stop if request asks the holder to release, or else an empty string.
+func revocation(request string) string {
+	if match := requestPattern.FindStringSubmatch(request); match != nil && match[1] == "REVOKE" {
+		return strings.TrimSuffix("revoked: "+match[2], ": ")
+	}
+	return ""
+}
+
+// record is the JSON object in the lock's znode. Changes keep the fields that this library does not know.
+type record struct {
+	recipe  string
+	fields  map[string]json.RawMessage
+	version int32
+	mzxid   int64
+}
+
+type tenureNotes struct {
+	Node    string `json:"node"`
+	Request string `json:"request,omitempty"`
+	Cause   string `json:"cause,omitempty"`
+}
+
+func parseRecord(path, recipe string, data []byte, version int32, mzxid int64) (*record, error) {
+	r := &record{recipe: recipe, version: version, mzxid: mzxid}
+	if len(data) == 0 {
+		return r, nil
+	}
+	if json.Unmarshal(data, &r.fields) != nil || r.fields["recipe"] == nil {
+		return nil, incompatible(path, "holds data that is not a lock's record")
+	}
+	if found := field[string](r, "recipe"); found != recipe {
+		return nil, incompatible(path, "is used by the recipe "+found+", not "+recipe)
+	}
+	return r, nil
+}
+
+// field returns the zero value for a field that is missing or has another type.
+func field[T any](r *record, key string) (value T) {
+	_ = json.Unmarshal(r.fields[key], &value)
+	return value
+}
+
+// with returns a copy with these changes. A nil value removes its field.
+func (r *record) with(changes map[string]any) *record {
+	changed := *r
+	changed.fields = map[string]json.RawMessage{}
+	maps.Copy(changed.fields, r.fields)
+	for key, value := range changes {
+		if changed.fields[key], _ = json.Marshal(value); value == nil {
+			delete(changed.fields, key)
+		}
+	}
+	return &changed
+}
+
+// encode writes the recipe first, by which the servers recognize a record.
+func (r *record) encode() []byte {
+	others, _ := json.Marshal(r.with(map[string]any{"recipe": nil}).fields)
+	if len(others) == len("{}") {
+		return fmt.Appendf(nil, `{"recipe":%q}`, r.recipe)
+	}
+	return fmt.Appendf(nil, `{"recipe":%q,%s`, r.recipe, others[1:])
+}
+
+func (r *record) exists() bool { return len(r.fields) > 0 }
+
+// holder returns the znode of the holder that has not released, or an empty string.
+func (r *record) holder() string {
+	if field[bool](r, "released") {
+		return ""
+	}
+	return field[string](r, "node")
+}
+
+func (r *record) token() int64 { return cmp.Or(field[int64](r, "token"), r.mzxid) }
+
+func (r *record) request() string {
+	if notes := field[tenureNotes](r, "tenure"); notes.Node == r.holder() {
+		return notes.Request
+	}
+	return ""
+}
+
+// admits returns true if a contender created at czxid may start work before it is recorded.
+func (r *record) admits(czxid int64) bool {
+	isFree := r.exists() && r.holder() == "" && !field[bool](r, "hasLockDelay")
+	return r.recipe == recipeLock && isFree && r.mzxid < czxid
+}
+
+func (r *record) hasRelease(token int64) bool {
+	return slices.Contains(field[[]int64](r, "releasedTokens"), token)
+}
+
+// granted names a holder. If token is 0, the token is the zxid of the write.
+func (r *record) granted(node, identity string, timeout time.Duration, token int64) *record {
+	transitions := field[uint64](r, "leaderTransitions")
+	if field[string](r, "node") != "" && field[string](r, "holderIdentity") != identity {
+		transitions++
+	}
+	changes := map[string]any{
+		"node": node, "holderIdentity": identity, "released": false, "leaderTransitions": transitions,
+		"leaseDurationSeconds": int64(math.Ceil(timeout.Seconds())), "acquireTime": wallTime(), "renewTime": wallTime(),
+		"token": nil, "value": nil, "handingOverTo": nil, "reason": nil, "tenure": nil,
+	}
+	if token != 0 {
+		changes["token"] = token
+	}
+	if r.recipe == recipeElection {
+		changes["tenure"] = tenureNotes{Node: node}
+	}
+	return r.with(changes)
+}
+
+func (r *record) released(token int64, cause, reason string) *record {
+	tokens := append(field[[]int64](r, "releasedTokens"), token)
+	return r.with(map[string]any{
+		"released": true, "token": token, "reason": reason, "releasedTokens": tokens[max(0, len(tokens)-releasesMax):],
+		"tenure": tenureNotes{Node: r.holder(), Cause: cause}, "renewTime": wallTime(),
+	})
+}
+
+func wallTime() string { return time.Now().UTC().Format("2006-01-02T15:04:05.000000Z") }

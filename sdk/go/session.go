@@ -1,0 +1,209 @@
+package quorate
+
+// One heartbeat for each connection, which establishes how long its session is certain to live.
+
+import (
+	"errors"
+	"math"
+	"reflect"
+	"sync"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+)
+
+// Parts of the session timeout, counted from the last confirmation. Work starts only before ageStart, so that the next
+// confirmation, which takes a quarter on ZooKeeper, arrives before ageStop.
+const ageStart, ageStop, ageEnd = 3.0 / 8, 2.0 / 3, 11.0 / 12
+
+const (
+	retryPause = 100 * time.Millisecond
+	never      = time.Duration(math.MinInt64 / 2)
+)
+
+var (
+	loaded   = time.Now()
+	registry sync.Mutex
+	sessions = map[*zk.Conn]*session{}
+)
+
+type beat struct{ sent, answered time.Duration }
+
+// evidence derives confirmations from answered heartbeats: the leader heard from the session id at time at, or later.
+type evidence struct {
+	id                        int64
+	at, timeout, processStart time.Duration
+	beats                     []beat
+}
+
+func (e *evidence) add(id int64, timeout time.Duration, last beat, isQuorate bool) {
+	if id != e.id {
+		// The leader took part in the session's handshake, which this process sent.
+		e.id, e.at, e.timeout, e.beats = id, e.processStart, timeout, nil
+	}
+	e.timeout = min(e.timeout, timeout)
+	if isQuorate {
+		e.at = last.sent
+	}
+	// A ZooKeeper follower reports its sessions to the leader every half tick, at most a quarter of the timeout.
+	for _, earlier := range e.beats {
+		if earlier.answered <= last.sent-e.timeout/4 {
+			e.at = max(e.at, earlier.sent)
+		}
+	}
+	e.beats = append(e.beats[max(0, len(e.beats)-7):], last)
+}
+
+// session follows a connection through all of its sessions. The heartbeat ends when the connection is closed.
+type session struct {
+	conn         *zk.Conn
+	negotiatedMs *int32
+	closed       chan struct{}
+	hurry        chan struct{}
+
+	mutex    sync.Mutex
+	evidence evidence
+	// beaten is closed and replaced after each answered heartbeat.
+	beaten chan struct{}
+}
+
+func sessionOf(conn *zk.Conn) (*session, error) {
+	registry.Lock()
+	defer registry.Unlock()
+	if s := sessions[conn]; s != nil {
+		return s, nil
+	}
+	// go-zookeeper exports neither the negotiated timeout nor whether Close was called.
+	negotiatedMs, closed := private[int32](conn, "sessionTimeoutMs"), private[chan struct{}](conn, "shouldQuit")
+	if negotiatedMs == nil || closed == nil {
+		return nil, errors.New("cannot obtain the negotiated session timeout: pass a connection of go-zookeeper v1.0.4")
+	}
+	s := &session{conn: conn, negotiatedMs: negotiatedMs, closed: *closed, hurry: make(chan struct{}, 1), beaten: make(chan struct{})}
+	// Until a server has reported the timeout, this one only limits waits.
+	s.evidence = evidence{timeout: 10 * time.Second, processStart: processStart()}
+	sessions[conn] = s
+	go s.beat()
+	return s, nil
+}
+
+func private[T any](conn *zk.Conn, name string) *T {
+	if conn == nil {
+		return nil
+	}
+	value := reflect.ValueOf(conn).Elem().FieldByName(name)
+	if !value.IsValid() || value.Type() != reflect.TypeFor[T]() {
+		return nil
+	}
+	return (*T)(value.Addr().UnsafePointer())
+}
+
+// negotiated reads a word that go-zookeeper writes only during a handshake, before it delivers any response.
+//
+//go:norace
+//go:noinline
+func (s *session) negotiated() time.Duration {
+	return time.Duration(*s.negotiatedMs) * time.Millisecond
+}
+
+func (s *session) timeout() time.Duration {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	return s.evidence.timeout
+}
+
+func (s *session) isConnected() bool { return s.conn.State() == zk.StateHasSession }
+
+func (s *session) hasEnded(id int64) bool { return isClosed(s.closed) || s.conn.SessionID() != id }
+
+// age returns the part of its timeout that has passed since the session id was confirmed.
+func (s *session) age(id int64) float64 {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if id == 0 || id != s.evidence.id {
+		return math.Inf(1)
+	}
+	return float64(now()-s.evidence.at) / float64(min(s.evidence.timeout, s.negotiated()))
+}
+
+// confirm returns true if work may start in the session id. Otherwise, it waits briefly for a heartbeat.
+func (s *session) confirm(id int64) bool {
+	s.mutex.Lock()
+	beaten, isNew := s.beaten, id != s.evidence.id
+	s.mutex.Unlock()
+	if s.age(id) >= ageStart {
+		if isNew {
+			notify(s.hurry)
+		}
+		await(beaten, retryPause)
+	}
+	return s.age(id) < ageStart
+}
+
+func (s *session) beat() {
+	for !isClosed(s.closed) {
+		pause := s.sendHeartbeat()
+		select {
+		case <-s.hurry:
+		default:
+		}
+		await(s.hurry, pause)
+	}
+	registry.Lock()
+	defer registry.Unlock()
+	delete(sessions, s.conn)
+}
+
+// sendHeartbeat returns the time until the next one.
+func (s *session) sendHeartbeat() time.Duration {
+	id, sent := s.conn.SessionID(), now()
+	if _, err := s.conn.Sync("/"); err != nil {
+		return retryPause
+	}
+	answered := now()
+	// Only Quorate has this virtual znode.
+	_, stat, err := s.conn.Get("/zookeeper/ensemble")
+	if isTransient(err) {
+		return retryPause
+	}
+	isQuorate, timeout := err == nil && stat.Czxid == 0, s.negotiated()
+	if id != s.conn.SessionID() {
+		return 0
+	}
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	s.evidence.add(id, timeout, beat{sent, answered}, isQuorate)
+	close(s.beaten)
+	s.beaten = make(chan struct{})
+	if isQuorate {
+		return s.evidence.timeout / 6
+	}
+	return s.evidence.timeout / 12
+}
+
+func isClosed(event <-chan struct{}) bool {
+	select {
+	case <-event:
+		return true
+	default:
+		return false
+	}
+}
+
+func notify(event chan<- struct{}) {
+	select {
+	case event <- struct{}{}:
+	default:
+	}
+}
+
+// await returns true if the event comes within limit.
+func await(event <-chan struct{}, limit time.Duration) bool {
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	select {
+	case <-event:
+		return true
+	case <-timer.C:
+		return isClosed(event)
+	}
+}

@@ -1,0 +1,210 @@
+package quorate
+
+// The state of one acquisition, shared by the work and its contender: the stop signal, the loss and the result.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	causeUnconfirmed = "unconfirmed"
+	noLimit          = time.Duration(math.MaxInt64)
+	// exitCode is the code with which `quorate lock` reports a lost lock.
+	exitCode = 123
+)
+
+var errPanicked = errors.New("the work panicked")
+
+// A grant is a fencing token, and the session that owns the holder's znode.
+type grant struct{ token, owner int64 }
+
+type tenure struct {
+	*target
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	// decided receives nil for a grant, or the reason why there is none.
+	decided chan error
+	// The work has ended; the contender's znode is deleted.
+	ended, left chan struct{}
+	obstacle    atomic.Value
+	isOverdue   atomic.Bool
+
+	mutex               sync.Mutex
+	grant               grant
+	cause, reason, loss string
+	isSignalled         bool
+	lostAt              time.Duration
+}
+
+func newTenure(ctx context.Context, target *target) *tenure {
+	t := &tenure{target: target, decided: make(chan error, 1), ended: make(chan struct{}), left: make(chan struct{})}
+	t.ctx, t.cancel = context.WithCancelCause(ctx)
+	t.obstacle.Store("no server has responded")
+	return t
+}
+
+// run is the body of every entry point.
+func (t *tenure) run(limit time.Duration, work Work) (err error) {
+	defer t.cancel(nil)
+	if err := cmp.Or(t.err, t.ctx.Err()); err != nil {
+		return err
+	}
+	go newContender(t, limit == 0).run()
+	token, err := t.begin(limit)
+	if err != nil {
+		await(t.left, t.end(err))
+		return err
+	}
+	err = errPanicked
+	defer func() {
+		if errors.Is(err, context.Canceled) && errors.Is(context.Cause(t.ctx), ErrStopped) {
+			err = errors.Join(context.Cause(t.ctx), err)
+		}
+		await(t.left, t.end(err))
+		err = t.conclude(err)
+	}()
+	return work(t.ctx, token)
+}
+
+func (t *tenure) begin(limit time.Duration) (int64, error) {
+	if limit == 0 {
+		// A try waits for no other contender, but it needs the servers' responses.
+		limit = 2 * t.session.timeout()
+	}
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return 0, fmt.Errorf("%w: %s within %v: %s", ErrNotAcquired, t.path, limit, t.obstacle.Load())
+	case <-t.ctx.Done():
+	case err := <-t.decided:
+		if err != nil {
+			return 0, err
+		}
+	}
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	if t.check(); t.isSignalled {
+		return 0, t.stopError()
+	}
+	return t.grant.token, t.ctx.Err()
+}
+
+// locked calls change with the mutex, which stop, lose, check and stopError need.
+func (t *tenure) locked(change func()) {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	change()
+}
+
+// stop sends the stop signal. The first reason counts.
+func (t *tenure) stop(cause, reason string) {
+	if t.cause == "" {
+		t.cause, t.reason, t.isSignalled = cause, reason, true
+		t.cancel(t.stopError())
+	}
+}
+
+func (t *tenure) lose(reason string) {
+	if t.loss == "" {
+		t.loss, t.lostAt = reason, now()
+	}
+	t.stop(causeUnconfirmed, reason)
+}
+
+// check applies the lease's deadlines.
+func (t *tenure) check() {
+	switch age := t.session.age(t.grant.owner); {
+	case isClosed(t.ended) || t.grant.token == 0:
+	case t.session.hasEnded(t.grant.owner):
+		t.lose("the session has ended")
+	case age >= ageEnd:
+		t.lose("the session was not confirmed within its timeout")
+	case age >= ageStop:
+		t.stop(causeUnconfirmed, "the session was not confirmed within two thirds of its timeout")
+	}
+}
+
+func (t *tenure) stopError() error {
+	if t.loss != "" {
+		return fmt.Errorf("%w: %s: %s", ErrLost, t.path, t.loss)
+	}
+	return fmt.Errorf("%w: %s: %s", ErrStopped, t.path, t.reason)
+}
+
+func (t *tenure) wasStopped() bool {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	return t.isSignalled || t.loss != ""
+}
+
+// supervise applies the deadlines until the work ends, and reports an overrun. It never waits for the network.
+func (t *tenure) supervise() {
+	var loss string
+	for !t.isOverdue.Load() {
+		if await(t.ended, min(t.session.timeout()/100, 100*time.Millisecond)) {
+			return
+		}
+		t.locked(func() {
+			t.check()
+			loss = t.loss
+			t.isOverdue.Store(loss != "" && now()-t.lostAt >= t.session.timeout()/24 && !isClosed(t.ended))
+		})
+	}
+	if t.mustExit {
+		fmt.Fprintf(os.Stderr, "the work under %s is still running after its lease has ended: %s; exiting\n", t.path, loss)
+		os.Exit(exitCode)
+	}
+	slog.Error("the work is still running after its lease has ended", "path", t.path, "reason", loss)
+}
+
+// end records that the work has ended, which starts the release. It returns how long to wait for that.
+func (t *tenure) end(err error) time.Duration {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	switch t.check(); {
+	case t.cause != "":
+	case err == errPanicked:
+		t.cause, t.reason = "panicked", err.Error()
+	case t.ctx.Err() != nil && (err == nil || errors.Is(err, context.Canceled)):
+		t.cause, t.reason = "shut_down", "the caller's context is done"
+	case err != nil:
+		t.cause, t.reason = "failed", "the work returned an error"
+	default:
+		t.cause, t.reason = "released", "released by the holder"
+	}
+	close(t.ended)
+	switch {
+	case t.loss != "", err != nil && t.cause == causeUnconfirmed, t.grant.token == 0 && !t.session.isConnected():
+		return 0
+	case t.grant.token == 0:
+		return time.Second
+	}
+	return time.Duration(max(0, ageEnd-t.session.age(t.grant.owner)) * float64(t.session.timeout()))
+}
+
+// conclude decides the result: ErrLost if the lock may have been lost before the work ended.
+func (t *tenure) conclude(err error) error {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	if !isClosed(t.left) && err == nil && t.loss == "" {
+		if t.session.hasEnded(t.grant.owner) && t.session.age(t.grant.owner) < 1 {
+			t.lose("the session was ended before the release")
+		} else {
+			slog.Warn("cannot reach a server to release the lock; retrying in the background", "path", t.path)
+		}
+	}
+	if t.loss != "" && !errors.Is(err, ErrLost) {
+		return errors.Join(t.stopError(), err)
+	}
+	return err
+}

@@ -1,0 +1,159 @@
+package io.quorate.locks;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.google.gson.JsonArray;
+import com.google.gson.JsonElement;
+import com.google.gson.JsonObject;
+import com.google.gson.JsonParser;
+import com.google.gson.JsonPrimitive;
+import io.quorate.locks.LockException.IncompatiblePath;
+import java.time.Instant;
+import java.time.temporal.ChronoUnit;
+import java.util.List;
+
+/** The JSON object in the lock's znode. Changes return a copy, with the fields that this library does not know. No I/O. */
+final class LockRecord {
+    private static final int RELEASES_MAX = 8;
+
+    final String recipe;
+    final int version;
+    final long mzxid;
+    private final JsonObject fields;
+
+    private LockRecord(String recipe, JsonObject fields, int version, long mzxid) {
+        this.recipe = recipe;
+        this.fields = fields;
+        this.version = version;
+        this.mzxid = mzxid;
+    }
+
+    static LockRecord parse(String path, String recipe, byte[] data, int version, long mzxid) throws IncompatiblePath {
+        JsonObject fields = new JsonObject();
+        String found = recipe;
+        try {
+            if (data != null && data.length > 0) {
+                fields = JsonParser.parseString(new String(data, UTF_8)).getAsJsonObject();
+                found = fields.getAsJsonPrimitive("recipe").getAsString();
+            }
+        } catch (RuntimeException error) {
+            throw Layout.incompatible(path, "holds data that is not a lock's record");
+        }
+        if (!found.equals(recipe)) {
+            throw Layout.incompatible(path, "is used by the recipe " + found + ", not " + recipe);
+        }
+        return new LockRecord(recipe, fields, version, mzxid);
+    }
+
+    /** Writes the recipe first, by which the servers recognize a record. */
+    byte[] encode() {
+        JsonObject marked = new JsonObject();
+        marked.addProperty("recipe", recipe);
+        fields.entrySet().forEach(field -> marked.add(field.getKey(), field.getValue()));
+        return marked.toString().getBytes(UTF_8);
+    }
+
+    LockRecord written(int newVersion, long newMzxid) {
+        return new LockRecord(recipe, fields, newVersion, newMzxid);
+    }
+
+    boolean exists() {
+        return fields.size() > 0;
+    }
+
+    /** Returns the znode of the holder that has not released, or an empty string. */
+    String holder() {
+        return isSet("released") ? "" : text(fields, "node");
+    }
+
+    long token() {
+        return number(fields.get("token"), mzxid);
+    }
+
+    String request() {
+        JsonElement tenure = fields.get("tenure");
+        boolean isCurrent = tenure instanceof JsonObject && text(tenure.getAsJsonObject(), "node").equals(holder());
+        return isCurrent ? text(tenure.getAsJsonObject(), "request") : "";
+    }
+
+    /** Returns true if a contender created at {@code czxid} may start work before it is recorded. */
+    boolean admits(long czxid) {
+        boolean isFree = exists() && holder().isEmpty() && !isSet("hasLockDelay");
+        return recipe.equals(Layout.LOCK) && isFree && mzxid < czxid;
+    }
+
+    boolean hasRelease(long token) {
+        // Gson compares parsed numbers as doubles, which cannot tell zxids apart.
+        for (JsonElement released : releasedTokens()) {
+            if (number(released, 0) == token) {
+                return true;
+            }
+        }
+        return false;
+    }
+
+    /** Names a holder. If {@code token} is 0, the token is the zxid of the write. */
+    LockRecord granted(String node, String identity, long timeoutNs, long token) {
+        JsonObject changed = fields.deepCopy();
+        List.of("token", "value", "handingOverTo", "reason", "tenure").forEach(changed::remove);
+        boolean isTransition = !text(fields, "node").isEmpty() && !text(fields, "holderIdentity").equals(identity);
+        changed.addProperty("leaderTransitions", number(fields.get("leaderTransitions"), 0) + (isTransition ? 1 : 0));
+        changed.addProperty("node", node);
+        changed.addProperty("holderIdentity", identity);
+        changed.addProperty("released", false);
+        changed.addProperty("leaseDurationSeconds", (long) Math.ceil(timeoutNs / 1e9));
+        changed.addProperty("acquireTime", wallTime());
+        changed.addProperty("renewTime", wallTime());
+        if (token != 0) {
+            changed.addProperty("token", token);
+        }
+        if (recipe.equals(Layout.ELECTION)) {
+            addTenure(changed, node);
+        }
+        return new LockRecord(recipe, changed, version, mzxid);
+    }
+
+    LockRecord released(long token, String cause, String reason) {
+        JsonObject changed = fields.deepCopy();
+        JsonArray tokens = releasedTokens().deepCopy();
+        tokens.add(token);
+        while (tokens.size() > RELEASES_MAX) {
+            tokens.remove(0);
+        }
+        changed.add("releasedTokens", tokens);
+        changed.addProperty("released", true);
+        changed.addProperty("token", token);
+        changed.addProperty("reason", reason);
+        changed.addProperty("renewTime", wallTime());
+        addTenure(changed, holder()).addProperty("cause", cause);
+        return new LockRecord(recipe, changed, version, mzxid);
+    }
+
+    private JsonArray releasedTokens() {
+        JsonElement tokens = fields.get("releasedTokens");
+        return tokens instanceof JsonArray ? tokens.getAsJsonArray() : new JsonArray();
+    }
+
+    private boolean isSet(String key) {
+        return new JsonPrimitive(true).equals(fields.get(key));
+    }
+
+    private static JsonObject addTenure(JsonObject to, String node) {
+        JsonObject tenure = new JsonObject();
+        tenure.addProperty("node", node);
+        to.add("tenure", tenure);
+        return tenure;
+    }
+
+    private static String text(JsonObject object, String key) {
+        return object.get(key) instanceof JsonPrimitive ? object.get(key).getAsString() : "";
+    }
+
+    private static long number(JsonElement value, long otherwise) {
+        return value instanceof JsonPrimitive && value.getAsJsonPrimitive().isNumber() ? value.getAsLong() : otherwise;
+    }
+
+    private static String wallTime() {
+        return Instant.now().truncatedTo(ChronoUnit.MICROS).toString();
+    }
+}

@@ -1,0 +1,21 @@
+"""The library's errors. A rejection by the server, or a closed client, raises kazoo's own exception."""
+
+
+class LockError(Exception):
+    """The base class of this library's errors."""
+
+
+class NotAcquired(LockError):
+    """The lock was not acquired within the time limit, so the work did not start."""
+
+
+class IncompatiblePath(LockError):
+    """The path belongs to another recipe, or holds data that a lock would overwrite."""
+
+
+class Stopped(LockError):
+    """The stop signal ended the work early."""
+
+
+class LockLost(Stopped):
+    """The lock may have passed to another holder before the work ended."""
