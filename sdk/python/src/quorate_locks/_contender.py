@@ -23,7 +23,7 @@ _TRANSIENT = (
     exceptions.SessionMovedError,
     exceptions.OperationTimeoutError,
     exceptions.NotReadOnlyCallError,
-    exceptions.ThrottledOpError,
+    getattr(exceptions, "ThrottledOpError", exceptions.ConnectionLoss),  # since kazoo 2.11
 )
 # Work that ends within this time needs no watch, and its release is the only write of the record.
 _BRIEF_S = 0.01
