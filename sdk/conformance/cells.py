@@ -7,7 +7,7 @@ import queue
 import time
 
 from holders import IMPLEMENTATIONS, LIBRARIES, Overlap
-from proxy import CREATE, MULTI, SYNC
+from proxy import CREATE, LIST, MULTI, SYNC
 from servers import LIMIT_S, wait_until
 
 # For scenarios that wait for a deadline. All others use 40 s, and expect the signal before any deadline could send it.
@@ -60,6 +60,46 @@ def learns_of_its_loss(holder):
     # `quorate lock` may kill its command before that has reported the signal.
     if holder.expect("signal", *["result lost"] * holder.identity.startswith("cli"), limit_s=PROMPT_S) == "signal":
         holder.finish("lost")
+
+
+@every
+def ignored_signal_with_exit(cell):
+    """Rule 4: the process, or the command of `quorate lock`, ends before the successor starts.
+
+    It has 1/24 of the timeout for that, so the timeout is long, and this scenario starts first.
+    """
+    holder = cell.hold("exit", timeout_s=36)
+    successor = cell.queue_up()
+    holder.link.cut()
+    holder.expect("signal")
+    holder.expect("exit", "result lost")
+    assert holder.process.returncode != 0 and cell.path in holder.log.read_text()
+    successor.expect("start")
+
+
+@cell_for(["python", "go", "java"])
+def slow_link(cell):
+    """Rule 1 with a long round trip. With a chroot, Quorate confirms as slowly as ZooKeeper."""
+    cell.admin.ensure_path(cell.path)
+    link = cell.link()
+    link.delay_s = 0.5
+    holder = cell.hold("chroot", link=link, timeout_s=24, rounds=2)
+    holder.expect_nothing(for_s=12)
+    holder.finish()
+    holder.expect("start")
+    holder.finish()
+
+
+@cell_for(["python", "go", "java"])
+def waiter_that_is_too_slow_to_hold(cell):
+    """It either starts or gives up its place, and does not block the queue."""
+    holder = cell.hold(implementation="go")
+    slow = cell.queue_up("chroot", implementation=cell.implementation, timeout_s=SHORT_S)
+    fast = cell.queue_up()
+    slow.link.delay_s = SHORT_S / 8
+    slow.expect_nothing(for_s=SHORT_S)
+    holder.finish()
+    wait_until(lambda: "start" in slow.seen + fast.seen, "a waiter to start")
 
 
 @every
@@ -165,9 +205,10 @@ def lost_grant_and_release_responses(cell):
 
 @every
 def exception(cell):
-    """Rules 3 and 5."""
-    holder = cell.hold()
+    """Rules 3 and 5. The work fails immediately, so the release may be the only write of the record."""
+    holder = cell.start()
     holder.tell("fail")
+    holder.expect("start")
     holder.expect("result failed")
     assert not cell.children()
     check_history(cell, holder, "failed")
@@ -201,18 +242,6 @@ def ignored_signal(cell):
 
 
 @every
-def ignored_signal_with_exit(cell):
-    """Rule 4: the process, or the command of `quorate lock`, ends before the successor starts."""
-    holder = cell.hold("exit", timeout_s=2 * SHORT_S)
-    successor = cell.queue_up()
-    holder.link.cut()
-    holder.expect("signal")
-    holder.expect("exit", "result lost")
-    assert holder.process.returncode != 0 and cell.path in holder.log.read_text()
-    successor.expect("start")
-
-
-@every
 def taken_lock(cell):
     """A contender that gives up leaves no znode, although its session lives."""
     holder = cell.hold(implementation="go")
@@ -222,6 +251,15 @@ def taken_lock(cell):
         wait_until(lambda: cell.children() == znodes, "the waiter's znode to be deleted")
     holder.finish()
     cell.hold("try").finish()
+
+
+@cell_for(["python", "go", "java"])
+def try_with_a_stale_list(cell):
+    """A server that lags can list a holder that has left. Here it leaves while the list is in flight."""
+    other = cell.admin.create(f"{cell.path}/lock-", ephemeral=True, sequence=True, makepath=True)
+    link = cell.link()
+    link.before_response(LIST, lambda: cell.admin.delete(other))
+    cell.hold("try", link=link).finish()
 
 
 @cell_for(LIBRARIES)
@@ -289,6 +327,13 @@ def partitioned_leader(cell):
     leader.expect("start")
     leader.tell("fail")
     leader.expect("result failed")
+
+
+@cell_for(["java"])
+def system_exit_with_a_shutdown_hook(cell):
+    leader = cell.hold("elect")
+    leader.tell("exit")
+    leader.expect("exit")
 
 
 @cell_for(["python", "go", "java"])

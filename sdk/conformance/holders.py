@@ -20,7 +20,7 @@ LIBRARIES = ["python", "asyncio", "go", "java"]
 IMPLEMENTATIONS = [*LIBRARIES, "rust", "cli"]
 _CLI_RESULTS = {0: "ok", 1: "failed", 123: "lost", 124: "busy", 125: "refused"}
 # Starting a process takes most of a cell's CPU time, and must not starve the holders that are already working.
-_starting = threading.Semaphore(os.cpu_count() or 1)
+_starting = threading.Semaphore(len(os.sched_getaffinity(0)))
 
 
 class Overlap(AssertionError):
@@ -51,7 +51,9 @@ class Holder:
         self.identity, self.link, self.token = f"{implementation}-{len(cell.holders)}", link, 0
         self.events, self.seen, self._cell = queue.Queue(), [], cell
         self.log = cell.directory / f"{self.identity}.log"
-        arguments = (link.connect, cell.path, self.identity, timeout_s * 1000, cell.witness, rounds, options)
+        chroot = "/conformance" if "chroot" in options and implementation != "go" else ""
+        connect, path = link.connect + chroot, cell.path.removeprefix(chroot)
+        arguments = (connect, path, self.identity, timeout_s * 1000, cell.witness, rounds, options)
         with _starting, open(self.log, "w") as log:
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log}
             self.process = subprocess.Popen(command(implementation, *arguments), text=True, **pipes)

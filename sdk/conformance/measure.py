@@ -41,12 +41,13 @@ def summary(values, digits):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("language", choices=["python", "go", "java"])
+    parser.add_argument("--server", help="HOST:PORT of a running server, instead of three new ones")
     parser.add_argument("--warm-up", type=int, default=5, help="runs that are discarded")
     parser.add_argument("--runs", type=int, default=7)
     arguments = parser.parse_args()
-    with Ensemble() as servers:
+    with contextlib.ExitStack() as stack:
         # One server for all clients, so that both locks take the same route.
-        connect = servers.connect.split(",")[0]
+        connect = arguments.server or stack.enter_context(Ensemble()).connect.split(",")[0]
         for count in (1, 4):
             with (
                 contenders(arguments.language, connect, count, ["measure"]) as library,

@@ -5,8 +5,9 @@ import random
 import socket
 import struct
 import threading
+import time
 
-CREATE, MULTI, SYNC = {1, 15}, {14}, {9}
+CREATE, LIST, MULTI, SYNC = {1, 15}, {8, 12}, {14}, {9}
 _CLOSE_SESSION = -11
 
 
@@ -47,8 +48,9 @@ class Link:
         self.has_lost = threading.Event()
         self._flowing = threading.Event()
         self._flowing.set()
+        self.delay_s = 0
         self._is_cut = False
-        self._to_lose = None
+        self._trigger = None
         self._connections = []
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -66,7 +68,11 @@ class Link:
     def lose_response(self, opcodes, containing=b""):
         """Lets the server process the next matching request, and cuts the link in place of delivering the response."""
         self.has_lost.clear()
-        self._to_lose = (opcodes, containing)
+        self.before_response(opcodes, lambda: (self.cut(), self.has_lost.set()), containing)
+
+    def before_response(self, opcodes, action, containing=b""):
+        """Calls `action` when the server has responded to the next matching request."""
+        self._trigger = (opcodes, containing, action)
 
     def close_session(self):
         """Takes over the client's session and ends it."""
@@ -98,35 +104,34 @@ class Link:
                 return
             for connection in (client, server):
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            doomed = set()
-            responses = threading.Thread(target=self._pump, args=(server, client, self._response, doomed), daemon=True)
+            actions = {}
+            responses = threading.Thread(target=self._pump, args=(server, client, self._response, actions), daemon=True)
             responses.start()
-            self._pump(client, server, self._request, doomed)
+            self._pump(client, server, self._request, actions)
             responses.join()
 
-    def _pump(self, source, sink, inspect, doomed):
+    def _pump(self, source, sink, inspect, actions):
         with contextlib.suppress(OSError):
             for number, body in enumerate(_frames(source)):
                 self._flowing.wait()
-                _send(sink, inspect(body, number == 0, doomed))
+                _send(sink, inspect(body, number == 0, actions))
         self._flowing.wait()
         _close(source, sink)
 
-    def _request(self, body, is_handshake, doomed):
+    def _request(self, body, is_handshake, actions):
         if is_handshake:
             requested = int.from_bytes(body[12:16])
             return body[:12] + min(requested, self._timeout_ms_max or requested).to_bytes(4) + body[16:]
-        if self._to_lose and int.from_bytes(body[4:8]) in self._to_lose[0] and self._to_lose[1] in body:
-            self._to_lose = None
-            doomed.add(body[:4])
+        if self._trigger and int.from_bytes(body[4:8]) in self._trigger[0] and self._trigger[1] in body:
+            actions[body[:4]], self._trigger = self._trigger[2], None
         return body
 
-    def _response(self, body, is_handshake, doomed):
+    def _response(self, body, is_handshake, actions):
         if is_handshake:
             _, timeout_ms, session, length = struct.unpack_from(">iiqi", body)
             if timeout_ms > 0:
                 self.session, self._password = session, body[20 : 20 + length]
-        elif body[:4] in doomed:
-            self.cut()
-            self.has_lost.set()
+        elif body[:4] in actions:
+            actions.pop(body[:4])()
+        time.sleep(self.delay_s)
         return body

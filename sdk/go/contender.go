@@ -97,7 +97,7 @@ func (c *contender) advance() (bool, error) {
 	}
 	if c.name == "" {
 		if c.isTry || !c.isChecked.Load() {
-			if err := c.inspect(); err != nil {
+			if err := c.inspect(false); err != nil {
 				return false, err
 			}
 		}
@@ -120,16 +120,20 @@ func (c *contender) advance() (bool, error) {
 	}
 	place := slices.IndexFunc(queue, func(it child) bool { return it.name == c.name })
 	if place < 0 || c.session.hasEnded(own.EphemeralOwner) {
-		if err = c.conn.Delete(c.node(), -1); err == nil {
-			c.name = ""
-		}
-		return false, err
+		return false, c.withdraw()
 	}
 	if strings.HasPrefix(c.name, c.prefix+"-") {
 		return false, fmt.Errorf("%w: the sequence numbers of %s have overflowed: delete it while it is idle", ErrIncompatiblePath, c.path)
 	}
-	if isBehind, err := c.waitBehind(queue[:place]); isBehind || !c.confirm(own.EphemeralOwner) {
+	if isBehind, err := c.waitBehind(queue[:place]); isBehind {
 		return false, err
+	}
+	if !c.confirm(own.EphemeralOwner) {
+		if c.session.isSteady() {
+			// Even steady heartbeats are too slow, and keeping the place would block all other contenders.
+			return false, c.withdraw()
+		}
+		return false, nil
 	}
 	token := own.Czxid
 	switch {
@@ -146,6 +150,14 @@ func (c *contender) advance() (bool, error) {
 	}
 	c.granted, c.record = grant{token, own.EphemeralOwner}, r
 	return c.confirm(own.EphemeralOwner), nil
+}
+
+func (c *contender) withdraw() error {
+	err := c.conn.Delete(c.node(), -1)
+	if err == nil {
+		c.name = ""
+	}
+	return err
 }
 
 func (c *contender) confirm(id int64) bool {
@@ -189,11 +201,11 @@ func (c *contender) find() error {
 }
 
 // inspect reads before it writes, so that a wrong path stays untouched and a try on a taken lock writes nothing.
-func (c *contender) inspect() error {
+func (c *contender) inspect(isSynced bool) error {
 	queue, _, _, err := c.look(func() {})
 	if err == zk.ErrNoNode {
 		if err = c.create(c.path, (&record{recipe: c.recipe}).encode()); err == zk.ErrNodeExists {
-			return c.inspect()
+			return c.inspect(isSynced)
 		}
 	}
 	if err != nil {
@@ -201,7 +213,14 @@ func (c *contender) inspect() error {
 	}
 	c.isChecked.Store(true)
 	if c.isTry && slices.ContainsFunc(queue, func(it child) bool { return it.isKnown }) {
-		return c.taken()
+		if isSynced {
+			return c.taken()
+		}
+		// This server may not have applied the last release yet.
+		if _, err := c.conn.Sync(c.path); err != nil {
+			return err
+		}
+		return c.inspect(true)
 	}
 	return nil
 }
@@ -224,7 +243,7 @@ func (c *contender) taken() error {
 // waitBehind waits for a change of the nearest contender. It returns false if there is none.
 func (c *contender) waitBehind(ahead []child) (bool, error) {
 	for at := len(ahead) - 1; at >= 0; at-- {
-		_, stat, changed, err := c.conn.GetW(c.path + "/" + ahead[at].name)
+		stat, changed, err := c.session.watch(c.path + "/" + ahead[at].name)
 		switch {
 		case err == zk.ErrNoNode:
 			return true, nil

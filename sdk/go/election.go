@@ -40,7 +40,7 @@ func (e *Election) Run(ctx context.Context, work Work) error {
 		term := newTenure(ctx, e.target)
 		e.tenure.Store(term)
 		err := term.run(noLimit, work)
-		if ctx.Err() != nil && (errors.Is(err, ErrStopped) || errors.Is(err, ctx.Err())) {
+		if ctx.Err() != nil && (errors.Is(err, ErrStopped) || isOfContext(ctx, err)) {
 			err = nil
 		}
 		if ctx.Err() != nil || !term.wasStopped() {

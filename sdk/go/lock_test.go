@@ -74,6 +74,15 @@ func TestACancelledWaiterLeavesNoZnode(t *testing.T) {
 	}), nil)
 }
 
+func TestAShutdownWithACauseIsClean(t *testing.T) {
+	election := NewElection(start(t), "/lock")
+	ctx, cancel := context.WithCancelCause(background)
+	check(t, election.Run(ctx, func(ctx context.Context, _ int64) error {
+		cancel(errors.New("terminated"))
+		return context.Cause(ctx)
+	}), nil)
+}
+
 func TestAPanicReleasesTheLockAndContinues(t *testing.T) {
 	conn := start(t)
 	election := NewElection(conn, "/lock")

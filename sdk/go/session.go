@@ -7,14 +7,15 @@ import (
 	"math"
 	"reflect"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-zookeeper/zk"
 )
 
-// Parts of the session timeout, counted from the last confirmation. Work starts only before ageStart, so that the next
-// confirmation, which takes a quarter on ZooKeeper, arrives before ageStop.
-const ageStart, ageStop, ageEnd = 3.0 / 8, 2.0 / 3, 11.0 / 12
+// Parts of the session timeout, counted from the last confirmation. Work starts only if the next one is due before ageStop.
+// After a gap in the heartbeats, that takes a quarter on ZooKeeper.
+const ageStart, ageSteadyStart, ageStop, ageEnd = 3.0 / 8, 5.0 / 8, 2.0 / 3, 11.0 / 12
 
 const (
 	retryPause = 100 * time.Millisecond
@@ -60,6 +61,10 @@ type session struct {
 	negotiatedMs *int32
 	closed       chan struct{}
 	hurry        chan struct{}
+	// streak counts the heartbeats that were answered since the last failure.
+	streak atomic.Int64
+	// watches has a channel for each znode that a waiter watches.
+	watches sync.Map
 
 	mutex    sync.Mutex
 	evidence evidence
@@ -113,6 +118,8 @@ func (s *session) timeout() time.Duration {
 
 func (s *session) isConnected() bool { return s.conn.State() == zk.StateHasSession }
 
+func (s *session) isSteady() bool { return s.streak.Load() > 3 }
+
 func (s *session) hasEnded(id int64) bool { return isClosed(s.closed) || s.conn.SessionID() != id }
 
 // age returns the part of its timeout that has passed since the session id was confirmed.
@@ -130,18 +137,43 @@ func (s *session) confirm(id int64) bool {
 	s.mutex.Lock()
 	beaten, isNew := s.beaten, id != s.evidence.id
 	s.mutex.Unlock()
-	if s.age(id) >= ageStart {
+	mayStart := func() bool { return s.age(id) < ageStart || s.isSteady() && s.age(id) < ageSteadyStart }
+	if !mayStart() {
 		if isNew {
 			notify(s.hurry)
 		}
 		await(beaten, retryPause)
 	}
-	return s.age(id) < ageStart
+	return mayStart()
+}
+
+// watch returns a channel that is closed when node changes. go-zookeeper cannot remove a watch, so waiters that give up
+// must share it.
+func (s *session) watch(node string) (*zk.Stat, <-chan struct{}, error) {
+	if changed, isWatched := s.watches.Load(node); isWatched {
+		_, stat, err := s.conn.Get(node)
+		return stat, changed.(chan struct{}), err
+	}
+	_, stat, event, err := s.conn.GetW(node)
+	changed := make(chan struct{})
+	if err == nil {
+		s.watches.Store(node, changed)
+		go func() {
+			<-event
+			s.watches.Delete(node)
+			close(changed)
+		}()
+	}
+	return stat, changed, err
 }
 
 func (s *session) beat() {
 	for !isClosed(s.closed) {
-		pause := s.sendHeartbeat()
+		pause, err := s.sendHeartbeat()
+		if err != nil {
+			pause = retryPause
+			s.streak.Store(0)
+		}
 		select {
 		case <-s.hurry:
 		default:
@@ -154,30 +186,34 @@ func (s *session) beat() {
 }
 
 // sendHeartbeat returns the time until the next one.
-func (s *session) sendHeartbeat() time.Duration {
+func (s *session) sendHeartbeat() (time.Duration, error) {
 	id, sent := s.conn.SessionID(), now()
 	if _, err := s.conn.Sync("/"); err != nil {
-		return retryPause
+		return 0, err
 	}
 	answered := now()
 	// Only Quorate has this virtual znode.
 	_, stat, err := s.conn.Get("/zookeeper/ensemble")
 	if isTransient(err) {
-		return retryPause
+		return 0, err
 	}
 	isQuorate, timeout := err == nil && stat.Czxid == 0, s.negotiated()
 	if id != s.conn.SessionID() {
-		return 0
+		return 0, nil
 	}
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
+	if id != s.evidence.id {
+		s.streak.Store(0)
+	}
+	s.streak.Add(1)
 	s.evidence.add(id, timeout, beat{sent, answered}, isQuorate)
 	close(s.beaten)
 	s.beaten = make(chan struct{})
 	if isQuorate {
-		return s.evidence.timeout / 6
+		return answered + s.evidence.timeout/6 - now(), nil
 	}
-	return s.evidence.timeout / 12
+	return answered + s.evidence.timeout/12 - now(), nil
 }
 
 func isClosed(event <-chan struct{}) bool {

@@ -129,6 +129,7 @@ func (t *tenure) check() {
 		t.lose("the session has ended")
 	case age >= ageEnd:
 		t.lose("the session was not confirmed within its timeout")
+		t.lostAt = min(t.lostAt, now()-time.Duration((min(age, 2)-ageEnd)*float64(t.session.timeout())))
 	case age >= ageStop:
 		t.stop(causeUnconfirmed, "the session was not confirmed within two thirds of its timeout")
 	}
@@ -161,6 +162,8 @@ func (t *tenure) supervise() {
 		})
 	}
 	if t.mustExit {
+		// Standard error may be a full pipe.
+		time.AfterFunc(t.session.timeout()/100, func() { os.Exit(exitCode) })
 		fmt.Fprintf(os.Stderr, "the work under %s is still running after its lease has ended: %s; exiting\n", t.path, loss)
 		os.Exit(exitCode)
 	}
@@ -175,8 +178,8 @@ func (t *tenure) end(err error) time.Duration {
 	case t.cause != "":
 	case err == errPanicked:
 		t.cause, t.reason = "panicked", err.Error()
-	case t.ctx.Err() != nil && (err == nil || errors.Is(err, context.Canceled)):
-		t.cause, t.reason = "shut_down", "the caller's context is done"
+	case t.ctx.Err() == context.Canceled && (err == nil || isOfContext(t.ctx, err)):
+		t.cause, t.reason = "shut_down", "the caller's context was cancelled"
 	case err != nil:
 		t.cause, t.reason = "failed", "the work returned an error"
 	default:
@@ -190,6 +193,11 @@ func (t *tenure) end(err error) time.Duration {
 		return time.Second
 	}
 	return time.Duration(max(0, ageEnd-t.session.age(t.grant.owner)) * float64(t.session.timeout()))
+}
+
+// isOfContext returns true if err only reports that ctx is done.
+func isOfContext(ctx context.Context, err error) bool {
+	return errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx))
 }
 
 // conclude decides the result: ErrLost if the lock may have been lost before the work ended.

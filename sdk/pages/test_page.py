@@ -1,10 +1,12 @@
-"""Calls the functions of docs/recipes/python.md."""
+"""Calls the functions of docs/recipes/python.md, and the example of README.md."""
 
 import asyncio
 import os
+import runpy
 import signal
 
 import jobs
+import quorate_locks
 from kazoo.client import KazooClient
 
 
@@ -13,7 +15,8 @@ def test_the_examples_run(quorate, monkeypatch):
     client.start(60)
     jobs.report(client)
     asyncio.run(jobs.report_async(client))
-    assert client.get("/locks/report")[1].cversion == 4
+    runpy.run_path("readme.py", {"client": client, "quorate_locks": quorate_locks})
+    assert client.get("/locks/report")[1].cversion == 6
     monkeypatch.setattr(jobs, "print", lambda _: os.kill(os.getpid(), signal.SIGTERM), raising=False)
     jobs.lead(client)
     assert b"shut_down" in client.get("/leader/billing")[0]

@@ -23,6 +23,7 @@ import org.apache.curator.retry.RetryNTimes;
 /** The conformance suite's driver for Java. sdk/README.md describes its arguments and events. */
 final class Driver {
     private static final BlockingQueue<String> COMMANDS = new LinkedBlockingQueue<>();
+    private static final CompletableFuture<Void> REPORTED = new CompletableFuture<>();
     private static String witness;
     private static List<String> options;
 
@@ -64,6 +65,10 @@ final class Driver {
         flock.getOutputStream().close();
         flock.onExit().join();
         System.out.println("end");
+        if (command.equals("exit")) {
+            REPORTED.complete(null);
+            System.exit(3);
+        }
         if (command.equals("fail")) {
             throw new WorkFailed();
         }
@@ -82,7 +87,6 @@ final class Driver {
     }
 
     private static void lead(Election election, Work work) throws Exception {
-        CompletableFuture<Void> reported = new CompletableFuture<>();
         new Thread(() -> {
             while (election.isLive()) {
                 LockSupport.parkNanos(20_000_000);
@@ -91,13 +95,13 @@ final class Driver {
         }).start();
         Runtime.getRuntime().addShutdownHook(new Thread(() -> {
             election.close();
-            reported.join();
+            REPORTED.join();
         }));
         conclude(() -> {
             election.run(work);
             return true;
         });
-        reported.complete(null);
+        REPORTED.complete(null);
     }
 
     private static void measure(DistributedLock lock, PlainMutex plain, long milliseconds) throws Exception {

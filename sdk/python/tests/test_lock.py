@@ -1,6 +1,7 @@
 """What is particular to Python. The conformance suite tests the contract."""
 
 import asyncio
+import contextlib
 import threading
 import time
 
@@ -8,7 +9,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionClosedError
 from kazoo.security import make_digest_acl
-from quorate_locks import Election, Lock, LockLost, Stopped
+from quorate_locks import Election, Lock, LockLost, NotAcquired, Stopped
 from quorate_locks.testing import Ensemble
 
 LIMIT_S = 60
@@ -93,6 +94,50 @@ def test_a_cancelled_holder_keeps_the_lock_until_its_thread_has_returned(client,
         assert task.cancelled() and not client.get_children(path)
 
     asyncio.run(main())
+
+
+def test_nested_locks_cancel_once_and_let_the_clean_up_finish(client, path):
+    cleaned = []
+
+    async def main():
+        async with Lock(client, path).hold() as outer:
+            with contextlib.suppress(Stopped):
+                async with Lock(client, f"{path}-inner").hold() as inner:
+                    try:
+                        revoke(client, f"{path}-inner")
+                        await asyncio.sleep(LIMIT_S)
+                    finally:
+                        revoke(client, path)
+                        await until(outer.stopping.is_set)
+                        await inner.to_thread(cleaned.append, "inner")
+            cleaned.append("the outer work has continued")
+
+    with pytest.raises(Stopped, match=f"{path}:"):
+        asyncio.run(main())
+    assert cleaned == ["inner"]
+
+
+def test_the_block_waits_for_its_threads_and_raises_their_errors(client, path):
+    def blocking(lease):
+        assert not lease.stopping.wait(0.2)
+        raise OSError
+
+    async def main():
+        async with Lock(client, path).hold() as lease:
+            abandoned = asyncio.create_task(lease.to_thread(blocking, lease))
+            await asyncio.sleep(0)
+            abandoned.cancel()
+
+    with pytest.raises(OSError):
+        asyncio.run(main())
+
+
+def test_waiters_that_give_up_share_one_watch(client, path):
+    with Lock(client, path).hold():
+        for _ in range(5):
+            with pytest.raises(NotAcquired), Lock(client, path).hold(timeout=0.1):
+                pass
+        assert all(len(watches) <= 1 for watches in list(client._data_watchers.values()))
 
 
 def test_a_cancelled_waiter_leaves_no_znode(client, path):

@@ -41,9 +41,6 @@ class Contender:
         self._is_unsure = False
         self._token = 0
         self._record: Record | None = None
-        # A watch can outlive the contender, so it refers only to the event.
-        wake = tenure.wake
-        self._watch = lambda _event: wake.set()
 
     def run(self) -> None:
         tenure = self._tenure
@@ -109,15 +106,16 @@ class Contender:
         self._stat = self._stat or self._wait(self._get(self._node))[1]
         owner = self._tenure.owner = self._stat.ephemeralOwner
         if self._name not in names or self._session.has_ended(owner):
-            self._wait(self._client.delete_async(self._node))
-            self._name = ""
-            return False
+            return self._withdraw()
         if not self._name.removeprefix(self._prefix).isdigit():
             raise IncompatiblePath(f"the sequence numbers of {self._path} have overflowed: delete it while it is idle")
         queue = _layout.queue(self._path, names, record)
         place = [child.name for child in queue].index(self._name)
-        if self._wait_behind(queue[:place]) or not self._confirm(owner):
+        if self._wait_behind(queue[:place]):
             return False
+        if not self._confirm(owner):
+            # If even steady heartbeats are too slow, keeping the place would block all other contenders.
+            return self._session.is_steady and self._withdraw()
         if record.holder == self._name:
             # The previous holder has written our grant, or the response to our own write was lost.
             self._token = record.token
@@ -129,6 +127,11 @@ class Contender:
             self._token = record.mzxid
         self._record = record
         return self._confirm(owner)
+
+    def _withdraw(self) -> bool:
+        self._wait(self._client.delete_async(self._node))
+        self._name = ""
+        return False
 
     def _confirm(self, session: int) -> bool:
         self._tenure.obstacle = "the session is not confirmed yet"
@@ -145,7 +148,7 @@ class Contender:
             self._name = next((name for name in names if name.startswith(self._prefix)), "")
             self._is_unsure = False
 
-    def _inspect(self) -> None:
+    def _inspect(self, is_synced: bool = False) -> None:
         """Reads before it writes, so that a wrong path stays untouched and a try on a taken lock writes nothing."""
         listing, reading = self._client.get_children_async(self._path), self._get(self._path)
         try:
@@ -158,13 +161,17 @@ class Contender:
                 return self._inspect()
         self._target.is_checked = True
         if self._is_try and any(child.is_known for child in queue):
-            raise NotAcquired(f"cannot acquire {self._path}: another contender holds it")
+            if is_synced:
+                raise NotAcquired(f"cannot acquire {self._path}: another contender holds it")
+            # This server may not have applied the last release yet.
+            self._wait(self._client.sync_async(self._path))
+            self._inspect(is_synced=True)
 
     def _wait_behind(self, ahead: list[_layout.Child]) -> bool:
         """Waits for a change of the nearest contender. Returns false if there is none."""
         for child in reversed(ahead):
             try:
-                _, stat = self._wait(self._get(f"{self._path}/{child.name}", self._watch))
+                _, stat = self._wait(self._get(f"{self._path}/{child.name}", watch=True))
             except exceptions.NoNodeError:
                 return True
             if child.is_known or stat.ephemeralOwner:
@@ -188,10 +195,10 @@ class Contender:
             if tenure.ended.is_set() or tenure.loss:
                 return
             try:
-                data, _ = self._wait(self._get(self._node, self._watch))
+                data, _ = self._wait(self._get(self._node, watch=True))
                 reason = _layout.revocation((data or b"").decode(errors="replace"))
                 if self._target.recipe == _layout.ELECTION:
-                    self._record = self._parse(self._get(self._path, self._watch))
+                    self._record = self._parse(self._get(self._path, watch=True))
                     reason = reason or _layout.revocation(self._record.request)
                 if reason:
                     tenure.stop("requested", reason)
@@ -280,8 +287,8 @@ class Contender:
                 raise result
         return Record(record.recipe, record.fields, results[1].version, results[1].mzxid)
 
-    def _get(self, path: str, watch: Any = None) -> Any:
-        return self._client.get_async(path, watch)
+    def _get(self, path: str, watch: bool = False) -> Any:
+        return self._client.get_async(path, self._session.watch(path, self._tenure.wake) if watch else None)
 
     def _parse(self, reading: Any) -> Record:
         data, stat = self._wait(reading)

@@ -3,10 +3,12 @@
 import asyncio
 import contextlib
 import contextvars
+import functools
 import math
 import threading
 from collections.abc import Callable
 from typing import Any, ParamSpec, TypeVar
+from weakref import WeakKeyDictionary
 
 from kazoo.client import KazooClient
 
@@ -17,6 +19,8 @@ from ._tenure import Latch, Target, Tenure
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
+# The `async with` blocks that each task is in, from the outermost.
+_nests: WeakKeyDictionary[asyncio.Task[Any], list["Hold"]] = WeakKeyDictionary()
 
 
 class Lock:
@@ -80,16 +84,22 @@ class AsyncLease(Lease):
         self._threads: set[asyncio.Future[Any]] = set()
 
     async def to_thread(self, function: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
-        """Like `asyncio.to_thread`, but the lock stays taken until `function` returns, even if this is cancelled."""
+        """Like `asyncio.to_thread`, but the lock stays taken until `function` returns, even if this is cancelled.
 
-        def call() -> _T:
-            self.check()
-            return function(*args, **kwargs)
-
+        If the block ends first, it waits for `function` and raises its exception. A block that raises also signals it.
+        """
+        if self._tenure.ended.is_set():
+            raise self._tenure.stop_error()
+        call = functools.partial(function, *args, **kwargs)
         thread = asyncio.get_running_loop().run_in_executor(None, contextvars.copy_context().run, call)
         self._threads.add(thread)
-        thread.add_done_callback(self._threads.discard)
+        thread.add_done_callback(self._forget)
         return await asyncio.shield(thread)
+
+    def _forget(self, thread: asyncio.Future[Any]) -> None:
+        self._threads.discard(thread)
+        if not thread.cancelled():
+            thread.exception()  # asyncio would log an exception that a cancelled caller has not retrieved.
 
 
 class Hold:
@@ -97,14 +107,17 @@ class Hold:
 
     def __init__(self, tenure: Tenure, timeout: float | None) -> None:
         self._tenure, self._timeout = tenure, timeout
-        self._is_used = self._is_in_block = self._has_cancelled = False
+        # The task was cancelled inside this block, by any lock; this block has to undo that cancellation.
+        self._is_told = self._has_cancelled = False
+        self._is_used = False
 
     def __enter__(self) -> Lease:
         tenure, contender = self._tenure, self._contender()
         try:
             contender.start()
             tenure.decided.wait(self._limit())
-            return self._begin(Lease(tenure))
+            self._begin()
+            return Lease(tenure)
         except BaseException as error:
             tenure.left.wait(tenure.end(error))
             raise
@@ -126,27 +139,31 @@ class Hold:
                 loop.call_soon_threadsafe(self._cancel)
 
         tenure.on_stop = on_stop
+        self._nest = _nests.setdefault(task, [])
         try:
             contender.start()
             await _wait(tenure.decided, self._limit())
-            return self._begin(self._lease)
+            self._begin()
+            self._nest.append(self)
+            return self._lease
         except BaseException as error:
             await _wait(tenure.left, tenure.end(error))
             raise
 
     async def __aexit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
         tenure, outcome = self._tenure, error
-        self._is_in_block = False
-        # As in asyncio.timeout, a cancellation is ours only if no other is pending.
-        is_ours = self._has_cancelled and self._task.uncancel() <= self._cancellations
-        if is_ours and isinstance(error, asyncio.CancelledError):
+        self._nest.remove(self)
+        if self._has_cancelled and self._uncancel(isinstance(error, asyncio.CancelledError)):
             outcome = tenure.stop_error()
-        tenure.stopping.set()
         while self._lease._threads:
+            if outcome:
+                tenure.stopping.set()
             try:
-                await asyncio.wait(self._lease._threads)
+                done, _ = await asyncio.wait(self._lease._threads, return_when=asyncio.FIRST_EXCEPTION)
+                outcome = outcome or next(filter(None, (thread.exception() for thread in done)), None)
             except asyncio.CancelledError as cancelled:
                 outcome = cancelled
+        tenure.stopping.set()
         await _wait(tenure.left, tenure.end(outcome))
         tenure.conclude(outcome)
         if outcome is not None and outcome is not error:
@@ -163,7 +180,7 @@ class Hold:
         """A try waits for no other contender, but it needs the servers' responses."""
         return self._tenure.session.timeout_s * 2 if self._timeout == 0 else self._timeout
 
-    def _begin(self, lease: _T) -> _T:
+    def _begin(self) -> None:
         tenure = self._tenure
         if tenure.error:
             raise tenure.error
@@ -173,12 +190,27 @@ class Hold:
             raise tenure.stop_error()
         if not is_granted:
             raise NotAcquired(f"cannot acquire {tenure.target.path} within {self._limit():g} s: {tenure.obstacle}")
-        self._is_in_block = True
-        return lease
 
     def _cancel(self) -> None:
-        if self._is_in_block:
+        """Nested locks cancel their task only once, because a second cancellation would abort its clean-up."""
+        if self in self._nest and not self._is_told:
             self._has_cancelled = self._task.cancel()
+            for hold in self._nest:
+                hold._is_told = True
+
+    def _uncancel(self, is_unwinding: bool) -> bool:
+        """Returns true if our cancellation ends at this block. It continues if an enclosing lock is stopping too."""
+        for hold in self._nest:
+            if hold._has_cancelled:
+                continue
+            if hold._lease.stopping.is_set() and is_unwinding:
+                hold._has_cancelled = True
+                return False
+            hold._is_told = False
+            if hold._tenure.is_signalled:
+                self._task.get_loop().call_soon(hold._cancel)
+        # As in asyncio.timeout, the cancellation is ours only if no other is pending.
+        return self._task.uncancel() <= self._cancellations and is_unwinding
 
 
 async def _wait(latch: Latch, timeout_s: float | None) -> None:

@@ -6,6 +6,7 @@ import threading
 import time
 from collections import deque
 from typing import Any, NamedTuple
+from weakref import WeakSet, WeakValueDictionary
 
 from kazoo import exceptions
 from kazoo.client import KazooClient
@@ -13,9 +14,9 @@ from kazoo.protocol.states import KazooState, KeeperState
 
 from ._errors import LockError
 
-# Parts of the session timeout, counted from the last confirmation. Work starts only before START, so that the next
-# confirmation, which takes a quarter on ZooKeeper, arrives before STOP.
-START, STOP, END = 3 / 8, 2 / 3, 11 / 12
+# Parts of the session timeout, counted from the last confirmation. Work starts only if the next one is due before STOP.
+# After a gap in the heartbeats, that takes a quarter on ZooKeeper.
+START, STEADY_START, STOP, END = 3 / 8, 5 / 8, 2 / 3, 11 / 12
 RETRY_S = 0.1
 
 _registry = threading.Lock()
@@ -67,6 +68,18 @@ class Evidence:
         self.latest = Confirmation(session, at, timeout_s)
 
 
+class _Watch:
+    """Wakes the contenders that watch one znode. kazoo cannot remove a watch, so those that give up must share it."""
+
+    def __init__(self) -> None:
+        self.wakes: WeakSet[threading.Event] = WeakSet()
+
+    def __call__(self, _event: object) -> None:
+        with _registry:
+            for wake in self.wakes:
+                wake.set()
+
+
 class Session:
     """Follows a client through all of its sessions. The heartbeat ends when the client is stopped."""
 
@@ -85,13 +98,16 @@ class Session:
         self.client = client
         self._evidence = Evidence(_process_start())
         self._is_beating = False
+        # Heartbeats that were answered since the last failure.
+        self._streak = 0
+        self._watches: WeakValueDictionary[str, _Watch] = WeakValueDictionary()
         self._hurry = threading.Event()
         self._beaten = threading.Condition()
         self._negotiated_s = 0.0
         # kazoo does not store the negotiated timeout. It only passes two thirds of it to this method.
         read = getattr(client._connection, "_read_socket", None)
         if read is None:
-            raise LockError("cannot obtain the negotiated session timeout from this version of kazoo: use kazoo 2.11")
+            raise LockError("cannot obtain the negotiated session timeout from this kazoo: use version 2.10 or 2.11")
 
         def read_socket(read_timeout: float) -> Any:
             self._negotiated_s = round(read_timeout * 1.5, 3)
@@ -106,6 +122,10 @@ class Session:
     @property
     def is_closed(self) -> bool:
         return self.client.client_state in (KeeperState.CLOSED, KeeperState.AUTH_FAILED)
+
+    @property
+    def is_steady(self) -> bool:
+        return self._streak > 3
 
     @property
     def connected_id(self) -> int:
@@ -125,11 +145,17 @@ class Session:
     def confirm(self, session: int) -> bool:
         """Returns true if work may start in `session`. Otherwise, waits briefly for a heartbeat."""
         with self._beaten:
-            if self.age(session) >= START:
-                if session != self._evidence.latest.id:
-                    self._hurry.set()
-                self._beaten.wait(RETRY_S)
-            return self.age(session) < START
+            if session != self._evidence.latest.id:
+                self._hurry.set()
+            return self._beaten.wait_for(
+                lambda: self.age(session) < (STEADY_START if self.is_steady else START), RETRY_S
+            )
+
+    def watch(self, path: str, wake: threading.Event) -> _Watch:
+        with _registry:
+            watch = self._watches.setdefault(path, _Watch())
+            watch.wakes.add(wake)
+            return watch
 
     def wait(self, result: Any) -> Any:
         """Returns a response. kazoo can drop a request when its session ends, so the wait has a limit."""
@@ -146,7 +172,7 @@ class Session:
             try:
                 pause_s = self._send_heartbeat()
             except Exception:  # noqa: BLE001 - any failure is a missing confirmation
-                pause_s = RETRY_S
+                pause_s, self._streak = RETRY_S, 0
             self._hurry.clear()
             self._hurry.wait(pause_s)
 
@@ -154,7 +180,7 @@ class Session:
         """Returns the time until the next one."""
         session, sent = self.connected_id, now()
         if not session:
-            return RETRY_S
+            raise exceptions.ConnectionLoss
         self.wait(self.client.sync_async("/"))
         answered = now()
         try:
@@ -163,8 +189,9 @@ class Session:
         except (exceptions.NoNodeError, exceptions.NoAuthError):
             is_quorate = False
         if session != self.connected_id:
-            return RETRY_S
+            raise exceptions.ConnectionLoss
         with self._beaten:
+            self._streak = self._streak + 1 if session == self._evidence.latest.id else 1
             self._evidence.add(session, self._negotiated_s, sent, answered, is_quorate)
             self._beaten.notify_all()
-        return self.timeout_s / (6 if is_quorate else 12)
+        return answered + self.timeout_s / (6 if is_quorate else 12) - now()

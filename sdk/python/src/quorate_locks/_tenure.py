@@ -85,10 +85,10 @@ class Tenure:
             self.on_stop()
         self.decided.open()
 
-    def lose(self, reason: str) -> None:
+    def lose(self, reason: str, ago_s: float = 0.0) -> None:
         with self._mutex:
             if not self.loss:
-                self.loss, self._lost_at = reason, now()
+                self.loss, self._lost_at = reason, now() - ago_s
             self.stop(UNCONFIRMED, reason)
 
     def check(self) -> None:
@@ -100,7 +100,7 @@ class Tenure:
             if self.session.has_ended(self.owner):
                 self.lose("the session has ended")
             elif age >= END:
-                self.lose("the session was not confirmed within its timeout")
+                self.lose("the session was not confirmed within its timeout", (age - END) * self.session.timeout_s)
             elif age >= STOP:
                 self.stop(UNCONFIRMED, "the session was not confirmed within two thirds of its timeout")
 
@@ -115,15 +115,19 @@ class Tenure:
                 self.is_overdue = is_late and not self.ended.is_set()
         message = f"the work under {self.target.path} is still running after its lease has ended: {self.loss}"
         if self.target.must_exit:
-            with contextlib.suppress(OSError):
-                os.write(2, f"{message}; exiting\n".encode())
-            os._exit(_EXIT_CODE)
+            try:
+                # Standard error may be a full pipe.
+                report = threading.Thread(target=os.write, args=(2, f"{message}; exiting\n".encode()), daemon=True)
+                report.start()
+                report.join(self.session.timeout_s / 100)
+            finally:
+                os._exit(_EXIT_CODE)
         log.error("%s", message)
 
     def stop_error(self) -> Stopped:
         if self.loss:
             return LockLost(f"lost {self.target.path}: {self.loss}")
-        return Stopped(f"stopped the work under {self.target.path}: {self.reason}")
+        return Stopped(f"stopped the work under {self.target.path}: {self.reason or 'its block has ended'}")
 
     def end(self, error: BaseException | None) -> float:
         """Records that the work has ended, which starts the release. Returns how many seconds to wait for that."""

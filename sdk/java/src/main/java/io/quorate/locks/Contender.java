@@ -145,6 +145,11 @@ final class Contender implements Runnable {
             if (isTry || !target.isChecked) {
                 inspect(handle);
             }
+            if (isTaken) {
+                // This server may not have applied the last release yet.
+                session.sync(handle);
+                inspect(handle);
+            }
             if (isTaken || !session.confirm(handle.getSessionId())) {
                 return false;
             }
@@ -166,15 +171,17 @@ final class Contender implements Runnable {
         LockRecord seen = parse(reading);
         own = own != null ? own : session.await(get(handle, node(), null)).stat;
         if (!listed.value.contains(name) || own.getEphemeralOwner() != handle.getSessionId()) {
-            handle.delete(node(), -1);
-            name = "";
-            return false;
+            return withdraw(handle);
         }
         if (name.startsWith(prefix + "-")) {
             throw new IncompatiblePath("the sequence numbers of " + path + " have overflowed: delete it while it is idle");
         }
-        if (waitBehind(handle, Layout.queue(path, listed.value, seen)) || !session.confirm(own.getEphemeralOwner())) {
+        if (waitBehind(handle, Layout.queue(path, listed.value, seen))) {
             return false;
+        }
+        if (!session.confirm(own.getEphemeralOwner())) {
+            // If even steady heartbeats are too slow, keeping the place would block all other contenders.
+            return session.isSteady() && withdraw(handle);
         }
         if (seen.holder().equals(name)) {
             // The previous holder has written our grant, or the response to our own write was lost.
@@ -189,6 +196,12 @@ final class Contender implements Runnable {
         }
         record = seen;
         return session.confirm(own.getEphemeralOwner());
+    }
+
+    private boolean withdraw(ZooKeeper handle) throws Exception {
+        handle.delete(node(), -1);
+        name = "";
+        return false;
     }
 
     /** Looks for the znode of a create whose response was lost. The sync is answered after that create. */
@@ -208,6 +221,7 @@ final class Contender implements Runnable {
     private void inspect(ZooKeeper handle) throws Exception {
         CompletableFuture<Reply<List<String>>> listing = list(handle);
         CompletableFuture<Reply<byte[]>> reading = get(handle, path, null);
+        isTaken = false;
         try {
             List<Child> queue = Layout.queue(path, session.await(listing).value, parse(reading));
             isTaken = isTry && queue.stream().anyMatch(child -> child.isKnown);
@@ -239,9 +253,10 @@ final class Contender implements Runnable {
     private boolean waitBehind(ZooKeeper handle, List<Child> queue) throws Exception {
         int place = (int) queue.stream().takeWhile(child -> !child.name.equals(name)).count();
         for (int at = place - 1; at >= 0; at--) {
+            String ahead = path + "/" + queue.get(at).name;
             Stat stat;
             try {
-                stat = session.await(get(handle, path + "/" + queue.get(at).name, watch)).stat;
+                stat = session.await(get(handle, ahead, watch)).stat;
             } catch (NoNodeException error) {
                 return true;
             }
@@ -250,6 +265,9 @@ final class Contender implements Runnable {
                 boolean isAwake = isTaken;
                 while (!isAwake) {
                     isAwake = tenure.wake.tryAcquire(1, SECONDS) || !handle.getState().isAlive();
+                }
+                if (isTaken || tenure.isEnded()) {
+                    handle.removeWatches(ahead, watch, Watcher.WatcherType.Data, true, (code, node, context) -> { }, null);
                 }
                 return true;
             }

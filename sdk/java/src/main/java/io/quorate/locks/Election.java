@@ -1,6 +1,7 @@
 package io.quorate.locks;
 
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import org.apache.curator.framework.CuratorFramework;
 
 /** One candidate in a leader election. */
@@ -67,7 +68,7 @@ public final class Election implements AutoCloseable {
         return !hasFailed && (tenure == null || !tenure.isOverdue());
     }
 
-    /** Signals the work to stop, and waits until {@link #run} has resigned, unless the work itself calls this. */
+    /** Signals the work to stop, and waits until {@link #run} has resigned, unless the work itself closes or exits. */
     @Override
     public void close() {
         CompletableFuture<Void> running;
@@ -79,8 +80,8 @@ public final class Election implements AutoCloseable {
         if (tenure != null) {
             tenure.stop(Tenure.SHUT_DOWN, "the process is shutting down");
         }
-        if (tenure == null || !tenure.isWorker()) {
-            running.join();
+        while (!running.isDone() && (tenure == null || !tenure.isWorker() && !tenure.isExiting())) {
+            running.copy().completeOnTimeout(null, Session.RETRY_NS, TimeUnit.NANOSECONDS).join();
         }
     }
 }

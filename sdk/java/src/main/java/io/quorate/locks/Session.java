@@ -19,9 +19,10 @@ import org.apache.zookeeper.data.Stat;
 
 /** One heartbeat for each client, which establishes how long its session is certain to live. It ends with the client. */
 final class Session {
-    // Parts of the session timeout, counted from the last confirmation. Work starts only before START, so that the next
-    // confirmation, which takes a quarter on ZooKeeper, arrives before STOP.
+    // Parts of the session timeout, counted from the last confirmation. Work starts only if the next one is due before STOP.
+    // After a gap in the heartbeats, that takes a quarter on ZooKeeper.
     static final double START = 3.0 / 8;
+    static final double STEADY_START = 5.0 / 8;
     static final double STOP = 2.0 / 3;
     static final double END = 11.0 / 12;
     static final long RETRY_NS = 100_000_000;
@@ -38,6 +39,8 @@ final class Session {
     private final Semaphore hurry = new Semaphore(0);
     /** The handle of the session in {@code evidence}. Curator replaces its handle for each new session. */
     private ZooKeeper confirmed;
+    /** Heartbeats that were answered since the last failure. */
+    private volatile long streak;
 
     private Session(CuratorFramework client) {
         this.client = client;
@@ -75,6 +78,10 @@ final class Session {
         return client.getZookeeperClient().isConnected();
     }
 
+    boolean isSteady() {
+        return streak > 3;
+    }
+
     synchronized long timeoutNs() {
         return evidence.timeoutNs;
     }
@@ -96,13 +103,13 @@ final class Session {
 
     /** Returns true if work may start in the session {@code id}. Otherwise, waits briefly for a heartbeat. */
     synchronized boolean confirm(long id) throws InterruptedException {
-        if (age(id) >= START) {
+        if (age(id) >= (isSteady() ? STEADY_START : START)) {
             if (id != evidence.id) {
                 hurry.release();
             }
             NANOSECONDS.timedWait(this, RETRY_NS);
         }
-        return age(id) < START;
+        return age(id) < (isSteady() ? STEADY_START : START);
     }
 
     /** Completes a future from a callback of ZooKeeper's client. */
@@ -139,6 +146,7 @@ final class Session {
                 try {
                     pauseNs = sendHeartbeat();
                 } catch (KeeperException | RuntimeException error) {
+                    streak = 0;
                     Tenure.LOG.debug("a heartbeat has failed: {}", error.toString());
                 }
                 hurry.drainPermits();
@@ -170,10 +178,11 @@ final class Session {
             return RETRY_NS;
         }
         synchronized (this) {
+            streak = handle == confirmed ? streak + 1 : 1;
             evidence.add(handle.getSessionId(), negotiatedNs, sent, answered, isQuorate);
             confirmed = handle;
             notifyAll();
-            return evidence.timeoutNs / (isQuorate ? 6 : 12);
+            return answered + evidence.timeoutNs / (isQuorate ? 6 : 12) - Clock.now();
         }
     }
 }

@@ -4,12 +4,16 @@ import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
 import java.io.InterruptedIOException;
 import java.nio.channels.ClosedByInterruptException;
-import java.util.HashSet;
-import java.util.Set;
+import java.util.Arrays;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Phaser;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -23,6 +27,8 @@ final class Tenure implements Lease {
     private static final int EXIT_CODE = 123;
     /** The innermost lock under which this thread works. */
     private static final ThreadLocal<Tenure> CURRENT = new ThreadLocal<>();
+    /** Nested locks interrupt their thread only once, because a second interrupt would abort its clean-up. */
+    private static final ThreadLocal<AtomicBoolean> IS_TOLD = ThreadLocal.withInitial(AtomicBoolean::new);
 
     final Target target;
     final Session session;
@@ -37,7 +43,7 @@ final class Tenure implements Lease {
 
     /** The lock is granted, or the attempt is over. */
     private final CountDownLatch decided = new CountDownLatch(1);
-    private final Set<Thread> workers = new HashSet<>();
+    private final Map<Thread, AtomicBoolean> workers = new HashMap<>();
     /** Terminates when the work and its tasks have ended. */
     private final Phaser parts = new Phaser(1);
     private final Tenure enclosing = CURRENT.get();
@@ -66,13 +72,29 @@ final class Tenure implements Lease {
                 awaitRelease(end());
             }
         }
-        if (isGranted) {
-            perform(work);
-            awaitTasks();
-            awaitRelease(end());
-            conclude();
+        if (!isGranted) {
+            return false;
         }
-        return isGranted;
+        perform(work);
+        awaitTasks();
+        awaitRelease(end());
+        boolean isUnwinding = false;
+        try {
+            conclude();
+        } catch (InterruptedException error) {
+            isUnwinding = true;
+            throw error;
+        } finally {
+            // The interrupt that this work has used up may also have been that of an enclosing lock.
+            if (!isUnwinding && isEnclosingStopping()) {
+                Thread.currentThread().interrupt();
+            }
+        }
+        return true;
+    }
+
+    private boolean isEnclosingStopping() {
+        return enclosing != null && enclosing.isWorker() && (enclosing.isStopping() || enclosing.isEnclosingStopping());
     }
 
     private synchronized boolean begin() throws Exception {
@@ -97,7 +119,8 @@ final class Tenure implements Lease {
         Tenure outer = CURRENT.get();
         CURRENT.set(this);
         synchronized (this) {
-            workers.add(Thread.currentThread());
+            IS_TOLD.get().set(isSignalled);
+            workers.put(Thread.currentThread(), IS_TOLD.get());
             if (isSignalled) {
                 Thread.currentThread().interrupt();
             }
@@ -110,12 +133,6 @@ final class Tenure implements Lease {
         }
         CURRENT.set(outer);
         finish(error);
-        // The interrupt that was cleared or caught may also have been that of an enclosing lock.
-        for (Tenure other = outer; other != null; other = other.enclosing) {
-            if (other.isSignalled && other.isWorker()) {
-                Thread.currentThread().interrupt();
-            }
-        }
         parts.arriveAndDeregister();
     }
 
@@ -124,18 +141,21 @@ final class Tenure implements Lease {
         if (isSignalled) {
             Thread.interrupted();
         }
+        boolean isForEnclosing = isEnclosingStopping();
+        IS_TOLD.get().set(isForEnclosing);
         if (error == null || failure != null) {
             return;
         }
         check();
-        failure = isSignalled && isInterrupt(error) ? stopError(error) : error;
+        failure = isSignalled && isInterrupt(error) && !isForEnclosing ? stopError(error) : error;
         hasSignalledFailure = !isSignalled;
         stop(isInterrupt(error) ? SHUT_DOWN : "failed", "the work threw " + error.getClass().getSimpleName());
     }
 
     private static boolean isInterrupt(Throwable error) {
-        return error instanceof InterruptedException || error instanceof ClosedByInterruptException
-                || error.getClass() == InterruptedIOException.class;
+        return Stream.iterate(error, Objects::nonNull, Throwable::getCause).limit(16)
+                .anyMatch(it -> it instanceof InterruptedException || it instanceof ClosedByInterruptException
+                        || it.getClass() == InterruptedIOException.class);
     }
 
     private void awaitTasks() {
@@ -181,7 +201,13 @@ final class Tenure implements Lease {
     }
 
     synchronized boolean isWorker() {
-        return workers.contains(Thread.currentThread());
+        return workers.containsKey(Thread.currentThread());
+    }
+
+    /** Returns true if the work has called {@code System.exit}, which waits for the shutdown hooks and never returns. */
+    synchronized boolean isExiting() {
+        return workers.keySet().stream().flatMap(worker -> Arrays.stream(worker.getStackTrace()))
+                .anyMatch(frame -> frame.getClassName().equals("java.lang.Runtime") && frame.getMethodName().equals("exit"));
     }
 
     /** Returns true if something other than the work's own failure has sent the stop signal. */
@@ -195,7 +221,11 @@ final class Tenure implements Lease {
             reason = newReason;
             cause = newCause;
             isSignalled = true;
-            workers.forEach(Thread::interrupt);
+            workers.forEach((worker, isTold) -> {
+                if (!isTold.getAndSet(true)) {
+                    worker.interrupt();
+                }
+            });
             decided.countDown();
         }
     }
@@ -218,6 +248,7 @@ final class Tenure implements Lease {
             lose("the session has ended");
         } else if (age >= Session.END) {
             lose("the session was not confirmed within its timeout");
+            lostAt = Math.min(lostAt, Clock.now() - (long) ((Math.min(age, 2) - Session.END) * session.timeoutNs()));
         } else if (age >= Session.STOP) {
             stop(UNCONFIRMED, "the session was not confirmed within two thirds of its timeout");
         }
@@ -240,8 +271,13 @@ final class Tenure implements Lease {
         }
         String message = "the work under " + target.path + " is still running after its lease has ended: " + loss;
         if (target.mustExit) {
-            System.err.println(message + "; exiting");
-            Runtime.getRuntime().halt(EXIT_CODE);
+            try {
+                // Standard error may be a full pipe.
+                CompletableFuture.runAsync(() -> System.err.println(message.concat("; exiting")), Session.THREADS)
+                        .orTimeout(session.timeoutNs() / 100, NANOSECONDS).join();
+            } finally {
+                Runtime.getRuntime().halt(EXIT_CODE);
+            }
         }
         LOG.error(message);
     }

@@ -96,6 +96,34 @@ class LockTest {
     }
 
     @Test
+    void nestedLocksInterruptOnceAndLetTheCleanUpFinish() {
+        List<String> cleaned = new ArrayList<>();
+        assertThrows(LockException.Stopped.class, () -> lock.run(outer -> {
+            try {
+                new DistributedLock(client, "/inner").run(inner -> {
+                    try {
+                        revoke("/inner");
+                        Thread.sleep(Long.MAX_VALUE);
+                    } finally {
+                        revoke("/lock");
+                        do {
+                            Thread.sleep(10);
+                        } while (!outer.isStopping());
+                        Thread.sleep(1);
+                        cleaned.add("inner");
+                    }
+                });
+            } catch (LockException.Stopped error) {
+                cleaned.add("the outer work has continued");
+            } finally {
+                Thread.sleep(1);
+                cleaned.add("outer");
+            }
+        }));
+        assertEquals(List.of("inner", "outer"), cleaned);
+    }
+
+    @Test
     void aFailureStopsTheTasksAndTheLockWaitsForThem() {
         AtomicInteger contenders = new AtomicInteger();
         IOException failure = new IOException();
@@ -138,7 +166,12 @@ class LockTest {
         Election election = new Election(client, "/election");
         election.run(term -> {
             election.close();
-            Thread.sleep(Long.MAX_VALUE);
+            try {
+                Thread.sleep(Long.MAX_VALUE);
+            } catch (InterruptedException error) {
+                Thread.currentThread().interrupt();
+                throw new IllegalStateException(error);
+            }
         });
         awaitChildren("/election", 0);
     }
