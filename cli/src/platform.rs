@@ -64,7 +64,9 @@ mod linux {
         // The process IDs in /proc are of no use if it belongs to another namespace.
         let own = fs::read_link("/proc/self").ok()?;
         (own.to_str()? == std::process::id().to_string()).then_some(())?;
-        let stat = fs::read_to_string(format!("/proc/{}/stat", process.as_raw_pid())).ok()?;
+        let stat = fs::read(format!("/proc/{}/stat", process.as_raw_pid())).ok()?;
+        // The kernel truncates the name, which can split a character.
+        let stat = String::from_utf8_lossy(&stat);
         let field = stat.rsplit_once(") ")?.1.split(' ').nth(number - 3)?;
         Some(field.to_owned())
     }
