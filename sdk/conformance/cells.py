@@ -32,7 +32,7 @@ def stopped(cell):
 
 
 def check_history(cell, holder, cause):
-    if cell.servers.has_history:
+    if cell.servers.is_quorate:
 
         def causes():
             tenures = cell.quorate("who", "--history")
@@ -116,12 +116,23 @@ def cut_link_with_a_shortened_timeout(cell):
     stops_before_the_successor(cell, holder, holder.link.cut)
 
 
+@cell_for(["python", "go", "java"])
+def server_without_a_quorum(cell):
+    """Rule 1: like a deposed ZooKeeper leader, the link answers everything until a request needs a quorum."""
+    holder = cell.hold("chroot", timeout_s=SHORT_S)
+    wait_until(lambda: cell.record().get("node"), "the record")
+    # go-zookeeper has no chroot, so it recognizes Quorate, whose sync needs a quorum.
+    is_recognized = cell.implementation == "go" and cell.servers.is_quorate
+    holder.link.before_response(SYNC if is_recognized else MULTI, holder.link.freeze)
+    holder.expect("signal")
+
+
 @every
 def lost_heartbeat(cell):
     """Rule 1: a holder that reconnects in time keeps its lock beyond the first deadline."""
     holder = cell.hold(timeout_s=24)
     if cell.implementation in LIBRARIES:
-        holder.link.lose_response(SYNC)
+        holder.link.lose_response(SYNC | MULTI)
         assert holder.link.has_lost.wait(LIMIT_S)
     holder.link.cut()
     holder.link.heal()
@@ -187,13 +198,13 @@ def lost_grant_and_release_responses(cell):
     """Rules 3 and 5: the result is a success, although the successor has replaced the record."""
     cell.admin.ensure_path(cell.path)
     link = cell.link()
-    link.lose_response(MULTI)
+    link.lose_response(MULTI, containing=b"recipe")
     holder = cell.start(link=link)
     assert link.has_lost.wait(LIMIT_S)
     link.heal()
     holder.expect("start")
     successor = cell.queue_up()
-    link.lose_response(MULTI)
+    link.lose_response(MULTI, containing=b"recipe")
     holder.tell("finish")
     assert link.has_lost.wait(LIMIT_S)
     successor.expect("start")
@@ -354,7 +365,7 @@ def lock_delay_of_another_contender(cell):
     """A holder is recorded before it works and stays recorded as lost, so that the next contender's delay applies."""
     cell.hold("delay", implementation="cli").finish()
     link = cell.link()
-    link.lose_response(MULTI)
+    link.lose_response(MULTI, containing=b"recipe")
     holder = cell.start(link=link)
     assert link.has_lost.wait(LIMIT_S)
     holder.expect_nothing(for_s=1)

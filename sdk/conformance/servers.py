@@ -19,7 +19,7 @@ def wait_until(condition, what):
 
 
 class Quorate:
-    has_history = True
+    is_quorate = True
 
     def __init__(self, _directory):
         self._ensemble = Ensemble()
@@ -31,7 +31,7 @@ class Quorate:
 
 
 class ZooKeeper:
-    has_history = False
+    is_quorate = False
 
     def __init__(self, directory):
         with contextlib.ExitStack() as stack:

@@ -83,6 +83,8 @@ func (c *contender) acquire() error {
 			time.Sleep(retryPause)
 		case errors.Is(err, ErrNotAcquired), errors.Is(err, ErrIncompatiblePath):
 			return err
+		case err == zk.ErrNoAuth:
+			return fmt.Errorf("cannot acquire %s: %w: log in with the READ, WRITE, CREATE and DELETE permissions on it", c.path, err)
 		default:
 			return fmt.Errorf("cannot acquire %s: %w", c.path, err)
 		}
@@ -388,7 +390,7 @@ func (c *contender) delete(mayRecord bool) (err error) {
 		return err
 	}
 	if err != nil || !r.hasRelease(c.granted.token) {
-		c.loseIfHeld("the holder's znode was gone before the release")
+		c.loseIfHeld("the holder's znode is gone, and no release is recorded")
 	}
 	return nil
 }

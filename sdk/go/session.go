@@ -187,17 +187,22 @@ func (s *session) beat() {
 
 // sendHeartbeat returns the time until the next one.
 func (s *session) sendHeartbeat() (time.Duration, error) {
-	id, sent := s.conn.SessionID(), now()
-	if _, err := s.conn.Sync("/"); err != nil {
-		return 0, err
-	}
-	answered := now()
 	// Only Quorate has this virtual znode.
 	_, stat, err := s.conn.Get("/zookeeper/ensemble")
 	if isTransient(err) {
 		return 0, err
 	}
-	isQuorate, timeout := err == nil && stat.Czxid == 0, s.negotiated()
+	id, isQuorate, sent := s.conn.SessionID(), err == nil && stat.Czxid == 0, now()
+	if isQuorate {
+		_, err = s.conn.Sync("/")
+	} else {
+		// A deposed ZooKeeper leader still answers a sync. A transaction needs a quorum, even if its check fails.
+		_, err = s.conn.Multi(&zk.CheckVersionRequest{Path: "/", Version: -1})
+	}
+	if err != nil && err != zk.ErrNoAuth {
+		return 0, err
+	}
+	answered, timeout := now(), s.negotiated()
 	if id != s.conn.SessionID() {
 		return 0, nil
 	}
@@ -211,9 +216,9 @@ func (s *session) sendHeartbeat() (time.Duration, error) {
 	close(s.beaten)
 	s.beaten = make(chan struct{})
 	if isQuorate {
-		return answered + s.evidence.timeout/6 - now(), nil
+		return s.evidence.timeout / 6, nil
 	}
-	return answered + s.evidence.timeout/12 - now(), nil
+	return s.evidence.timeout / 12, nil
 }
 
 func isClosed(event <-chan struct{}) bool {

@@ -78,6 +78,9 @@ class Contender:
             except exceptions.NoNodeError:
                 # The lock's znode or ours was deleted.
                 self._name, self._target.is_checked = "", False
+            except exceptions.NoAuthError:
+                advice = "log in with the READ, WRITE, CREATE and DELETE permissions on it"
+                raise exceptions.NoAuthError(f"cannot acquire {self._path}: {advice}") from None
             except _TRANSIENT:
                 if self._is_try:
                     raise
@@ -261,7 +264,7 @@ class Contender:
         except exceptions.NoNodeError:
             # Only the record can tell whether an earlier attempt, whose response was lost, has deleted the znode.
             if tenure.token and not self._has_released():
-                tenure.lose("the holder's znode was gone before the release")
+                tenure.lose("the holder's znode is gone, and no release is recorded")
 
     def _has_released(self) -> bool:
         try:

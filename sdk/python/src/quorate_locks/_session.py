@@ -178,20 +178,31 @@ class Session:
 
     def _send_heartbeat(self) -> float:
         """Returns the time until the next one."""
-        session, sent = self.connected_id, now()
+        session = self.connected_id
         if not session:
             raise exceptions.ConnectionLoss
-        self.wait(self.client.sync_async("/"))
-        answered = now()
         try:
             # Only Quorate has this virtual znode. A chroot hides it, which is safe.
             is_quorate = self.wait(self.client.get_async("/zookeeper/ensemble"))[1].czxid == 0
         except (exceptions.NoNodeError, exceptions.NoAuthError):
             is_quorate = False
+        sent = now()
+        if is_quorate:
+            self.wait(self.client.sync_async("/"))
+        else:
+            # A deposed ZooKeeper leader still answers a sync. A transaction needs a quorum, even if its check fails.
+            transaction = self.client.transaction()
+            transaction.check("/", -1)
+            [result] = self.wait(transaction.commit_async())
+            if isinstance(result, Exception) and not isinstance(
+                result, exceptions.NoNodeError | exceptions.NoAuthError
+            ):
+                raise result
+        answered = now()
         if session != self.connected_id:
             raise exceptions.ConnectionLoss
         with self._beaten:
             self._streak = self._streak + 1 if session == self._evidence.latest.id else 1
             self._evidence.add(session, self._negotiated_s, sent, answered, is_quorate)
             self._beaten.notify_all()
-        return answered + self.timeout_s / (6 if is_quorate else 12) - now()
+        return self.timeout_s / (6 if is_quorate else 12)

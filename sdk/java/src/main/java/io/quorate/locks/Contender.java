@@ -128,6 +128,8 @@ final class Contender implements Runnable {
                 // The lock's znode or ours was deleted.
                 name = "";
                 target.isChecked = false;
+            } catch (KeeperException.NoAuthException error) {
+                throw KeeperException.create(Code.NOAUTH, path + ": log in with the READ, WRITE, CREATE and DELETE permissions");
             } catch (KeeperException error) {
                 if (isTry || !isTransient(error)) {
                     throw error;
@@ -372,7 +374,7 @@ final class Contender implements Runnable {
         } catch (NoNodeException error) {
             // Only the record can tell whether an earlier attempt, whose response was lost, has deleted the znode.
             if (!hasReleased()) {
-                loseIfHeld("the holder's znode was gone before the release");
+                loseIfHeld("the holder's znode is gone, and no release is recorded");
             }
         }
     }

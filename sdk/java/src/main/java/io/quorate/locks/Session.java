@@ -2,6 +2,7 @@ package io.quorate.locks;
 
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -14,6 +15,7 @@ import org.apache.curator.CuratorZookeeperClient;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.imps.CuratorFrameworkState;
 import org.apache.zookeeper.KeeperException;
+import org.apache.zookeeper.Op;
 import org.apache.zookeeper.ZooKeeper;
 import org.apache.zookeeper.data.Stat;
 
@@ -161,9 +163,6 @@ final class Session {
     /** Returns the time until the next one. */
     private long sendHeartbeat() throws KeeperException, InterruptedException {
         ZooKeeper handle = handle();
-        long sent = Clock.now();
-        sync(handle);
-        long answered = Clock.now();
         boolean isQuorate;
         try {
             // Only Quorate has this virtual znode. A chroot hides it, which is safe.
@@ -173,6 +172,18 @@ final class Session {
         } catch (KeeperException.NoNodeException | KeeperException.NoAuthException error) {
             isQuorate = false;
         }
+        long sent = Clock.now();
+        if (isQuorate) {
+            sync(handle);
+        } else {
+            try {
+                // A deposed ZooKeeper leader still answers a sync. A transaction needs a quorum, even if its check fails.
+                handle.multi(List.of(Op.check("/", -1)));
+            } catch (KeeperException.NoNodeException | KeeperException.NoAuthException error) {
+                Tenure.LOG.trace("the heartbeat's check has failed", error);
+            }
+        }
+        long answered = Clock.now();
         long negotiatedNs = handle.getSessionTimeout() * 1_000_000L;
         if (negotiatedNs <= 0) {
             return RETRY_NS;
@@ -182,7 +193,7 @@ final class Session {
             evidence.add(handle.getSessionId(), negotiatedNs, sent, answered, isQuorate);
             confirmed = handle;
             notifyAll();
-            return answered + evidence.timeoutNs / (isQuorate ? 6 : 12) - Clock.now();
+            return evidence.timeoutNs / (isQuorate ? 6 : 12);
         }
     }
 }
