@@ -199,7 +199,7 @@ func (s *session) sendHeartbeat() (time.Duration, error) {
 		// A deposed ZooKeeper leader still answers a sync. A transaction needs a quorum, even if its check fails.
 		_, err = s.conn.Multi(&zk.CheckVersionRequest{Path: "/", Version: -1})
 	}
-	if err != nil && err != zk.ErrNoAuth {
+	if err != nil && (isQuorate || err != zk.ErrNoAuth) {
 		return 0, err
 	}
 	answered, timeout := now(), s.negotiated()
