@@ -157,7 +157,8 @@ def expired_session(cell):
 def deleted_znode(cell):
     """Rules 2, 5 and 6, also when the whole lock is deleted."""
     holder = cell.hold()
-    cell.admin.delete(cell.path, recursive=True)
+    cell.admin.delete(f"{cell.path}/{cell.children()[0]}")
+    cell.admin.delete(cell.path)
     learns_of_its_loss(holder)
     cell.hold().finish()
 
