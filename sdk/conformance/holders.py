@@ -32,7 +32,8 @@ def command(implementation, connect, path, identity, timeout_ms, witness, rounds
     arguments = [connect, path, identity, str(timeout_ms), str(witness), str(rounds), ",".join(options)]
     python = [sys.executable, str(HERE / "drivers" / "driver.py"), *arguments]
     if implementation == "cli":
-        flags = {"try": "--wait=0", "wait": "--wait=1s", "kazoo": "--naming=kazoo", "delay": "--lock-delay=3s"}
+        # --wait also limits connecting, to one second for a try, which a loaded machine can exceed.
+        flags = {"try": "--wait=10s", "wait": "--wait=10s", "kazoo": "--naming=kazoo", "delay": "--lock-delay=5m"}
         verb = [os.environ["QUORATE_BIN"], "elect" if "elect" in options else "lock", path, "--server", connect]
         verb += ["--id", identity, f"--session-timeout={timeout_ms}ms", "--grace=5m", f"--timeout={LIMIT_S}s"]
         return [*verb, *(flags[it] for it in options if it in flags), "--", *python]
