@@ -358,6 +358,8 @@ impl Life {
     }
 
     fn squeeze(&mut self, id: u64) {
+        // An older snapshot may hold more than the lower limit allows.
+        self.scene.outrun_log();
         let cgroup = usize::try_from(id).unwrap() - 1;
         let used = memory_of(self.scene.ensemble.pid(id).unwrap(), "RssAnon");
         self.scene.cgroups[cgroup].set_limit((used + 48 * MIB).min(LIMIT_BYTES));
