@@ -9,12 +9,17 @@ use quorate_state::internal::{Defragmentation, Defragmented};
 use tokio::time::{Instant, sleep};
 
 use super::Replica;
+use crate::metrics::process;
 use crate::system::memory::reserve_bytes;
 
 /// How long a step waits for the state. A worker must not wait for long work.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 /// How long a pass waits for a snapshot or a large read to finish.
 const BLOCKED_PAUSE: Duration = Duration::from_millis(20);
+/// The allocator releases a free page after a second.
+const RELEASE_WAIT: Duration = Duration::from_secs(2);
+/// What a pass may add before it waits, once it has used a quarter of the reserve.
+const GROWTH_BYTES: u64 = 2 << 20;
 /// The rest after a pass, as a multiple of its work. It bounds the share of time in which passes hold the state.
 const REST: u32 = 9;
 const URGENT_REST: u32 = 2;
@@ -61,6 +66,8 @@ impl Defragmenter {
         }
         self.freed_before = freed;
         let (mut pass, mut work) = (Defragmentation::default(), Duration::ZERO);
+        let (used, limit) = memory;
+        let mut used_max = (limit - reserve_bytes(limit) / 4 * 3).max(used + GROWTH_BYTES);
         loop {
             let begun = Instant::now();
             let step = replica.defragment(&mut pass);
@@ -70,6 +77,7 @@ impl Defragmenter {
                 Defragmented::Partly => {
                     work += begun.elapsed();
                     tokio::task::yield_now().await;
+                    used_max = until_released(used_max).await;
                 }
             }
         }
@@ -79,6 +87,22 @@ impl Defragmenter {
             "defragmented the stored data"
         );
         self.last_pass = Some((Instant::now(), work));
+    }
+}
+
+/// Waits while the process uses more than `used_max`, and returns the next such limit. Copies take new pages before the
+/// allocator has released those of the originals. The memory may also be another task's, so the wait has an end.
+async fn until_released(used_max: u64) -> u64 {
+    let deadline = Instant::now() + RELEASE_WAIT;
+    loop {
+        let used = process::status().map_or(0, |status| status.anonymous_bytes);
+        if used <= used_max {
+            return used_max;
+        }
+        if Instant::now() >= deadline {
+            return used + GROWTH_BYTES;
+        }
+        sleep(BLOCKED_PAUSE).await;
     }
 }
 
