@@ -79,7 +79,7 @@ def ignored_signal_with_exit(cell):
 
 @cell_for(["python", "go", "java"])
 def slow_link(cell):
-    """Rule 1 with a long round trip. With a chroot, Quorate confirms as slowly as ZooKeeper."""
+    """Rule 1 with a long round trip. With a chroot, Java treats Quorate as ZooKeeper."""
     cell.admin.ensure_path(cell.path)
     link = cell.link()
     link.delay_s = 0.5
@@ -121,8 +121,8 @@ def server_without_a_quorum(cell):
     """Rule 1: like a deposed ZooKeeper leader, the link answers everything until a request needs a quorum."""
     holder = cell.hold("chroot", timeout_s=SHORT_S)
     wait_until(lambda: cell.record().get("node"), "the record")
-    # go-zookeeper has no chroot, so it recognizes Quorate, whose sync needs a quorum.
-    is_recognized = cell.implementation == "go" and cell.servers.is_quorate
+    # Quorate's sync needs a quorum. Only Java does not recognize Quorate through a chroot.
+    is_recognized = cell.implementation != "java" and cell.servers.is_quorate
     holder.link.before_response(SYNC if is_recognized else MULTI, holder.link.freeze)
     holder.expect("signal")
 
@@ -377,7 +377,7 @@ def lock_delay_of_another_contender(cell):
     holder.finish("lost")
     record = cell.record()
     assert record["hasLockDelay"] and not record["released"] and record["holderIdentity"] == holder.identity
-    cell.start("delay", "try", implementation="cli").expect("result busy")
+    cell.queue_up("delay", implementation="cli").expect_nothing(for_s=2)
 
 
 def take_turns(cell, contenders, rounds):

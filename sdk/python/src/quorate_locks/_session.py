@@ -10,6 +10,7 @@ from weakref import WeakSet, WeakValueDictionary
 
 from kazoo import exceptions
 from kazoo.client import KazooClient
+from kazoo.protocol.serialization import GetData
 from kazoo.protocol.states import KazooState, KeeperState
 
 from ._errors import LockError
@@ -182,8 +183,10 @@ class Session:
         if not session:
             raise exceptions.ConnectionLoss
         try:
-            # Only Quorate has this virtual znode. A chroot hides it, which is safe.
-            is_quorate = self.wait(self.client.get_async("/zookeeper/ensemble"))[1].czxid == 0
+            # Only Quorate has this virtual znode. kazoo's public methods would prepend the chroot.
+            response = self.client.handler.async_result()
+            self.client._call(GetData("/zookeeper/ensemble", None), response)
+            is_quorate = self.wait(response)[1].czxid == 0
         except (exceptions.NoNodeError, exceptions.NoAuthError):
             is_quorate = False
         sent = now()
