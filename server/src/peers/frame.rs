@@ -36,6 +36,8 @@ pub const STATUS_BYTES_MAX: usize = 64 << 10;
 const READ_AHEAD_BYTES: usize = 256 << 10;
 /// So that a batch of small entries needs few system calls.
 const READ_BYTES_MIN: usize = 16 << 10;
+/// A read buffer with less free space than this is replaced.
+const SPARE_BYTES_MIN: usize = 2 << 10;
 
 const CHECKSUM_BYTES: usize = 4;
 /// The first protocol version with [`Framing::Checked`].
@@ -380,7 +382,10 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 return Ok(Some(frame));
             }
             let missing = self.missing().min(READ_AHEAD_BYTES);
-            self.buffer.reserve(missing.max(READ_BYTES_MIN));
+            // A cached log entry keeps its whole buffer alive, so small frames must share one.
+            if self.buffer.capacity() - self.buffer.len() < missing.max(SPARE_BYTES_MIN) {
+                self.buffer.reserve(missing.max(READ_BYTES_MIN));
+            }
             let read = self.io.read_buf(&mut self.buffer).await?;
             if let Some(traffic) = &self.traffic {
                 traffic.received_bytes.fetch_add(read as u64, Relaxed);
@@ -663,6 +668,20 @@ mod tests {
                 assert!(is_harmless, "{framing:?}: byte {at}");
             }
         }
+    }
+
+    #[test]
+    fn small_frames_that_are_kept_share_a_buffer() {
+        let bytes = written(Framing::Plain, 7);
+        let (mut peer, connection) = tokio::io::duplex(bytes.len());
+        let mut reader = FrameReader::new(connection);
+        let receive = |_| {
+            peer.write_all(&bytes).now_or_never().unwrap().unwrap();
+            reader.next().now_or_never().unwrap().unwrap().unwrap()
+        };
+        let kept = Vec::from_iter((0..100).map(receive));
+        let address = |index: usize| kept[index].body.as_ptr().addr();
+        assert_eq!(address(99).wrapping_sub(address(0)), 99 * bytes.len());
     }
 
     #[test]

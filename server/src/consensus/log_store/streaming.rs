@@ -18,6 +18,9 @@ use crate::storage::log::Log;
 
 /// The bytes of commands in a stream before its placeholders.
 const PREFETCHED_BYTES_MAX: usize = 1 << 20;
+/// The placeholders also begin at a command that is larger than this: the library reads up to 1,024 entries ahead, in any
+/// number of streams, and keeps them while the applier waits for memory.
+const PREFETCHED_COMMAND_BYTES_MAX: usize = 2 << 10;
 /// With more entries of earlier terms than this, one placeholder stands for them all. The others get one each, because the
 /// library responds to a proposal only if its entry is in the stream.
 const OLD_PLACEHOLDERS_MAX: u64 = 16_384;
@@ -29,6 +32,7 @@ pub(super) struct Cursor {
     fetched: IntoIter<Entry>,
     /// The bytes of commands that may still be read.
     bytes_left: usize,
+    uses_placeholders: bool,
 }
 
 impl Cursor {
@@ -41,6 +45,7 @@ impl Cursor {
                 true => PREFETCHED_BYTES_MAX,
                 false => usize::MAX,
             },
+            uses_placeholders,
         }
     }
 
@@ -55,11 +60,13 @@ impl Cursor {
                 Err(error) => return Some((Err(error), None)),
             }
         }
+        let is_large = |it: &Entry| command_bytes(it) > PREFETCHED_COMMAND_BYTES_MAX;
+        if cursor.uses_placeholders && cursor.fetched.as_slice().first().is_some_and(is_large) {
+            (cursor.fetched, cursor.bytes_left) = (IntoIter::default(), 0);
+        }
         let entry = cursor.fetched.next().or_else(|| cursor.placeholder())?;
         cursor.left.start = entry.log_id.index + 1;
-        if let EntryPayload::Normal(command) = &entry.payload {
-            cursor.bytes_left = cursor.bytes_left.saturating_sub(command.0.len());
-        }
+        cursor.bytes_left = cursor.bytes_left.saturating_sub(command_bytes(&entry));
         Some((Ok(entry), Some(cursor)))
     }
 
@@ -73,6 +80,13 @@ impl Cursor {
             log_id: to_log_id(last_old.or_else(|| self.log.id_at(start))?),
             payload: EntryPayload::Normal(Proposal(Bytes::new())),
         })
+    }
+}
+
+fn command_bytes(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(command) => command.0.len(),
+        _ => 0,
     }
 }
 

@@ -273,6 +273,13 @@ async fn a_long_stream_is_small_and_its_placeholders_give_every_entry_once() {
     assert!(applied == entries[..40_005]);
     let other = entry(9, 40_005, proposal(1)).log_id;
     refill.read(store.log(), 40_005, other).await.unwrap_err();
+
+    let large = entry(3, 40_010, proposal(100_000));
+    store.blocking_append([large]).await.unwrap();
+    let stream = store.entries_stream(40_009..=40_010).await;
+    let streamed: Vec<Entry> = stream.try_collect().await.unwrap();
+    let kinds = streamed.iter().map(streaming::is_placeholder);
+    assert!(kinds.eq([false, true]));
 }
 
 /// The power fails after the leader's snapshot got its name. The log still has the entries that it
