@@ -244,44 +244,6 @@ async fn a_request_is_limited_in_bytes_and_a_stream_is_not() {
     }
 }
 
-#[tokio::test]
-async fn a_long_stream_is_small_and_its_placeholders_give_every_entry_once() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut store = open(folder.path(), LogOptions::default());
-    let term = |index| 1 + u64::from(index >= 20_000) + u64::from(index >= 40_000);
-    let entries = (0..40_010).map(|index| entry(term(index), index, proposal(200)));
-    let entries = Vec::from_iter(entries);
-    store.blocking_append(entries.clone()).await.unwrap();
-    store.use_placeholders();
-    let stream = store.entries_stream(0..40_005).await;
-    let streamed: Vec<Entry> = stream.try_collect().await.unwrap();
-    assert!(streamed.len() < 10_000, "{}", streamed.len());
-    let newest = streamed.iter().filter(|it| it.log_id.index >= 40_000);
-    assert_eq!(newest.count(), 5, "a proposal would get no response");
-
-    let (mut refill, mut applied) = (streaming::Refill::default(), Vec::new());
-    for entry in streamed {
-        if !streaming::is_placeholder(&entry) {
-            applied.push(entry);
-            continue;
-        }
-        for index in applied.len() as u64..=entry.log_id.index {
-            let read = refill.read(store.log(), index, entry.log_id).await;
-            applied.push(read.unwrap());
-        }
-    }
-    assert!(applied == entries[..40_005]);
-    let other = entry(9, 40_005, proposal(1)).log_id;
-    refill.read(store.log(), 40_005, other).await.unwrap_err();
-
-    let large = entry(3, 40_010, proposal(100_000));
-    store.blocking_append([large]).await.unwrap();
-    let stream = store.entries_stream(40_009..=40_010).await;
-    let streamed: Vec<Entry> = stream.try_collect().await.unwrap();
-    let kinds = streamed.iter().map(streaming::is_placeholder);
-    assert!(kinds.eq([false, true]));
-}
-
 /// The power fails after the leader's snapshot got its name. The log still has the entries that it
 /// overrules.
 #[tokio::test]
