@@ -17,7 +17,7 @@ const POLL: Duration = Duration::from_millis(20);
 #[derive(Clone)]
 struct Work {
     witness: String,
-    /// Only an election records an error of its work by itself.
+    /// Only an election records an error of its work automatically.
     is_election: bool,
     commands: Arc<StdMutex<Receiver<String>>>,
 }
