@@ -21,6 +21,7 @@ use super::compaction::Progress;
 #[expect(deprecated, reason = "a released name")]
 pub use super::compat::Zxids;
 use super::loading_limit::{DoesNotFit, RELEASE_TIME};
+use super::log_store::streaming::{Refill, is_placeholder};
 use super::proposals::Proposals;
 use super::snapshot_io::Source;
 use super::start::Resources;
@@ -32,6 +33,7 @@ use super::{ServerRun, snapshot_io};
 use crate::metrics::{Metrics, Sizes, process};
 use crate::replica::outbox::Disconnect;
 use crate::replica::{CommittedEntry, Outcome, Replica};
+use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotStore;
 use crate::system::tasks;
 
@@ -69,6 +71,7 @@ pub(crate) struct Shared {
 pub struct Applier {
     pub(crate) shared: Shared,
     pub(super) replica: Arc<Replica>,
+    log: Arc<Log>,
     snapshots: SnapshotStore,
     metrics: Arc<Metrics>,
     run: ServerRun,
@@ -89,17 +92,18 @@ impl RaftStateMachine<TypeConfig> for Applier {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut chunk = Chunk::default();
+        let (mut chunk, mut refill) = (Chunk::default(), Refill::default());
         while let Some(next) = entries.next().await {
-            let (entry, responder) = next?;
-            let entry = Decoded::of(entry, &mut self.decoder)?;
-            self.check_follows(entry.log_id, 1..=1)?;
-            chunk.responders.extend(responder);
-            self.add(&mut chunk, entry);
-            if chunk.is_full() {
-                self.apply_chunk(&mut chunk).await?;
-                tokio::task::yield_now().await;
+            let (mut entry, responder) = next?;
+            if is_placeholder(&entry) {
+                let last = entry.log_id;
+                for index in self.last_applied.map_or(0, |it| it.index + 1)..last.index {
+                    let earlier = refill.read(&self.log, index, last).await?;
+                    self.take(&mut chunk, earlier, None).await?;
+                }
+                entry = refill.read(&self.log, last.index, last).await?;
             }
+            self.take(&mut chunk, entry, responder).await?;
         }
         self.apply_chunk(&mut chunk).await
     }
@@ -237,6 +241,7 @@ impl Applier {
                 zxids: Arc::new(zxids::Zxids::new(parts.replica.inspect(base))),
             },
             replica: Arc::clone(parts.replica),
+            log: Arc::clone(parts.log.log()),
             snapshots: parts.snapshots.clone(),
             metrics: Arc::clone(parts.metrics),
             run: parts.run,
@@ -244,6 +249,24 @@ impl Applier {
             last_applied: parts.last_applied,
             membership: parts.membership.clone(),
         }
+    }
+
+    /// Adds the next entry to `chunk`, and applies that when it is full.
+    async fn take(
+        &mut self,
+        chunk: &mut Chunk,
+        entry: Entry,
+        responder: Option<ApplyResponder<TypeConfig>>,
+    ) -> io::Result<()> {
+        let entry = Decoded::of(entry, &mut self.decoder)?;
+        self.check_follows(entry.log_id, 1..=1)?;
+        chunk.responders.extend(responder);
+        self.add(chunk, entry);
+        if chunk.is_full() {
+            self.apply_chunk(chunk).await?;
+            tokio::task::yield_now().await;
+        }
+        Ok(())
     }
 
     /// A backstop: the state only moves forward, by a number of entries in `distance`, and never to an older term.

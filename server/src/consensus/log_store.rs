@@ -5,6 +5,8 @@
 //! durable. Only a vote is waited for. Truncations, purges and commit marks are queued in the same
 //! order. Entries in memory are read directly, others on a blocking thread.
 
+pub(super) mod streaming;
+
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
@@ -17,6 +19,7 @@ use openraft::storage::{LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload as Payload, OptionalSend};
 use tokio::sync::oneshot;
 
+use self::streaming::Cursor;
 use super::ADVICE;
 use super::types::{
     CommittedLeaderId, Entry, IOFlushed, LeaderId, LogId, Membership, Proposal, TypeConfig, Vote,
@@ -45,12 +48,15 @@ pub struct LogStore {
     shown_commit: Option<Option<LogId>>,
     /// See [`LogStore::set_omits_commands`].
     omits_commands: Arc<AtomicBool>,
+    /// See [`LogStore::use_placeholders`].
+    uses_placeholders: bool,
 }
 
 impl Clone for LogStore {
     fn clone(&self) -> Self {
         let mut clone = Self::new(Arc::clone(&self.log));
         clone.omits_commands = Arc::clone(&self.omits_commands);
+        clone.uses_placeholders = self.uses_placeholders;
         clone
     }
 }
@@ -63,7 +69,13 @@ impl LogStore {
             reader: None,
             shown_commit: None,
             omits_commands: Arc::default(),
+            uses_placeholders: false,
         }
+    }
+
+    /// Makes a long `entries_stream` end in placeholders, which the applier replaces: see [`streaming`].
+    pub(super) fn use_placeholders(&mut self) {
+        self.uses_placeholders = true;
     }
 
     /// Makes the library start with `last` as the last committed entry. It learns of later ones from the leader.
@@ -247,12 +259,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = bounds(&range);
-        let cursor = Cursor {
-            log: self.log.clone(),
-            next: start,
-            end,
-            fetched: Vec::new().into_iter(),
-        };
+        let cursor = Cursor::new(&self.log, start..end, self.uses_placeholders);
         Box::pin(stream::unfold(Some(cursor), Cursor::advance))
     }
 
@@ -269,33 +276,6 @@ impl RaftLogReader<TypeConfig> for LogStore {
             .collect();
         ids.push(last);
         Ok(ids)
-    }
-}
-
-/// The position of a stream.
-struct Cursor {
-    log: Arc<Log>,
-    next: u64,
-    end: u64,
-    fetched: std::vec::IntoIter<Entry>,
-}
-
-impl Cursor {
-    async fn advance(cursor: Option<Cursor>) -> Option<(Result<Entry, io::Error>, Option<Cursor>)> {
-        let mut cursor = cursor?;
-        let mut entry = cursor.fetched.next();
-        if entry.is_none() && cursor.next < cursor.end {
-            cursor.log.note_applied(cursor.next);
-            let selection = cursor.log.find(cursor.next, cursor.end, STREAM_BYTES_MAX);
-            match read(selection).await {
-                Ok(entries) => cursor.fetched = entries.into_iter(),
-                Err(error) => return Some((Err(error), None)),
-            }
-            entry = cursor.fetched.next();
-        }
-        let entry = entry?;
-        cursor.next = entry.log_id.index + 1;
-        Some((Ok(entry), Some(cursor)))
     }
 }
 

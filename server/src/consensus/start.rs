@@ -46,6 +46,7 @@ pub(crate) async fn start_library(
         .map_err(reason)?;
     let config = settings(parts.heartbeat_ms).validate().map_err(reason)?;
     let mut log = parts.log.clone();
+    log.use_placeholders();
     if parts.replica.is_out_of_memory() {
         // The library would not start before it has applied the rest.
         log.hide_commits_after(applier.last_applied);

@@ -30,7 +30,7 @@ fn a_follower_installs_the_snapshot_of_a_full_leader_within_the_same_limit() {
 
 #[test]
 #[ignore = "CI tier: needs a memory cgroup"]
-fn a_server_with_a_backlog_beyond_its_limit_stops_applying_and_resumes() {
+fn a_server_with_a_backlog_beyond_its_limit_leads_until_a_peer_has_caught_up() {
     let limits = [2 * LIMIT_BYTES, 2 * LIMIT_BYTES, LIMIT_BYTES * 3 / 8];
     let mut scene = Contained::start(&limits, &[("snapSizeLimitInKb", "0")]);
     assert!(scene.ensemble.stop(3).unwrap().success());
@@ -42,7 +42,13 @@ fn a_server_with_a_backlog_beyond_its_limit_stops_applying_and_resumes() {
     }
     scene.ensemble.spawn(3).unwrap();
     wait_for_line(&scene.ensemble, 3, &["stopped applying"]);
+
+    // Only the small server then has the last writes of the leader.
+    scene.ensemble.kill(2);
     scene.take_locks(1);
+    scene.ensemble.kill(1);
+    scene.ensemble.spawn(2).unwrap();
+    scene.take_locks(2);
     scene.cgroups[2].set_limit(2 * LIMIT_BYTES);
     scene.take_locks(3);
     scene.ensemble.check_running().unwrap();

@@ -244,6 +244,67 @@ async fn a_request_is_limited_in_bytes_and_a_stream_is_not() {
     }
 }
 
+#[tokio::test]
+async fn a_long_stream_is_small_and_its_placeholders_give_every_entry_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut store = open(folder.path(), LogOptions::default());
+    let term = |index| 1 + u64::from(index >= 20_000) + u64::from(index >= 40_000);
+    let entries = (0..40_010).map(|index| entry(term(index), index, proposal(200)));
+    let entries = Vec::from_iter(entries);
+    store.blocking_append(entries.clone()).await.unwrap();
+    store.use_placeholders();
+    let stream = store.entries_stream(0..40_005).await;
+    let streamed: Vec<Entry> = stream.try_collect().await.unwrap();
+    assert!(streamed.len() < 10_000, "{}", streamed.len());
+    let newest = streamed.iter().filter(|it| it.log_id.index >= 40_000);
+    assert_eq!(newest.count(), 5, "a proposal would get no response");
+
+    let (mut refill, mut applied) = (streaming::Refill::default(), Vec::new());
+    for entry in streamed {
+        if !streaming::is_placeholder(&entry) {
+            applied.push(entry);
+            continue;
+        }
+        for index in applied.len() as u64..=entry.log_id.index {
+            let read = refill.read(store.log(), index, entry.log_id).await;
+            applied.push(read.unwrap());
+        }
+    }
+    assert!(applied == entries[..40_005]);
+    let other = entry(9, 40_005, proposal(1)).log_id;
+    refill.read(store.log(), 40_005, other).await.unwrap_err();
+
+    let large = entry(3, 40_010, proposal(100_000));
+    store.blocking_append([large]).await.unwrap();
+    let stream = store.entries_stream(40_009..=40_010).await;
+    let streamed: Vec<Entry> = stream.try_collect().await.unwrap();
+    let kinds = streamed.iter().map(streaming::is_placeholder);
+    assert!(kinds.eq([false, true]));
+}
+
+#[tokio::test]
+async fn placeholders_give_their_entries_when_streams_are_joined() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut store = open(folder.path(), LogOptions::default());
+    let sizes = [5_000, 10, 10, 5_000, 10, 5_000, 5_000];
+    let entries = (0..).zip(sizes).map(|it| entry(1, it.0, proposal(it.1)));
+    let entries = Vec::from_iter(entries);
+    store.blocking_append(entries.clone()).await.unwrap();
+    store.use_placeholders();
+    let (mut refill, mut placeholders) = (streaming::Refill::default(), 0);
+    for (index, expected) in (0..).zip(&entries) {
+        let stream = store.entries_stream(index..=index).await;
+        let mut streamed: Vec<Entry> = stream.try_collect().await.unwrap();
+        let mut entry = streamed.pop().unwrap();
+        if streaming::is_placeholder(&entry) {
+            placeholders += 1;
+            entry = refill.read(store.log(), index, entry.log_id).await.unwrap();
+        }
+        assert!(entry == *expected, "entry {index}");
+    }
+    assert_eq!(placeholders, 4);
+}
+
 /// The power fails after the leader's snapshot got its name. The log still has the entries that it
 /// overrules.
 #[tokio::test]

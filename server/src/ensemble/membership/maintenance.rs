@@ -171,24 +171,9 @@ impl Members {
             return;
         }
         let leaderless = *since.leaderless.get_or_insert_with(Instant::now);
-        self.abstain_unless(
-            leaderless.elapsed() >= LEADERLESS_MAX && !self.has_unaffordable_backlog(),
-        );
-    }
-
-    /// Returns true if this server is out of memory, with many unapplied entries. A candidate and a new leader read them all.
-    fn has_unaffordable_backlog(&self) -> bool {
-        let start = self.raft.applied_index().map_or(0, |index| index + 1);
-        self.replica.is_out_of_memory()
-            && self
-                .log
-                .end_within(start, u64::MAX, BACKLOG_BYTES_MAX)
-                .is_some()
+        self.abstain_unless(leaderless.elapsed() >= LEADERLESS_MAX);
     }
 }
-
-/// The unapplied entries with which a server that is out of memory may still be a candidate.
-const BACKLOG_BYTES_MAX: usize = 1 << 20;
 
 fn is_within(at: Option<Instant>, duration: Duration) -> bool {
     at.is_some_and(|at| at.elapsed() < duration)
