@@ -48,18 +48,19 @@
 //! The other modules are the parts that a [`Server`] is built from, and most programs do not need them.
 
 pub mod admin;
+mod archive;
+pub mod backup;
 mod bootstrap;
 pub mod clients;
-mod cluster;
 mod compat;
 pub mod config;
-#[path = "consensus/mod.rs"]
-mod consensus_layer;
-mod ensemble;
+pub mod consensus;
 pub mod locks;
+mod membership;
 #[path = "metrics/mod.rs"]
 mod metrics_layer;
 pub mod peers;
+mod raft;
 pub mod repair;
 pub mod replica;
 pub mod security;
@@ -68,14 +69,6 @@ pub mod serving;
 pub mod storage;
 pub mod system;
 mod traffic;
-
-/// Raft replication and cluster membership. [`Consensus`](consensus::Consensus) is a running server's part in its ensemble.
-// Assembled here from three layers. `consensus/` and `cluster/` must not use this module, because it includes `ensemble/`.
-pub mod consensus {
-    pub use crate::cluster::{formation, peer_admission, server_lines};
-    pub use crate::consensus_layer::*;
-    pub use crate::ensemble::*;
-}
 
 /// Counters and histograms of a server.
 // Assembled here, because its deprecated names depend on layers that `metrics/` must not use.
@@ -110,7 +103,7 @@ pub use self::traffic::{ClientUsage, LimitExceeded, NamespaceUsage, Rates, Usage
 // The names that version 0.1.0 had.
 #[cfg(feature = "http")]
 pub use self::admin::http;
-pub use self::repair::{backup, founding, offline, takeover};
+pub use self::repair::{founding, offline, takeover};
 pub use self::replica::{budget, outbox, session_tracker};
 pub use self::security::{audit, authentication, tls};
 pub use self::server::environment;

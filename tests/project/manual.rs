@@ -191,8 +191,7 @@ fn server_sources() -> impl Iterator<Item = (PathBuf, String)> {
     })
 }
 
-/// The module name of `consensus/`, the Raft adapter.
-const ADAPTER: &str = "consensus_layer";
+const ADAPTER: &str = "raft";
 
 /// The modules of `server/src`, from the top layer down. A module may use its own layer and those below it.
 const LAYERS: &[&[&str]] = &[
@@ -201,10 +200,10 @@ const LAYERS: &[&[&str]] = &[
     &["clients"],
     &["admin"],
     &["serving"],
-    &["repair", "bootstrap::files"],
-    // `crate::consensus` is the public module, which includes `ensemble/`.
-    &["ensemble", "consensus"],
-    &["cluster", "bootstrap::contact", "bootstrap::rules"],
+    &["archive"],
+    &["backup", "repair", "bootstrap::files"],
+    &["consensus"],
+    &["membership", "bootstrap::contact", "bootstrap::rules"],
     &[ADAPTER],
     &["replica"],
     &["traffic"],
@@ -229,7 +228,6 @@ fn server_directories_use_only_lower_layers_and_only_the_adapter_names_openraft(
     let mut uses = 0;
     for (path, text) in server_sources() {
         let own = match path.to_string_lossy().replace('/', "::") {
-            module if module.starts_with("consensus::") => layer(ADAPTER),
             // It only declares the parts.
             module if module == "bootstrap::mod.rs" => layer("bootstrap::rules"),
             module => layer(&module),

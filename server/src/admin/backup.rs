@@ -14,7 +14,7 @@ use super::commands::Query;
 use super::http::Transfer;
 use super::port::Shared;
 use super::run::Outcome;
-use crate::repair::backup::{self, SaveError, Source};
+use crate::backup::{self, SaveError, Source};
 use crate::repair::offline::Folders;
 use crate::serving::node::Node;
 use crate::storage::file::{Disk, RealDisk};

@@ -33,7 +33,7 @@ use super::status;
 use crate::admin::http::{self, Peer};
 use crate::admin::metrics::prometheus;
 use crate::config::{AdminSettings, ClientAuth, Settings};
-use crate::consensus::leadership::Leadership;
+use crate::raft::leadership::Leadership;
 use crate::security::tls::{HttpTls, ServerTls};
 use crate::serving::health::{Check, Facts, Question, Report};
 use crate::serving::node::Node;

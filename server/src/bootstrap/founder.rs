@@ -21,11 +21,11 @@ use crate::bootstrap::rules::ballot::{
     Ballot, Observation, Obstacle, Peer, Record, Step, Undecided, next_step, turns_for_busy_peer,
 };
 use crate::bootstrap::rules::origin::{Contents, Kind, Origin, Source};
-use crate::cluster::peer_admission::PeerAdmission;
-use crate::cluster::rules::voting::{self, Entry};
-use crate::cluster::server_lines::ServerLines;
-use crate::consensus::timings::{BALLOT_PAUSE, FORMATION_PAUSE, FOUNDING_TURN, QUIET_PERIOD};
-use crate::consensus::types::{Membership, PeerNode};
+use crate::membership::peer_admission::PeerAdmission;
+use crate::membership::rules::voting::{self, Entry};
+use crate::membership::server_lines::ServerLines;
+use crate::raft::timings::{BALLOT_PAUSE, FORMATION_PAUSE, FOUNDING_TURN, QUIET_PERIOD};
+use crate::raft::types::{Membership, PeerNode};
 use crate::server::random;
 use crate::server::start_up::StartError;
 use crate::storage::data_dir::Continued;

@@ -6,9 +6,9 @@ use quorate_protocol::Zxid;
 use quorate_state::internal::Scope;
 use quorate_state::{Action, Applied, Command, State};
 
-use crate::consensus::forwarding::OnRejection;
 use crate::consensus::{Consensus, Stopped};
 use crate::metrics::creates_sequential;
+use crate::raft::forwarding::OnRejection;
 use crate::repair::history::{Chain, HistoryError, Timeline};
 use crate::replica::{Committed, CommittedEntry, Outcome, Replica};
 

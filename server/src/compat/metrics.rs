@@ -1,6 +1,6 @@
 //! The released names in [`crate::metrics`] that depend on higher layers.
 //!
-//! The names in `consensus` are in `consensus/compat.rs` and `compat/consensus.rs`. `tests/released_api.rs` uses the deprecated ones.
+//! The names in `consensus` are in `raft/compat.rs` and `compat/consensus.rs`. `tests/released_api.rs` uses the deprecated ones.
 #![expect(deprecated, reason = "the deprecated items refer to each other")]
 
 pub use super::commands::makes_sequential;

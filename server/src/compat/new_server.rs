@@ -11,9 +11,9 @@ use crate::bootstrap::contact::survey::Applicant;
 use crate::bootstrap::files::ledger::LedgerDir;
 use crate::bootstrap::founder::{Local, Outcome, Seed, Terms, found};
 use crate::bootstrap::rules::origin::{Kind, Source};
-use crate::cluster::formation::{FormationError, NewServer, Plan};
-use crate::consensus::snapshot_io::{decode_membership, read_state};
+use crate::membership::formation::{FormationError, NewServer, Plan};
 use crate::peers::wire::ZookeeperHistory;
+use crate::raft::snapshot_io::{decode_membership, read_state};
 use crate::server::start_up::StartError;
 use crate::storage::Identity;
 use crate::storage::memory::MemoryDisk;
@@ -101,9 +101,9 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::cluster::peer_admission::PeerAdmission;
-    use crate::cluster::server_lines::ServerLines;
     use crate::consensus::Consensus;
+    use crate::membership::peer_admission::PeerAdmission;
+    use crate::membership::server_lines::ServerLines;
     use crate::peers::listener::PeerPort;
     use crate::peers::{AddressBook, Links, Peers};
     use crate::system::network::{Listener, Network, SystemNetwork};

@@ -1,124 +1,298 @@
-//! Configures and starts the Raft library. Errors are the library's reasons, as text.
+//! Starts consensus: the Raft library with what it writes, applies and sends by, then the tasks around it.
 
-use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
-use openraft::SnapshotPolicy;
+use quorate_protocol::Zxid;
+use quorate_state::Rules;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 
-use super::applier::Applier;
-use super::compaction::CompactionRules;
-use super::log_search::ENTRIES_MAX;
-use super::log_store::LogStore;
-use super::network::Network;
-use super::raft::Raft;
-use super::timings::{LEASE_HEARTBEATS, START_REPORT};
-use super::types::{LogId, PeerNode, StoredMembership};
-use super::{ServerRun, replay};
+use super::backstop::Backstop;
+use super::extended_writes::Knowing;
+use super::health::Silence;
+use super::leader_gone::LeaderGone;
+use super::membership::{MemberRules, Members};
+use super::progress::Progress;
+use super::{Consensus, ConsensusError};
+use crate::bootstrap::contact::exchange::Exchange;
+use crate::bootstrap::contact::rollback::role_at_startup;
+use crate::bootstrap::rules::startup::Role;
+use crate::config::placement::Placement;
+use crate::membership::applied::Applied;
+use crate::membership::formation::{Misfit, Plan};
+use crate::membership::record::MemberRecord;
+use crate::membership::{Cluster, Inputs};
 use crate::metrics::Metrics;
+use crate::metrics::recent::Recent;
+use crate::peers::Peers;
+use crate::raft::applier::Applier;
+use crate::raft::background::Tasks;
+use crate::raft::compaction::{Compaction, CompactionRules};
+use crate::raft::election_pause::ElectionPause;
+use crate::raft::forwarding::Forwarder;
+use crate::raft::handle::Raft;
+use crate::raft::log_store::LogStore;
+use crate::raft::network::Network;
+use crate::raft::quorum_contact::QuorumContact;
+use crate::raft::quorum_loss::{QuorumLoss, Silenced};
+use crate::raft::read_index::{ReadIndexLeader, ReadIndexes};
+use crate::raft::start::{Resources, effective_membership, lead_alone, start_library};
+use crate::raft::timings::{PROBE_HEARTBEATS, PROBES_PER_LIMIT_MAX, READ_INDEXES_PER_LIMIT};
+use crate::raft::types::{LogId, StoredMembership};
+use crate::raft::{Author, ServerRun};
 use crate::replica::Replica;
 use crate::replica::budget::ProposalBudget;
+use crate::replica::session_tracker::SessionTracker;
+use crate::storage::data_dir::Continued;
 use crate::storage::snapshots::SnapshotStore;
+use crate::system::clock::Clock;
 
-/// What the adapter starts from. `Parts` documents the fields.
-pub(crate) struct Resources<'a> {
-    pub(crate) server: u64,
-    pub(crate) run: ServerRun,
-    pub(crate) log: &'a LogStore,
-    pub(crate) snapshots: &'a SnapshotStore,
-    pub(crate) last_applied: Option<LogId>,
-    pub(crate) membership: &'a StoredMembership,
-    pub(crate) replica: &'a Arc<Replica>,
-    pub(crate) proposal_budget: &'a Arc<ProposalBudget>,
-    pub(crate) metrics: &'a Arc<Metrics>,
-    pub(crate) compaction: CompactionRules,
-    pub(crate) heartbeat_ms: u64,
+/// Everything that [`Consensus::start`] needs.
+pub struct Parts {
+    pub server: u64,
+    pub run: ServerRun,
+    /// The incarnation of this server's data, as in its [`Identity`](crate::storage::Identity).
+    pub data: u64,
+    pub cluster: u64,
+    /// Older ensembles that these data come from.
+    pub(crate) continued: Continued,
+    /// Whether ZooKeeper got these data, and may serve clients now.
+    pub(crate) is_given_back: bool,
+    /// Whether the data directory was created for an existing ensemble, whose log has not named it yet.
+    pub(crate) is_joining: bool,
+    /// The last entry that the directory has acknowledged, if it has lost that in a rollback.
+    pub(crate) lost_up_to: Option<u64>,
+    /// The term and index of the last entry of the ensemble's only voter, when the directory began to join it.
+    pub(crate) joined_at: Option<(u64, u64)>,
+    pub(crate) member_record: Option<MemberRecord>,
+    pub(crate) exchange: Arc<Exchange>,
+    pub(crate) placement: Placement,
+    /// How this server is to start.
+    pub plan: Plan,
+    pub peers: Peers,
+    pub rules: Rules,
+    pub log: LogStore,
+    pub snapshots: SnapshotStore,
+    /// The last entry in the newest snapshot; `None` without one.
+    pub last_applied: Option<LogId>,
+    pub membership: StoredMembership,
+    pub replica: Arc<Replica>,
+    pub sessions: Arc<SessionTracker>,
+    pub proposal_budget: Arc<ProposalBudget>,
+    pub metrics: Arc<Metrics>,
+    pub clock: Arc<dyn Clock>,
+    pub compaction: CompactionRules,
+    /// Interval between the leader's heartbeats.
+    pub heartbeat_ms: u64,
+    /// How often a follower tells the leader which of its sessions were active.
+    pub touch_interval: Duration,
+    /// How long a server may serve without contact to a majority.
+    pub isolation_limit: Duration,
+    pub member_rules: MemberRules,
 }
 
-/// Applies what the log has as committed, and starts the Raft library, with elections disabled.
-pub(crate) async fn start_library(
-    mut applier: Applier,
-    network: Network,
-    parts: &Resources<'_>,
-) -> Result<Raft, String> {
-    replay::apply_committed(parts.log.log(), &mut applier)
-        .await
-        .map_err(reason)?;
-    let config = settings(parts.heartbeat_ms).validate().map_err(reason)?;
-    let mut log = parts.log.clone();
-    log.use_placeholders();
-    if parts.replica.is_out_of_memory() {
-        // The library would not start before it has applied the rest.
-        log.hide_commits_after(applier.last_applied);
-    }
-    let applied = applier.last_applied.map(|it| it.index);
-    let committed = log.log().state().committed.map(|it| it.index);
-    log.set_omits_commands(parts.replica.is_out_of_memory() || applied >= committed);
-    let started = openraft::Raft::new(parts.server, Arc::new(config), network, log, applier).await;
-    parts.log.set_omits_commands(false);
-    Ok(Raft::new(started.map_err(reason)?))
-}
-
-/// The Raft library's settings; `server/DESIGN.md` has the reasons. Times are in milliseconds.
-fn settings(heartbeat_ms: u64) -> openraft::Config {
-    openraft::Config {
-        cluster_name: "quorate".to_owned(),
-        heartbeat_interval: heartbeat_ms,
-        election_timeout_min: 3 * heartbeat_ms,
-        election_timeout_max: u64::from(LEASE_HEARTBEATS) * heartbeat_ms,
-        // A sole voter would elect itself immediately, before startup has checked that its data is current.
-        enable_elect: false,
-        enable_pre_vote: Some(true),
-        // A restarted leader must not start an election before it has heard its peers.
-        enable_leader_restore: Some(false),
-        // A server may come back with an older copy of its data. If that is noticed, it loses its
-        // vote (`Start::compare`). If not, the leader must survive it.
-        allow_log_reversion: Some(true),
-        // `compaction` decides when to take snapshots and cut the log.
-        snapshot_policy: SnapshotPolicy::Never,
-        max_in_snapshot_log_to_keep: u64::MAX,
-        purge_batch_size: 10_000,
-        replication_lag_threshold: 1_000_000,
-        // The log reader bounds the bytes.
-        max_payload_entries: ENTRIES_MAX,
-        // One message per commit. If this queue fills during a long apply, the library stops, and its heartbeats too.
-        state_machine_channel_size: Some(1 << 17),
-        install_snapshot_timeout: 60_000,
-        backoff: Some("20ms 40ms 80ms 160ms 200ms".to_owned()),
-        ..openraft::Config::default()
-    }
-}
-
-/// Makes this server the leader of an ensemble of one, and waits until its log is applied.
-pub(crate) async fn lead_alone(raft: &Raft, server: u64, node: PeerNode) -> Result<(), String> {
-    if raft.is_initialized().await.map_err(reason)? {
-        // Nobody else can lead: there is no election timeout to wait for.
-        raft.trigger().elect(false).await.map_err(reason)?;
-    } else {
-        raft.initialize(BTreeMap::from([(server, node)]))
-            .await
-            .map_err(reason)?;
-    }
-    let mut steps = raft.steps();
-    while !raft.logs().leads_and_has_applied_all() {
-        if let Some(failure) = raft.failure() {
-            return Err(failure);
-        }
-        match tokio::time::timeout(START_REPORT, steps.next()).await {
-            Ok(true) => {}
-            Ok(false) => return Err("the engine has stopped".to_owned()),
-            Err(_) => tracing::info!("still applying the log"),
+impl Parts {
+    fn for_adapter(&self) -> Resources<'_> {
+        Resources {
+            server: self.server,
+            run: self.run,
+            log: &self.log,
+            snapshots: &self.snapshots,
+            last_applied: self.last_applied,
+            membership: &self.membership,
+            replica: &self.replica,
+            proposal_budget: &self.proposal_budget,
+            metrics: &self.metrics,
+            compaction: self.compaction,
+            heartbeat_ms: self.heartbeat_ms,
         }
     }
-    Ok(())
+
+    fn for_cluster<'a>(&'a self, adapter: &'a Resources<'a>) -> Inputs<'a> {
+        Inputs {
+            adapter,
+            data: self.data,
+            cluster: self.cluster,
+            continued: self.continued,
+            is_joining: self.is_joining,
+            lost_up_to: self.lost_up_to,
+            joined_at: self.joined_at,
+            member_record: self.member_record.as_ref(),
+            member_rules: &self.member_rules,
+            exchange: &self.exchange,
+            plan: &self.plan,
+            peers: &self.peers,
+            clock: &self.clock,
+        }
+    }
 }
 
-/// Returns the newest membership in the log. It queries the library itself, whose metrics may lag behind the log.
-pub(crate) async fn effective_membership(raft: &Raft) -> Result<Arc<StoredMembership>, String> {
-    let members = raft.with_raft_state(|state| state.membership_state.effective().clone());
-    members.await.map_err(reason)
+impl Consensus {
+    /// Starts the Raft library, and the tasks around it. A single server leads and has applied everything that was ever
+    /// acknowledged when this returns. One of several gets there later: see [`Consensus::settled`].
+    /// Returns a [`Misfit`], and writes nothing more, if the data are not to be gone on with.
+    ///
+    /// # Errors
+    ///
+    /// [`ConsensusError`]: the log cannot be read, or an entry cannot be applied.
+    pub async fn start(parts: Parts) -> Result<Result<Arc<Self>, Misfit>, ConsensusError> {
+        let heartbeat = Duration::from_millis(parts.heartbeat_ms);
+        let contact = QuorumContact::new(parts.isolation_limit, heartbeat, Instant::now());
+        let contact = Arc::new(contact);
+        let silenced = Silenced::default();
+        let resources = parts.for_adapter();
+        let inputs = parts.for_cluster(&resources);
+        let applied = Arc::new(Applied::new(&inputs));
+        let applier = Applier::new(&resources, Arc::clone(&applied) as _);
+        let shared = applier.shared.clone();
+        let election_pause = Arc::new(ElectionPause::new(
+            parts.peers.clone(),
+            Arc::clone(parts.log.log()),
+            Arc::clone(&contact),
+        ));
+        let network = Network::new(
+            parts.peers.clone(),
+            Arc::clone(&applied.roster) as _,
+            Arc::clone(&parts.metrics),
+            silenced.clone(),
+            Arc::clone(&contact),
+            Arc::clone(&election_pause),
+            Arc::clone(parts.log.log()),
+        );
+        let forwarders = network.forwarders.clone();
+        let raft = start_library(applier, network, &resources).await;
+        let raft = raft.map_err(ConsensusError::Library)?;
+        let (log, sessions) = (Arc::clone(parts.log.log()), Arc::clone(&parts.sessions));
+        let last = log.state().last;
+        let last = shared.zxids.zxid(last.map_or(0, |last| last.index));
+        let begun = begin(&raft, &inputs, last).await;
+        if !matches!(begun, Ok(Ok(_))) {
+            // Otherwise the Raft library would keep writing to files that the caller is about to reuse.
+            raft.shutdown().await.ok();
+        }
+        let alone = match begun.map_err(ConsensusError::Library)? {
+            Ok(alone) => alone,
+            Err(misfit) => return Ok(Err(misfit)),
+        };
+
+        let may_elect = !matches!(parts.plan, Plan::Join { .. });
+        raft.runtime_config().elect(may_elect);
+        let tasks = Tasks::default();
+        let author = Author {
+            server: parts.server,
+            run: parts.run,
+            rules: parts.rules,
+            clock: Arc::clone(&parts.clock),
+        };
+        let settled = watch::Sender::new(alone);
+        let cluster = Cluster::start(
+            (&raft, &contact),
+            &shared,
+            &applied,
+            &author,
+            settled.subscribe(),
+            &inputs,
+            &tasks,
+        );
+        let members = Members::start(&raft, &contact, &cluster, &shared, &parts, &tasks);
+        let probe_interval = (heartbeat * PROBE_HEARTBEATS)
+            .max(parts.isolation_limit / PROBES_PER_LIMIT_MAX)
+            .min(parts.isolation_limit / READ_INDEXES_PER_LIMIT);
+        let probes = Arc::new(Progress::new(probe_interval));
+        let forwarder = Forwarder {
+            broken_streams: Arc::clone(&probes.broken_streams),
+            raft: raft.clone(),
+            author: author.clone(),
+            proposals: Arc::clone(&shared.proposals),
+            peers: parts.peers.clone(),
+            election_pause: Arc::clone(&election_pause),
+            lost: LeaderGone::start(&members, &tasks),
+        };
+        tasks.spawn(forwarder.run());
+        let quorum_loss = QuorumLoss {
+            raft: raft.clone(),
+            heartbeat,
+            silenced: silenced.clone(),
+            peers: parts.peers.clone(),
+            election_pause: Arc::clone(&election_pause),
+        };
+        tasks.spawn(quorum_loss.run());
+        let leader = ReadIndexLeader {
+            raft: raft.clone(),
+            contact: Arc::clone(&contact),
+            zxids: shared.zxids,
+            replica: Arc::clone(&parts.replica),
+            sessions: Arc::clone(&sessions),
+            clock: Arc::clone(&parts.clock),
+        };
+        let reads = ReadIndexes::start(leader, parts.peers.clone(), parts.touch_interval, &tasks);
+        let compaction_failed = Compaction::start(
+            &raft,
+            members.service(),
+            shared.progress,
+            &resources,
+            &tasks,
+        );
+
+        let consensus = Arc::new(Self {
+            raft,
+            contact,
+            members,
+            peers: parts.peers,
+            replica: parts.replica,
+            metrics: parts.metrics,
+            clock: parts.clock,
+            author,
+            proposals: shared.proposals,
+            forwarders,
+            reads,
+            snapshots: parts.snapshots,
+            snapshot_room: Arc::new(Semaphore::new(1)),
+            knowing: Knowing::default(),
+            message_handler: std::sync::OnceLock::new(),
+            backstop: Backstop::new(Arc::clone(&log)),
+            election_pause,
+            log,
+            sessions,
+            recent: Recent::default(),
+            compaction_failed,
+            ensemble_id: parts.cluster,
+            cluster,
+            silence: Silence::default(),
+            progress: probes,
+            settled,
+            tasks: tasks.clone(),
+        });
+        tasks.spawn(Arc::clone(&consensus).confirm_quorum());
+        tasks.spawn(Arc::clone(&consensus).exchange_vitals());
+        tasks.spawn(Arc::clone(&consensus).watch_delivery(heartbeat, silenced));
+        tasks.spawn(Arc::clone(&consensus).explain(parts.is_given_back));
+        Ok(Ok(consensus))
+    }
 }
 
-fn reason(error: impl fmt::Display) -> String {
-    error.to_string()
+/// Starts as planned. `last` is the last entry in the log. Returns whether this server is alone, or that it is not to go
+/// on with its data.
+async fn begin(
+    raft: &Raft,
+    parts: &Inputs<'_>,
+    last: Zxid,
+) -> Result<Result<bool, Misfit>, String> {
+    if matches!(parts.plan, Plan::Join { .. }) {
+        return Ok(Ok(false));
+    }
+    let (server, members) = (parts.adapter.server, effective_membership(raft).await?);
+    Ok(match role_at_startup(parts, &members, last).await {
+        Role::Member => Ok(false),
+        Role::Alone => {
+            let own = parts.member_rules.lines.nodes().remove(&server);
+            lead_alone(raft, server, own.unwrap_or_default()).await?;
+            Ok(true)
+        }
+        Role::RolledBack | Role::Unconfirmed => Err(Misfit::OldCopy),
+        Role::NotListed => Err(Misfit::NotListed {
+            members: members.nodes().count(),
+        }),
+    })
 }

@@ -1,9 +1,9 @@
-//! Operations on a server's files: backups, past states and offline checks.
+//! Operations on a server's files: past states and offline checks.
 
-pub mod backup;
 pub mod history;
 pub mod offline;
 
+pub use crate::backup;
 pub use crate::bootstrap::files as founding;
 
 /// Migration from Apache ZooKeeper, and the return to it.

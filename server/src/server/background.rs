@@ -8,10 +8,10 @@ use tokio_util::task::TaskTracker;
 
 #[cfg(feature = "http")]
 use crate::admin::metrics;
+use crate::archive;
+use crate::backup::schedule::Schedule;
 use crate::consensus::{Consensus, timers};
 use crate::locks::HistoryFile;
-use crate::repair::backup::schedule::Schedule;
-use crate::repair::history::archiving;
 use crate::security::authentication::kerberos::check_keytab;
 use crate::serving::node::Node;
 use crate::serving::{drain, limits, memory, peer_traffic, room, stalls};
@@ -118,7 +118,7 @@ pub(super) fn spawn(
     }
     if let Some((root, identity)) = config.archive_dir.clone().zip(dir.identity()) {
         let (_, data, log) = dir.places();
-        let settings = archiving::Settings {
+        let settings = archive::Settings {
             root,
             identity,
             retention: config.archive_retention,
@@ -126,7 +126,7 @@ pub(super) fn spawn(
             own_folders: [data.to_owned(), log.to_owned()],
         };
         let metrics = Arc::clone(&node.metrics);
-        let archive = archiving::run(settings, Arc::clone(consensus), metrics);
+        let archive = archive::run(settings, Arc::clone(consensus), metrics);
         tracker.spawn(stop.clone().run_until_cancelled_owned(archive));
     }
     let https = config.metrics_https.as_ref();

@@ -28,13 +28,13 @@ use crate::bootstrap::start::{self, PeerSide, Ready, Start};
 use crate::clients::listener::ClientPort;
 use crate::clients::socket::ClientSockets;
 use crate::clients::startup_port::StartupPort;
-use crate::cluster::formation::{Misfit, Plan};
-use crate::cluster::record::MemberRecord;
-use crate::cluster::server_lines::known_addresses;
 use crate::config::Settings;
 #[cfg(test)]
 use crate::consensus::Consensus;
 use crate::consensus::{Role, Stopped};
+use crate::membership::formation::{Misfit, Plan};
+use crate::membership::record::MemberRecord;
+use crate::membership::server_lines::known_addresses;
 use crate::peers::Links;
 use crate::replica::outbox::OutOfService;
 use crate::security::audit::{Outcome, Record};

@@ -15,8 +15,8 @@ use crate::admin::four_letter;
 use crate::admin::metrics::prometheus::{Wanted, render};
 use crate::config::Config;
 use crate::consensus::Role;
-use crate::consensus::leadership::Leadership;
 use crate::peers::Links;
+use crate::raft::leadership::Leadership;
 use crate::replica::outbox::OutOfService;
 
 /// For anything that must come about in the end, on a machine that has other things to do.

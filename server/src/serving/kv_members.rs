@@ -16,10 +16,10 @@ use super::admission::Service;
 use super::kv::KvError;
 use super::node::Node;
 use super::room::Writes;
-use crate::cluster::change::Requester;
-use crate::cluster::plan::{ReconfigError, ReconfigRequest};
 use crate::config::{Member, PeerAddress, Role};
-use crate::consensus::timings::APPLY_PATIENCE;
+use crate::membership::change::Requester;
+use crate::membership::plan::{ReconfigError, ReconfigRequest};
+use crate::raft::timings::APPLY_PATIENCE;
 use crate::security::audit::{Outcome, Record};
 use crate::system::network::unix::PEER_PREFIX;
 

@@ -1,7 +1,7 @@
 //! The entry to the read path for every read that must be up to date and can await that.
 //!
 //! A ZooKeeper connection cannot, because it continues with later requests. It queues a waiter for the same rounds of read
-//! indexes (`consensus/read_index.rs`).
+//! indexes (`raft/read_index.rs`).
 
 use super::node::Node;
 

@@ -3,7 +3,7 @@
 //! The first data that it receives may be old, with this server as the only voter. It must not rely
 //! on them, not even after a restart in between: it would lead alone with almost no data, and the
 //! others would follow. So a file marks it as joining, from before its first data until its log
-//! gives its data directory a seat. Until then it does not stand for election, and `cluster::rules::voting` limits its vote.
+//! gives its data directory a seat. Until then it does not stand for election, and `membership::rules::voting` limits its vote.
 
 use std::path::PathBuf;
 use std::sync::Arc;

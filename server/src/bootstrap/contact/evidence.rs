@@ -6,10 +6,10 @@ use super::etcd_history::EtcdHistory;
 use super::exchange::{Phase, Report, Response};
 use crate::bootstrap::rules::encounter::{Addresses, Descent, History, Party};
 use crate::bootstrap::rules::origin::{Kind, Origin};
-use crate::cluster::server_lines::{ServerLines, is_everywhere, is_this_machine};
-use crate::cluster::{Cluster, seats};
-use crate::consensus_layer::types::Membership;
+use crate::membership::server_lines::{ServerLines, is_everywhere, is_this_machine};
+use crate::membership::{Cluster, seats};
 use crate::peers::wire::Standing;
+use crate::raft::types::Membership;
 use crate::storage::data_dir::Continued;
 
 /// The peer addresses of the ensemble that server `own` belongs to, or would found.

@@ -7,7 +7,7 @@ use super::formation::{TWO_ENSEMBLES, describe_server};
 use super::survey::{Applicant, Round};
 use crate::bootstrap::rules::ballot::{Obstacle, Peer};
 use crate::bootstrap::rules::origin::{Conflict, Kind, Source};
-use crate::cluster::rules::is_majority;
+use crate::membership::rules::is_majority;
 use crate::peers::wire::{ServerStatus, Standing};
 use crate::storage::data_dir::Continued;
 

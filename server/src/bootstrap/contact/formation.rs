@@ -4,12 +4,12 @@
 
 use quorate_protocol::Zxid;
 
-use crate::cluster::peer_admission::PeerAdmission;
-use crate::cluster::server_lines::ServerLines;
-use crate::consensus_layer::timings::STATUS_PATIENCE;
-use crate::consensus_layer::types::Membership;
+use crate::membership::peer_admission::PeerAdmission;
+use crate::membership::server_lines::ServerLines;
 use crate::peers::wire::{Probe, ServerStatus, StatusAsked, ZookeeperHistory};
 use crate::peers::{PeerError, Peers};
+use crate::raft::timings::STATUS_PATIENCE;
+use crate::raft::types::Membership;
 use crate::storage::Identity;
 use crate::system::clock::Clock;
 use crate::system::random::Randomness;

@@ -13,9 +13,9 @@ use super::etcd_history::{cluster_of, origin_query};
 use super::exchange;
 use super::formation::describe_server;
 use crate::bootstrap::rules::encounter::{Contact, Verdict, judge};
-use crate::cluster::Cluster;
-use crate::consensus_layer::timings::RIVAL_INTERVAL;
+use crate::membership::Cluster;
 use crate::peers::wire::StatusAsked;
+use crate::raft::timings::RIVAL_INTERVAL;
 
 /// Servers of other ensembles, and whether one of those replaces this server's.
 #[derive(Debug, Default)]

@@ -21,11 +21,11 @@ use super::formation::{ask_status, is_ahead};
 use super::wait_log::WaitLog;
 use crate::bootstrap::rules::origin::Origin;
 use crate::bootstrap::rules::startup::{Role, Startup};
-use crate::cluster::server_lines::ServerLines;
-use crate::cluster::{Cluster, Inputs, seats};
-use crate::consensus_layer::timings::FORMATION_PAUSE;
-use crate::consensus_layer::types::StoredMembership;
+use crate::membership::server_lines::ServerLines;
+use crate::membership::{Cluster, Inputs, seats};
 use crate::peers::wire::StatusAsked;
+use crate::raft::timings::FORMATION_PAUSE;
+use crate::raft::types::StoredMembership;
 
 /// The lines of a report must fit into a request that is sent without a handshake.
 const REPORTED_LINES_BYTES_MAX: usize = 3000;

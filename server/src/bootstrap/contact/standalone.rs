@@ -15,9 +15,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 
 use super::survey::Applicant;
-use crate::cluster::server_lines::is_this_machine;
 use crate::config::Member;
-use crate::consensus_layer::timings::{STANDALONE_INTERVAL, STANDALONE_PATIENCE};
+use crate::membership::server_lines::is_this_machine;
+use crate::raft::timings::{STANDALONE_INTERVAL, STANDALONE_PATIENCE};
 use crate::system::network::Network;
 
 /// More than any answer has.

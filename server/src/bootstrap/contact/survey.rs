@@ -14,11 +14,11 @@ use crate::bootstrap::contact::etcd_history::{EtcdHistory, origin_query};
 use crate::bootstrap::rules::ballot::{Member, Peer, Undecided};
 use crate::bootstrap::rules::encounter::{Contact, Party, Verdict, judge};
 use crate::bootstrap::rules::origin::Kind;
-use crate::cluster::server_lines::ServerLines;
-use crate::consensus_layer::timings::REJOIN_PATIENCE;
-use crate::consensus_layer::types::Membership;
+use crate::membership::server_lines::ServerLines;
 use crate::peers::wire::{Rejoin, ServerStatus, Standing, StatusAsked, ZookeeperHistory};
 use crate::peers::{PeerError, PeerResponse, Peers};
+use crate::raft::timings::REJOIN_PATIENCE;
+use crate::raft::types::Membership;
 use crate::storage::Identity;
 
 /// An undecided server, as its peers see it.

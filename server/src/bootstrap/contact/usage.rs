@@ -10,9 +10,9 @@ use quorate_protocol::Zxid;
 use quorate_state::internal::Action;
 use quorate_state::{State, kv};
 
-use crate::cluster::{Cluster, seats};
-use crate::consensus_layer::types::Membership;
+use crate::membership::{Cluster, seats};
 use crate::peers::wire::History;
+use crate::raft::types::Membership;
 use crate::storage::data_dir::Continued;
 
 /// Returns true for a client's write, even one that is refused. Opening and closing sessions leaves nothing to lose.

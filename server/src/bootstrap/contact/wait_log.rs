@@ -5,7 +5,7 @@ use std::fmt::Arguments;
 use tokio::time::Instant;
 
 use super::survey::Applicant;
-use crate::consensus_layer::timings::START_REPORT;
+use crate::raft::timings::START_REPORT;
 
 /// Logs each reason for waiting when it changes, and again from time to time.
 pub(crate) struct WaitLog {

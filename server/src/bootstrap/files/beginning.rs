@@ -5,8 +5,8 @@ use std::io;
 use quorate_protocol::Zxid;
 use quorate_state::{Configuration, State, StateView};
 
-use crate::cluster::configuration;
-use crate::consensus::types::{CommittedLeaderId, LogId, Membership, StoredMembership};
+use crate::membership::configuration;
+use crate::raft::types::{CommittedLeaderId, LogId, Membership, StoredMembership};
 use crate::storage::log::{EntryId, LogOptions};
 use crate::storage::snapshots::{SnapshotFile, SnapshotInfo, SnapshotStore};
 use crate::storage::{DataDir, Identity, StorageError};

@@ -7,7 +7,7 @@ use quorate_etcd_files::{StoppedMember, find_wal_dir, is_data_dir};
 
 use super::renewal::{Legacy, RenewError, Terms};
 use crate::bootstrap::files::etcd;
-use crate::consensus::snapshot_io::decode_membership;
+use crate::raft::snapshot_io::decode_membership;
 use crate::repair::offline::Folders;
 use crate::storage::log::inspect::Item;
 use crate::storage::{DataDir, Identity, StorageError, small_file};

@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use quorate_protocol::Zxid;
 use quorate_state::State;
 
+use crate::backup::Archive;
 use crate::bootstrap::files::ledger::LedgerDir;
 use crate::bootstrap::files::{self, Holdings, Legacy, RenewError, Terms};
-use crate::repair::backup::Archive;
 use crate::repair::history::{Past, Timeline};
 use crate::storage::data_dir::Continued;
 use crate::storage::{DataDir, Identity, StorageError};

@@ -10,8 +10,8 @@ use quorate_state::State;
 
 use super::{begin, first_state, first_zxid};
 use crate::config::Config;
-use crate::consensus::snapshot_io;
-use crate::consensus::types::{Membership, PeerNode};
+use crate::raft::snapshot_io;
+use crate::raft::types::{Membership, PeerNode};
 use crate::repair::offline::Folders;
 use crate::repair::offline::check::{Start, check};
 use crate::server::Server;

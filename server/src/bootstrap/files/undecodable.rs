@@ -8,7 +8,7 @@ use quorate_protocol::Zxid;
 use serde::Serialize;
 
 use crate::bootstrap::contact::usage;
-use crate::consensus::log_store::KIND_BLANK;
+use crate::raft::log_store::KIND_BLANK;
 use crate::repair::offline::ZxidBase;
 use crate::repair::offline::contents::{self, Contents};
 use crate::storage::log::LogEntry;

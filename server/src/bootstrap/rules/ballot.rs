@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::entry::enter_existing;
 use super::origin::{Conflict, Kind, Origin, Source};
-use crate::cluster::rules::is_majority;
+use crate::membership::rules::is_majority;
 
 /// Turns to wait for absent voters before an empty ensemble is founded: one of them may have data.
 const TURNS_FOR_ABSENT_DATA: u32 = 5;

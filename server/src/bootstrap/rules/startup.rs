@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::rules::is_majority;
+use crate::membership::rules::is_majority;
 
 /// What a starting server knows about its members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

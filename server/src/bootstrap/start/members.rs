@@ -4,9 +4,9 @@
 //! Without data, it also contacts the members that it has recorded. Where both name a server, the lines have its address.
 
 use crate::bootstrap::files::ledger::LedgerDir;
-use crate::cluster::record::MemberRecord;
-use crate::cluster::server_lines::ServerLines;
 use crate::config::Settings;
+use crate::membership::record::MemberRecord;
+use crate::membership::server_lines::ServerLines;
 use crate::server::environment::Environment;
 use crate::storage::file::RealDisk;
 use crate::storage::{DataDir, StorageError};

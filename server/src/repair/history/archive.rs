@@ -11,7 +11,7 @@ use crate::storage::{StorageError, snapshots};
 
 const PREFIX: &str = "quorate-archive-";
 
-pub(super) fn folder_of(root: &Path, cluster: u64) -> PathBuf {
+pub(crate) fn folder_of(root: &Path, cluster: u64) -> PathBuf {
     root.join(format!("{PREFIX}{cluster:016x}"))
 }
 
@@ -37,7 +37,7 @@ pub fn is_archive(path: &Path) -> bool {
 }
 
 /// Returns the only ensemble's subdirectory and id.
-pub(super) fn find(path: &Path) -> Result<(PathBuf, u64), HistoryError> {
+pub(crate) fn find(path: &Path) -> Result<(PathBuf, u64), HistoryError> {
     let (mut found, path) = (ensembles_at(path), path.to_owned());
     match found.pop() {
         Some(only) if found.is_empty() => Ok(only),
@@ -51,14 +51,14 @@ pub(super) fn find(path: &Path) -> Result<(PathBuf, u64), HistoryError> {
 
 /// The files of one ensemble's archive, in order.
 #[derive(Debug, Default)]
-pub(super) struct Listing {
+pub(crate) struct Listing {
     /// The last index that each snapshot covers.
-    pub(super) snapshots: Vec<u64>,
-    pub(super) chunks: Vec<Chunk>,
+    pub(crate) snapshots: Vec<u64>,
+    pub(crate) chunks: Vec<Chunk>,
 }
 
 impl Listing {
-    pub(super) fn read(folder: &Path) -> Result<Self, StorageError> {
+    pub(crate) fn read(folder: &Path) -> Result<Self, StorageError> {
         let mut listing = Self::default();
         for entry in fs::read_dir(folder).map_err(StorageError::during("list", folder))? {
             let name = entry
@@ -74,7 +74,7 @@ impl Listing {
     }
 
     /// The last index up to which all entries after `index` are archived.
-    pub(super) fn reach(&self, index: u64) -> u64 {
+    pub(crate) fn reach(&self, index: u64) -> u64 {
         let extend = |reach: u64, chunk: &Chunk| match chunk.first <= reach.saturating_add(1) {
             true => reach.max(chunk.last),
             false => reach,
@@ -83,7 +83,7 @@ impl Listing {
     }
 
     /// Counts the ranges of missing entries between the oldest snapshot and `upto`.
-    pub(super) fn gaps(&self, upto: u64) -> u64 {
+    pub(crate) fn gaps(&self, upto: u64) -> u64 {
         let Some(mut reach) = self.snapshots.first().copied() else {
             return 0;
         };

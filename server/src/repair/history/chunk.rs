@@ -19,15 +19,15 @@ const VERSION: u8 = 1;
 type Contents = (u64, Vec<(u64, u64, u8, Bytes)>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Chunk {
-    pub(super) first: u64,
-    pub(super) last: u64,
+pub(crate) struct Chunk {
+    pub(crate) first: u64,
+    pub(crate) last: u64,
     /// The latest timestamp of its commands; 0 if it has none.
-    pub(super) newest_ms: i64,
+    pub(crate) newest_ms: i64,
 }
 
 impl Chunk {
-    pub(super) fn path(self, folder: &Path) -> PathBuf {
+    pub(crate) fn path(self, folder: &Path) -> PathBuf {
         let Self {
             first,
             last,
@@ -36,7 +36,7 @@ impl Chunk {
         folder.join(format!("entries-{first:020}-{last:020}-{newest_ms}.chunk"))
     }
 
-    pub(super) fn of_name(name: &str) -> Option<Self> {
+    pub(crate) fn of_name(name: &str) -> Option<Self> {
         let numbers = name.strip_prefix("entries-")?.strip_suffix(".chunk")?;
         let mut numbers = numbers.splitn(3, '-');
         let chunk = Self {
@@ -48,7 +48,7 @@ impl Chunk {
     }
 
     /// Returns true if the file can be read and fails its checksum.
-    pub(super) fn is_torn(self, folder: &Path) -> bool {
+    pub(crate) fn is_torn(self, folder: &Path) -> bool {
         // In pieces, because a running server calls this.
         let has_wrong_sum = || -> io::Result<bool> {
             let mut file = fs::File::open(self.path(folder))?;
@@ -66,7 +66,7 @@ impl Chunk {
     }
 
     /// Reads the entries, and checks that they are the ones that the name promises.
-    pub(super) fn read(self, folder: &Path, cluster: u64) -> Result<Vec<LogEntry>, StorageError> {
+    pub(crate) fn read(self, folder: &Path, cluster: u64) -> Result<Vec<LogEntry>, StorageError> {
         let path = self.path(folder);
         let damaged = |what: &str| StorageError::damaged(&path, 0, what);
         let bytes = fs::read(&path).map_err(StorageError::during("read", &path))?;
@@ -104,7 +104,7 @@ fn checked(bytes: &[u8]) -> Option<&[u8]> {
     (crc32c::crc32c(rest) == u32::from_le_bytes(*sum)).then_some(rest)
 }
 
-pub(super) fn encode(cluster: u64, entries: Vec<LogEntry>) -> Vec<u8> {
+pub(crate) fn encode(cluster: u64, entries: Vec<LogEntry>) -> Vec<u8> {
     let stored = |entry: LogEntry| (entry.id.term, entry.id.index, entry.kind, entry.payload);
     let contents: Contents = (cluster, entries.into_iter().map(stored).collect());
     let mut bytes = [MAGIC, &[VERSION]].concat();

@@ -4,11 +4,8 @@
 //! snapshot before it, and replays the rest. A running server extends its history beyond its own disk by copying committed
 //! entries and snapshots to an archive directory.
 
-mod archive;
-mod archive_space;
-mod archiver;
-pub(crate) mod archiving;
-mod chunk;
+pub(crate) mod archive;
+pub(crate) mod chunk;
 mod entries;
 mod incidents;
 mod moment;
@@ -17,7 +14,7 @@ mod replaying;
 pub(crate) mod sequel;
 #[cfg(test)]
 mod tests;
-mod timeline;
+pub(crate) mod timeline;
 
 use std::path::PathBuf;
 
@@ -29,7 +26,7 @@ pub use self::moment::Candidate;
 pub use self::remote::{Excerpt, Overview};
 pub use self::sequel::{Record, Sequel};
 pub use self::timeline::{Chain, Past, Timeline};
-use crate::repair::backup::SaveError;
+use crate::backup::SaveError;
 use crate::repair::offline::replay::Unreadable;
 use crate::storage::StorageError;
 

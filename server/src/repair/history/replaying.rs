@@ -7,8 +7,8 @@ use quorate_state::internal::{Command, PartialState, Scope};
 use quorate_state::{Applied, SnapshotError, State};
 
 use super::{Chain, HistoryError, Stamp, Timeline};
-use crate::consensus::snapshot_io;
-use crate::consensus::types::Membership;
+use crate::raft::snapshot_io;
+use crate::raft::types::Membership;
 use crate::repair::offline::contents::{self, Contents};
 use crate::storage::log::LogEntry;
 use crate::storage::snapshots::SnapshotFile;

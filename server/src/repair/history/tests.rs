@@ -14,11 +14,11 @@ use quorate_state::{Action, Command, Origin, Rules};
 use tempfile::TempDir;
 
 use super::archive::{self, Listing};
-use super::archiver::{Archiver, Space};
 use super::chunk::Chunk;
 use super::timeline::time_of;
 use super::{HistoryError, Moment, Timeline};
-use crate::repair::backup::Source;
+use crate::archive::archiver::{Archiver, Space};
+use crate::backup::Source;
 use crate::repair::offline::Folders;
 use crate::repair::offline::check::check;
 use crate::repair::offline::maker::{BLANK, Maker, NORMAL, data};

@@ -16,10 +16,10 @@ use super::moment::{Search, Unresolved};
 use super::replaying::damage_of;
 use super::sequel::{Follower, Record, value_digest};
 use super::{Excerpt, HistoryError, Moment, Overview, Stamp};
-use crate::consensus::snapshot_io;
-use crate::consensus::types::Membership;
+use crate::backup::{SaveError, Source};
 use crate::locks::ETCD_PREFIX;
-use crate::repair::backup::{SaveError, Source};
+use crate::raft::snapshot_io;
+use crate::raft::types::Membership;
 use crate::repair::offline::contents::{self, Contents};
 use crate::repair::offline::{Folders, ZxidBase};
 use crate::storage::data_dir::Continued;
@@ -72,7 +72,7 @@ pub struct Chain {
 }
 
 /// The timestamp of an entry that is a command.
-pub(super) fn time_of(entry: &LogEntry) -> Option<i64> {
+pub(crate) fn time_of(entry: &LogEntry) -> Option<i64> {
     match contents::read(entry) {
         Ok(Contents::Command(command)) => Some(command.time_ms),
         _ => None,

@@ -5,9 +5,9 @@ use std::fmt::Display;
 use quorate_state::Configuration;
 use quorate_state::internal::Command;
 
-use crate::cluster::configuration;
-use crate::consensus::log_store::to_entry;
-use crate::consensus::types::{EntryPayload, Membership};
+use crate::membership::configuration;
+use crate::raft::log_store::to_entry;
+use crate::raft::types::{EntryPayload, Membership};
 use crate::storage::log::LogEntry;
 
 /// An entry that cannot be applied.

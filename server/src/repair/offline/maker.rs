@@ -12,7 +12,7 @@ use quorate_state::{Action, Command, Connection, Origin, Rules, State, Write};
 
 use super::{ZxidBase, contents, replay};
 use crate::config::Member;
-use crate::consensus::types::{CommittedLeaderId, LogId, Membership, PeerNode, StoredMembership};
+use crate::raft::types::{CommittedLeaderId, LogId, Membership, PeerNode, StoredMembership};
 use crate::storage::log::{EntryId, Log, LogEntry, LogOptions, SavedVote};
 use crate::storage::memory::MemoryDisk;
 use crate::storage::snapshots::SnapshotInfo;

@@ -18,8 +18,8 @@ use std::path::PathBuf;
 
 use super::contents::{self, Contents};
 use super::{Folders, ZxidBase};
-use crate::consensus::log_store::to_entry;
-use crate::consensus::snapshot_io;
+use crate::raft::log_store::to_entry;
+use crate::raft::snapshot_io;
 use crate::storage::StorageError;
 use crate::storage::log::{EntryId, LogEntry, LogState};
 

@@ -24,8 +24,8 @@ use std::sync::Arc;
 
 pub(crate) use self::disk::Part;
 use self::disk::ReadOnly;
-use crate::consensus::snapshot_io;
-pub use crate::consensus::zxids::ZxidBase;
+use crate::raft::snapshot_io;
+pub use crate::raft::zxids::ZxidBase;
 use crate::storage::data_dir::{Continued, StoredOrigin};
 use crate::storage::file::Disk;
 use crate::storage::log::inspect::{self, Batch, Outlook, Scanned};
@@ -63,7 +63,7 @@ impl Folders {
     }
 
     /// The same without locks: a server may be running, so files may change or vanish at any time.
-    /// What is found has to be taken for that, as [`Source`](crate::repair::backup::Source) does.
+    /// What is found has to be taken for that, as [`Source`](crate::backup::Source) does.
     ///
     /// # Errors
     ///

@@ -11,7 +11,7 @@ pub use self::compat::{Contents, read};
 use super::ZxidBase;
 use super::contents;
 pub use super::contents::Unreadable;
-use crate::consensus::snapshot_io;
+use crate::raft::snapshot_io;
 use crate::storage::log::{EntryId, LogEntry, LogState};
 
 /// The first entry of a log that a snapshot up to `applied` has overruled: a start drops it and those after it.

@@ -7,8 +7,8 @@ use std::net::{IpAddr, SocketAddr};
 use futures_util::future::join_all;
 
 use super::StartError;
-use crate::cluster::server_lines::says_this_machine;
 use crate::config::{ListenAddress, Member, PeerAddress, Settings};
+use crate::membership::server_lines::says_this_machine;
 use crate::peers::listener::BACKLOG;
 use crate::system::network::unix::{Acceptor, PEER_PREFIX, peer_socket};
 use crate::system::network::{Listener, Network, listen_everywhere};

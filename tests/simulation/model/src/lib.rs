@@ -10,14 +10,14 @@ mod ownership;
 mod raft;
 mod reconciler;
 #[allow(dead_code, reason = "the models need not use every item that the server does")]
-#[path = "../../../../server/src/cluster/rules/mod.rs"]
+#[path = "../../../../server/src/membership/rules/mod.rs"]
 #[rustfmt::skip]
 mod rules;
 mod scenarios;
 mod search;
 
 /// The path by which the bootstrap rules refer to the membership rules.
-mod cluster {
+mod membership {
     pub(crate) use crate::rules;
 }
 

@@ -218,7 +218,7 @@ impl Log {
 }
 
 impl Node {
-    /// Follows `Names` in `cluster/roster.rs`.
+    /// Follows `Names` in `membership/roster.rs`.
     fn new(parent: Option<Log>, term: usize, entry: &Entry) -> Self {
         let earlier: Vec<Log> = parent.into_iter().flat_map(Log::prefixes).collect();
         let len = earlier.len() + 1;

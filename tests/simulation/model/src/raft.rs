@@ -297,7 +297,7 @@ impl Ensemble {
         self.bounds.prompt.has(directory.server) && !directory.is_lost && !is_rejoining
     }
 
-    /// Follows `Consensus::may_vote` in `ensemble/service.rs`, for a directory that has stored `log`.
+    /// Follows `Consensus::may_vote` in `consensus/service.rs`, for a directory that has stored `log`.
     fn may_vote(&self, directory: &Directory, log: Option<Log>) -> bool {
         let is_joining =
             directory.phase != Phase::Established && !self.reverts(Revert::JoiningVotes);
@@ -430,7 +430,7 @@ impl Ensemble {
         }
     }
 
-    /// The directories that grant their vote, and whose vote counts. Follows `canvass` in `consensus/network.rs`.
+    /// The directories that grant their vote, and whose vote counts. Follows `canvass` in `raft/network.rs`.
     pub(crate) fn electorate(
         &self,
         state: &State,

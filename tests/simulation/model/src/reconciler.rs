@@ -103,7 +103,7 @@ impl Ensemble {
         }
     }
 
-    /// Follows `Cluster::decide` in `cluster/reconciler.rs`.
+    /// Follows `Cluster::decide` in `membership/reconciler.rs`.
     fn decide(
         &self,
         own: usize,

@@ -7,8 +7,8 @@ use super::super::family::Labels;
 use super::own::in_seconds;
 use super::{Number, Samples, Sheet};
 use crate::consensus::Role;
-use crate::consensus::leadership::Leadership;
 use crate::peers::traffic::PeerTraffic;
+use crate::raft::leadership::Leadership;
 use crate::serving::node::Node;
 use crate::system::build::ETCD_VERSION;
 

@@ -2,8 +2,8 @@
 
 use super::super::family::{Histogram, Labels, PATH_LABEL, SEQUENCE_NUMBERS_LEFT};
 use super::{Number, Samples, Sheet, Times, process};
-use crate::consensus::leadership::Leadership;
 use crate::locks::{Contention, WAIT_BOUNDS_MS};
+use crate::raft::leadership::Leadership;
 use crate::serving::node::Node;
 use crate::system::build;
 use crate::system::times::{BOUNDS_US, as_f64};

@@ -4,7 +4,7 @@ use super::super::exchange::Report;
 use super::super::standalone::{Service, what_answers};
 use super::*;
 use crate::bootstrap::rules::origin::{Kind, Source};
-use crate::cluster::peer_admission::PeerAdmission;
+use crate::membership::peer_admission::PeerAdmission;
 use crate::peers::AddressBook;
 use crate::peers::wire::{History, Probed};
 use crate::system::network::SystemNetwork;

@@ -21,7 +21,7 @@ use crate::clients::entry_points::entry_point;
 use crate::consensus::membership::change::Requester;
 use crate::consensus::membership::client_reconfig::PendingReconfig;
 use crate::consensus::membership::plan::ReconfigRequest;
-use crate::consensus::read_index::ReadIndexWaiter;
+use crate::raft::read_index::ReadIndexWaiter;
 use crate::replica::outbox::{
     Disconnect, LocalReply, LocalRequest, PendingReply, QUEUE_KEPT, ReplyHandle,
 };

@@ -68,7 +68,7 @@ impl Founding {
         )
     }
 
-    /// Returns true if a server of the leader's ensemble accepts writes. The original is `cluster/from_server_lines.rs`.
+    /// Returns true if a server of the leader's ensemble accepts writes. The original is `membership/from_server_lines.rs`.
     pub(super) fn serves(&self, state: &State, leader: usize) -> bool {
         let Some(log) = state.directories[leader].log() else {
             return false;

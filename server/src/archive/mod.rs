@@ -1,0 +1,141 @@
+//! The continuous archive: runs a server's [`Archiver`], and reports its failures and gaps.
+//!
+//! `repair/history/` defines the archive's files, and reads them.
+
+pub(crate) mod archiver;
+mod space;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use self::archiver::{Archiver, HEADROOM_FACTOR, Space};
+use crate::consensus::Consensus;
+use crate::metrics::Metrics;
+use crate::storage::file::{Disk as _, RealDisk, is_on_one_disk};
+use crate::storage::{Identity, StorageError};
+use crate::system::log_limit::LogLimit;
+use crate::system::tasks;
+
+/// A round that takes this long counts as an error, because a mount that hangs never reports one.
+const OVERDUE: Duration = Duration::from_secs(300);
+
+#[derive(Debug)]
+pub(crate) struct Settings {
+    /// `quorate.archiveDir`.
+    pub(crate) root: PathBuf,
+    pub(crate) identity: Identity,
+    pub(crate) retention: Duration,
+    pub(crate) interval: Duration,
+    /// The directories of the server's snapshots and log.
+    pub(crate) own_folders: [PathBuf; 2],
+}
+
+fn free_bytes(folder: &Path) -> Option<u64> {
+    RealDisk.room(folder).map(|room| room.free)
+}
+
+/// Runs a round at each interval, until the future is dropped.
+pub(crate) async fn run(settings: Settings, consensus: Arc<Consensus>, metrics: Arc<Metrics>) {
+    let settings = Arc::new(settings);
+    let mut archiver = Archiver::new(&settings.root, settings.identity, settings.retention);
+    archiver.replica = Some(Arc::clone(&consensus.replica));
+    let errors = LogLimit::new(1, settings.interval);
+    let mut shares_disk = false;
+    loop {
+        if let Some(applied) = consensus.applied_index() {
+            let ((log, snapshots), settings) = (consensus.files(), Arc::clone(&settings));
+            let headroom = consensus.members().headroom();
+            let round = tasks::blocking(move || {
+                let mut own = settings.own_folders.iter();
+                let shares_disk = own.any(|folder| is_on_one_disk(folder, &settings.root));
+                let space = Space {
+                    free: &free_bytes,
+                    headroom: if shares_disk { headroom } else { 0 },
+                };
+                let done = archiver.round(&log, &snapshots, applied, space);
+                (archiver.gaps(&log), done, shares_disk, archiver)
+            });
+            let Ok(ended) = watch_round(round, &metrics).await else {
+                return;
+            };
+            let (gaps, done);
+            (gaps, done, shares_disk, archiver) = ended;
+            report(&archiver, gaps, done, &metrics, &errors);
+        }
+        tokio::select! {
+            biased;
+            () = tokio::time::sleep(settings.interval) => {}
+            () = until_short_of_space(&settings.root, &consensus), if shares_disk && !archiver.is_empty() => {}
+        }
+    }
+}
+
+async fn watch_round<T>(round: impl Future<Output = T>, metrics: &Metrics) -> T {
+    let mut round = std::pin::pin!(round);
+    loop {
+        if let Ok(ended) = tokio::time::timeout(OVERDUE, &mut round).await {
+            return ended;
+        }
+        metrics.archive_errors.fetch_add(1, Relaxed);
+        metrics.history.lock().archive_fails = true;
+        tracing::error!(
+            error = "the disk is very slow or hangs",
+            "cannot write to quorate.archiveDir"
+        );
+    }
+}
+
+/// The log can fill a disk within one interval, so an archive on that disk follows each of its segments.
+async fn until_short_of_space(root: &Path, consensus: &Consensus) {
+    let mut changes = consensus.files().0.space_changes();
+    while changes.changed().await.is_ok() {
+        let (root, headroom) = (root.to_owned(), consensus.members().headroom());
+        let free = tasks::blocking(move || free_bytes(&root)).await;
+        if matches!(free, Ok(Some(free)) if free < headroom * HEADROOM_FACTOR) {
+            return;
+        }
+    }
+    std::future::pending::<()>().await;
+}
+
+fn report(
+    archiver: &Archiver,
+    gaps: u64,
+    done: Result<(), StorageError>,
+    metrics: &Metrics,
+    errors: &LogLimit,
+) {
+    let has_failed = {
+        let mut status = metrics.history.lock();
+        status.archive_shortened = archiver.shortened;
+        status.archive_is_empty = archiver.is_empty();
+        std::mem::replace(&mut status.archive_fails, done.is_err())
+    };
+    match done {
+        Ok(()) if has_failed => tracing::info!("the archive is being written again"),
+        Ok(()) => {}
+        Err(error) => {
+            metrics.archive_errors.fetch_add(1, Relaxed);
+            // The advice of a storage error is for the server's own files.
+            let error = match error {
+                StorageError::Io {
+                    operation,
+                    path,
+                    source,
+                } => format!("cannot {operation} {}: {source}", path.display()),
+                error => error.to_string(),
+            };
+            if errors.next().is_some() {
+                tracing::error!(error, "cannot write to quorate.archiveDir");
+            }
+        }
+    }
+    if metrics.archive_gaps.swap(gaps, Relaxed) < gaps {
+        tracing::error!(
+            "the archive has a gap: this server has purged log entries that are not archived; raise \
+             quorate.historyHours to bridge longer outages"
+        );
+    }
+}

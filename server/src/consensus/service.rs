@@ -1,0 +1,309 @@
+//! Serves the requests of other servers.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::BytesMut;
+use quorate_state::internal::{Command, CommandDecoder};
+use tokio::time::Instant;
+
+use super::Consensus;
+use crate::membership::rules::voting::may_vote_early;
+use crate::peers::wire::{
+    Append, Appended, Ballot, LogPosition, Rejoin, SnapshotTaken, Transfer, Transferred, VoteAsked,
+    Voted,
+};
+use crate::peers::{
+    ExtraRequest, ExtraResponse, Forwarded, Lane, PeerRequest, PeerResponse, Service, ServiceError,
+};
+use crate::raft::forwarding::{self, Rejections};
+use crate::raft::inbound::{IncomingSnapshot, failed, hear_leader};
+use crate::raft::leadership::Leadership;
+use crate::raft::timings::SNAPSHOT_PAUSE;
+use crate::raft::translate;
+use crate::storage::log::EntryId;
+
+/// With this much memory for the leader's entries, their size is not checked.
+const AMPLE_BYTES: usize = 1 << 30;
+/// What an entry that has not arrived is assumed to take.
+const ENTRY_BYTES: usize = 1 << 20;
+
+impl Consensus {
+    /// Returns false while this server's log may be too short to judge a candidate by.
+    async fn may_vote(&self, asked: &VoteAsked) -> bool {
+        let roster = &self.cluster.roster;
+        // Term 0 is a leader's probe of this directory. It has no log position, and is never granted.
+        let is_probe = asked.candidate.term == 0;
+        let last = asked.last.map(|last| (last.term, last.index));
+        (is_probe || roster.is_long_enough(last.map(|(_, index)| index)))
+            && (may_vote_early(roster.joined_at, last)
+                || self.cluster.has_members() && roster.may_vote().await)
+    }
+
+    /// Connects to a candidate that this server supports, to be able to forward writes as soon as it has won.
+    fn expect_leader(&self, candidate: Ballot) {
+        self.peers
+            .dial_ahead(candidate.server, Lane::Forward, candidate.term);
+    }
+
+    /// Returns as much of the leader's commit index as fits into memory: the Raft library reads all entries up to it at once.
+    /// Later requests and heartbeats bring the rest.
+    fn affordable_commit(&self, append: &Append) -> Option<LogPosition> {
+        // A stopped server keeps storing entries for the quorum.
+        let committed = append
+            .committed
+            .filter(|_| !self.replica.is_out_of_memory())?;
+        let bytes_max = self.replica.affordable.appended_bytes.load(Relaxed);
+        if bytes_max >= AMPLE_BYTES {
+            return Some(committed);
+        }
+        let start = self.raft.applied_index().map_or(0, |index| index + 1);
+        let Some(end) = self
+            .log
+            .end_within(start, committed.index.saturating_add(1), bytes_max)
+        else {
+            // The library remembers the index, and would read entries that are still to come as they arrive.
+            let sent = append.previous.map(|previous| LogPosition {
+                term: append.entries.last().map_or(previous.term, |it| it.term),
+                index: previous.index.saturating_add(append.entries.len() as u64),
+            });
+            let stored = self.log.state().last.map(|it| it.index);
+            let known = stored.max(sent.map(|it| it.index)).unwrap_or(0);
+            let is_near = committed.index.saturating_sub(known) <= (bytes_max / ENTRY_BYTES) as u64;
+            return if is_near { Some(committed) } else { sent };
+        };
+        // The log equals the leader's up to an entry that both have. Only then is the term below that of a committed entry.
+        let is_shared = |it: LogPosition| {
+            it.index >= end - 1
+                && self
+                    .log
+                    .id_at(it.index)
+                    .is_some_and(|id| id.term == it.term)
+        };
+        let own = self
+            .log
+            .state()
+            .last
+            .filter(|it| it.term == append.leader.term);
+        let own = own.map(|EntryId { term, index }| LogPosition { term, index });
+        [Some(committed), append.previous, own]
+            .into_iter()
+            .flatten()
+            .find(|it| is_shared(*it))?;
+        let EntryId { term, index } = self.log.id_at(end - 1)?;
+        Some(LogPosition { term, index })
+    }
+
+    /// The response of a server that may not vote. A leader recognises it by the missing log position.
+    fn no_vote(&self) -> Voted {
+        Voted {
+            ballot: translate::ballot(&self.raft.view().vote),
+            granted: false,
+            last: None,
+        }
+    }
+}
+
+impl Service for Consensus {
+    type Incoming = IncomingSnapshot;
+    type Forwarded = ForwardedWrites;
+
+    fn time_ms(&self) -> i64 {
+        self.clock.wall_ms()
+    }
+
+    fn appended_bytes_max(&self) -> usize {
+        self.replica.affordable.appended_bytes.load(Relaxed)
+    }
+
+    async fn answer_extra(
+        &self,
+        from: u64,
+        request: ExtraRequest,
+    ) -> Result<ExtraResponse, ServiceError> {
+        self.serve_message(from, request).await
+    }
+
+    async fn append(&self, _from: u64, mut append: Append) -> Result<Appended, ServiceError> {
+        self.backstop.check_append(&append)?;
+        append.committed = self.affordable_commit(&append);
+        let entries = append.entries.len() as u64;
+        let request = translate::append_request(append)?;
+        // The response waits for the disk. An election may begin meanwhile, and this leader must not seem to have won it.
+        let received_at = Instant::now();
+        let response = match entries {
+            0 => hear_leader(&self.raft, &self.log, request).await?,
+            _ => self.raft.append_entries(request).await.map_err(failed)?,
+        };
+        let appended = translate::appended(&response);
+        if !matches!(appended, Appended::Outvoted(_)) {
+            self.contact.on_leader(received_at);
+            let metrics = &self.metrics;
+            metrics.entries_from_leader.fetch_add(entries, Relaxed);
+        }
+        Ok(appended)
+    }
+
+    async fn vote(&self, asked: VoteAsked) -> Result<Voted, ServiceError> {
+        if !self.may_vote(&asked).await {
+            return Ok(self.no_vote());
+        }
+        let request = translate::vote_request(asked, &self.raft.view().vote);
+        let response = self.raft.vote(request).await;
+        let voted = translate::voted(&response.map_err(failed)?);
+        if voted.granted {
+            let Ballot { term, server, .. } = asked.candidate;
+            self.election_pause.on_vote(term, Some(server));
+            self.expect_leader(asked.candidate);
+        }
+        Ok(voted)
+    }
+
+    async fn pre_vote(&self, asked: VoteAsked) -> Result<Voted, ServiceError> {
+        let Ballot { term, server, .. } = asked.candidate;
+        // The leader's probe needs a log position, and this server's log may be empty.
+        if let Some((term, index)) = self.cluster.roster.joined_at.filter(|_| term == 0) {
+            let last = Some(LogPosition { term, index });
+            return Ok(Voted {
+                last,
+                ..self.no_vote()
+            });
+        }
+        if !self.may_vote(&asked).await {
+            return Ok(self.no_vote());
+        }
+        let request = translate::vote_request(asked, &self.raft.view().vote);
+        let response = self.raft.pre_vote(request).await;
+        let mut voted = translate::voted(&response.map_err(failed)?);
+        voted.granted &= !self.election_pause.is_paused();
+        if voted.granted {
+            self.election_pause
+                .on_pre_vote_granted(term, server < self.author.server);
+            self.expect_leader(asked.candidate);
+        }
+        Ok(voted)
+    }
+
+    async fn transfer(&self, transfer: Transfer) -> Result<Transferred, ServiceError> {
+        if transfer.to != self.author.server {
+            self.election_pause
+                .on_transfer(transfer.leader.term, transfer.to);
+        }
+        // The library waits three heartbeats for the leader's last entries, which is too short for a slow disk.
+        let to_leader = self.peers.traffic_with(transfer.leader.server).round_trip();
+        let deadline = Instant::now() + self.election_pause.election_time() + to_leader;
+        loop {
+            let request = translate::transfer_request(transfer);
+            let response = self.raft.handle_transfer_leader(request).await;
+            let response = translate::transferred(&response.map_err(failed)?);
+            if !matches!(response, Transferred::NotFlushed { .. }) || Instant::now() >= deadline {
+                return Ok(response);
+            }
+        }
+    }
+
+    async fn begin_snapshot(
+        &self,
+        leader: Ballot,
+        last: Option<LogPosition>,
+    ) -> Result<Result<IncomingSnapshot, SnapshotTaken>, ServiceError> {
+        let vote = translate::leader_vote(leader)?;
+        // A snapshot that its leader cannot have would make the Raft library abort.
+        let Some(last) = last.filter(|last| last.term <= leader.term) else {
+            return Err(ServiceError(
+                "the snapshot is newer than its leader".to_owned(),
+            ));
+        };
+        self.backstop.check_snapshot(leader, last)?;
+        // Each attempt of the leader would leave another file.
+        if self.replica.awaits_snapshot() {
+            tokio::time::sleep(SNAPSHOT_PAUSE).await;
+            let reason = "an earlier snapshot does not fit into this server's memory limit";
+            return Err(ServiceError(reason.to_owned()));
+        }
+        let ours = self.raft.view().vote;
+        if ours > vote {
+            let ballot = translate::ballot(&ours);
+            return Ok(Err(SnapshotTaken { ballot }));
+        }
+        let permit = Arc::clone(&self.snapshot_room)
+            .acquire_owned()
+            .await
+            .map_err(failed)?;
+        let receiver = self.snapshots.receive().map_err(failed)?;
+        Ok(Ok(IncomingSnapshot {
+            raft: self.raft.clone(),
+            leader: vote,
+            last,
+            receiver,
+            permit,
+        }))
+    }
+
+    async fn answer(&self, _from: u64, request: PeerRequest) -> PeerResponse {
+        // The inherent method of the same name.
+        Self::answer(self, request).await
+    }
+
+    async fn rejoin(&self, rejoin: Rejoin, address: SocketAddr) -> PeerResponse {
+        self.cluster.rejoin(rejoin, address).await
+    }
+
+    fn open_forwarded(self: &Arc<Self>, from: u64, term: u64) -> ForwardedWrites {
+        self.members.vitals.on_write_stream(from, term);
+        ForwardedWrites {
+            consensus: Arc::clone(self),
+            from,
+            term,
+            rejections: Arc::default(),
+            decoder: CommandDecoder::default(),
+            is_new: true,
+        }
+    }
+}
+
+/// Writes that another server forwards to this one as the leader of `term`.
+pub struct ForwardedWrites {
+    consensus: Arc<Consensus>,
+    from: u64,
+    term: u64,
+    rejections: Arc<Rejections>,
+    decoder: CommandDecoder,
+    /// No write has arrived yet.
+    is_new: bool,
+}
+
+impl Forwarded for ForwardedWrites {
+    async fn take(&mut self, commands: Vec<BytesMut>) -> Result<(), String> {
+        let term = self.term;
+        if std::mem::take(&mut self.is_new) {
+            forwarding::until_writable(&self.consensus.raft, &self.consensus.election_pause).await;
+        }
+        if self.consensus.raft.leadership() != (Leadership::Mine { term }) {
+            return Err(format!("this server is not the leader of term {term}"));
+        }
+        self.consensus.forwarders.on_write(self.from);
+        let time_ms = self.consensus.clock.wall_ms();
+        let last = commands.len().saturating_sub(1);
+        for (index, mut command) in commands.into_iter().enumerate() {
+            Command::set_time(&mut command, time_ms).map_err(|error| error.to_string())?;
+            // Every server would stop at a committed entry that it cannot decode, and again after each restart.
+            let command = command.freeze();
+            if let Err(error) = self.decoder.decode(&command) {
+                tracing::warn!(server = self.from, %error, "refused a damaged write from a peer, which will resend it");
+                return Err(error.to_string());
+            }
+            // One notification is enough: see [`forwarding`].
+            let on_rejection = (index == last).then(|| Arc::clone(&self.rejections) as _);
+            forwarding::write(&self.consensus.raft, term, command, on_rejection)
+                .await
+                .map_err(|stopped| stopped.to_string())?;
+        }
+        Ok(())
+    }
+
+    async fn refused(&self) {
+        self.rejections.first().await;
+    }
+}

@@ -1,0 +1,345 @@
+//! Forwards this server's writes to the leader, which may be this server itself.
+//!
+//! A new epoch begins whenever the leader changes or the connection to it breaks: see
+//! [`super::proposals`].
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::OptionalSend;
+use quorate_state::internal::Action;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+use super::Author;
+use super::election_pause::ElectionPause;
+use super::handle::Raft;
+use super::leadership::Leadership;
+use super::proposals::{Next, Proposals};
+use super::timings::{FORWARD_PAUSE_MAX, FORWARD_PAUSE_MIN, RESPONSE_TIMEOUT, STALL};
+use super::types::{Proposal, TypeConfig};
+use super::undelivered::BrokenStreams;
+use crate::peers::{ForwardStream, Peers};
+
+/// Remembers whether the leader has rejected a write.
+#[derive(Debug, Default)]
+pub struct Rejections {
+    any: AtomicBool,
+    notify: Notify,
+}
+
+/// Notified when a write will never be in the log.
+pub trait OnRejection: Send + Sync + 'static {
+    fn on_rejection(&self);
+}
+
+impl OnRejection for Rejections {
+    fn on_rejection(&self) {
+        self.any.store(true, Relaxed);
+        self.notify.notify_one();
+    }
+}
+
+impl Rejections {
+    /// Whether a write was rejected.
+    pub fn any(&self) -> bool {
+        self.any.load(Relaxed)
+    }
+
+    /// Resolves once a write was rejected. Cancel safe.
+    pub async fn first(&self) {
+        while !self.any() {
+            self.notify.notified().await;
+        }
+    }
+}
+
+/// Tells of rejected writes. Accepted ones need no word: their proposer sees them applied.
+pub struct RejectionResponder<T> {
+    on_rejection: Arc<dyn OnRejection>,
+    is_rejection: fn(&T) -> bool,
+}
+
+impl<T: OptionalSend + 'static> openraft::raft::responder::Responder<TypeConfig, T>
+    for RejectionResponder<T>
+{
+    fn on_complete(self, result: T) {
+        if (self.is_rejection)(&result) {
+            self.on_rejection.on_rejection();
+        }
+    }
+}
+
+/// Gives a command to the Raft library. The leader of `term` appends it, or nobody does.
+///
+/// # Errors
+///
+/// The Raft library has ended.
+pub(crate) async fn write(
+    raft: &Raft,
+    term: u64,
+    command: Bytes,
+    on_rejection: Option<Arc<dyn OnRejection>>,
+) -> Result<(), super::Stopped> {
+    let request = raft.write(Proposal(command)).with_leader(term);
+    let request = match on_rejection {
+        Some(on_rejection) => request.responder(RejectionResponder {
+            on_rejection,
+            is_rejection: Result::is_err,
+        }),
+        None => request,
+    };
+    request.await.map_err(|_| super::Stopped)
+}
+
+/// Gives a new leader time to hear its majority. A write that it rejected would cost a new stream and a marker.
+pub(crate) async fn until_writable(raft: &Raft, election_pause: &ElectionPause) {
+    raft.until_writable(FORWARD_PAUSE_MAX + election_pause.election_time())
+        .await;
+}
+
+/// Notices that nothing of what was sent is applied.
+struct Stall<'a> {
+    proposals: &'a Proposals,
+    looks: tokio::time::Interval,
+    front: Option<(u64, u64)>,
+}
+
+impl<'a> Stall<'a> {
+    fn begin(proposals: &'a Proposals, period: Duration) -> Self {
+        Self {
+            proposals,
+            looks: tokio::time::interval(period),
+            front: None,
+        }
+    }
+
+    /// Resolves when the oldest write under way was the same at two looks in a row. Cancel safe.
+    async fn detected(&mut self) {
+        loop {
+            self.looks.tick().await;
+            let front = self.proposals.front();
+            if front.is_some() && front == self.front {
+                return;
+            }
+            self.front = front;
+        }
+    }
+}
+
+/// A leader to which the stream of writes has ended, until there is another stream.
+pub(crate) type LostLeader = Option<Leadership>;
+
+/// The task that forwards writes.
+pub(crate) struct Forwarder {
+    pub(crate) raft: Raft,
+    pub(crate) author: Author,
+    pub(crate) proposals: Arc<Proposals>,
+    pub(crate) peers: Peers,
+    pub(crate) election_pause: Arc<ElectionPause>,
+    pub(crate) broken_streams: Arc<BrokenStreams>,
+    /// Is told when the stream to the leader ends, and when there is another.
+    pub(crate) lost: watch::Sender<LostLeader>,
+}
+
+/// The route to the leader.
+enum Route {
+    /// This server leads.
+    Local {
+        term: u64,
+        rejections: Arc<Rejections>,
+    },
+    /// Another server leads.
+    Remote(Box<ForwardStream>),
+}
+
+impl Route {
+    async fn send(&mut self, raft: &Raft, batch: Vec<Bytes>) -> Result<(), SendEnd> {
+        match self {
+            Self::Local { term, rejections } => {
+                let last = batch.len().saturating_sub(1);
+                for (index, command) in batch.into_iter().enumerate() {
+                    // One notification is enough: after a rejection the rest of the batch is
+                    // rejected as well, or has no effect.
+                    let on_rejection = (index == last).then(|| Arc::clone(rejections) as _);
+                    write(raft, *term, command, on_rejection)
+                        .await
+                        .map_err(|_| SendEnd::Stopping)?;
+                }
+                Ok(())
+            }
+            Self::Remote(stream) => stream.send(&batch).await.map_err(|_| SendEnd::RouteEnded),
+        }
+    }
+
+    /// Resolves when a write was rejected or the stream has ended. Cancel safe.
+    async fn broken(&mut self) {
+        match self {
+            Self::Local { rejections, .. } => rejections.first().await,
+            Self::Remote(stream) => {
+                let error = stream.ended().await;
+                tracing::debug!(%error, "the leader closed the stream");
+            }
+        }
+    }
+}
+
+/// Why sending has ended.
+enum SendEnd {
+    /// The route is broken or outdated: find another.
+    RouteEnded,
+    /// Nothing that was sent has been applied for too long: try a new route.
+    Stalled,
+    /// The server is stopping.
+    Stopping,
+}
+
+impl Forwarder {
+    pub(crate) async fn run(self) {
+        let mut pause = FORWARD_PAUSE_MIN;
+        let mut before = Leadership::Unknown;
+        // The oldest write at the last stall, and how many epochs in a row have stalled on it.
+        let mut stalls = (None, 0);
+        // The newest term for which a write was sent.
+        let mut sent_term = 0;
+        loop {
+            let now = self.raft.leadership();
+            if now != before {
+                pause = FORWARD_PAUSE_MIN;
+                before = now;
+            }
+            if let Some(route) = self.open_route(now).await {
+                self.lost.send_if_modified(|lost| lost.take().is_some());
+                let begun = Instant::now();
+                // Writes wait for the marker of the newest epoch, so an epoch must outlast a commit, however slow that is.
+                let period = (STALL + self.election_pause.election_time()) * (1 << stalls.1.min(4));
+                stalls = match self.send_epoch(now, route, period, &mut sent_term).await {
+                    SendEnd::Stopping => return,
+                    SendEnd::RouteEnded => {
+                        if let (Leadership::Other { .. }, Some(write)) =
+                            (now, self.proposals.front())
+                        {
+                            self.broken_streams.note(now, Some(write));
+                        }
+                        (None, 0)
+                    }
+                    SendEnd::Stalled => match self.proposals.front() {
+                        front if front == stalls.0 => (front, stalls.1 + 1),
+                        front => (front, 0),
+                    },
+                };
+                if self.raft.leadership() == now {
+                    self.lost.send_replace(Some(now));
+                }
+                // It worked for a while, so this is a new problem.
+                if begun.elapsed() > FORWARD_PAUSE_MAX {
+                    pause = FORWARD_PAUSE_MIN;
+                }
+            }
+            let changed = self.raft.leadership_after(now);
+            match now {
+                // Nothing can be done without a leader.
+                Leadership::Unknown => {
+                    if changed.await.is_none() {
+                        return;
+                    }
+                }
+                // The same leader is not tried again at once: if it is cut off, it rejects writes
+                // for long.
+                _ => {
+                    if let Ok(None) = tokio::time::timeout(pause, changed).await {
+                        return;
+                    }
+                    pause = (pause * 2).min(FORWARD_PAUSE_MAX);
+                }
+            }
+        }
+    }
+
+    async fn open_route(&self, now: Leadership) -> Option<Route> {
+        match now {
+            Leadership::Mine { term } => {
+                until_writable(&self.raft, &self.election_pause).await;
+                Some(Route::Local {
+                    term,
+                    rejections: Arc::default(),
+                })
+            }
+            Leadership::Other { leader, term } => {
+                let opened = tokio::select! {
+                    biased;
+                    opened = self.peers.open_forward(leader, term, RESPONSE_TIMEOUT) => opened,
+                    _ = self.raft.leadership_after(now) => return None,
+                };
+                match opened {
+                    Ok(stream) => {
+                        self.broken_streams.on_opened();
+                        Some(Route::Remote(Box::new(stream)))
+                    }
+                    Err(error) => {
+                        self.broken_streams.note(now, None);
+                        tracing::debug!(%error, leader, term, "the leader is not accepting writes yet");
+                        None
+                    }
+                }
+            }
+            Leadership::Unknown => None,
+        }
+    }
+
+    /// One epoch: sends on this route until it ends.
+    async fn send_epoch(
+        &self,
+        now: Leadership,
+        mut route: Route,
+        stall_period: Duration,
+        sent_term: &mut u64,
+    ) -> SendEnd {
+        let (Leadership::Mine { term } | Leadership::Other { term, .. }) = now else {
+            return SendEnd::RouteEnded;
+        };
+        let (epoch, is_doubtful) = self.proposals.begin_epoch();
+        // No write for an earlier term follows the first entry of this one, so that entry serves as the marker.
+        let mut awaits_term = is_doubtful && *sent_term < term;
+        if is_doubtful
+            && !awaits_term
+            && let Some(marker) = self.marker(epoch)
+            && let Err(end) = route.send(&self.raft, vec![marker]).await
+        {
+            return end;
+        }
+        let after = self.raft.leadership_after(now);
+        tokio::pin!(after);
+        let mut stall = Stall::begin(&self.proposals, stall_period);
+        loop {
+            match self.proposals.next() {
+                Next::Send(batch) => {
+                    *sent_term = term.max(*sent_term);
+                    if let Err(end) = route.send(&self.raft, batch).await {
+                        return end;
+                    }
+                }
+                Next::Renew => return SendEnd::RouteEnded,
+                Next::Wait => tokio::select! {
+                    () = self.proposals.work() => {}
+                    () = self.raft.applied_term(term), if awaits_term => {
+                        awaits_term = false;
+                        self.proposals.on_marker(epoch);
+                    }
+                    () = route.broken() => return SendEnd::RouteEnded,
+                    after = &mut after => {
+                        return if after.is_some() { SendEnd::RouteEnded } else { SendEnd::Stopping };
+                    }
+                    () = stall.detected() => return SendEnd::Stalled,
+                },
+            }
+        }
+    }
+
+    fn marker(&self, epoch: u64) -> Option<Bytes> {
+        let run = self.author.run.run;
+        self.author.own_command(Action::Marker { run, epoch })
+    }
+}

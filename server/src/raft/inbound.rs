@@ -1,0 +1,135 @@
+//! A follower's side of heartbeats and snapshots.
+
+use bytes::BytesMut;
+use openraft::raft::{AppendEntriesRequest, AppendResult};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::time::timeout;
+
+use super::handle::Raft;
+use super::log_store::to_entry_id;
+use super::timings::{HEARTBEAT_WAIT, SNAPSHOT_PAUSE};
+use super::types::{TypeConfig, Vote};
+use super::{snapshot_io, translate};
+use crate::peers::wire::{LogPosition, SnapshotTaken};
+use crate::peers::{Incoming, ServiceError};
+use crate::storage::StorageError;
+use crate::storage::log::Log;
+use crate::storage::snapshots::SnapshotReceiver;
+use crate::system::tasks;
+
+pub(crate) fn failed(error: impl std::fmt::Display) -> ServiceError {
+    ServiceError(error.to_string())
+}
+
+/// Answers a heartbeat.
+///
+/// The Raft library holds its response back while it syncs a new leader's first entries or installs a snapshot, so slow disks
+/// would cost that leader its quorum. It is enough that this server follows the leader and has the named entry on disk.
+pub(crate) async fn hear_leader(
+    raft: &Raft,
+    log: &Log,
+    request: AppendEntriesRequest<TypeConfig>,
+) -> Result<AppendResult<TypeConfig>, ServiceError> {
+    let (leader, previous) = (request.vote, request.prev_log_id);
+    let mut answer = std::pin::pin!(raft.append_entries(request));
+    if let Ok(answer) = timeout(HEARTBEAT_WAIT, &mut answer).await {
+        return answer.map_err(failed);
+    }
+    // Unlike `with_raft_state`, this logs no error if it is cancelled. The library handles calls in order.
+    let (sender, follows) = oneshot::channel();
+    let request = raft.external_request(move |state| {
+        sender.send(*state.vote_ref() == leader).ok();
+    });
+    let follows = tokio::select! {
+        biased;
+        answer = &mut answer => return answer.map_err(failed),
+        follows = async { request.await.is_ok() && follows.await == Ok(true) } => follows,
+    };
+    match follows && previous.is_none_or(|previous| log.is_durable(to_entry_id(previous))) {
+        true => Ok(Ok(previous)),
+        false => answer.await.map_err(failed),
+    }
+}
+
+/// A snapshot file that is being received.
+pub struct IncomingSnapshot {
+    pub(crate) raft: Raft,
+    pub(crate) leader: Vote,
+    pub(crate) last: LogPosition,
+    pub(crate) receiver: SnapshotReceiver,
+    /// Only one at a time.
+    pub(crate) permit: OwnedSemaphorePermit,
+}
+
+/// Releases the permit after a pause.
+fn keep_for_a_while(permit: OwnedSemaphorePermit) {
+    tasks::spawn(async move {
+        tokio::time::sleep(SNAPSHOT_PAUSE).await;
+        drop(permit);
+    });
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
+) -> Result<T, StorageError> {
+    let done = tasks::blocking(work).await;
+    done.unwrap_or(Err(StorageError::Closed))
+}
+
+impl Incoming for IncomingSnapshot {
+    async fn write(self, bytes: BytesMut) -> Result<Self, ServiceError> {
+        let Self {
+            mut receiver,
+            permit,
+            ..
+        } = self;
+        let written = blocking(move || {
+            receiver.write(&bytes)?;
+            Ok(receiver)
+        });
+        match written.await {
+            Ok(receiver) => Ok(Self {
+                receiver,
+                permit,
+                ..self
+            }),
+            Err(error) => {
+                tracing::error!(%error, "cannot store a snapshot from the leader");
+                keep_for_a_while(permit);
+                Err(failed(error))
+            }
+        }
+    }
+
+    async fn finish(self) -> Result<SnapshotTaken, ServiceError> {
+        let Self {
+            raft,
+            leader,
+            last,
+            receiver,
+            permit,
+        } = self;
+        let file = match blocking(move || receiver.finish()).await {
+            Ok(file) => file,
+            Err(error) => {
+                tracing::error!(%error, "cannot use a snapshot from the leader");
+                keep_for_a_while(permit);
+                return Err(failed(error));
+            }
+        };
+        let snapshot = snapshot_io::describe(file).map_err(failed)?;
+        if snapshot.meta.last_log_id.map(translate::log_position) != Some(last) {
+            return Err(ServiceError(
+                "the snapshot does not end at the announced log position".to_owned(),
+            ));
+        }
+        tracing::info!(index = last.index, "a snapshot has come from the leader");
+        let response = raft
+            .install_full_snapshot(leader, snapshot)
+            .await
+            .map_err(failed)?;
+        Ok(SnapshotTaken {
+            ballot: translate::ballot(&response.vote),
+        })
+    }
+}

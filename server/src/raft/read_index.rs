@@ -1,0 +1,432 @@
+//! The read index: confirming what a read must see, without writing anything.
+//!
+//! A server asks the leader for its commit index, and the leader has a majority confirm that it
+//! still leads. The request begins after the reads that it serves have arrived, and carries the
+//! sessions that were active here. Once it is confirmed,
+//!
+//! - a ping may be acknowledged, as the leader has noted it (unless it came too late: see
+//!   `leader`);
+//! - a sync or a linearizable read may be answered as soon as this server has applied the index.
+//!
+//! Clients that arrive while a request is in flight share the next one, so thousands of clients cost no more than one.
+//! Where the leader is distant, that request begins before the previous one ends. Without waiting clients there are only the few
+//! requests by which a follower checks that its leader still has a majority. Without a majority
+//! nobody is answered: clients wait until their own timeouts, and then go to another server.
+//!
+//! The ZooKeeper port queues a [`ReadIndexWaiter`] for each request, within each connection's limit. All other reads, such as
+//! those of the etcd API, await a `SharedIndex` and add nothing else to the queue.
+
+mod leader;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesOrdered;
+use openraft::raft::linearizable_read::LinearizerOption;
+use parking_lot::Mutex;
+use quorate_protocol::SessionId;
+use tokio::sync::{Notify, SetOnce, mpsc};
+use tokio::time::{Instant, MissedTickBehavior, sleep, sleep_until};
+
+pub(crate) use self::leader::{ReadIndex, ReadIndexLeader};
+
+use super::background::Tasks;
+use super::confirmations::{OVERLAPPING_MAX, overlap_interval};
+use super::handle::Raft;
+use super::leadership::Leadership;
+use super::quorum_contact::QuorumContact;
+use super::timings::{READ_INDEX_PATIENCE, READ_INDEX_PAUSE, RESPONSE_TIMEOUT};
+use super::zxids::Zxids;
+use crate::peers::{PeerRequest, PeerResponse, Peers};
+use crate::replica::Replica;
+use crate::replica::outbox::ReplyHandle;
+
+/// Confirmed read indexes whose entries are not applied yet.
+const UNAPPLIED_MAX: usize = 1024;
+
+/// A request of a client that waits for a read index.
+#[derive(Debug)]
+pub struct ReadIndexWaiter {
+    pub reply: ReplyHandle,
+    pub session: SessionId,
+    /// The answer depends on the state, so everything up to the read index has to be applied first.
+    pub sees_state: bool,
+}
+
+/// The read index of one round. Its readers are woken together, so a connection can send their responses in one write.
+type SharedIndex = Arc<SetOnce<u64>>;
+
+/// Clients' requests that share the next read index.
+#[derive(Debug, Default)]
+pub struct ReadIndexQueue {
+    waiting: Mutex<Vec<ReadIndexWaiter>>,
+    /// More than one only after rounds have failed.
+    shared: Mutex<Vec<SharedIndex>>,
+    asked: Notify,
+}
+
+impl ReadIndexQueue {
+    pub fn push(&self, waiter: ReadIndexWaiter) {
+        let mut waiting = self.waiting.lock();
+        waiting.push(waiter);
+        let is_first = waiting.len() == 1;
+        drop(waiting);
+        if is_first {
+            self.asked.notify_one();
+        }
+    }
+
+    /// Returns the future result of a request that begins after this call. Failed requests are retried while it is held.
+    pub(crate) fn next_index(&self) -> SharedIndex {
+        let mut shared = self.shared.lock();
+        if let Some(queued) = shared.last() {
+            return Arc::clone(queued);
+        }
+        let index = SharedIndex::default();
+        shared.push(Arc::clone(&index));
+        drop(shared);
+        self.asked.notify_one();
+        index
+    }
+
+    /// Must be called before the request begins, so that later reads get a later request.
+    fn take_shared(&self) -> Vec<SharedIndex> {
+        std::mem::take(&mut *self.shared.lock())
+    }
+
+    /// Requeues the indexes that still have a reader. Returns true if any index is queued.
+    fn requeue_shared(&self, failed: Vec<SharedIndex>) -> bool {
+        let mut shared = self.shared.lock();
+        shared.extend(failed);
+        shared.retain(|index| Arc::strong_count(index) > 1);
+        !shared.is_empty()
+    }
+}
+
+/// All that a server needs for read indexes, whoever leads. Clones share it.
+#[derive(Clone)]
+pub(crate) struct ReadIndexes {
+    pub(crate) leader: ReadIndexLeader,
+    pub(crate) queue: Arc<ReadIndexQueue>,
+    peers: Peers,
+    /// How often to report active sessions to the leader when no client waits.
+    flush: Duration,
+    /// How long the last successful request took.
+    request_time: Arc<Mutex<Duration>>,
+}
+
+/// The clients whose read index is being requested.
+struct Round {
+    waiters: Vec<ReadIndexWaiter>,
+    shared: Vec<SharedIndex>,
+    /// Who led when the request began.
+    leadership: Leadership,
+    begun_ms: u64,
+    /// Whether the request reports all sessions that were active since the last such request.
+    flushes: bool,
+}
+
+impl ReadIndexes {
+    /// Has a task request them for the clients that wait.
+    pub(crate) fn start(
+        leader: ReadIndexLeader,
+        peers: Peers,
+        flush: Duration,
+        tasks: &Tasks,
+    ) -> Self {
+        let reads = Self {
+            leader,
+            queue: Arc::default(),
+            peers,
+            flush,
+            request_time: Arc::default(),
+        };
+        tasks.spawn(reads.clone().run());
+        reads
+    }
+
+    async fn run(self) {
+        let (confirmed, unapplied) = mpsc::channel(UNAPPLIED_MAX);
+        let ReadIndexLeader { replica, zxids, .. } = &self.leader;
+        let (replica, zxids) = (Arc::clone(replica), Arc::clone(zxids));
+        let answer = answer_when_applied(replica, zxids, unapplied);
+        tokio::select! {
+            () = self.run_rounds(confirmed) => {}
+            () = answer => {}
+        }
+    }
+
+    async fn run_rounds(&self, confirmed: mpsc::Sender<(u64, Vec<ReadIndexWaiter>)>) {
+        let ReadIndexLeader {
+            sessions, clock, ..
+        } = &self.leader;
+        let mut flushed_ms = clock.monotonic_ms();
+        let mut flush = tokio::time::interval(self.flush);
+        // After a slow request one flush makes up for those that were missed.
+        flush.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // Both are in the order in which the requests began.
+        let (mut rounds, mut requests) = (VecDeque::<Round>::new(), FuturesOrdered::new());
+        let mut overlap_at = Instant::now();
+        // Waiters whose session may be expiring. They ask again after a pause, which delays no other read.
+        let (mut late, mut late_retry_at) = (Vec::new(), Instant::now());
+        loop {
+            let next_round = async {
+                if !rounds.is_empty() {
+                    sleep_until(overlap_at).await;
+                }
+                tokio::select! {
+                    biased;
+                    () = self.queue.asked.notified() => {}
+                    _ = flush.tick(), if rounds.is_empty() => {}
+                }
+            };
+            let response: Option<Option<ReadIndex>> = tokio::select! {
+                biased;
+                response = requests.next(), if !rounds.is_empty() => response,
+                () = async { sleep_until(late_retry_at).await }, if !late.is_empty() => {
+                    self.requeue(std::mem::take(&mut late), Vec::new());
+                    continue;
+                }
+                () = next_round, if rounds.len() < OVERLAPPING_MAX => None,
+            };
+            let Some((response, round)) = response.and_then(|it| Some((it, rounds.pop_front()?)))
+            else {
+                let waiters = std::mem::take(&mut *self.queue.waiting.lock());
+                let shared = self.queue.take_shared();
+                let begun_ms = clock.monotonic_ms();
+                let mut touched: Vec<SessionId> = waiters.iter().map(|w| w.session).collect();
+                let flushes = begun_ms.saturating_sub(flushed_ms) >= millis(self.flush)
+                    && !rounds.iter().any(|round| round.flushes);
+                if flushes {
+                    touched.extend(sessions.touched_since(flushed_ms));
+                }
+                let has_readers = !waiters.is_empty() || !shared.is_empty();
+                if has_readers || !touched.is_empty() && !self.leader.raft.leads() {
+                    rounds.push_back(Round {
+                        waiters,
+                        shared,
+                        leadership: self.leader.raft.leadership(),
+                        begun_ms,
+                        flushes,
+                    });
+                    requests.push_back(self.request(touched));
+                    overlap_at = Instant::now() + self.overlap_interval();
+                }
+                continue;
+            };
+            let Some(ReadIndex { index, expiring }) = response else {
+                // The later requests went to the same leader.
+                requests = FuturesOrdered::new();
+                let asked = round.leadership;
+                rounds.push_front(round);
+                let (mut waiters, mut shared) = (Vec::new(), Vec::new());
+                for round in rounds.drain(..) {
+                    waiters.extend(round.waiters);
+                    shared.extend(round.shared);
+                }
+                if self.requeue(waiters, shared) {
+                    self.pause_after_failure(asked).await;
+                }
+                continue;
+            };
+            for shared in round.shared {
+                shared.set(index).ok();
+            }
+            // Only now: if the request failed, the next one carries these touches.
+            if round.flushes {
+                flushed_ms = round.begun_ms;
+            }
+            let mut waiters = round.waiters;
+            let reported = waiters.iter().map(|waiter| waiter.session);
+            sessions.on_reported(reported.filter(|it| !expiring.contains(it)), round.begun_ms);
+            let came_late = |waiter: &mut ReadIndexWaiter| expiring.contains(&waiter.session);
+            if late.is_empty() {
+                late_retry_at = Instant::now() + READ_INDEX_PAUSE;
+            }
+            late.extend(waiters.extract_if(.., came_late));
+            if !waiters.is_empty() && confirmed.send((index, waiters)).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn overlap_interval(&self) -> Duration {
+        overlap_interval(*self.request_time.lock())
+    }
+
+    /// Gets one read index, from whoever leads. `touched` are sessions that were active here.
+    ///
+    /// Every read index counts as quorum contact, whoever requests it. A leader's own counts through its heartbeats.
+    pub(crate) async fn request(&self, touched: Vec<SessionId>) -> Option<ReadIndex> {
+        let begun = Instant::now();
+        let index = self.request_from_leader(touched).await?;
+        *self.request_time.lock() = begun.elapsed();
+        Some(index)
+    }
+
+    async fn request_from_leader(&self, touched: Vec<SessionId>) -> Option<ReadIndex> {
+        let raft = &self.leader.raft;
+        match raft.leadership() {
+            Leadership::Mine { .. } => self.leader.confirm(&touched).await,
+            now @ Leadership::Other { leader, .. } => {
+                let touched = touched.into_iter().map(SessionId::get).collect();
+                let request = PeerRequest::ReadIndex { touched };
+                let asked_at = Instant::now();
+                let answered = tokio::select! {
+                    biased;
+                    answered = self.peers.ask(leader, request, RESPONSE_TIMEOUT) => answered,
+                    // A leader that was lost without a word is given up as soon as there is another.
+                    Some(_) = raft.leadership_after(now) => return None,
+                };
+                match answered {
+                    Ok(PeerResponse::Confirmed { index, expiring }) => {
+                        self.leader.contact.on_confirmed(index, asked_at);
+                        self.count_applied();
+                        Some(ReadIndex {
+                            index,
+                            expiring: expiring.into_iter().filter_map(SessionId::new).collect(),
+                        })
+                    }
+                    Ok(_) => None,
+                    Err(error) => {
+                        tracing::debug!(%error, leader, "a read index was not confirmed");
+                        None
+                    }
+                }
+            }
+            Leadership::Unknown => None,
+        }
+    }
+
+    /// Counts the read indexes that have been applied by now as quorum contact.
+    pub(crate) fn count_applied(&self) {
+        let ReadIndexLeader { raft, contact, .. } = &self.leader;
+        contact.count_applied(|| raft.applied_index());
+    }
+
+    /// Requeues reads for the next read index, unless their clients are gone. Returns true if any read is queued.
+    fn requeue(&self, mut waiters: Vec<ReadIndexWaiter>, shared: Vec<SharedIndex>) -> bool {
+        let has_shared = self.queue.requeue_shared(shared);
+        waiters.retain(|waiter| {
+            let number = waiter.reply.outbox.number();
+            self.leader.replica.is_connected(number)
+        });
+        let mut waiting = self.queue.waiting.lock();
+        waiters.append(&mut waiting);
+        *waiting = waiters;
+        let has_reads = has_shared || !waiting.is_empty();
+        drop(waiting);
+        if has_reads {
+            self.queue.asked.notify_one();
+        }
+        has_reads
+    }
+
+    /// Waits briefly, unless the leadership differs from `asked`, under which the failed request began.
+    async fn pause_after_failure(&self, asked: Leadership) {
+        tokio::select! {
+            biased;
+            Some(_) = self.leader.raft.leadership_after(asked) => {}
+            () = sleep(READ_INDEX_PAUSE) => {}
+        }
+    }
+}
+
+/// Answers the waiters of confirmed read indexes, in order.
+async fn answer_when_applied(
+    replica: Arc<Replica>,
+    zxids: Arc<Zxids>,
+    mut confirmed: mpsc::Receiver<(u64, Vec<ReadIndexWaiter>)>,
+) {
+    while let Some((index, mut waiters)) = confirmed.recv().await {
+        let zxid = zxids.zxid(index);
+        replica.pause().over().await;
+        if replica.last_zxid() < zxid {
+            // Answers that do not depend on the state need not wait.
+            let see_state = |waiter: &mut ReadIndexWaiter| !waiter.sees_state;
+            for waiter in waiters.extract_if(.., see_state) {
+                replica.confirm(&waiter.reply);
+            }
+            if waiters.is_empty() {
+                continue;
+            }
+            replica.reach(zxid).await;
+        }
+        for waiter in waiters {
+            replica.confirm(&waiter.reply);
+        }
+    }
+}
+
+/// Waits for `applied`, an index that this server has given as the leader. `false` if it no longer leads as `known`
+/// says: a new leader gives the index of its first entry, which is never committed if it is replaced before.
+pub(crate) async fn is_applied(
+    raft: &Raft,
+    known: Leadership,
+    applied: impl Future<Output = ()>,
+) -> bool {
+    tokio::select! {
+        biased;
+        () = applied => true,
+        _ = raft.leadership_after(known) => false,
+    }
+}
+
+/// Has a majority confirm that this server leads. Returns its commit index, or that of its first entry: see
+/// [`is_applied`].
+pub(crate) async fn confirm_leadership(raft: &Raft, contact: &QuorumContact) -> Option<u64> {
+    let view = raft.view();
+    let Leadership::Mine { term } = view.leadership else {
+        return None;
+    };
+    let round = contact.confirmations.begin();
+    let confirmed = async {
+        if view.members().voter_ids().any(|id| id != view.server) {
+            raft.trigger().heartbeat().await.ok()?;
+        }
+        // This only fetches the index. The library may rely on its lease for that, because the round is the proof.
+        let within_lease = LinearizerOption::new(None, true);
+        let linearizer = raft.get_read_linearizer(within_lease).await.ok()?;
+        let read_at = linearizer.read_log_id();
+        let is_led = read_at.committed_leader_id().term == term
+            && contact.confirmations.confirmed(raft, term, round).await;
+        is_led.then(|| read_at.index())
+    };
+    let patience = READ_INDEX_PATIENCE + 2 * contact.longest_round_trip();
+    tokio::time::timeout(patience, confirmed).await.ok()?
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_share_an_index_only_until_its_request_begins() {
+        let queue = ReadIndexQueue::default();
+        let (first, second) = (queue.next_index(), queue.next_index());
+        let round = queue.take_shared();
+        let later = queue.next_index();
+        round[0].set(7).unwrap();
+        assert_eq!(
+            [first.get(), second.get(), later.get()],
+            [Some(&7), Some(&7), None]
+        );
+    }
+
+    #[test]
+    fn a_failed_request_is_retried_only_while_it_has_a_reader() {
+        let queue = ReadIndexQueue::default();
+        let reader = queue.next_index();
+        assert!(queue.requeue_shared(queue.take_shared()));
+        let retry = queue.take_shared();
+        assert!(Arc::ptr_eq(&retry[0], &reader));
+        drop(reader);
+        assert!(!queue.requeue_shared(retry));
+    }
+}

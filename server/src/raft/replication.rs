@@ -1,0 +1,406 @@
+//! Entries on their way to one follower: a request is sent before earlier ones are answered.
+//!
+//! So a follower learns of a commit while its own disk still syncs, and a distant one gets more than
+//! one batch in each round trip. Where answers come fast, batches stay large: two requests are under
+//! way at once, and another only after a pause.
+//!
+//! The Raft library tells of each commit in a request of its own. Where the next entries are about to
+//! come, and no write of the follower's clients waits for it, the commit goes with them instead.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt};
+use openraft::error::RPCError;
+use openraft::raft::{AppendEntriesRequest, AppendResult};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::log_search::LogSearch;
+use super::network::rpc_error;
+use super::quorum_loss::Silenced;
+use super::timings::{APPEND_PATIENCE, APPEND_PAUSE, COMMIT_WAIT, FORWARDING, OUTAGE};
+use super::translate;
+use super::types::{LogId, TypeConfig};
+use crate::peers::wire::{Appended, Kind};
+use crate::peers::{PeerError, RpcLane, ServiceError};
+
+/// So many requests need not wait for a pause. With more, each would carry a single write.
+const AT_ONCE: usize = 2;
+/// Requests under way at any time.
+const REQUESTS_MAX: usize = 64;
+/// Bytes of entries under way at any time, but for the last request.
+const BYTES_MAX: usize = 16 << 20;
+/// After an outage, requests in flight are sent again on a new connection only if they are this small. Larger ones may be
+/// what delayed the heartbeats, and the kernel ends a connection that has stopped delivering.
+const RESEND_BYTES_MAX: usize = 64 << 10;
+/// The slowest link on which a request arrives before its timeout.
+const BYTES_PER_SECOND_MIN: usize = 32 << 10;
+/// Entries are expected once they have followed so many commits in a row. So fewer than one commit in a hundred
+/// waits in vain, whatever clients do.
+const STREAK: u32 = 128;
+/// After so many more, one pause is taken for a hiccup of the machine.
+const STREAK_MAX: u32 = STREAK + 16;
+
+/// When each follower has last forwarded a write to this server. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Forwarders(Arc<Mutex<BTreeMap<u64, Instant>>>);
+
+impl Forwarders {
+    pub(crate) fn on_write(&self, server: u64) {
+        self.0.lock().insert(server, Instant::now());
+    }
+
+    fn has(&self, server: u64, now: Instant) -> bool {
+        let last = self.0.lock().get(&server).copied();
+        last.is_some_and(|last| now < last + FORWARDING)
+    }
+}
+
+/// Whether entries have been following commits closely.
+#[derive(Debug, Default)]
+struct Pace {
+    streak: u32,
+    /// The first commit since the last entries.
+    commit_at: Option<Instant>,
+}
+
+impl Pace {
+    fn on_entries(&mut self, now: Instant) {
+        if let Some(commit_at) = self.commit_at.take() {
+            self.streak = match self.streak {
+                streak if now < commit_at + COMMIT_WAIT => STREAK_MAX.min(streak + 1),
+                STREAK_MAX => STREAK,
+                _ => 0,
+            };
+        }
+    }
+
+    /// Until when to wait for entries, if at all.
+    fn on_commit(&mut self, now: Instant) -> Option<Instant> {
+        let until = *self.commit_at.get_or_insert(now) + COMMIT_WAIT;
+        (self.streak >= STREAK && now < until).then_some(until)
+    }
+}
+
+/// What the Raft library is told of a request.
+pub(super) type Answer = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
+
+/// Sends the requests, and returns the answers in the same order. They end with the requests, or
+/// after an answer that asks for others.
+pub(super) fn answers<'s, S>(
+    lane: &'s mut RpcLane,
+    search: &'s LogSearch,
+    outages: watch::Receiver<u64>,
+    silenced: Silenced,
+    forwarders: Forwarders,
+    requests: S,
+) -> BoxStream<'s, Answer>
+where
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+{
+    let server = lane.server();
+    let replication = Replication {
+        lane,
+        search,
+        outages,
+        silenced,
+        requests: Requests {
+            stream: requests.fuse(),
+            forwarders,
+            server,
+            pace: Pace::default(),
+            commit: None,
+        },
+        unanswered: VecDeque::new(),
+        unanswered_bytes: 0,
+        next_at: Instant::now(),
+    };
+    let answers = stream::unfold(Some(replication), |replication| async {
+        let mut replication = replication?;
+        let (answer, goes_on) = match replication.next_answer().await {
+            Ok(Some((result, goes_on))) => (Ok(result), goes_on),
+            Ok(None) => return None,
+            Err(error) => (Err(rpc_error(&error)), false),
+        };
+        Some((answer, goes_on.then_some(replication)))
+    });
+    answers.boxed()
+}
+
+struct Replication<'s, S> {
+    lane: &'s mut RpcLane,
+    search: &'s LogSearch,
+    /// Counts outages that have ended.
+    outages: watch::Receiver<u64>,
+    silenced: Silenced,
+    requests: Requests<S>,
+    unanswered: VecDeque<Sent>,
+    unanswered_bytes: usize,
+    /// When a request may join those under way.
+    next_at: Instant,
+}
+
+/// The Raft library's requests, without the commits that entries have brought along.
+struct Requests<S> {
+    stream: stream::Fuse<S>,
+    forwarders: Forwarders,
+    server: u64,
+    pace: Pace,
+    /// A request without entries, and until when it waits for one with them.
+    commit: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
+}
+
+impl<S> Requests<S>
+where
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
+{
+    fn is_done(&self) -> bool {
+        self.stream.is_done()
+    }
+
+    /// A request that is left out needs no answer: the next one says all that it has said. Cancel safe.
+    async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
+        loop {
+            let next = match &self.commit {
+                Some((_, until)) => timeout_at(*until, self.stream.next()).await.ok().flatten(),
+                None => self.stream.next().await,
+            };
+            let waiting = self.commit.take();
+            let Some(request) = next else {
+                return waiting.map(|(request, _)| request);
+            };
+            let now = Instant::now();
+            if !request.entries.is_empty() {
+                self.pace.on_entries(now);
+                return Some(request);
+            }
+            match self.pace.on_commit(now) {
+                Some(until) if !self.forwarders.has(self.server, now) => {
+                    self.commit = Some((request, until));
+                }
+                _ => return Some(request),
+            }
+        }
+    }
+}
+
+/// A request that has not been answered.
+struct Sent {
+    call: u64,
+    at: Instant,
+    previous: Option<LogId>,
+    last: Option<LogId>,
+    bytes: usize,
+}
+
+impl<S> Replication<'_, S>
+where
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
+{
+    /// Returns the next result, and whether more may follow it. `None` once all requests are answered.
+    async fn next_answer(&mut self) -> Result<Option<(AppendResult<TypeConfig>, bool)>, PeerError> {
+        let server = self.lane.server();
+        if self.unanswered.is_empty() {
+            let Some(request) = self.requests.next().await else {
+                return Ok(None);
+            };
+            // A distant voter reports the end of its log while the connection is opened.
+            self.silenced.check(server)?;
+            self.lane.open().await?;
+            let previous = request.prev_log_id;
+            match self.search.complete(server, request).await {
+                Ok(request) => self.send(request, previous).await?,
+                Err(conflict) => return Ok(Some((Err(conflict), false))),
+            }
+        }
+        let Some((sent, appended)) = self.next_response().await? else {
+            return Ok(None);
+        };
+        match translate::append_result(appended, sent.previous, sent.last) {
+            Ok(result) => Ok(Some((result, appended == Appended::All))),
+            Err(ServiceError(reason)) => Err(PeerError::Failed { server, reason }),
+        }
+    }
+
+    /// Waits for the response to the oldest request in flight, and sends further requests meanwhile.
+    async fn next_response(&mut self) -> Result<Option<(Sent, Appended)>, PeerError> {
+        loop {
+            let Some(oldest) = self.unanswered.front() else {
+                return Ok(None);
+            };
+            let has_room = !self.requests.is_done()
+                && self.unanswered.len() < REQUESTS_MAX
+                && self.unanswered_bytes < BYTES_MAX;
+            let is_early = self.unanswered.len() >= AT_ONCE && Instant::now() < self.next_at;
+            let transfer = Duration::from_secs((oldest.bytes / BYTES_PER_SECOND_MIN) as u64);
+            tokio::select! {
+                biased;
+                answered = self.lane.response(Kind::Appended, APPEND_PATIENCE + transfer) => {
+                    if matches!(answered, Err(PeerError::Lost { .. })) && self.unanswered_bytes > 0 {
+                        self.lane.traffic().loses_entries.store(true, Relaxed);
+                    }
+                    let (call, appended) = answered?;
+                    // Earlier ones were given up when the Raft library asked for something else.
+                    if call >= oldest.call && let Some(sent) = self.unanswered.pop_front() {
+                        self.unanswered_bytes -= sent.bytes;
+                        if sent.last != sent.previous {
+                            let took_us = u64::try_from(sent.at.elapsed().as_micros());
+                            self.lane.traffic().append_us.store(took_us.unwrap_or(u64::MAX), Relaxed);
+                            self.lane.traffic().loses_entries.store(false, Relaxed);
+                        }
+                        return Ok(Some((sent, appended)));
+                    }
+                }
+                Ok(()) = self.outages.changed() => {
+                    let can_resend = self.unanswered_bytes <= RESEND_BYTES_MAX
+                        && !self.lane.traffic().is_irreplaceable.load(Relaxed);
+                    if oldest.at.elapsed() >= OUTAGE && can_resend {
+                        self.lane.close();
+                        return Err(PeerError::Lost {
+                            server: self.lane.server(),
+                            reason: "the server was unreachable".to_owned(),
+                        });
+                    }
+                }
+                request = self.requests.next(), if has_room && !is_early => {
+                    if let Some(request) = request {
+                        let previous = request.prev_log_id;
+                        self.send(request, previous).await?;
+                    }
+                }
+                () = sleep_until(self.next_at), if has_room && is_early => {}
+            }
+        }
+    }
+
+    /// `previous` is the entry that preceded the library's own request.
+    async fn send(
+        &mut self,
+        request: AppendEntriesRequest<TypeConfig>,
+        previous: Option<LogId>,
+    ) -> Result<(), PeerError> {
+        self.silenced.check(self.lane.server())?;
+        let last = request.entries.last().map(|entry| entry.log_id);
+        let append = translate::append(request).map_err(|error| PeerError::Failed {
+            server: self.lane.server(),
+            reason: error.to_string(),
+        })?;
+        let bytes = append.entries.iter().map(|entry| entry.payload.len()).sum();
+        let call = self.lane.send(Kind::Append, &append).await?;
+        let at = Instant::now();
+        self.next_at = at + APPEND_PAUSE;
+        self.unanswered_bytes += bytes;
+        self.unanswered.push_back(Sent {
+            call,
+            at,
+            previous,
+            last: last.or(previous),
+            bytes,
+        });
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use openraft::EntryPayload;
+    use tokio::sync::mpsc;
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::raft::log_store::to_log_id;
+    use crate::raft::types::{Entry, Vote};
+    use crate::storage::log::EntryId;
+
+    type Request = AppendEntriesRequest<TypeConfig>;
+    const FOLLOWER: u64 = 2;
+
+    struct Leader {
+        asks: mpsc::UnboundedSender<Request>,
+        requests: Requests<BoxStream<'static, Request>>,
+    }
+
+    impl Leader {
+        /// One whose entries have followed so many commits closely.
+        fn after(commits: u32) -> Self {
+            let (asks, mut asked) = mpsc::unbounded_channel();
+            let stream = stream::poll_fn(move |context| asked.poll_recv(context));
+            let requests = Requests {
+                stream: stream.boxed().fuse(),
+                forwarders: Forwarders::default(),
+                server: FOLLOWER,
+                pace: Pace::default(),
+                commit: None,
+            };
+            let mut leader = Self { asks, requests };
+            for _ in 0..commits {
+                leader.sends_at_once(0);
+                assert!(leader.sends_at_once(1));
+            }
+            leader
+        }
+
+        /// Whether a request with so many entries is the next one, and does not wait.
+        fn sends_at_once(&mut self, entries: usize) -> bool {
+            let log_id = to_log_id(EntryId { term: 1, index: 1 });
+            let payload = EntryPayload::Blank;
+            let request = Request {
+                vote: Vote::new_committed(1, 1),
+                prev_log_id: None,
+                leader_commit: None,
+                entries: vec![Entry { log_id, payload }; entries],
+            };
+            self.asks.send(request).unwrap();
+            let sent = tokio::task::coop::unconstrained(self.requests.next()).now_or_never();
+            sent.flatten()
+                .is_some_and(|sent| sent.entries.len() == entries)
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_goes_with_the_next_entries_where_these_have_kept_coming() {
+        assert!(Leader::after(STREAK - 1).sends_at_once(0));
+        let mut leader = Leader::after(STREAK);
+        assert!(!leader.sends_at_once(0));
+        assert!(leader.sends_at_once(1));
+        sleep(COMMIT_WAIT * 2).await;
+        assert!(
+            leader.requests.next().now_or_never().is_none(),
+            "it is not sent as well"
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_that_no_entries_follow_is_sent_by_itself_and_the_next_does_not_wait() {
+        let mut leader = Leader::after(STREAK);
+        let begun = Instant::now();
+        assert!(!leader.sends_at_once(0));
+        assert!(leader.requests.next().await.unwrap().entries.is_empty());
+        assert_eq!(begun.elapsed(), COMMIT_WAIT);
+        assert!(leader.sends_at_once(1) && leader.sends_at_once(0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_that_waits_is_sent_when_the_requests_end() {
+        let mut leader = Leader::after(STREAK);
+        assert!(!leader.sends_at_once(0));
+        drop(leader.asks);
+        assert!(leader.requests.next().now_or_never().flatten().is_some());
+        assert!(leader.requests.next().await.is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_whose_clients_write_hears_of_commits_at_once() {
+        let mut leader = Leader::after(STREAK);
+        leader.requests.forwarders.on_write(FOLLOWER + 1);
+        assert!(!leader.sends_at_once(0) && leader.sends_at_once(1));
+        leader.requests.forwarders.on_write(FOLLOWER);
+        assert!(leader.sends_at_once(0));
+    }
+}
