@@ -55,6 +55,8 @@ pub mod clients;
 mod compat;
 pub mod config;
 pub mod consensus;
+pub mod health;
+mod leadership;
 pub mod locks;
 mod membership;
 #[path = "metrics/mod.rs"]
@@ -107,6 +109,6 @@ pub use self::repair::{founding, offline, takeover};
 pub use self::replica::{budget, outbox, session_tracker};
 pub use self::security::{audit, authentication, tls};
 pub use self::server::environment;
-pub use self::serving::{drain, health, room, services, session_throttle};
+pub use self::serving::{drain, room, services, session_throttle};
 pub use self::system::{build, clock, network, random, tasks};
 pub use self::{clients as client_port, peers as peer_port};

@@ -199,7 +199,7 @@ pub(super) fn is_read_only(server: &Node) -> Data {
 }
 
 pub(super) fn last_snapshot(server: &Node) -> Data {
-    let newest = server.consensus.last_snapshot();
+    let newest = crate::raft::snapshot_io::newest_zxid_and_time(&server.consensus.snapshots);
     let (zxid, seconds) = newest.map_or((-1, -1), |(zxid, seconds)| (zxid.0, seconds));
     data([
         ("zxid", format!("{zxid:x}").into()),
@@ -258,7 +258,7 @@ pub(super) fn monitor(server: &Node) -> Data {
 
 /// Observers are followers like others here, and the leader does not count what it sends to each.
 pub(super) fn observers(server: &Node) -> Data {
-    let followers = server.consensus.members().followers();
+    let followers = server.leadership.followers();
     let synced = followers.map_or(0, |followers| followers.synced_observers);
     data([
         ("synced_observers", synced.into()),

@@ -14,6 +14,7 @@ use super::commands::Query;
 use super::http::Transfer;
 use super::port::Shared;
 use super::run::Outcome;
+use crate::backup::current::Current;
 use crate::backup::{self, SaveError, Source};
 use crate::repair::offline::Folders;
 use crate::serving::node::Node;
@@ -42,7 +43,7 @@ pub(super) async fn prepare(shared: &Shared, server: &Node, query: &Query) -> Ou
     let time_ms = server.clock.wall_ms();
     let state = match query.value("history") {
         Some("" | "true") => None,
-        None | Some("false") => match server.consensus.current_state().await {
+        None | Some("false") => match Current::of(&server.consensus).await {
             Err(why) => return failed(StatusCode::SERVICE_UNAVAILABLE, &why),
             Ok(state) => Some(state),
         },

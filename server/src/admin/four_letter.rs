@@ -164,7 +164,7 @@ pub(crate) async fn answer_by_leader(
 ) -> Option<String> {
     match word {
         Word::Peer if status::not_serving(server).is_none() => {
-            let states = server.consensus.member_states().await;
+            let states = crate::health::members::collect(&server.health).await;
             Some(peers::peer(server, states))
         }
         _ => respond(server, word, number),

@@ -142,7 +142,7 @@ impl Accepted {
         let archive = server.config.archive_dir.as_ref();
         let timeline = match archive.zip(folders.identity()) {
             Some((root, own)) if self.reads_archive => Timeline::of_own_archive(root, own)?,
-            _ => Timeline::of_server_up_to(&folders, server.consensus.applied_index())?,
+            _ => Timeline::of_server_up_to(&folders, server.consensus.raft.applied_index())?,
         };
         Ok(timeline.limited(self.state_bytes_max, stop))
     }

@@ -25,7 +25,7 @@ pub(super) fn lgif(server: &Node) -> String {
         ("last_committed_log_idx", committed.0),
         (
             "last_snapshot_idx",
-            server.consensus.last_snapshot_index().unwrap_or(0),
+            server.consensus.raft.logs().snapshot().unwrap_or(0),
         ),
     ])
 }

@@ -24,7 +24,7 @@ pub(super) fn peer(server: &Node, states: Option<(u64, Vec<MemberState>)>) -> St
     if let Some((leader, members)) = states {
         add_members(&mut text, server, leader, members);
     }
-    if let Ok(diagnosis) = serde_json::to_string(&server.consensus.diagnosis()) {
+    if let Ok(diagnosis) = serde_json::to_string(&server.health.reports().diagnosis()) {
         let _ = writeln!(text, "diagnosis\t{diagnosis}");
     }
     for condition in server.conditions() {
@@ -77,7 +77,7 @@ fn add_members(text: &mut String, server: &Node, leader: u64, members: Vec<Membe
         let (id, how, zxid) = (member.server, how(&member, leader), member.zxid);
         let _ = writeln!(text, "server.{id}\t{role}\t{how}\t{zxid:#x}");
     }
-    if let Some((waited, reason)) = server.consensus.cluster.stuck_change() {
+    if let Some((waited, reason)) = server.membership.stuck_change() {
         let _ = writeln!(text, "stuck\t{}\t{reason}", waited.as_secs());
     }
 }

@@ -370,7 +370,7 @@ async fn move_leader(server: &Node, query: &Query) -> Outcome {
         }
         to => to.and_then(Result::ok),
     };
-    match server.consensus.hand_over(to).await {
+    match server.leadership.hand_over(to).await {
         Ok(leader) => Outcome::Said(vec![("leader_id".to_owned(), Json::from(leader))]),
         Err(error) => Outcome::Failed(StatusCode::CONFLICT, error.to_string()),
     }
@@ -401,7 +401,7 @@ async fn drain(server: &Node, query: &Query) -> Outcome {
     let seconds = query.value("wait").and_then(|value| value.parse().ok());
     let patience = seconds.map_or(DRAIN_PATIENCE, Duration::from_secs);
     let is_forced = query.value("force").is_some_and(|value| value != "false");
-    if !is_forced && let Some(why) = server.consensus.why_needed().await {
+    if !is_forced && let Some(why) = server.health.why_needed().await {
         let text = format!("{why}: start those servers first, or use force");
         return Outcome::Failed(StatusCode::CONFLICT, text);
     }

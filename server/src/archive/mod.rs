@@ -11,8 +11,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use self::archiver::{Archiver, HEADROOM_FACTOR, Space};
-use crate::consensus::Consensus;
 use crate::metrics::Metrics;
+use crate::raft::disk_pressure::headroom;
+use crate::serving::node::Node;
 use crate::storage::file::{Disk as _, RealDisk, is_on_one_disk};
 use crate::storage::{Identity, StorageError};
 use crate::system::log_limit::LogLimit;
@@ -37,16 +38,20 @@ fn free_bytes(folder: &Path) -> Option<u64> {
 }
 
 /// Runs a round at each interval, until the future is dropped.
-pub(crate) async fn run(settings: Settings, consensus: Arc<Consensus>, metrics: Arc<Metrics>) {
+pub(crate) async fn run(settings: Settings, server: Arc<Node>) {
+    let Node {
+        consensus, metrics, ..
+    } = &*server;
     let settings = Arc::new(settings);
     let mut archiver = Archiver::new(&settings.root, settings.identity, settings.retention);
-    archiver.replica = Some(Arc::clone(&consensus.replica));
+    archiver.replica = Some(Arc::clone(&server.replica));
     let errors = LogLimit::new(1, settings.interval);
     let mut shares_disk = false;
     loop {
-        if let Some(applied) = consensus.applied_index() {
-            let ((log, snapshots), settings) = (consensus.files(), Arc::clone(&settings));
-            let headroom = consensus.members().headroom();
+        if let Some(applied) = consensus.raft.applied_index() {
+            let (log, snapshots) = (Arc::clone(&server.log), consensus.snapshots.clone());
+            let settings = Arc::clone(&settings);
+            let headroom = headroom(&server.log, &server.replica);
             let round = tasks::blocking(move || {
                 let mut own = settings.own_folders.iter();
                 let shares_disk = own.any(|folder| is_on_one_disk(folder, &settings.root));
@@ -57,17 +62,17 @@ pub(crate) async fn run(settings: Settings, consensus: Arc<Consensus>, metrics: 
                 let done = archiver.round(&log, &snapshots, applied, space);
                 (archiver.gaps(&log), done, shares_disk, archiver)
             });
-            let Ok(ended) = watch_round(round, &metrics).await else {
+            let Ok(ended) = watch_round(round, metrics).await else {
                 return;
             };
             let (gaps, done);
             (gaps, done, shares_disk, archiver) = ended;
-            report(&archiver, gaps, done, &metrics, &errors);
+            report(&archiver, gaps, done, metrics, &errors);
         }
         tokio::select! {
             biased;
             () = tokio::time::sleep(settings.interval) => {}
-            () = until_short_of_space(&settings.root, &consensus), if shares_disk && !archiver.is_empty() => {}
+            () = until_short_of_space(&settings.root, &server), if shares_disk && !archiver.is_empty() => {}
         }
     }
 }
@@ -88,10 +93,10 @@ async fn watch_round<T>(round: impl Future<Output = T>, metrics: &Metrics) -> T 
 }
 
 /// The log can fill a disk within one interval, so an archive on that disk follows each of its segments.
-async fn until_short_of_space(root: &Path, consensus: &Consensus) {
-    let mut changes = consensus.files().0.space_changes();
+async fn until_short_of_space(root: &Path, server: &Node) {
+    let mut changes = server.log.space_changes();
     while changes.changed().await.is_ok() {
-        let (root, headroom) = (root.to_owned(), consensus.members().headroom());
+        let (root, headroom) = (root.to_owned(), headroom(&server.log, &server.replica));
         let free = tasks::blocking(move || free_bytes(&root)).await;
         if matches!(free, Ok(Some(free)) if free < headroom * HEADROOM_FACTOR) {
             return;

@@ -7,10 +7,13 @@ use std::sync::Arc;
 use super::save::SaveError;
 use super::source::Source;
 use crate::bootstrap::files::{self, Legacy, RenewError};
-use crate::consensus::copies::Current;
+use crate::consensus::Consensus;
+use crate::raft::applier::Applier;
+use crate::raft::disk_pressure::snapshot_bytes_max;
 use crate::raft::log_store::to_entry_id;
 use crate::raft::snapshot_io;
 use crate::repair::offline::Folders;
+use crate::replica::outbox::OutOfService;
 use crate::storage::file::Disk;
 use crate::storage::log::LogOptions;
 use crate::storage::memory::MemoryDisk;
@@ -18,6 +21,29 @@ use crate::storage::{DataDir, StorageError};
 
 /// The log of such a backup is never written to.
 const SEGMENT_BYTES: u64 = 64 << 10;
+
+/// A view of a running server's applied state, which later entries do not change.
+pub(crate) struct Current {
+    state: snapshot_io::Source,
+    /// About the size of its snapshot.
+    pub(crate) bytes: u64,
+}
+
+impl Current {
+    /// Fails with the reason why the server's state must not be copied now.
+    pub(crate) async fn of(consensus: &Consensus) -> Result<Self, &'static str> {
+        let state = consensus.raft.with_state_machine(|applier: &mut Applier| {
+            let source = applier.snapshot_source();
+            Box::pin(async move { source })
+        });
+        let state = state.await.map_err(|_| "the server is stopping")?;
+        if consensus.readiness.out_of_service() == Some(OutOfService::Differs) {
+            return Err("this server's state differs from that of the majority");
+        }
+        let bytes = consensus.replica.inspect(snapshot_bytes_max);
+        Ok(Self { state, bytes })
+    }
+}
 
 impl Source {
     /// Replays these files, and returns a source that has only the resulting state. The state and its snapshot are in memory.

@@ -8,7 +8,7 @@
 //! Whoever can read the data directory can make either kind, also of a server that has stopped or lost the others.
 
 mod archive;
-mod current;
+pub(crate) mod current;
 mod manifest;
 mod name;
 mod reader;

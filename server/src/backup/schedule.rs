@@ -13,13 +13,13 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use super::archive::Archive;
+use super::current::Current;
 use super::manifest::Manifest;
 use super::name;
 use super::save::{SaveError, SaveOptions, save};
 use super::source::Source;
 use super::temporary;
 use crate::consensus::Consensus;
-use crate::consensus::copies::Current;
 use crate::metrics::Metrics;
 use crate::repair::offline::Folders;
 use crate::storage::file::Disk;
@@ -89,16 +89,14 @@ impl Schedule {
                 () = stop.cancelled() => return,
             }
             let state = match &consensus {
-                Some(consensus) => {
-                    match stop.run_until_cancelled(consensus.current_state()).await {
-                        Some(Ok(state)) => Some(state),
-                        Some(Err(error)) => {
-                            pause = failed(error.to_owned());
-                            continue;
-                        }
-                        None => return,
+                Some(consensus) => match stop.run_until_cancelled(Current::of(consensus)).await {
+                    Some(Ok(state)) => Some(state),
+                    Some(Err(error)) => {
+                        pause = failed(error.to_owned());
+                        continue;
                     }
-                }
+                    None => return,
+                },
                 None => None,
             };
             let (next, is_stopped) = (Arc::clone(&schedule), stop.clone());

@@ -50,7 +50,7 @@ impl Relocation {
             return std::future::pending().await;
         }
         // What is read from the log before may have been changed long ago.
-        self.shared.server.consensus.settled().await;
+        self.shared.server.readiness.settled().await;
         loop {
             if let Some(address) = self.look()
                 && let Some(listener) = self.open(address).await

@@ -64,7 +64,7 @@ impl Consensus {
     /// Resolves when this server awaits no vote, or the Raft library has ended. Cancel safe.
     pub async fn voting(&self) {
         let mut changes = self.raft.changes();
-        while self.awaits_vote() && changes.next().await {}
+        while self.membership.awaits_vote() && changes.next().await {}
     }
 
     /// Calls `on_change` with the term in which this server leads, or `None` if it does not: now,

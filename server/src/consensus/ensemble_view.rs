@@ -10,7 +10,7 @@ use crate::raft::leadership::Leadership;
 
 impl EnsembleView for Consensus {
     fn standing(&self) -> Standing {
-        if self.is_settled() {
+        if self.readiness.is_settled() {
             return Standing::Settled;
         }
         let log = self.raft.logs();
@@ -25,12 +25,14 @@ impl EnsembleView for Consensus {
     fn incarnation_of(&self, server: u64) -> Option<u64> {
         // Until the log has its incarnation, the one that it has connected with counts: the server
         // may have voted already.
-        self.known_incarnation(server)
-            .or_else(|| self.cluster.roster.first_seen(server))
+        self.replica
+            .handshake_facts()
+            .incarnation_of(server)
+            .or_else(|| self.membership.roster.first_seen(server))
     }
 
     fn is_member(&self, server: u64) -> bool {
-        self.cluster.has(server)
+        self.membership.has(server)
     }
 
     fn voters(&self) -> Vec<u64> {
@@ -42,11 +44,11 @@ impl EnsembleView for Consensus {
     }
 
     fn history(&self) -> History {
-        self.cluster.history()
+        self.membership.history()
     }
 
     fn has_znodes_before(&self, zxid: i64) -> bool {
-        self.cluster.has_znodes_up_to(Zxid(zxid))
+        self.membership.has_znodes_up_to(Zxid(zxid))
     }
 
     fn etcd_origin(&self) -> Option<u64> {
@@ -54,31 +56,31 @@ impl EnsembleView for Consensus {
     }
 
     fn member_lines(&self) -> Option<Vec<String>> {
-        Some(self.cluster.intended_members().to_texts())
+        Some(self.membership.intended_members().to_texts())
     }
 
     fn is_in_use(&self) -> bool {
-        self.may_serve() || self.cluster.usage.was_written()
+        self.readiness.may_serve() || self.membership.usage.was_written()
     }
 
     fn on_rival(&self, server: u64) {
-        self.cluster.rivals.note(server);
+        self.membership.rivals.note(server);
     }
 
     fn is_current(&self, server: u64) -> bool {
         match self.leadership() {
             Leadership::Mine { .. } => true,
-            Leadership::Other { leader, .. } => leader != server && self.is_settled(),
+            Leadership::Other { leader, .. } => leader != server && self.readiness.is_settled(),
             Leadership::Unknown => false,
         }
     }
 
     fn lines(&self) -> Option<Vec<String>> {
-        Some(self.cluster.lines.borrow().to_texts())
+        Some(self.membership.lines.borrow().to_texts())
     }
 
     fn is_draining(&self) -> bool {
-        self.members().is_draining()
+        self.leadership.candidacy.is_draining()
     }
 
     fn has_kv(&self) -> bool {
@@ -86,11 +88,11 @@ impl EnsembleView for Consensus {
     }
 
     fn is_full(&self) -> bool {
-        !self.has_space()
+        !self.log.has_space()
     }
 
     fn note_incarnation(&self, server: u64, incarnation: u64) -> bool {
         // A server that has left may come back with other data.
-        !self.is_member(server) || self.cluster.roster.note(server, incarnation)
+        !self.is_member(server) || self.membership.roster.note(server, incarnation)
     }
 }

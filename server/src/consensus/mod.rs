@@ -1,75 +1,81 @@
-//! A running server's part in its ensemble: composes the Raft adapter (`raft/`) with cluster membership (`membership/`).
+//! Raft replication and cluster membership. [`Consensus`] is a running server's part in its ensemble.
 //!
-//! `Consensus::propose_with` queues a write for the log, in order. The replica responds once the entry is applied on the server
+//! It queues writes for the log, in order, and requests read indexes. The replica responds once an entry is applied on the server
 //! that the client is connected to. A standalone server is an ensemble of one and runs the same code.
 
 mod backstop;
-mod clock_check;
-pub(crate) mod copies;
-pub mod digest_check;
 mod embedding;
 mod ensemble_view;
-mod explain;
-mod extended_writes;
-pub mod hand_over;
-mod health;
-mod kv;
-mod leader_gone;
-mod member_states;
-pub mod membership;
-pub(crate) mod messages;
-pub(crate) mod progress;
-pub mod reports;
-mod role;
+mod members;
 mod service;
-mod serving;
 mod start;
 #[cfg(test)]
 mod tests;
-pub(crate) mod timers;
-pub mod vitals;
 
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use quorate_protocol::{SessionId, Zxid};
+use quorate_protocol::Zxid;
 use quorate_state::internal::{Action, Command};
 use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 
 use self::backstop::Backstop;
-use self::health::Silence;
-use self::membership::Members;
-use self::membership::client_reconfig::PendingReconfig;
-use self::membership::plan::ReconfigRequest;
 pub use self::start::Parts;
+use crate::health::{Health, Readiness};
+use crate::leadership::LeadershipManager;
 use crate::membership::Cluster;
 use crate::membership::formation::FormationError;
 pub use crate::membership::{formation, peer_admission, server_lines};
 use crate::metrics::Metrics;
-use crate::metrics::recent::Recent;
-use crate::peers::{PeerRequest, PeerResponse, Peers};
+use crate::peers::Peers;
+use crate::raft::Author;
 use crate::raft::background::Tasks;
 use crate::raft::election_pause::ElectionPause;
 use crate::raft::forwarding::OnRejection;
 use crate::raft::handle::Raft;
+use crate::raft::leadership::Leadership;
 use crate::raft::proposals::Proposals;
 use crate::raft::quorum_contact::QuorumContact;
-use crate::raft::read_index::{ReadIndex, ReadIndexWaiter, ReadIndexes};
+use crate::raft::read_index::{ReadIndexWaiter, ReadIndexes};
 use crate::raft::replication::Forwarders;
-use crate::raft::{Author, translate};
 pub use crate::raft::{
     Role, ServerRun, Stopped, applier, compaction, forwarding, leadership, log_store, network,
     proposals, read_index, runtime, snapshot_io, types, zxids,
 };
 use crate::replica::Replica;
-use crate::replica::session_tracker::SessionTracker;
 use crate::storage::StorageError;
 use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotStore;
 use crate::system::clock::Clock;
 use crate::traffic::fairness::Ticket;
+
+/// The comparison of the replicas' states. It has no public items.
+pub mod digest_check {}
+
+/// Transfers of leadership on request.
+pub mod hand_over {
+    pub use crate::leadership::HandOverError;
+}
+
+/// The members of an ensemble, and changes to them.
+pub mod membership {
+    pub use super::members::Members;
+    pub use crate::leadership::Followers;
+    pub use crate::membership::{MemberRules, change, client_reconfig, plan};
+}
+
+/// The reports of [`Consensus::reports`].
+pub mod reports {
+    pub use crate::health::reports::REPORTED_MAX;
+}
+
+/// The result of [`Consensus::diagnosis`].
+pub mod vitals {
+    pub use crate::health::diagnosis::{Culprit, Diagnosis, Finding, MemberHealth};
+}
 
 /// Consensus could not be started, or has stopped.
 #[derive(Debug, thiserror::Error)]
@@ -83,10 +89,10 @@ pub enum ConsensusError {
 }
 
 /// A running server's part in its ensemble.
+// It owns proposals, read indexes, the role and shutdown. Its other released methods delegate, in `compat/consensus.rs`.
 pub struct Consensus {
-    raft: Raft,
+    pub(crate) raft: Raft,
     contact: Arc<QuorumContact>,
-    members: Arc<Members>,
     peers: Peers,
     pub(crate) replica: Arc<Replica>,
     metrics: Arc<Metrics>,
@@ -95,25 +101,21 @@ pub struct Consensus {
     proposals: Arc<Proposals>,
     forwarders: Forwarders,
     reads: ReadIndexes,
-    snapshots: SnapshotStore,
+    log: Arc<Log>,
+    pub(crate) snapshots: SnapshotStore,
     /// One snapshot is received at a time.
     snapshot_room: Arc<Semaphore>,
-    knowing: extended_writes::Knowing,
-    message_handler: std::sync::OnceLock<messages::Handler>,
-    /// These three for reports.
-    log: Arc<Log>,
-    sessions: Arc<SessionTracker>,
-    recent: Recent,
     compaction_failed: watch::Receiver<Option<String>>,
-    ensemble_id: u64,
-    pub(crate) cluster: Arc<Cluster>,
     backstop: Backstop,
     election_pause: Arc<ElectionPause>,
-    silence: Silence,
-    pub(crate) progress: Arc<progress::Progress>,
-    /// Everything that was committed before the start has been applied.
-    settled: watch::Sender<bool>,
     tasks: Tasks,
+
+    // The parts that start with it. The server's own code reaches them through `Node`.
+    pub(crate) membership: Arc<Cluster>,
+    pub(crate) readiness: Arc<Readiness>,
+    pub(crate) health: Arc<Health>,
+    pub(crate) leadership: Arc<LeadershipManager>,
+    pub(crate) members: Arc<members::Members>,
 }
 
 impl Consensus {
@@ -164,12 +166,6 @@ impl Consensus {
         self.reads.queue.push(waiter);
     }
 
-    /// The zxid of all that was committed by now; `None` if no majority has confirmed it.
-    pub(crate) async fn read_index(&self) -> Option<Zxid> {
-        let ReadIndex { index, .. } = self.reads.request(Vec::new()).await?;
-        Some(self.reads.leader.zxids.zxid(index))
-    }
-
     /// Returns a zxid that covers everything committed before the call, however long that takes. Cancel safe.
     pub(crate) async fn next_read_index(&self) -> Zxid {
         let shared = self.reads.queue.next_index();
@@ -179,86 +175,35 @@ impl Consensus {
 
     /// The same on all its servers.
     pub fn ensemble_id(&self) -> u64 {
-        self.ensemble_id
+        self.membership.id
     }
 
     /// The newest term that this server knows.
     pub fn term(&self) -> u64 {
-        translate::ballot(&self.raft.view().vote).term
+        self.raft.view().term()
+    }
+
+    /// Returns who leads, if a quorum has just confirmed that.
+    pub fn leadership(&self) -> Leadership {
+        self.readiness.leadership()
+    }
+
+    /// Returns this server's role, by the same judgement as [`Consensus::leadership`].
+    pub fn role(&self) -> Role {
+        self.readiness.role()
+    }
+
+    /// Counts an applied command of this server as quorum contact. It proves as much as a read index: a majority
+    /// committed it after `proposed_at`, behind everything that was committed before.
+    pub(crate) fn on_own_command_applied(&self, proposed_at: Instant) {
+        self.contact.on_read_index(proposed_at);
     }
 
     /// Has the leader change the members, and then answers the client.
-    pub fn reconfig(&self, reconfig: PendingReconfig) {
-        let cluster = Arc::clone(&self.cluster);
+    pub fn reconfig(&self, reconfig: membership::client_reconfig::PendingReconfig) {
+        let cluster = Arc::clone(&self.membership);
         self.tasks
             .spawn(async move { reconfig.run(&cluster).await });
-    }
-
-    /// The members of the ensemble.
-    pub fn members(&self) -> &Arc<Members> {
-        &self.members
-    }
-
-    /// Serves a request of another server.
-    async fn answer(&self, request: PeerRequest) -> PeerResponse {
-        match request {
-            PeerRequest::ReadIndex { touched } => self.serve_read_index(touched).await,
-            PeerRequest::Digests => {
-                self.replica.pause().over().await;
-                let digests = self.replica.digests().into_iter();
-                let at = digests.map(|(zxid, digest)| (zxid.0, digest)).collect();
-                PeerResponse::Digests { at }
-            }
-            PeerRequest::MajorityDigest { zxid, digest } => {
-                self.members.on_contradiction(Zxid(zxid), digest);
-                PeerResponse::Done
-            }
-            PeerRequest::Reconfig(asked) => {
-                let (request, requester, timeout) = ReconfigRequest::from_wire(asked);
-                self.members.serve_change(request, requester, timeout).await
-            }
-            PeerRequest::HandOver { to } => self.serve_hand_over(to).await,
-            PeerRequest::Members => self.tell_member_states(),
-            PeerRequest::KnowsKv => PeerResponse::Done,
-            PeerRequest::KnowExtendedWrites => self.knowing.tell(),
-            PeerRequest::Report { sessions, path } => {
-                self.replica.pause().over().await;
-                PeerResponse::Report(self.report(&sessions, path.as_deref()).into())
-            }
-        }
-    }
-
-    /// Notes the sessions that were active on another server, and confirms that this server leads.
-    async fn serve_read_index(&self, touched: Vec<i64>) -> PeerResponse {
-        if !self.raft.leads() {
-            return PeerResponse::NotLeader;
-        }
-        let touched: Vec<SessionId> = touched.into_iter().filter_map(SessionId::new).collect();
-        // Before the confirmation, which has to cover these.
-        let now_ms = self.clock.monotonic_ms();
-        self.reads.leader.sessions.touch(&touched, now_ms);
-        match self.reads.leader.confirm(&touched).await {
-            Some(ReadIndex { index, expiring }) => PeerResponse::Confirmed {
-                index,
-                expiring: expiring.into_iter().map(SessionId::get).collect(),
-            },
-            None => PeerResponse::NotLeader,
-        }
-    }
-
-    /// The incarnation of `server`'s data that the ensemble has agreed on.
-    fn known_incarnation(&self, server: u64) -> Option<u64> {
-        self.replica.handshake_facts().incarnation_of(server)
-    }
-
-    /// Resolves when another ensemble replaces this server's, so that the server has to restart. Cancel safe.
-    pub async fn superseded(&self) {
-        self.cluster.rivals.superseded().await;
-    }
-
-    /// Returns true if the log has free disk space. Otherwise writes are rejected and reads continue.
-    pub fn has_space(&self) -> bool {
-        self.members.has_space()
     }
 
     /// Resolves when consensus has stopped on an error: its storage failed, an entry could not be applied, or a leader

@@ -5,10 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
+use quorate_protocol::{SessionId, Zxid};
 use quorate_state::internal::{Command, CommandDecoder};
 use tokio::time::Instant;
 
 use super::Consensus;
+use crate::health::{digests, members, reports};
+use crate::membership::plan::ReconfigRequest;
 use crate::membership::rules::voting::may_vote_early;
 use crate::peers::wire::{
     Append, Appended, Ballot, LogPosition, Rejoin, SnapshotTaken, Transfer, Transferred, VoteAsked,
@@ -20,6 +23,7 @@ use crate::peers::{
 use crate::raft::forwarding::{self, Rejections};
 use crate::raft::inbound::{IncomingSnapshot, failed, hear_leader};
 use crate::raft::leadership::Leadership;
+use crate::raft::read_index::ReadIndex;
 use crate::raft::timings::SNAPSHOT_PAUSE;
 use crate::raft::translate;
 use crate::storage::log::EntryId;
@@ -32,13 +36,13 @@ const ENTRY_BYTES: usize = 1 << 20;
 impl Consensus {
     /// Returns false while this server's log may be too short to judge a candidate by.
     async fn may_vote(&self, asked: &VoteAsked) -> bool {
-        let roster = &self.cluster.roster;
+        let roster = &self.membership.roster;
         // Term 0 is a leader's probe of this directory. It has no log position, and is never granted.
         let is_probe = asked.candidate.term == 0;
         let last = asked.last.map(|last| (last.term, last.index));
         (is_probe || roster.is_long_enough(last.map(|(_, index)| index)))
             && (may_vote_early(roster.joined_at, last)
-                || self.cluster.has_members() && roster.may_vote().await)
+                || self.membership.has_members() && roster.may_vote().await)
     }
 
     /// Connects to a candidate that this server supports, to be able to forward writes as soon as it has won.
@@ -95,6 +99,24 @@ impl Consensus {
         Some(LogPosition { term, index })
     }
 
+    /// Notes the sessions that were active on another server, and confirms that this server leads.
+    async fn serve_read_index(&self, touched: Vec<i64>) -> PeerResponse {
+        if !self.raft.leads() {
+            return PeerResponse::NotLeader;
+        }
+        let touched: Vec<SessionId> = touched.into_iter().filter_map(SessionId::new).collect();
+        // Before the confirmation, which has to cover these.
+        let now_ms = self.clock.monotonic_ms();
+        self.reads.leader.sessions.touch(&touched, now_ms);
+        match self.reads.leader.confirm(&touched).await {
+            Some(ReadIndex { index, expiring }) => PeerResponse::Confirmed {
+                index,
+                expiring: expiring.into_iter().map(SessionId::get).collect(),
+            },
+            None => PeerResponse::NotLeader,
+        }
+    }
+
     /// The response of a server that may not vote. A leader recognises it by the missing log position.
     fn no_vote(&self) -> Voted {
         Voted {
@@ -122,7 +144,7 @@ impl Service for Consensus {
         from: u64,
         request: ExtraRequest,
     ) -> Result<ExtraResponse, ServiceError> {
-        self.serve_message(from, request).await
+        self.health.serve_message(from, request).await
     }
 
     async fn append(&self, _from: u64, mut append: Append) -> Result<Appended, ServiceError> {
@@ -163,7 +185,7 @@ impl Service for Consensus {
     async fn pre_vote(&self, asked: VoteAsked) -> Result<Voted, ServiceError> {
         let Ballot { term, server, .. } = asked.candidate;
         // The leader's probe needs a log position, and this server's log may be empty.
-        if let Some((term, index)) = self.cluster.roster.joined_at.filter(|_| term == 0) {
+        if let Some((term, index)) = self.membership.roster.joined_at.filter(|_| term == 0) {
             let last = Some(LogPosition { term, index });
             return Ok(Voted {
                 last,
@@ -242,16 +264,43 @@ impl Service for Consensus {
     }
 
     async fn answer(&self, _from: u64, request: PeerRequest) -> PeerResponse {
-        // The inherent method of the same name.
-        Self::answer(self, request).await
+        match request {
+            PeerRequest::ReadIndex { touched } => self.serve_read_index(touched).await,
+            PeerRequest::Digests => {
+                self.replica.pause().over().await;
+                let digests = self.replica.digests().into_iter();
+                let at = digests.map(|(zxid, digest)| (zxid.0, digest)).collect();
+                PeerResponse::Digests { at }
+            }
+            PeerRequest::MajorityDigest { zxid, digest } => {
+                digests::on_contradiction(&self.health, Zxid(zxid), digest);
+                PeerResponse::Done
+            }
+            PeerRequest::Reconfig(asked) => {
+                let (request, requester, timeout) = ReconfigRequest::from_wire(asked);
+                self.membership
+                    .serve_change(request, requester, timeout)
+                    .await
+            }
+            PeerRequest::HandOver { to } => self.leadership.serve_hand_over(to).await,
+            PeerRequest::Members => members::respond(&self.health),
+            PeerRequest::KnowsKv => PeerResponse::Done,
+            PeerRequest::KnowExtendedWrites => self.health.knowing.tell(),
+            PeerRequest::Report { sessions, path } => {
+                self.replica.pause().over().await;
+                PeerResponse::Report(
+                    reports::report(&self.health, &sessions, path.as_deref()).into(),
+                )
+            }
+        }
     }
 
     async fn rejoin(&self, rejoin: Rejoin, address: SocketAddr) -> PeerResponse {
-        self.cluster.rejoin(rejoin, address).await
+        self.membership.rejoin(rejoin, address).await
     }
 
     fn open_forwarded(self: &Arc<Self>, from: u64, term: u64) -> ForwardedWrites {
-        self.members.vitals.on_write_stream(from, term);
+        self.health.board.on_write_stream(from, term);
         ForwardedWrites {
             consensus: Arc::clone(self),
             from,

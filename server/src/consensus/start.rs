@@ -9,25 +9,25 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use super::backstop::Backstop;
-use super::extended_writes::Knowing;
-use super::health::Silence;
-use super::leader_gone::LeaderGone;
-use super::membership::{MemberRules, Members};
-use super::progress::Progress;
+use super::members::Members;
 use super::{Consensus, ConsensusError};
 use crate::bootstrap::contact::exchange::Exchange;
 use crate::bootstrap::contact::rollback::role_at_startup;
 use crate::bootstrap::rules::startup::Role;
 use crate::config::placement::Placement;
+use crate::health::progress::Progress;
+use crate::health::{Health, Readiness, clocks, digests, explain};
+use crate::leadership::LeadershipManager;
+use crate::leadership::leader_gone::LeaderGone;
 use crate::membership::applied::Applied;
 use crate::membership::formation::{Misfit, Plan};
 use crate::membership::record::MemberRecord;
-use crate::membership::{Cluster, Inputs};
+use crate::membership::{Cluster, Inputs, MemberRules};
 use crate::metrics::Metrics;
-use crate::metrics::recent::Recent;
 use crate::peers::Peers;
 use crate::raft::applier::Applier;
 use crate::raft::background::Tasks;
+use crate::raft::candidacy::Candidacy;
 use crate::raft::compaction::{Compaction, CompactionRules};
 use crate::raft::election_pause::ElectionPause;
 use crate::raft::forwarding::Forwarder;
@@ -163,7 +163,7 @@ impl Consensus {
         let forwarders = network.forwarders.clone();
         let raft = start_library(applier, network, &resources).await;
         let raft = raft.map_err(ConsensusError::Library)?;
-        let (log, sessions) = (Arc::clone(parts.log.log()), Arc::clone(&parts.sessions));
+        let log = Arc::clone(parts.log.log());
         let last = log.state().last;
         let last = shared.zxids.zxid(last.map_or(0, |last| last.index));
         let begun = begin(&raft, &inputs, last).await;
@@ -176,8 +176,8 @@ impl Consensus {
             Err(misfit) => return Ok(Err(misfit)),
         };
 
-        let may_elect = !matches!(parts.plan, Plan::Join { .. });
-        raft.runtime_config().elect(may_elect);
+        let is_joining = matches!(parts.plan, Plan::Join { .. });
+        let candidacy = Arc::new(Candidacy::new(&raft, is_joining));
         let tasks = Tasks::default();
         let author = Author {
             server: parts.server,
@@ -186,7 +186,7 @@ impl Consensus {
             clock: Arc::clone(&parts.clock),
         };
         let settled = watch::Sender::new(alone);
-        let cluster = Cluster::start(
+        let membership = Cluster::start(
             (&raft, &contact),
             &shared,
             &applied,
@@ -195,80 +195,101 @@ impl Consensus {
             &inputs,
             &tasks,
         );
-        let members = Members::start(&raft, &contact, &cluster, &shared, &parts, &tasks);
+        let leader = ReadIndexLeader {
+            raft: raft.clone(),
+            contact: Arc::clone(&contact),
+            zxids: shared.zxids,
+            replica: Arc::clone(&parts.replica),
+            sessions: Arc::clone(&parts.sessions),
+            clock: Arc::clone(&parts.clock),
+        };
+        let (peers, proposals) = (parts.peers.clone(), shared.proposals);
+        let reads = ReadIndexes::new(leader, peers.clone(), parts.touch_interval);
         let probe_interval = (heartbeat * PROBE_HEARTBEATS)
             .max(parts.isolation_limit / PROBES_PER_LIMIT_MAX)
             .min(parts.isolation_limit / READ_INDEXES_PER_LIMIT);
-        let probes = Arc::new(Progress::new(probe_interval));
+        let progress = Progress::new(probe_interval, &reads, &peers, &proposals, &election_pause);
+        let readiness = Arc::new(Readiness::new(progress, settled, &reads, &membership));
+        let placement = parts.placement.clone();
+        let health = Arc::new(Health::new(&readiness, &candidacy, placement, &resources));
+        let leadership = Arc::new(LeadershipManager {
+            transferring: tokio::sync::Mutex::default(),
+            leads_since_ms: 0.into(),
+            candidacy,
+            server: parts.server,
+            raft: raft.clone(),
+            health: Arc::clone(&health),
+            readiness: Arc::clone(&readiness),
+            peers: peers.clone(),
+            log: Arc::clone(&log),
+            clock: Arc::clone(&parts.clock),
+        });
+
+        let manager = || Arc::clone(&leadership);
+        tasks.spawn(manager().maintain());
+        tasks.spawn(manager().note_leaders(Arc::clone(&contact), Arc::clone(&parts.metrics)));
+        tasks.spawn(manager().prefer_leaders());
+        tasks.spawn(clocks::compare(Arc::clone(&health)));
+        tasks.spawn(
+            parts
+                .replica
+                .pause()
+                .outside(digests::run(Arc::clone(&health))),
+        );
         let forwarder = Forwarder {
-            broken_streams: Arc::clone(&probes.broken_streams),
+            broken_streams: Arc::clone(&readiness.progress.broken_streams),
             raft: raft.clone(),
             author: author.clone(),
-            proposals: Arc::clone(&shared.proposals),
-            peers: parts.peers.clone(),
+            proposals: Arc::clone(&proposals),
+            peers: peers.clone(),
             election_pause: Arc::clone(&election_pause),
-            lost: LeaderGone::start(&members, &tasks),
+            lost: LeaderGone::start(&leadership, &tasks),
         };
         tasks.spawn(forwarder.run());
         let quorum_loss = QuorumLoss {
             raft: raft.clone(),
             heartbeat,
             silenced: silenced.clone(),
-            peers: parts.peers.clone(),
+            peers: peers.clone(),
             election_pause: Arc::clone(&election_pause),
         };
         tasks.spawn(quorum_loss.run());
-        let leader = ReadIndexLeader {
-            raft: raft.clone(),
-            contact: Arc::clone(&contact),
-            zxids: shared.zxids,
-            replica: Arc::clone(&parts.replica),
-            sessions: Arc::clone(&sessions),
-            clock: Arc::clone(&parts.clock),
-        };
-        let reads = ReadIndexes::start(leader, parts.peers.clone(), parts.touch_interval, &tasks);
-        let compaction_failed = Compaction::start(
-            &raft,
-            members.service(),
-            shared.progress,
-            &resources,
-            &tasks,
-        );
+        tasks.spawn(reads.clone().run());
+        let service = readiness.service.subscribe();
+        let compaction_failed =
+            Compaction::start(&raft, service, shared.progress, &resources, &tasks);
+        tasks.spawn(Arc::clone(&readiness).confirm_quorum());
+        tasks.spawn(Arc::clone(&health).exchange_vitals());
+        tasks.spawn(manager().watch_delivery(heartbeat, silenced, Arc::clone(&election_pause)));
+        tasks.spawn(explain::run(Arc::clone(&health), parts.is_given_back));
 
-        let consensus = Arc::new(Self {
+        Ok(Ok(Arc::new(Self {
             raft,
             contact,
-            members,
-            peers: parts.peers,
+            peers,
             replica: parts.replica,
             metrics: parts.metrics,
             clock: parts.clock,
             author,
-            proposals: shared.proposals,
+            proposals,
             forwarders,
             reads,
+            backstop: Backstop::new(Arc::clone(&log)),
+            log,
             snapshots: parts.snapshots,
             snapshot_room: Arc::new(Semaphore::new(1)),
-            knowing: Knowing::default(),
-            message_handler: std::sync::OnceLock::new(),
-            backstop: Backstop::new(Arc::clone(&log)),
-            election_pause,
-            log,
-            sessions,
-            recent: Recent::default(),
             compaction_failed,
-            ensemble_id: parts.cluster,
-            cluster,
-            silence: Silence::default(),
-            progress: probes,
-            settled,
-            tasks: tasks.clone(),
-        });
-        tasks.spawn(Arc::clone(&consensus).confirm_quorum());
-        tasks.spawn(Arc::clone(&consensus).exchange_vitals());
-        tasks.spawn(Arc::clone(&consensus).watch_delivery(heartbeat, silenced));
-        tasks.spawn(Arc::clone(&consensus).explain(parts.is_given_back));
-        Ok(Ok(consensus))
+            election_pause,
+            tasks,
+            members: Arc::new(Members {
+                membership: Arc::clone(&membership),
+                leadership: manager(),
+            }),
+            membership,
+            readiness,
+            health,
+            leadership,
+        })))
     }
 }
 

@@ -32,6 +32,13 @@ use crate::system::clock::{Clock, SystemClock};
 use crate::system::network::{Network, SystemNetwork};
 use crate::{Server, StartError};
 
+impl Consensus {
+    /// The incarnation of `server`'s data that the ensemble has agreed on.
+    fn known_incarnation(&self, server: u64) -> Option<u64> {
+        self.replica.handshake_facts().incarnation_of(server)
+    }
+}
+
 /// Enough time for anything that three servers do.
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -338,7 +345,7 @@ async fn a_server_that_a_lost_leader_was_taking_in_again_is_taken_in_by_the_next
         let told = |one: &Consensus| one.replica.inspect(State::configuration_version);
         let before = told(&leader);
 
-        let cluster = &leader.cluster;
+        let cluster = &leader.membership;
         expiring(&leader, server).await;
         let turn = cluster.reconciling.lock().await;
         cluster.roster.note_newcomer(server, known + 1);
@@ -359,7 +366,7 @@ async fn a_server_that_a_lost_leader_was_taking_in_again_is_taken_in_by_the_next
         let next = a_leader_among(&servers).await;
         applied(next, index).await;
         let is_back = |one: &Consensus| {
-            let is_back = one.cluster.has(server);
+            let is_back = one.membership.has(server);
             is_back.then(|| one.known_incarnation(server))
         };
         assert_eq!(until(next, is_back).await, Some(known + 1));
@@ -414,7 +421,7 @@ async fn a_vote_request_reaches_only_the_data_directory_that_it_names() {
     let asking = servers[0].consensus();
     let named = until(asking, |one| one.known_incarnation(2)).await;
     assert_eq!(
-        asking.cluster.roster.expectation(2).await.unwrap().named,
+        asking.membership.roster.expectation(2).await.unwrap().named,
         Some(named)
     );
     let asked = VoteAsked {
@@ -459,7 +466,7 @@ async fn a_server_that_asks_twice_to_be_taken_in_again_is_taken_in_once() {
             run: None,
         };
         leader
-            .cluster
+            .membership
             .rejoin(rejoin, ([127, 0, 0, 1], 1).into())
             .await
     };
@@ -516,7 +523,7 @@ async fn a_server_that_is_known_by_newer_data_than_it_says_asks_with_a_higher_nu
 /// Waits until the leader has noticed that a server is gone. Before that, the server could be
 /// another process with its id.
 async fn expiring(leader: &Consensus, server: u64) {
-    let is_gone = |leader: &Consensus| (!leader.cluster.is_active(server)).then_some(());
+    let is_gone = |leader: &Consensus| (!leader.membership.is_active(server)).then_some(());
     until(leader, is_gone).await;
 }
 
@@ -608,7 +615,9 @@ async fn a_leader_that_nobody_relieves_is_silent_until_somebody_does() {
                     .on_answer(server as u64, led_in, now, Duration::ZERO);
             }
             let begun = std::time::Instant::now();
-            let relieved = leader.members.transfer_leadership(Duration::from_secs(2));
+            let relieved = leader
+                .leadership
+                .transfer_leadership(Duration::from_secs(2));
             assert!(!relieved.await);
             if begun.elapsed() >= crate::raft::timings::TRANSFER_ATTEMPT {
                 return;
@@ -663,7 +672,7 @@ async fn a_read_index_that_is_never_applied_is_given_up_with_the_leadership() {
     // It is on its way by then, or finds at once that this server no longer leads.
     agree(&servers, 1).await;
     assert!(!confirming.is_finished());
-    let relieved = leader.members.transfer_leadership(PATIENCE);
+    let relieved = leader.leadership.transfer_leadership(PATIENCE);
     assert!(relieved.await);
     let confirmed = tokio::time::timeout(PATIENCE, confirming);
     assert!(confirmed.await.unwrap().unwrap().is_none());
@@ -680,11 +689,13 @@ async fn a_server_that_finds_another_leader_hears_of_a_majority_at_once() {
     let servers = ensemble.start_all().await;
     let old = leader_of(&servers);
     let leader = servers[old].consensus();
-    assert_eq!(leader.progress.interval, Duration::from_secs(60));
+    assert_eq!(leader.readiness.progress.interval, Duration::from_secs(60));
     let heard = |one: &Consensus| one.contact.majority_at();
     let all = || servers.iter().map(Server::consensus);
     let before: Vec<_> = all().map(|one| heard(one)).collect();
-    let relieved = leader.members.transfer_leadership(Duration::from_secs(5));
+    let relieved = leader
+        .leadership
+        .transfer_leadership(Duration::from_secs(5));
     assert!(relieved.await);
     for (one, before) in all().zip(before) {
         if one.role() == Role::Follower {
@@ -710,7 +721,7 @@ async fn any_read_index_or_session_handshake_renews_the_quorum_contact_of_a_foll
     };
 
     let asked_at = tokio::time::Instant::now();
-    while follower.read_index().await.is_none() {
+    while follower.reads.request(Vec::new()).await.is_none() {
         tokio::task::yield_now().await;
     }
     renewed(Some(asked_at)).await;

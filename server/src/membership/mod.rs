@@ -18,6 +18,7 @@ pub(crate) mod roster;
 pub(crate) mod rules;
 pub(crate) mod seats;
 pub mod server_lines;
+pub(crate) mod status;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -129,6 +129,31 @@ impl<'a> Stall<'a> {
     }
 }
 
+/// Lengthens the epochs while they keep stalling on the same write.
+#[derive(Default)]
+struct StallBackoff {
+    /// The oldest write in flight at the last stall.
+    write: Option<(u64, u64)>,
+    /// The further stalls on that write, up to [`Self::DOUBLINGS_MAX`].
+    doublings: u32,
+}
+
+impl StallBackoff {
+    const DOUBLINGS_MAX: u32 = 4;
+
+    fn factor(&self) -> u32 {
+        1 << self.doublings
+    }
+
+    fn on_stall(&mut self, write: Option<(u64, u64)>) {
+        self.doublings = match write == self.write {
+            true => (self.doublings + 1).min(Self::DOUBLINGS_MAX),
+            false => 0,
+        };
+        self.write = write;
+    }
+}
+
 /// A leader to which the stream of writes has ended, until there is another stream.
 pub(crate) type LostLeader = Option<Leadership>;
 
@@ -200,8 +225,7 @@ impl Forwarder {
     pub(crate) async fn run(self) {
         let mut pause = FORWARD_PAUSE_MIN;
         let mut before = Leadership::Unknown;
-        // The oldest write at the last stall, and how many epochs in a row have stalled on it.
-        let mut stalls = (None, 0);
+        let mut backoff = StallBackoff::default();
         // The newest term for which a write was sent.
         let mut sent_term = 0;
         loop {
@@ -214,8 +238,8 @@ impl Forwarder {
                 self.lost.send_if_modified(|lost| lost.take().is_some());
                 let begun = Instant::now();
                 // Writes wait for the marker of the newest epoch, so an epoch must outlast a commit, however slow that is.
-                let period = (STALL + self.election_pause.election_time()) * (1 << stalls.1.min(4));
-                stalls = match self.send_epoch(now, route, period, &mut sent_term).await {
+                let period = (STALL + self.election_pause.election_time()) * backoff.factor();
+                match self.send_epoch(now, route, period, &mut sent_term).await {
                     SendEnd::Stopping => return,
                     SendEnd::RouteEnded => {
                         if let (Leadership::Other { .. }, Some(write)) =
@@ -223,13 +247,10 @@ impl Forwarder {
                         {
                             self.broken_streams.note(now, Some(write));
                         }
-                        (None, 0)
+                        backoff = StallBackoff::default();
                     }
-                    SendEnd::Stalled => match self.proposals.front() {
-                        front if front == stalls.0 => (front, stalls.1 + 1),
-                        front => (front, 0),
-                    },
-                };
+                    SendEnd::Stalled => backoff.on_stall(self.proposals.front()),
+                }
                 if self.raft.leadership() == now {
                     self.lost.send_replace(Some(now));
                 }

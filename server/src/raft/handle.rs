@@ -70,6 +70,11 @@ impl View {
         }
     }
 
+    /// The newest term that this server knows.
+    pub(crate) fn term(&self) -> u64 {
+        self.vote.leader_id.term
+    }
+
     pub(crate) fn members(&self) -> &Membership {
         self.membership.membership()
     }
@@ -81,6 +86,18 @@ impl View {
 
     pub(crate) fn voters(&self) -> BTreeSet<u64> {
         self.members().voter_ids().collect()
+    }
+
+    pub(crate) fn other_voters(&self) -> BTreeSet<u64> {
+        let voters = self.members().voter_ids();
+        voters.filter(|server| *server != self.server).collect()
+    }
+
+    /// Returns true if `servers` could elect a leader.
+    pub(crate) fn is_quorum(&self, servers: &BTreeSet<u64>) -> bool {
+        let is_majority =
+            |voters: &BTreeSet<u64>| 2 * voters.intersection(servers).count() > voters.len();
+        !servers.is_empty() && self.voter_sets().iter().all(is_majority)
     }
 
     /// Whether `server` has its vote. While it is being given, a majority without it is needed as well.

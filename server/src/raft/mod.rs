@@ -5,6 +5,7 @@
 
 pub mod applier;
 pub(crate) mod background;
+pub(crate) mod candidacy;
 mod cold_start;
 pub mod compaction;
 mod compat;

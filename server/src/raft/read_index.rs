@@ -32,7 +32,6 @@ use tokio::time::{Instant, MissedTickBehavior, sleep, sleep_until};
 
 pub(crate) use self::leader::{ReadIndex, ReadIndexLeader};
 
-use super::background::Tasks;
 use super::confirmations::{OVERLAPPING_MAX, overlap_interval};
 use super::handle::Raft;
 use super::leadership::Leadership;
@@ -129,25 +128,18 @@ struct Round {
 }
 
 impl ReadIndexes {
-    /// Has a task request them for the clients that wait.
-    pub(crate) fn start(
-        leader: ReadIndexLeader,
-        peers: Peers,
-        flush: Duration,
-        tasks: &Tasks,
-    ) -> Self {
-        let reads = Self {
+    pub(crate) fn new(leader: ReadIndexLeader, peers: Peers, flush: Duration) -> Self {
+        Self {
             leader,
             queue: Arc::default(),
             peers,
             flush,
             request_time: Arc::default(),
-        };
-        tasks.spawn(reads.clone().run());
-        reads
+        }
     }
 
-    async fn run(self) {
+    /// Requests read indexes for the clients that wait. Runs until it is dropped.
+    pub(crate) async fn run(self) {
         let (confirmed, unapplied) = mpsc::channel(UNAPPLIED_MAX);
         let ReadIndexLeader { replica, zxids, .. } = &self.leader;
         let (replica, zxids) = (Arc::clone(replica), Arc::clone(zxids));

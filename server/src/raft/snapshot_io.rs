@@ -273,3 +273,14 @@ pub(crate) fn damaged(file: &SnapshotFile, error: &dyn std::fmt::Display) -> Sto
         what: format!("its contents cannot be decoded ({error})"),
     }
 }
+
+/// The last zxid in the newest snapshot on disk, and when that was written, in seconds since 1970.
+pub(crate) fn newest_zxid_and_time(
+    snapshots: &SnapshotStore,
+) -> Option<(quorate_protocol::Zxid, i64)> {
+    let newest = snapshots.list().ok()?.into_iter().flatten().next()?;
+    let written = std::fs::metadata(newest.path()).ok()?.modified().ok()?;
+    let since_1970 = written.duration_since(std::time::UNIX_EPOCH).ok()?;
+    let zxid = quorate_state::last_zxid_of_snapshot(&mut newest.read().ok()?).ok()?;
+    Some((zxid, i64::try_from(since_1970.as_secs()).ok()?))
+}

@@ -10,11 +10,13 @@ use tokio_util::task::TaskTracker;
 use crate::admin::metrics;
 use crate::archive;
 use crate::backup::schedule::Schedule;
-use crate::consensus::{Consensus, timers};
+use crate::health::stalls;
 use crate::locks::HistoryFile;
 use crate::security::authentication::kerberos::check_keytab;
 use crate::serving::node::Node;
-use crate::serving::{drain, limits, memory, peer_traffic, room, stalls};
+use crate::serving::{
+    drain, expiry, isolation, kv_maintenance, limits, memory, peer_traffic, room,
+};
 use crate::storage::{DataDir, Joining};
 use crate::system::pause::Pause;
 use crate::system::tasks::{self, on_this_host};
@@ -46,16 +48,14 @@ pub(super) fn spawn(
         config,
         replica,
         consensus,
-        sessions,
         clock,
         ..
     } = &**node;
-    let tick = Duration::from_millis(config.tick_ms.into());
     if let Some(joining) = joining {
-        let (consensus, stop) = (Arc::clone(consensus), stop.clone());
+        let (server, stop) = (Arc::clone(node), stop.clone());
         tracker.spawn(async move {
             tokio::select! {
-                () = end_joining(&consensus, joining) => {}
+                () = end_joining(&server, joining) => {}
                 () = stop.cancelled() => {}
             }
         });
@@ -64,45 +64,26 @@ pub(super) fn spawn(
         let (replica, stop) = (Arc::clone(replica), stop.clone());
         async move { replica.deliver_events(stop).await }
     });
-    tracker.spawn(timers::disconnect_when_isolated(
-        Arc::clone(replica),
-        Arc::clone(consensus),
-        tick,
-        config.read_only_mode_enabled,
+    tracker.spawn(isolation::disconnect_when_isolated(
+        Arc::clone(node),
         stop.clone(),
     ));
-    tracker.spawn(timers::disconnect_when_out_of_service(
-        Arc::clone(replica),
-        Arc::clone(consensus),
+    tracker.spawn(isolation::disconnect_when_out_of_service(
+        Arc::clone(node),
         stop.clone(),
     ));
-    tracker.spawn(timers::expire_sessions(
-        Arc::clone(sessions),
-        Arc::clone(replica),
-        Arc::clone(consensus),
-        Arc::clone(clock),
-        Arc::clone(&node.metrics),
-        tick,
-        stop.clone(),
-    ));
-    tracker.spawn(timers::reap(
-        Arc::clone(replica),
-        Arc::clone(consensus),
-        Arc::clone(clock),
-        config.clone(),
-        stop.clone(),
-    ));
+    tracker.spawn(expiry::expire_sessions(Arc::clone(node), stop.clone()));
+    tracker.spawn(expiry::reap(Arc::clone(node), stop.clone()));
     let (disk, data_dir, _) = dir.places();
     let lock_history = HistoryFile::new(Arc::clone(disk), data_dir)
         .keep(Arc::clone(replica.locks()), stop.clone());
     tracker.spawn(lock_history);
-    let retention = config.etcd.retention;
-    let keep_kv = Arc::clone(consensus).keep_kv(config.etcd.revisions_kept, retention);
+    let keep_kv = kv_maintenance::run(Arc::clone(node));
     tracker.spawn(stop.clone().run_until_cancelled_owned(keep_kv));
-    let extended_writes = Arc::clone(consensus).follow_extended_writes(config.extended_writes);
+    let extended_writes = Arc::clone(&node.health).follow_extended_writes(config.extended_writes);
     tracker.spawn(stop.clone().run_until_cancelled_owned(extended_writes));
     if let Some(file) = &config.members_file {
-        let cluster = Arc::clone(&consensus.cluster);
+        let cluster = Arc::clone(&node.membership);
         tracker.spawn(cluster.follow_file(file.clone(), stop.clone()));
     }
     if let Some(folder) = &config.backup_dir {
@@ -125,8 +106,7 @@ pub(super) fn spawn(
             interval: config.archive_interval,
             own_folders: [data.to_owned(), log.to_owned()],
         };
-        let metrics = Arc::clone(&node.metrics);
-        let archive = archive::run(settings, Arc::clone(consensus), metrics);
+        let archive = archive::run(settings, Arc::clone(node));
         tracker.spawn(stop.clone().run_until_cancelled_owned(archive));
     }
     let https = config.metrics_https.as_ref();
@@ -155,18 +135,18 @@ pub(super) fn spawn(
         tokio::join!(
             limits::follow(Arc::clone(&server)),
             memory::watch(Arc::clone(&server)),
-            stalls::watch(Arc::clone(&server)),
-            peer_traffic::run(server),
+            stalls::watch(&server.health),
+            peer_traffic::run(Arc::clone(&server)),
         );
     }));
     tracker.tasks
 }
 
 /// Removes the marker of a joining server once its log names it. From then on it may stand for election.
-async fn end_joining(consensus: &Consensus, joining: Joining) {
-    consensus.cluster.until_named().await;
+async fn end_joining(server: &Node, joining: Joining) {
+    server.membership.until_named().await;
     match tasks::blocking(move || joining.set(false)).await {
-        Ok(Ok(())) => consensus.members().set_joining(false),
+        Ok(Ok(())) => server.leadership.candidacy.on_joined(),
         Ok(Err(error)) => {
             tracing::error!(%error, "this server will not stand for election until it is restarted");
         }

@@ -244,6 +244,10 @@ impl Server {
             audit: audit.clone(),
             config: config.clone(),
             replica: replicated.replica,
+            membership: Arc::clone(&replicated.consensus.membership),
+            readiness: Arc::clone(&replicated.consensus.readiness),
+            health: Arc::clone(&replicated.consensus.health),
+            leadership: Arc::clone(&replicated.consensus.leadership),
             consensus: replicated.consensus,
             proposal_budget: replicated.proposal_budget,
             sessions: replicated.sessions,
@@ -309,7 +313,7 @@ impl Server {
     /// Resolves when clients are served: a server of several has to find the others first. One that
     /// [has failed](Self::failed) never gets there, so wait for both. Cancel safe.
     pub async fn ready(&self) {
-        self.node.consensus.ready().await;
+        self.node.readiness.ready().await;
     }
 
     /// As [`Server::ready`], and with its vote, unless it is an observer: one that has come late or without its data
@@ -358,7 +362,7 @@ impl Server {
 
     /// Who votes in the ensemble, if that is settled as far as this server knows.
     pub fn voters(&self) -> Option<BTreeSet<u64>> {
-        self.node.consensus.members().voters()
+        self.node.membership.voters()
     }
 
     /// Resolves when the server cannot go on: its storage has failed. Nothing was acknowledged that
@@ -377,16 +381,16 @@ impl Server {
     /// not asked: one that hangs is no better after a restart. Cancel safe.
     pub async fn moves(&self) {
         self.node.replica.inspect(|_| ());
-        self.node.consensus.moves().await;
+        self.node.readiness.moves().await;
     }
 
     /// Resolves when this server is not to go on with its data, as those of another count: see
     /// [`Server::begin_anew`]. Cancel safe.
     pub async fn gives_way(&self) {
-        let consensus = &self.node.consensus;
+        let membership = &self.node.membership;
         let objection = async {
             if self.peer_side.hears_late_objection().await {
-                if !consensus.cluster.usage.was_written() {
+                if !membership.usage.was_written() {
                     return tracing::warn!(
                         "a member of another ensemble is trying to reach this server: discarding the empty ensemble that it has just bootstrapped"
                     );
@@ -399,7 +403,7 @@ impl Server {
             std::future::pending::<()>().await;
         };
         tokio::select! {
-            () = consensus.superseded() => {}
+            () = membership.rivals.superseded() => {}
             () = objection => {}
         }
     }
@@ -407,13 +411,13 @@ impl Server {
     /// Resolves when this server is no longer a member, even if it was down or partitioned during its removal. Cancel safe.
     #[doc(hidden)]
     pub async fn removed(&self) {
-        let consensus = &self.node.consensus;
-        let mut service = consensus.members().service();
+        let (readiness, membership) = (&self.node.readiness, &self.node.membership);
+        let mut service = readiness.service.subscribe();
         loop {
             let _ = tokio::time::timeout(REMOVAL_CHECK_INTERVAL, service.changed()).await;
             let is_in_log = *service.borrow() == Some(OutOfService::Removed);
-            if is_in_log && consensus.cluster.can_confirm_removal()
-                || !consensus.may_serve() && consensus.cluster.has_missed_removal().await
+            if is_in_log && membership.can_confirm_removal()
+                || !readiness.may_serve() && membership.has_missed_removal().await
             {
                 return;
             }
@@ -431,7 +435,7 @@ impl Server {
     pub async fn begin_anew(self) -> Result<Self, StartError> {
         let mut origin = self.origin.clone();
         origin.config.etcd.listens_before_bootstrap = true;
-        let rolled_back = self.node.consensus.cluster.rolled_back();
+        let rolled_back = self.node.membership.rolled_back();
         self.shutdown().await?;
         match rolled_back {
             Some((real, zxid)) => {
@@ -450,8 +454,10 @@ impl Server {
     /// [`StorageError`]: the log could not be closed cleanly. What was acknowledged is on disk all
     /// the same.
     pub async fn shutdown(mut self) -> Result<(), StorageError> {
-        let members = self.node.consensus.members();
-        members.transfer_leadership_to_stop(TRANSFER_PATIENCE).await;
+        let leadership = &self.node.leadership;
+        leadership
+            .transfer_leadership_to_stop(TRANSFER_PATIENCE)
+            .await;
         self.stop.cancel();
         self.background.close();
         self.background.wait().await;

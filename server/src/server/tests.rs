@@ -217,7 +217,7 @@ async fn one_differs(pick: impl Fn(usize) -> usize, many: bool) {
     // On a busy machine, the leader may have changed during the sleep.
     let leads = leader(&servers).await;
     let wrong = pick(leads);
-    servers[wrong].consensus().members().corrupt();
+    servers[wrong].node.replica.corrupt();
     // Enough to pass a checkpoint while more are written, or one and then silence.
     let writes = if many { 5000 } else { 1 };
     for _ in 0..writes {
@@ -279,7 +279,7 @@ async fn servers_whose_states_differ_without_a_majority_stop_until_one_is_confir
     absent.shutdown().await.expect("an orderly end");
     let right = leader(&servers).await;
     let service = |index: usize| servers[index].consensus().members().out_of_service();
-    servers[1 - right].consensus().members().corrupt();
+    servers[1 - right].node.replica.corrupt();
     write(&servers[right]).await;
     until("both to stop serving", || service(0).and(service(1))).await;
 

@@ -19,13 +19,13 @@ pub enum Service {
 impl Node {
     /// Returns the service that a client gets if it connects now.
     pub(crate) fn admission(&self) -> Result<Service, Disconnect> {
-        if let Some(why) = self.consensus.members().out_of_service() {
+        if let Some(why) = self.readiness.out_of_service() {
             return Err(Disconnect::OutOfService(why));
         }
         if let Some(why) = self.sends_clients_away() {
             return Err(why);
         }
-        if self.consensus.may_serve() {
+        if self.readiness.may_serve() {
             return Ok(Service::Full);
         }
         match self.is_read_only() {

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::consensus::Role;
+use crate::raft::candidacy::Abstention;
 use crate::replica::outbox::{Disconnect, Inner, Outbox};
 use crate::serving::node::Node;
 use crate::serving::room::Writes;
@@ -113,7 +114,7 @@ impl Left {
 impl Node {
     /// Why clients are to go to other servers, if they are. Where there are no others they stay.
     pub(crate) fn sends_clients_away(&self) -> Option<Disconnect> {
-        let has_others = || self.consensus.members().quorum_size() > 1;
+        let has_others = || self.membership.quorum_size() > 1;
         if self.drain.is_draining() {
             return has_others().then_some(Disconnect::Draining);
         }
@@ -127,7 +128,7 @@ impl Node {
     /// What is left on a server that is being drained. One that is alone keeps its clients, as they have nowhere
     /// to go.
     pub(crate) fn left_to_drain(&self) -> Left {
-        if self.consensus.members().quorum_size() < 2 {
+        if self.membership.quorum_size() < 2 {
             return Left {
                 leads: false,
                 connections: 0,
@@ -169,7 +170,7 @@ pub(crate) async fn run(server: Arc<Node>, stop: CancellationToken) {
             () = sleep(pause), if looks => {}
             _ = draining.changed() => {
                 let is_draining = *draining.borrow_and_update();
-                server.consensus.members().set_draining(is_draining);
+                server.leadership.candidacy.abstain(Abstention::Draining, is_draining);
             }
             _ = others.changed() => {}
             () = stop.cancelled() => return,
@@ -182,7 +183,7 @@ pub(crate) async fn run(server: Arc<Node>, stop: CancellationToken) {
         let moving = since.get_or_insert_with(Moving::begin);
         if is_draining && moving.are_others_due() && server.left_to_drain().connections == 0 {
             let is_forced = server.drain.is_forced.load(Relaxed);
-            if !is_forced && server.consensus.is_last_to_serve().await {
+            if !is_forced && server.health.is_last_to_serve().await {
                 tracing::warn!("drain cancelled: all other servers are drained or unreachable");
                 server.drain.set(false);
                 continue;
@@ -190,7 +191,7 @@ pub(crate) async fn run(server: Arc<Node>, stop: CancellationToken) {
         }
         if is_draining && moving.is_leader_due() && server.consensus.role() == Role::Leader {
             tokio::select! {
-                result = server.consensus.step_down() => if let Err(why) = result {
+                result = server.leadership.transfer_to(None) => if let Err(why) = result {
                     tracing::warn!(%why, "this server is draining but is still the leader");
                 },
                 () = stop.cancelled() => return,

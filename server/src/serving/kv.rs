@@ -18,7 +18,7 @@ use super::room::Writes;
 use super::shared_wait::SharedWait;
 use super::submit::Submission;
 pub use crate::compat::services::KvRequests;
-use crate::consensus::messages::{Message, NoFields};
+use crate::health::messages::{Message, NoFields};
 use crate::raft::leadership::Leadership;
 use crate::raft::timings::ANSWER_PATIENCE;
 use crate::system::random::Randomness;
@@ -89,7 +89,7 @@ impl Node {
 
     /// Looks at this server's store, which stands still for as long.
     pub(crate) fn inspect_kv<T>(&self, look: impl FnOnce(&Store) -> T) -> Result<T, KvError> {
-        if let Some(why) = self.consensus.members().out_of_service() {
+        if let Some(why) = self.readiness.out_of_service() {
             return Err(KvError::OutOfService(why.to_string()));
         }
         let seen = self.replica.inspect(|state| state.kv().map(look));
@@ -147,7 +147,7 @@ impl Node {
             return Ok(());
         }
         let peers = self
-            .consensus
+            .health
             .broadcast(Message::ExtendedKvRequests(NoFields {}), ANSWER_PATIENCE);
         let peers: Vec<(u64, Option<bool>)> = peers.await;
         if let Some((server, _)) = peers.iter().find(|(_, can)| *can != Some(true)) {
@@ -178,7 +178,7 @@ impl Node {
     }
 
     fn has_leader_and_serves(&self) -> bool {
-        self.consensus.leadership() != Leadership::Unknown && self.consensus.may_serve()
+        self.consensus.leadership() != Leadership::Unknown && self.readiness.may_serve()
     }
 
     async fn propose_kv(
@@ -244,7 +244,7 @@ impl Node {
     /// Opens the store as soon as all members know it, and has it say that this server's API is at `port`. Cancel safe.
     pub(crate) async fn open_kv(&self, port: u16) {
         let (server, url) = (u64::from(self.config.server_id), self.config.etcd_url(port));
-        self.consensus.ready().await;
+        self.readiness.ready().await;
         loop {
             let request = match self.inspect_kv(|store| store.url_of(server) == Some(&url)) {
                 Ok(true) => break,
@@ -302,7 +302,7 @@ impl Node {
     }
 
     async fn opening(&self) -> Option<Request> {
-        let Err(why) = self.consensus.all_know_kv().await else {
+        let Err(why) = self.health.all_know_kv().await else {
             let secret = Secret::drawn(|bytes| self.kv.randomness.fill(bytes));
             return Some(Request::Open { secret });
         };

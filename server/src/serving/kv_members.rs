@@ -155,15 +155,15 @@ impl Node {
     pub(crate) fn kv_members(&self) -> Result<Vec<KvMember>, KvError> {
         let options = &self.config.etcd;
         if options.name.is_some() || options.reconfig_enabled {
-            let (members, _) = self.consensus.cluster.configured_members();
+            let (members, _) = self.membership.configured_members();
             let members: Vec<Member> = members.members().cloned().collect();
             if !members.is_empty() {
                 return self.describe_members(&members);
             }
         }
-        let mut listed = self.consensus.members().listed();
+        let mut listed = self.membership.listed();
         for member in &mut listed {
-            member.votes &= !self.consensus.members().is_being_promoted(member.server);
+            member.votes &= !self.membership.is_being_promoted(member.server);
         }
         self.inspect_kv(|store| {
             let members = listed.into_iter().map(|member| KvMember {
@@ -240,7 +240,7 @@ impl Node {
         &self,
         change: &MemberChange,
     ) -> Result<(u64, Vec<KvMember>), MemberError> {
-        let cluster = &self.consensus.cluster;
+        let cluster = &self.membership;
         let (members, version) = cluster.configured_members();
         if members.is_empty() {
             return Err(ReconfigError::Standalone.into());
@@ -297,7 +297,7 @@ impl Node {
     /// Returns true if this server was added as a voter, and is still an observer.
     pub(super) fn awaits_promotion(&self) -> bool {
         let id = self.config.server_id;
-        let (members, _) = self.consensus.cluster.configured_members();
+        let (members, _) = self.membership.configured_members();
         let own = members.get(id.into());
         let is_noted = |store: &Store| store.note(Note::AwaitsVote(id)).is_some();
         own.is_some_and(|it| it.role == Role::Observer)
@@ -327,7 +327,7 @@ impl Node {
         let mut pause = READY_POLL_INTERVAL;
         while !(self.inspect_kv(is_listed) == Ok(true)
             && !self.awaits_promotion()
-            && !self.consensus.awaits_vote()
+            && !self.membership.awaits_vote()
             && self.writes() == Writes::Taken
             && self.catch_up_kv().await.is_ok()
             && matches!(self.admission(), Ok(Service::Full)))
@@ -346,7 +346,7 @@ impl Node {
                 store.note(Note::AwaitsVote(id)).is_some(),
             )
         })?;
-        let (members, _) = self.consensus.cluster.configured_members();
+        let (members, _) = self.membership.configured_members();
         let is_observer = members
             .get(id.into())
             .is_some_and(|it| it.role == Role::Observer);

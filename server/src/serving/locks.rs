@@ -11,7 +11,8 @@ use quorate_protocol::SessionId;
 use serde::{Deserialize, Serialize};
 
 use super::node::Node;
-use crate::consensus::messages::Message;
+use crate::health::messages::Message;
+use crate::health::reports;
 use crate::locks::{self, HistoryQuery, Lock, Locks, TENURES_LISTED_MAX, Tenure};
 use crate::system::tasks;
 
@@ -41,7 +42,7 @@ impl Node {
         if !lock.is_single() || lock.is_etcd() {
             return BTreeSet::new();
         }
-        let reports = self.consensus.reports(&[], Some(&lock.path)).await;
+        let reports = reports::collect(&self.health, &[], Some(&lock.path)).await;
         let watchers = reports.into_values().flatten().flat_map(|it| it.watchers);
         watchers
             .filter(|(session, _)| lock.holders.iter().all(|it| it.session != *session))
@@ -52,7 +53,7 @@ impl Node {
     /// Returns the holders that `query` selects, also without a quorum. ACLs are not checked; see [`Tenure::is_readable`].
     pub(crate) async fn query_lock_history(&self, query: &HistoryQuery) -> LockHistory {
         let peers = self
-            .consensus
+            .health
             .broadcast::<LockHistory>(Message::LockHistory(query.clone()), TIMEOUT);
         let (mut history, peers) = tokio::join!(own_history(self, query.clone()), peers);
         let mut has_gaps = history.is_truncated;

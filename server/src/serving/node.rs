@@ -17,6 +17,9 @@ use super::slots::ConnectionSlots;
 use super::trace_mask::TraceMask;
 use crate::config::Settings;
 use crate::consensus::Consensus;
+use crate::health::{Health, Readiness};
+use crate::leadership::LeadershipManager;
+use crate::membership::Cluster;
 use crate::metrics::Metrics;
 use crate::replica::Replica;
 use crate::replica::budget::ProposalBudget;
@@ -38,6 +41,10 @@ pub(crate) struct Node {
 
     pub(crate) replica: Arc<Replica>,
     pub(crate) consensus: Arc<Consensus>,
+    pub(crate) membership: Arc<Cluster>,
+    pub(crate) readiness: Arc<Readiness>,
+    pub(crate) health: Arc<Health>,
+    pub(crate) leadership: Arc<LeadershipManager>,
     pub(crate) log: Arc<Log>,
     pub(crate) sessions: Arc<SessionTracker>,
     pub(crate) kv: Arc<KvShared>,
@@ -90,13 +97,13 @@ impl Node {
 
     /// Returns true if this server is part of an ensemble, by its configuration or since a `reconfig`.
     pub(crate) fn is_ensemble(&self) -> bool {
-        self.config.is_ensemble() || self.consensus.members().quorum_size() > 1
+        self.config.is_ensemble() || self.membership.quorum_size() > 1
     }
 
     /// Returns true if this server has no quorum, and serves reads to clients that accept that.
     pub(crate) fn is_read_only(&self) -> bool {
         self.config.read_only_mode_enabled
-            && self.consensus.is_cut_off()
+            && self.readiness.is_cut_off()
             && !self.replica.is_out_of_memory()
     }
 }

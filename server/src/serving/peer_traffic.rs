@@ -6,9 +6,10 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use serde::{Deserialize, Serialize};
 
+use super::admission::Service;
+use super::locks;
 use super::node::Node;
-use super::{locks, stalls};
-use crate::consensus::messages::{Message, NoFields};
+use crate::health::messages::{Message, NoFields};
 use crate::peers::{ExtraResponse, ServiceError};
 use crate::system::tasks;
 use crate::traffic::Usage;
@@ -27,7 +28,7 @@ impl Node {
     /// Reports the busiest clients and namespaces of the whole ensemble, with their rates in the last second.
     pub(crate) async fn usage(self: &Arc<Self>) -> Usage {
         let peers = self
-            .consensus
+            .health
             .broadcast::<Usage>(Message::Usage(NoFields {}), USAGE_TIMEOUT);
         let (own, peers) = tokio::join!(Arc::clone(self).own_usage(), peers);
         let peers = peers.into_iter().map(|(server, usage)| {
@@ -51,19 +52,17 @@ impl Node {
 
 /// Serves the peers' requests, and polls the peers while this server has bulk writers. Runs until it is dropped.
 pub(crate) async fn run(server: Arc<Node>) {
-    // Weak, because the server owns its consensus.
+    // Weak, because the server owns its `Health`.
     let weak = Arc::downgrade(&server);
-    server
-        .consensus
-        .set_message_handler(Box::new(move |message| {
-            let server = weak.upgrade();
-            async move { answer(server.ok_or_else(|| message.unhandled())?, message).await }.boxed()
-        }));
+    server.health.set_message_handler(Box::new(move |message| {
+        let server = weak.upgrade();
+        async move { answer(server.ok_or_else(|| message.unhandled())?, message).await }.boxed()
+    }));
     let fairness = &server.traffic.fairness;
     loop {
         fairness.bulk_write().await;
         let peers = server
-            .consensus
+            .health
             .broadcast(Message::Writers(NoFields {}), WRITERS_TIMEOUT)
             .await;
         let mut writers = peers.into_iter().filter_map(|(_, writers)| writers);
@@ -82,13 +81,16 @@ async fn answer(server: Arc<Node>, message: Message) -> Result<ExtraResponse, Se
             ExtraResponse::new(&Writers { has_interactive })
         }
         Message::Memory(_) => ExtraResponse::new(&*server.backstop.report.lock()),
-        Message::CanServe(_) => ExtraResponse::new(&stalls::can_serve(&server).await),
+        Message::CanServe(_) => ExtraResponse::new(&match server.admission() {
+            Ok(Service::Full) => server.readiness.progress.probe().await,
+            _ => None,
+        }),
         Message::Usage(_) => ExtraResponse::new(&server.own_usage().await),
         Message::ExtendedKvRequests(_) | Message::Advances(_) => ExtraResponse::new(&true),
         Message::LockHistory(query) => {
             ExtraResponse::new(&locks::own_history(&server, query).await)
         }
-        // Consensus serves these itself.
+        // `Health` serves these itself.
         Message::Vitals(_) | Message::Echo(_) => Err(message.unhandled()),
     }
 }

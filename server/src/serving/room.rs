@@ -48,10 +48,10 @@ impl Node {
     pub(crate) fn writes(&self) -> Writes {
         let others = *self.others.0.borrow();
         match others {
-            _ if self.consensus.has_space() => Writes::Taken,
+            _ if self.log.has_space() => Writes::Taken,
             Some(true) => Writes::Elsewhere,
             // The answer takes milliseconds, and there is a reserve for longer than that.
-            None if self.consensus.members().quorum_size() > 1 => Writes::Taken,
+            None if self.membership.quorum_size() > 1 => Writes::Taken,
             _ => Writes::Refused,
         }
     }
@@ -65,7 +65,7 @@ pub(crate) async fn watch(server: Arc<Node>, stop: CancellationToken) {
         let others = match has_space {
             true => None,
             false => tokio::select! {
-                can_write = server.consensus.others_can_write() => Some(can_write),
+                can_write = server.health.others_can_write() => Some(can_write),
                 () = stop.cancelled() => return,
             },
         };

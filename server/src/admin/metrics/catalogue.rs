@@ -225,13 +225,12 @@ fn gauges(server: &Node, sheet: &mut Sheet) {
 
 /// What only a member of an ensemble has, and most of it only its leader.
 fn ensemble(server: &Node, sheet: &mut Sheet) {
-    let members = server.consensus.members();
     sheet.gauge(
         "quorum_size",
         "Number of voting servers; a majority of them must be up.",
-        members.quorum_size(),
+        server.membership.quorum_size(),
     );
-    let Some(followers) = members.followers() else {
+    let Some(followers) = server.leadership.followers() else {
         return;
     };
     sheet.gauge(

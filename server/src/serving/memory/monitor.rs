@@ -13,7 +13,7 @@ use super::backstop::{LowMemory, MemoryClaim, OVERFLOW_COST};
 use super::pressure::{AddressSpace, Gaps, Headroom, Reading};
 use super::quorum::{MemoryReport, Peers};
 use super::{OUT_OF_MEMORY, in_memory};
-use crate::consensus::messages::{Message, NoFields};
+use crate::health::messages::{Message, NoFields};
 use crate::metrics::process;
 use crate::replica::defragmentation::Defragmenter;
 use crate::replica::outbox::Disconnect;
@@ -150,9 +150,9 @@ impl Monitor<'_> {
         reports.retain(|_, (_, at)| at.elapsed() < REPORT_LIFETIME);
         let peers = Peers {
             own: server.config.server_id.into(),
-            voters: server.consensus.other_voters(),
+            voters: server.consensus.raft.view().other_voters(),
             reports: reports.iter().map(|(id, it)| (*id, it.0)).collect(),
-            is_quorum: |servers: &_| server.consensus.is_quorum(servers),
+            is_quorum: |servers: &_| server.consensus.raft.view().is_quorum(servers),
         };
         drop(reports);
         let shared = peers.limit(own, reading.data_size());
@@ -188,7 +188,7 @@ impl Monitor<'_> {
         let server = self.server;
         loop {
             let poll = Message::Memory(NoFields {});
-            let responses = server.consensus.broadcast(poll, POLL_TIMEOUT).await;
+            let responses = server.health.broadcast(poll, POLL_TIMEOUT).await;
             let now = Instant::now();
             let reports = responses.into_iter();
             self.reports
@@ -204,7 +204,7 @@ impl Monitor<'_> {
         let (locks, replica) = (self.server.locks(), &self.server.replica);
         let contenders_max = in_memory(self.server.memory_budget.limit / 10 / CONTENDER_BYTES);
         let (mut latest, mut failed_at) = (self.latest.subscribe(), None::<Instant>);
-        self.server.consensus.settled().await;
+        self.server.readiness.settled().await;
         loop {
             let room = latest
                 .borrow_and_update()

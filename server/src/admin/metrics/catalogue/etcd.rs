@@ -225,7 +225,7 @@ fn add_calls(server: &Node, sheet: &mut Sheet) {
 
 fn add_peers(server: &Node, sheet: &mut Sheet) {
     type Counter = fn(&PeerTraffic) -> &AtomicU64;
-    let peers = server.consensus.members().traffic();
+    let peers = server.membership.traffic();
     // In hexadecimal, as etcdctl prints member IDs.
     let labels = |name, id: &u64| vec![(name, format!("{id:x}"))];
     let counters: [(_, _, _, Counter); 3] = [

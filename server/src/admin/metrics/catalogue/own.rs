@@ -122,7 +122,7 @@ fn clients(server: &Node, sheet: &mut Sheet) {
         "1 while this server serves clients; 0 without a quorum, or while its disk is full and its peers serve them.",
         Number::Whole(serves.into()),
     );
-    if let Some(age) = server.consensus.quorum_contact_age() {
+    if let Some(age) = server.readiness.quorum_contact_age() {
         sheet.gauge(
             "quorate_quorum_contact_age_ms",
             "Milliseconds since this server last confirmed contact with a quorum; at tickTime x syncLimit it \
@@ -133,7 +133,7 @@ fn clients(server: &Node, sheet: &mut Sheet) {
     sheet.gauge(
         "quorate_disk_full",
         "1 while the log disk is full and this server rejects client writes.",
-        Number::Whole((!server.consensus.has_space()).into()),
+        Number::Whole((!server.log.has_space()).into()),
     );
     if let Some(free) = server.log.stats().disk_free {
         sheet.gauge(
@@ -145,7 +145,7 @@ fn clients(server: &Node, sheet: &mut Sheet) {
 }
 
 fn round_trips(server: &Node, sheet: &mut Sheet) {
-    let round_trips = server.consensus.round_trips_us();
+    let round_trips = server.health.round_trips_us();
     if round_trips.is_empty() {
         return;
     }

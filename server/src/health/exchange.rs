@@ -1,0 +1,154 @@
+//! Exchanges vitals with each voter once a second, which also measures the link to it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep_until};
+
+use super::board::micros;
+use super::messages::Message;
+use super::vitals::{Reports, Vitals};
+use super::{Health, connections, large_packets};
+use crate::peers::PeerError;
+use crate::raft::leadership::Leadership;
+use crate::replica::outbox::OutOfService;
+use crate::system::ticks::next_tick;
+
+/// Also the timeout of a request. A connection that takes longer to open is used by the next one.
+pub(super) const INTERVAL: Duration = Duration::from_secs(1);
+const SYNC_MAX_US: u64 = 60_000_000;
+/// The ensemble is not ready after this time without a commit, plus the time of an election. A log write may take as long.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Health {
+    /// Returns for how long the leader has been unable to commit its entries, once that is too long for a ready server.
+    pub(crate) fn commit_stall(&self) -> Option<Duration> {
+        let stalled_for = match self.raft.leadership() {
+            Leadership::Mine { .. } => self.board.commit_stall(),
+            Leadership::Other { leader, .. } => {
+                let report = self.board.report(leader, Instant::now())?;
+                Duration::from_millis(report.vitals.commit_stall_ms)
+            }
+            Leadership::Unknown => return None,
+        };
+        (stalled_for >= COMMIT_TIMEOUT + self.readiness.progress.election_pause.election_time())
+            .then_some(stalled_for)
+    }
+    /// Returns the round trip in microseconds to each voter that responds.
+    pub(crate) fn round_trips_us(&self) -> Vec<(u64, u64)> {
+        let links = self.own_vitals().links.into_iter();
+        let links = links.filter_map(|(server, link)| Some((server, link.round_trip_us?)));
+        links.collect()
+    }
+
+    pub(crate) fn answer_vitals(&self, from: u64, vitals: Vitals) -> Vitals {
+        if self.raft.view().members().get_node(&from).is_some() {
+            self.on_report(from, Some(vitals));
+        }
+        self.own_vitals()
+    }
+
+    /// Runs until it is dropped. Until the server has caught up, it only responds: its members may be out of date.
+    pub(crate) async fn exchange_vitals(self: Arc<Self>) {
+        self.readiness.settled().await;
+        tokio::join!(
+            self.probe_voters(),
+            connections::keep(&self),
+            large_packets::test_links(&self),
+            large_packets::test_suspect_links(&self)
+        );
+    }
+
+    async fn probe_voters(&self) {
+        loop {
+            let next = next_tick(INTERVAL);
+            let now = self.raft.view();
+            let mut voters = now.other_voters();
+            if self.readiness.out_of_service() == Some(OutOfService::Removed) {
+                voters.clear();
+            }
+            self.board.retain(&now.others(), &voters);
+            let own = self.own_vitals();
+            join_all(voters.iter().map(|voter| self.probe(*voter, &own))).await;
+            sleep_until(next).await;
+        }
+    }
+
+    /// Exchanges vitals with `server`. Returns true if it has responded.
+    pub(crate) async fn probe(&self, server: u64, own: &Vitals) -> bool {
+        let begun = Instant::now();
+        let message = Message::Vitals(own.clone());
+        let report = match message.send(&self.peers, server, INTERVAL).await {
+            Ok(vitals) => Some(Some(vitals)),
+            Err(PeerError::Failed { .. }) => Some(None),
+            Err(_) => None,
+        };
+        let now = Instant::now();
+        let took = report.is_some().then(|| now - begun);
+        if let Some(took) = took {
+            // Two followers have no other samples.
+            self.peers.traffic_with(server).on_round_trip(took);
+        }
+        self.board.on_probe(server, took, now);
+        if let Some(vitals) = report {
+            self.on_report(server, vitals);
+        }
+        took.is_some()
+    }
+
+    fn on_report(&self, server: u64, vitals: Option<Vitals>) {
+        // The limit keeps the timeouts that are derived from it in range.
+        let sync_us = vitals.as_ref().map_or(0, |it| it.sync_us.min(SYNC_MAX_US));
+        let traffic = self.peers.traffic_with(server);
+        traffic.sync_us.store(sync_us, Relaxed);
+        self.board.on_report(server, vitals, Instant::now());
+    }
+
+    pub(crate) fn own_vitals(&self) -> Vitals {
+        let log = self.log.stats();
+        let mut vitals = Vitals {
+            zone: self.board.placement.zone.clone(),
+            leader_priority: self.board.placement.leader_priority,
+            applied: self.raft.applied_index().unwrap_or(0),
+            sync_us: micros(self.log.sync_time()),
+            writing_us: log.writing_for.map_or(0, micros),
+            is_storing: log.queued_bytes > 0,
+            receiving_bytes: Some(self.peers.traffic.receiving_bytes.load(Relaxed)),
+            is_settled: self.readiness.is_settled(),
+            is_diverged: self.readiness.out_of_service() == Some(OutOfService::Differs),
+            is_full: !self.log.has_space(),
+            is_draining: self.candidacy.is_draining(),
+            abstains: !self.candidacy.stands(),
+            ..Vitals::default()
+        };
+        let stored = self.log.state().last.map_or(0, |last| last.index);
+        self.board.complete(&mut vitals, stored, Instant::now());
+        // The name of a server that is down may be gone with it.
+        let links = vitals.links.iter();
+        let responding = links.filter(|(_, link)| link.round_trip_us.is_some());
+        let lookup_faults = responding.filter_map(|(peer, _)| self.peers.lookup_fault(*peer));
+        vitals.lookup_fault = lookup_faults.max();
+        vitals
+    }
+
+    pub(crate) fn reports(&self) -> Reports {
+        let (now, own) = (self.raft.view(), self.own_vitals());
+        let mut reports = Reports {
+            own: self.server,
+            leader: match self.readiness.leadership() {
+                Leadership::Mine { .. } => Some(self.server),
+                Leadership::Other { leader, .. } => Some(leader),
+                Leadership::Unknown => None,
+            },
+            members: now.members().nodes().map(|(server, _)| *server).collect(),
+            voters: now.voters(),
+            ..Reports::default()
+        };
+        self.board.fill(&mut reports, Instant::now());
+        reports.placements.insert(self.server, own.placement());
+        reports.vitals.insert(self.server, own);
+        reports
+    }
+}

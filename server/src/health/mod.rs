@@ -1,0 +1,100 @@
+//! What the servers of an ensemble know about each other, and whether this one is alive and may serve.
+//!
+//! The public items are the checks behind the liveness and readiness probes.
+
+// `Health` exchanges a status with each peer, and stores the results. `Readiness` decides whether this server may serve. The
+// other modules are tasks and queries on top of those two. Nothing here affects safety: Raft alone decides who may lead.
+
+mod availability;
+pub(crate) mod board;
+mod checks;
+pub(crate) mod clocks;
+mod connections;
+pub(crate) mod diagnosis;
+pub(crate) mod digests;
+mod exchange;
+pub(crate) mod explain;
+pub(crate) mod features;
+mod fitness;
+pub(crate) mod large_packets;
+mod liveness;
+pub(crate) mod members;
+pub(crate) mod messages;
+pub(crate) mod progress;
+mod readiness;
+pub(crate) mod reports;
+pub(crate) mod stalls;
+#[cfg(test)]
+mod tests;
+pub(crate) mod vitals;
+
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+
+use self::board::Board;
+pub(crate) use self::checks::FULL;
+pub use self::checks::{Check, Facts, Question, Report};
+pub(crate) use self::readiness::Readiness;
+use crate::config::placement::Placement;
+use crate::membership::Cluster;
+use crate::metrics::Metrics;
+use crate::metrics::recent::Recent;
+use crate::peers::Peers;
+use crate::raft::candidacy::Candidacy;
+use crate::raft::handle::Raft;
+use crate::raft::start::Resources;
+use crate::replica::Replica;
+use crate::storage::log::Log;
+use crate::system::clock::Clock;
+
+/// This server's knowledge of its peers.
+pub(crate) struct Health {
+    pub(crate) readiness: Arc<Readiness>,
+    pub(crate) board: Board,
+    pub(crate) knowing: features::Knowing,
+    dissent: Mutex<Option<digests::Dissent>>,
+    recent: Recent,
+    message_handler: OnceLock<messages::Handler>,
+    /// Separate connections for testing links with large packets.
+    echo_peers: Peers,
+
+    server: u64,
+    raft: Raft,
+    candidacy: Arc<Candidacy>,
+    membership: Arc<Cluster>,
+    peers: Peers,
+    pub(crate) replica: Arc<Replica>,
+    log: Arc<Log>,
+    metrics: Arc<Metrics>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Health {
+    pub(crate) fn new(
+        readiness: &Arc<Readiness>,
+        candidacy: &Arc<Candidacy>,
+        placement: Placement,
+        parts: &Resources<'_>,
+    ) -> Self {
+        let membership = Arc::clone(&readiness.membership);
+        Self {
+            readiness: Arc::clone(readiness),
+            board: Board::new(placement),
+            knowing: features::Knowing::default(),
+            dissent: Mutex::default(),
+            recent: Recent::default(),
+            message_handler: OnceLock::new(),
+            echo_peers: membership.peers.with_own_connections(),
+            server: parts.server,
+            raft: membership.raft.clone(),
+            candidacy: Arc::clone(candidacy),
+            peers: membership.peers.clone(),
+            replica: Arc::clone(parts.replica),
+            log: Arc::clone(parts.log.log()),
+            metrics: Arc::clone(parts.metrics),
+            clock: Arc::clone(&readiness.reads.leader.clock),
+            membership,
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! Sends clients to other servers when this server cannot serve them and its peers can, or may be able to.
+//!
+//! Without this, clients would wait until the quorum-loss timeout, and lose their sessions or leases first. There are two cases:
+//!
+//! - **A stall:** this follower's probe does not finish, and a peer's does. The cause may be a broken link to the leader, a link
+//!   that is too thin or drops large packets, or a disk that hangs. A leader that no quorum confirms counts as a follower.
+//! - **A partition:** this server has no quorum, and the voters whose hosts it cannot reach could form one without it.
+//!
+//! Neither applies during an election, when a quorum of servers has exited or is paused, or when all servers are equally slow. No
+//! peer does better then, so the clients stay.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep};
+
+use super::Health;
+use super::progress::{Probe, Progress, ServingPeer};
+use crate::replica::outbox::Disconnect;
+use crate::system::ticks::{next_tick, tick};
+
+/// Checks for progress in one probe interval.
+const CHECKS_PER_PROBE: u32 = 4;
+/// Checks without progress that make a stall. The measured delays add to them.
+const STALL_CHECKS: u32 = 6;
+/// Further checks for a server that is applying entries, because a burst of writes may have caused its lag.
+const LAG_CHECKS: u32 = 4;
+/// Attempts to reach each host within `STALL_CHECKS`, so that a lost packet is not taken for a partition.
+const CONNECT_ATTEMPTS: u32 = 3;
+
+/// The reason, for the log and the health checks.
+pub(crate) const STALLED: &str = "this server cannot reach the leader or keep up with its entries, and other servers can: \
+    check its disk, its CPU and its link to the leader";
+
+/// Runs until it is dropped.
+pub(crate) async fn watch(health: &Health) {
+    health.readiness.settled().await;
+    let progress = &health.readiness.progress;
+    let watcher = Watcher {
+        health,
+        progress,
+        step: progress.interval / CHECKS_PER_PROBE,
+    };
+    tokio::join!(watcher.watch_probes(), watcher.watch_contact());
+}
+
+struct Watcher<'a> {
+    health: &'a Health,
+    progress: &'a Progress,
+    /// The time between two checks.
+    step: Duration,
+}
+
+impl Watcher<'_> {
+    /// Sleeps in steps, so that a pause of this process does not count.
+    async fn wait(&self, mut left: Duration) {
+        while !left.is_zero() {
+            let step = (next_tick(self.step) - Instant::now()).min(left);
+            sleep(step).await;
+            left -= step;
+        }
+    }
+
+    /// Sleeps before the first check, so that a loop around it cannot spin.
+    async fn until(&self, is_reached: impl Fn() -> bool) {
+        loop {
+            tick(self.step).await;
+            if is_reached() {
+                return;
+            }
+        }
+    }
+
+    fn send_clients_away(&self, reason: &str) {
+        let replica = &self.health.replica;
+        if !replica.is_out_of_memory() {
+            tracing::warn!("sending clients to other servers: {reason}");
+        }
+        replica.cut_sessions(false, Disconnect::NoQuorum);
+    }
+
+    async fn watch_probes(&self) {
+        let progress = self.progress;
+        loop {
+            tick(self.step).await;
+            let Some(probe) = progress.unfinished_probe() else {
+                continue;
+            };
+            tokio::select! {
+                biased;
+                () = self.until(|| progress.unfinished_probe() != Some(probe)) => continue,
+                () = self.peer_stays_ahead() => {}
+            }
+            if progress.unfinished_probe() == Some(probe) {
+                self.health.readiness.set_stalled(true);
+                self.send_clients_away(STALLED);
+                self.stall_ends(probe).await;
+                self.health.readiness.set_stalled(false);
+            }
+        }
+    }
+
+    /// How much longer than `peer` a healthy follower may take for a probe.
+    fn allowance(&self, peer: &ServingPeer) -> Duration {
+        self.step * STALL_CHECKS + 2 * self.health.log.sync_time() + peer.took
+    }
+
+    /// Resolves when peers have been serving for longer than this server would need to do the same.
+    async fn peer_stays_ahead(&self) {
+        let progress = self.progress;
+        loop {
+            tick(self.step).await;
+            if let Some(peer) = progress.first_serving_peer().await {
+                let applied = self.health.replica.last_zxid();
+                self.wait(self.allowance(&peer) + progress.time_to_follow(peer.term))
+                    .await;
+                if self.health.replica.last_zxid() != applied {
+                    self.wait(self.step * LAG_CHECKS).await;
+                }
+                let again = progress.first_serving_peer().await;
+                if again.is_some_and(|again| again.term == peer.term) {
+                    return;
+                }
+            }
+            sleep(progress.interval).await;
+        }
+    }
+
+    /// Resolves when a later probe has finished promptly and the disk responds. Clients that returned sooner would be sent
+    /// away again. If no peer does better, a probe of any duration suffices. It still has to finish: that its peers fail too
+    /// does not show that this server has recovered.
+    async fn stall_ends(&self, stalled: Probe) {
+        let progress = self.progress;
+        loop {
+            let (awaited, finished) = (progress.unfinished_probe(), progress.finished_probes());
+            let peer = progress.first_serving_peer().await;
+            for _ in 0..CHECKS_PER_PROBE {
+                tick(self.step).await;
+                let unfinished = progress.unfinished_probe();
+                let has_recovered = match &peer {
+                    Some(peer) => {
+                        unfinished != Some(stalled)
+                            && progress.probe_time() < self.allowance(peer) + peer.took
+                            && self.health.log.stats().writing_for < Some(progress.interval)
+                    }
+                    // An undelivered write also stops counting when the leader is lost, which is no recovery.
+                    None => {
+                        unfinished.is_none()
+                            || unfinished != awaited && progress.finished_probes() > finished
+                    }
+                };
+                if has_recovered {
+                    return;
+                }
+            }
+        }
+    }
+
+    async fn watch_contact(&self) {
+        let readiness = &self.health.readiness;
+        loop {
+            let contact = readiness.last_contact();
+            let is_renewed = || readiness.last_contact() != contact;
+            tokio::select! {
+                biased;
+                () = self.until(is_renewed) => continue,
+                () = self.quorum_is_out_of_reach() => {}
+            }
+            if !is_renewed() {
+                readiness.set_partitioned(contact);
+                self.send_clients_away(
+                    "this server cannot reach the hosts of a quorum, which may be serving without it: check the network",
+                );
+                self.until(is_renewed).await;
+            }
+        }
+    }
+
+    /// Resolves when the voters whose hosts do not respond form a quorum. A host responds even if its server has exited or is
+    /// paused.
+    async fn quorum_is_out_of_reach(&self) {
+        let (raft, peers) = (&self.health.raft, &self.health.peers);
+        loop {
+            let voters = raft.view().other_voters().into_iter();
+            let longest = voters
+                .map(|voter| peers.traffic_with(voter).round_trip())
+                .max();
+            let window = self.step * STALL_CHECKS + longest.unwrap_or_default();
+            self.wait(window).await;
+            let mut silent: BTreeSet<u64> = raft.view().other_voters();
+            let reach = |(voter, attempt): (u64, u32)| async move {
+                self.wait(self.step * STALL_CHECKS * attempt / CONNECT_ATTEMPTS)
+                    .await;
+                peers.is_host_reachable(voter).await.then_some(voter)
+            };
+            let mut attempts: FuturesUnordered<_> = silent
+                .iter()
+                .flat_map(|voter| (0..CONNECT_ATTEMPTS).map(move |attempt| (*voter, attempt)))
+                .map(reach)
+                .collect();
+            let mut over = pin!(self.wait(window));
+            while raft.view().is_quorum(&silent) {
+                tokio::select! {
+                    biased;
+                    Some(reached) = attempts.next() => silent.retain(|voter| Some(*voter) != reached),
+                    () = &mut over => return,
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Periodic checks of this server's own place: it stops serving once removed, and transfers its leadership when it has no
+//! vote, its state differs, or its disk is slow or full.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::LeadershipManager;
+use crate::health::digests;
+use crate::raft::candidacy::Abstention;
+use crate::raft::leadership::Leadership;
+use crate::raft::timings::{
+    DISK_PATIENCE, HOLD_OFF, LEADERLESS_MAX, MAINTENANCE_INTERVAL, TRANSFER_PATIENCE,
+};
+use crate::system::ticks::tick;
+
+/// Since when things are as they are, at the last check.
+#[derive(Default)]
+struct Since {
+    removed: Option<Instant>,
+    /// When leadership was last handed over because of a slow disk.
+    handed_over: Option<Instant>,
+    /// When it was handed over because of a full disk, as long as that is full.
+    handed_over_full: Option<Instant>,
+    leaderless: Option<Instant>,
+}
+
+impl LeadershipManager {
+    pub(crate) async fn maintain(self: Arc<Self>) {
+        let mut changes = self.raft.changes();
+        let mut since = Since::default();
+        loop {
+            tokio::select! {
+                goes_on = changes.next() => if !goes_on {
+                    return;
+                },
+                () = tick(MAINTENANCE_INTERVAL) => {}
+            }
+            self.check(&mut since).await;
+        }
+    }
+
+    async fn check(&self, since: &mut Since) {
+        let now = self.raft.view();
+        let (at, membership) = (now.set_at(), now.members());
+        if now.committed == at {
+            self.readiness
+                .update_standing(&mut since.removed, membership);
+        }
+        let is_full = !self.log.has_space();
+        self.candidacy.abstain(Abstention::FullDisk, is_full);
+        let is_out_of_memory = self.health.replica.is_out_of_memory();
+        self.candidacy
+            .abstain(Abstention::OutOfMemory, is_out_of_memory);
+        since.handed_over_full.take_if(|_| !is_full);
+        self.stand_again(since);
+        if !self.raft.leads() {
+            self.leads_since_ms.store(0, Relaxed);
+            return;
+        }
+        if self.leads_since_ms.load(Relaxed) == 0 {
+            self.leads_since_ms
+                .store(self.clock.monotonic_ms().max(1), Relaxed);
+        }
+        self.watch_disk(since).await;
+        let now = self.raft.view();
+        if is_out_of_memory
+            || digests::is_outvoted(&self.health)
+            || (now.is_in_force() && !now.has_vote(self.server))
+        {
+            self.transfer_leadership(TRANSFER_PATIENCE).await;
+        }
+    }
+
+    /// Hands leadership over if this leader's disk hangs or is full. With a slow disk its votes and
+    /// snapshots wait, and should another server fail, so does every write. With a full disk no
+    /// session expires, and writes soon hang as well.
+    async fn watch_disk(&self, since: &mut Since) {
+        let is_full = !self.log.has_space();
+        let hangs = self
+            .log
+            .stats()
+            .writing_for
+            .is_some_and(|d| d >= DISK_PATIENCE && self.others_are_faster(d));
+        let last = match is_full {
+            true => &mut since.handed_over_full,
+            false => &mut since.handed_over,
+        };
+        if !hangs && !is_full || is_within(*last, HOLD_OFF) || !self.others_are_a_majority() {
+            return;
+        }
+        *last = Some(Instant::now());
+        if is_full {
+            tracing::warn!("this server's disk is full: transferring leadership");
+        } else {
+            tracing::warn!("this server's disk is too slow: transferring leadership");
+            self.candidacy.abstain(Abstention::SlowDisk, true);
+        }
+        self.transfer_leadership(TRANSFER_PATIENCE).await;
+    }
+
+    /// Returns true if a majority of other voters has stored entries that this server's disk has not, in less than half
+    /// the time that its current write has taken. If all disks are slow, another leader would do no better.
+    fn others_are_faster(&self, writing_for: Duration) -> bool {
+        let (voters, logs) = (self.raft.view().voters(), self.raft.logs());
+        let is_faster = |id: &&u64| {
+            let stored = logs
+                .acknowledged(**id)
+                .and_then(|index| self.log.id_at(index));
+            let took = Duration::from_micros(self.peers.traffic_with(**id).append_us.load(Relaxed));
+            **id != self.server
+                && stored.is_some_and(|entry| !self.log.is_durable(entry))
+                && took < writing_for / 2
+        };
+        voters.iter().filter(is_faster).count() > voters.len() / 2
+    }
+
+    /// Whether the others are a majority without this server.
+    fn others_are_a_majority(&self) -> bool {
+        let (now, logs) = (self.raft.view(), self.raft.logs());
+        let voters = now.voters();
+        let is_there = |id: &&u64| {
+            **id != self.server && self.readiness.hears(**id, &now) && logs.caught_up(**id)
+        };
+        voters.iter().filter(is_there).count() > voters.len() / 2
+    }
+
+    /// Stands for election again when the reason against it is gone or nobody else can win.
+    fn stand_again(&self, since: &mut Since) {
+        if since.handed_over.is_some() && !is_within(since.handed_over, HOLD_OFF) {
+            self.candidacy.abstain(Abstention::SlowDisk, false);
+        }
+        // A leader that is silent is none. It may live: after a transfer that nobody took it neither takes writes nor
+        // sends heartbeats.
+        let leader = self.readiness.leadership();
+        if leader != Leadership::Unknown {
+            since.leaderless = None;
+            self.candidacy.set_needed(false);
+            return;
+        }
+        let leaderless = *since.leaderless.get_or_insert_with(Instant::now);
+        self.candidacy
+            .set_needed(leaderless.elapsed() >= LEADERLESS_MAX);
+    }
+}
+
+fn is_within(at: Option<Instant>, duration: Duration) -> bool {
+    at.is_some_and(|at| at.elapsed() < duration)
+}
