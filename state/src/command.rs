@@ -8,6 +8,7 @@
 //! of fields. The released types of the same names are in `compat.rs`.
 
 mod common;
+mod fallback;
 mod legacy;
 
 use std::fmt;
@@ -24,17 +25,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::kv;
 
-/// The version in front of a stored command: the lowest that can hold it, so that earlier releases read all that they
-/// can apply. The second is for the key-value store, the third for [extended writes](Write::is_extended), the fourth
-/// for [extended requests](kv::Request::is_extended) to the key-value store, and the fifth for
-/// [advances](Action::enable_advances).
-const VERSION: u8 = 1;
-const VERSION_KV: u8 = 2;
-const VERSION_EXTENDED: u8 = 3;
-const VERSION_KV_EXTENDED: u8 = 4;
-const VERSION_ADVANCE: u8 = 5;
-/// The newest version that this release reads.
-const VERSION_MAX: u8 = VERSION_ADVANCE;
+/// The version in front of a stored command: the lowest that can hold it, so that earlier releases read all that they can apply.
+pub mod version {
+    /// The commands of the first release.
+    pub const BASE: u8 = 1;
+    /// Commands for the key-value store.
+    pub const KV: u8 = 2;
+    /// [Extended writes](crate::Write::is_extended).
+    pub const EXTENDED: u8 = 3;
+    /// [Extended requests](crate::kv::Request::is_extended) to the key-value store.
+    pub const KV_EXTENDED: u8 = 4;
+    /// [Advances](super::Action::enable_advances).
+    pub const ADVANCE: u8 = 5;
+    /// The newest version that this release reads.
+    pub const MAX: u8 = ADVANCE;
+}
+
 /// The time follows the version, little-endian.
 const TIME: std::ops::Range<usize> = 1..9;
 
@@ -204,11 +210,11 @@ impl Action {
             Self::Write {
                 advances_enabled: true,
                 ..
-            } => VERSION_ADVANCE,
-            Self::Write { write, .. } if write.is_extended() => VERSION_EXTENDED,
-            Self::CompactImport(_) => VERSION_KV_EXTENDED,
-            Self::Kv(command) if command.request.is_extended() => VERSION_KV_EXTENDED,
-            Self::Kv(_) => VERSION_KV,
+            } => version::ADVANCE,
+            Self::Write { write, .. } if write.is_extended() => version::EXTENDED,
+            Self::CompactImport(_) => version::KV_EXTENDED,
+            Self::Kv(command) if command.request.is_extended() => version::KV_EXTENDED,
+            Self::Kv(_) => version::KV,
             Self::OpenSession { .. }
             | Self::AttachSession { .. }
             | Self::CloseSession { .. }
@@ -216,7 +222,7 @@ impl Action {
             | Self::Write { .. }
             | Self::Reap { .. }
             | Self::Marker { .. }
-            | Self::Admit { .. } => VERSION,
+            | Self::Admit { .. } => version::BASE,
         }
     }
 }
@@ -324,7 +330,7 @@ pub enum CommandError {
     #[error("the entry ends inside its timestamp")]
     Short,
     #[error(
-        "the entry has format version {0}, but this release reads up to {VERSION_MAX}: run a newer release"
+        "the entry has format version {0}, but this release reads up to {max}: run a newer release", max = version::MAX
     )]
     Version(u8),
     #[error("cannot decode the entry: {0}")]
@@ -357,7 +363,10 @@ impl Command {
     ) -> Result<Bytes, CommandError> {
         let mut out = Vec::with_capacity(OVERHEAD_BYTES + payload_bytes);
         let version = self.action.version();
-        debug_assert!(version <= VERSION_MAX, "decoding would reject this version");
+        debug_assert!(
+            version <= version::MAX,
+            "decoding would reject this version"
+        );
         out.put_u8(version);
         out.put_i64_le(self.time_ms);
         let (origin, rules) = (&self.origin, &self.rules);
@@ -377,6 +386,11 @@ impl Command {
         let mut decoder = rmp_serde::Deserializer::from_read_ref(split(stored).ok()?.1);
         IgnoredAny::deserialize(&mut decoder).ok()?;
         Deserialize::deserialize(&mut decoder).ok()
+    }
+
+    /// Returns the format [`version`] of a stored command.
+    pub fn version_of(stored: &[u8]) -> u8 {
+        stored.first().copied().unwrap_or(version::BASE)
     }
 
     /// Sets the time of a stored command.
@@ -431,7 +445,7 @@ impl CommandDecoder {
 fn split(stored: &[u8]) -> Result<(i64, &[u8]), CommandError> {
     match stored.split_first() {
         None => Err(CommandError::Empty),
-        Some((&(VERSION..=VERSION_MAX), rest)) => {
+        Some((&(version::BASE..=version::MAX), rest)) => {
             let (time, body) = rest.split_first_chunk().ok_or(CommandError::Short)?;
             Ok((i64::from_le_bytes(*time), body))
         }

@@ -41,7 +41,7 @@ mod work;
 /// methods of [`State`] that take them.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::command::{Action, Command, CommandDecoder, ImportCompaction};
+    pub use crate::command::{Action, Command, CommandDecoder, ImportCompaction, version};
     pub use crate::defragment::{Defragmentation, Defragmented};
     pub use crate::footprint::LEASE_MEMORY_BYTES;
     pub use crate::kv::sizes::{ETCD_VERSION_BYTES, KEY_LIST_BYTES, LEASED_KEY_BYTES};

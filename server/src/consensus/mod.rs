@@ -157,6 +157,7 @@ impl Consensus {
     ) -> Result<(), Stopped> {
         let command = self.author.own_command(action).ok_or(Stopped)?;
         self.metrics.proposals.fetch_add(1, Relaxed);
+        let command = forwarding::screened(&*self.health, command).await;
         forwarding::write(&self.raft, term, command, on_rejection).await
     }
 

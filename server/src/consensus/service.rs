@@ -10,7 +10,7 @@ use quorate_state::internal::{Command, CommandDecoder};
 use tokio::time::Instant;
 
 use super::Consensus;
-use crate::health::{digests, members, reports};
+use crate::health::{digests, features, members, reports};
 use crate::membership::plan::ReconfigRequest;
 use crate::membership::rules::voting::may_vote_early;
 use crate::peers::wire::{
@@ -285,7 +285,7 @@ impl Service for Consensus {
             PeerRequest::HandOver { to } => self.leadership.serve_hand_over(to).await,
             PeerRequest::Members => members::respond(&self.health),
             PeerRequest::KnowsKv => PeerResponse::Done,
-            PeerRequest::KnowExtendedWrites => self.health.knowing.tell(),
+            PeerRequest::KnowExtendedWrites => features::legacy::know_extended_writes(&self.health),
             PeerRequest::Report { sessions, path } => {
                 self.replica.pause().over().await;
                 PeerResponse::Report(
@@ -343,6 +343,7 @@ impl Forwarded for ForwardedWrites {
                 tracing::warn!(server = self.from, %error, "refused a damaged write from a peer, which will resend it");
                 return Err(error.to_string());
             }
+            let command = forwarding::screened(&*self.consensus.health, command).await;
             // One notification is enough: see [`forwarding`].
             let on_rejection = (index == last).then(|| Arc::clone(&self.rejections) as _);
             forwarding::write(&self.consensus.raft, term, command, on_rejection)

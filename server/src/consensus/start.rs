@@ -15,8 +15,9 @@ use crate::bootstrap::contact::exchange::Exchange;
 use crate::bootstrap::contact::rollback::role_at_startup;
 use crate::bootstrap::rules::startup::Role;
 use crate::config::placement::Placement;
+use crate::health::features::Versions;
 use crate::health::progress::Progress;
-use crate::health::{Health, Readiness, clocks, digests, explain};
+use crate::health::{Health, Readiness, digests, explain};
 use crate::leadership::LeadershipManager;
 use crate::leadership::leader_gone::LeaderGone;
 use crate::membership::applied::Applied;
@@ -68,6 +69,8 @@ pub struct Parts {
     pub(crate) member_record: Option<MemberRecord>,
     pub(crate) exchange: Arc<Exchange>,
     pub(crate) placement: Placement,
+    /// The command format versions that this server confirms to its peers.
+    pub(crate) versions: Versions,
     /// How this server is to start.
     pub plan: Plan,
     pub peers: Peers,
@@ -211,7 +214,13 @@ impl Consensus {
         let progress = Progress::new(probe_interval, &reads, &peers, &proposals, &election_pause);
         let readiness = Arc::new(Readiness::new(progress, settled, &reads, &membership));
         let placement = parts.placement.clone();
-        let health = Arc::new(Health::new(&readiness, &candidacy, placement, &resources));
+        let health = Arc::new(Health::new(
+            &readiness,
+            &candidacy,
+            placement,
+            parts.versions,
+            &resources,
+        ));
         let leadership = Arc::new(LeadershipManager {
             transferring: tokio::sync::Mutex::default(),
             leads_since_ms: 0.into(),
@@ -229,7 +238,6 @@ impl Consensus {
         tasks.spawn(manager().maintain());
         tasks.spawn(manager().note_leaders(Arc::clone(&contact), Arc::clone(&parts.metrics)));
         tasks.spawn(manager().prefer_leaders());
-        tasks.spawn(clocks::compare(Arc::clone(&health)));
         tasks.spawn(
             parts
                 .replica
@@ -243,6 +251,7 @@ impl Consensus {
             proposals: Arc::clone(&proposals),
             peers: peers.clone(),
             election_pause: Arc::clone(&election_pause),
+            gate: Arc::clone(&health) as _,
             lost: LeaderGone::start(&leadership, &tasks),
         };
         tasks.spawn(forwarder.run());
@@ -259,7 +268,7 @@ impl Consensus {
         let compaction_failed =
             Compaction::start(&raft, service, shared.progress, &resources, &tasks);
         tasks.spawn(Arc::clone(&readiness).confirm_quorum());
-        tasks.spawn(Arc::clone(&health).exchange_vitals());
+        tasks.spawn(Arc::clone(&health).run());
         tasks.spawn(manager().watch_delivery(heartbeat, silenced, Arc::clone(&election_pause)));
         tasks.spawn(explain::run(Arc::clone(&health), parts.is_given_back));
 

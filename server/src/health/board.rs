@@ -9,11 +9,12 @@ use tokio::time::Instant;
 
 use super::diagnosis::FAILED_TESTS_MIN;
 use super::large_packets::RETEST_AFTER;
-use super::vitals::{Link, Reports, Vitals};
+use super::vitals::{Link, MemoryReport, Reports, Vitals};
 use crate::config::placement::Placement;
 
 /// A report this old has missed two exchanges, and no longer describes its server.
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);
+const MEMORY_LIFETIME: Duration = Duration::from_secs(5);
 /// At this limit, the newest target is raised instead of another being added.
 const TARGETS_MAX: usize = 64;
 
@@ -125,6 +126,18 @@ impl Board {
     pub(crate) fn report(&self, server: u64, now: Instant) -> Option<Received> {
         let report = self.inner.lock().reports.get(&server).cloned();
         report.filter(|it| it.is_current(now))
+    }
+
+    /// Returns the peers' reports about their memory. A report outlasts a short pause of its server.
+    pub(crate) fn memory_reports(&self, now: Instant) -> BTreeMap<u64, MemoryReport> {
+        let inner = self.inner.lock();
+        let recent = inner
+            .reports
+            .iter()
+            .filter(|(_, it)| now < it.at + MEMORY_LIFETIME);
+        recent
+            .filter_map(|(server, it)| Some((*server, it.vitals.memory?)))
+            .collect()
     }
 
     pub(crate) fn set_delivery(

@@ -1,4 +1,7 @@
-//! Exchanges vitals with each voter once a second, which also measures the link to it.
+//! The status exchange: once a second, each server sends its [`Vitals`] to every other member, and gets theirs in response.
+//!
+//! It is the only regular source of what servers know about each other: their disks, links, progress, memory, clocks and
+//! features. A caller that needs fresher reports runs the same exchange sooner.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,14 +13,14 @@ use tokio::time::{Instant, sleep_until};
 use super::board::micros;
 use super::messages::Message;
 use super::vitals::{Reports, Vitals};
-use super::{Health, connections, large_packets};
+use super::{Health, clocks, connections, features, large_packets};
 use crate::peers::PeerError;
 use crate::raft::leadership::Leadership;
 use crate::replica::outbox::OutOfService;
 use crate::system::ticks::next_tick;
 
 /// Also the timeout of a request. A connection that takes longer to open is used by the next one.
-pub(super) const INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 const SYNC_MAX_US: u64 = 60_000_000;
 /// The ensemble is not ready after this time without a commit, plus the time of an election. A log write may take as long.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,6 +39,7 @@ impl Health {
         (stalled_for >= COMMIT_TIMEOUT + self.readiness.progress.election_pause.election_time())
             .then_some(stalled_for)
     }
+
     /// Returns the round trip in microseconds to each voter that responds.
     pub(crate) fn round_trips_us(&self) -> Vec<(u64, u64)> {
         let links = self.own_vitals().links.into_iter();
@@ -50,52 +54,80 @@ impl Health {
         self.own_vitals()
     }
 
-    /// Runs until it is dropped. Until the server has caught up, it only responds: its members may be out of date.
-    pub(crate) async fn exchange_vitals(self: Arc<Self>) {
-        self.readiness.settled().await;
-        tokio::join!(
-            self.probe_voters(),
-            connections::keep(&self),
-            large_packets::test_links(&self),
-            large_packets::test_suspect_links(&self)
-        );
+    /// Runs until it is dropped. Links are measured only once the server has caught up: until then, its members may be out of date.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let measure_links = async {
+            self.readiness.settled().await;
+            tokio::join!(
+                self.exchange(),
+                connections::keep(&self),
+                large_packets::test_links(&self),
+                large_packets::test_suspect_links(&self)
+            );
+        };
+        tokio::join!(self.exchange_regularly(), measure_links);
     }
 
-    async fn probe_voters(&self) {
+    async fn exchange_regularly(&self) {
+        let mut changes = self.raft.changes();
         loop {
             let next = next_tick(INTERVAL);
-            let now = self.raft.view();
-            let mut voters = now.other_voters();
-            if self.readiness.out_of_service() == Some(OutOfService::Removed) {
-                voters.clear();
+            self.exchange().await;
+            tokio::select! {
+                () = sleep_until(next) => {}
+                goes_on = changes.next() => if !goes_on {
+                    return;
+                },
             }
-            self.board.retain(&now.others(), &voters);
-            let own = self.own_vitals();
-            join_all(voters.iter().map(|voter| self.probe(*voter, &own))).await;
-            sleep_until(next).await;
         }
     }
 
-    /// Exchanges vitals with `server`. Returns true if it has responded.
-    pub(crate) async fn probe(&self, server: u64, own: &Vitals) -> bool {
-        let begun = Instant::now();
-        let message = Message::Vitals(own.clone());
-        let report = match message.send(&self.peers, server, INTERVAL).await {
-            Ok(vitals) => Some(Some(vitals)),
-            Err(PeerError::Failed { .. }) => Some(None),
-            Err(_) => None,
+    /// Exchanges a status with every other member.
+    pub(crate) async fn exchange(&self) {
+        let now = self.raft.view();
+        let is_removed = self.readiness.out_of_service() == Some(OutOfService::Removed);
+        let (others, voters) = match is_removed {
+            true => Default::default(),
+            false => (now.others(), now.other_voters()),
         };
-        let now = Instant::now();
-        let took = report.is_some().then(|| now - begun);
-        if let Some(took) = took {
-            // Two followers have no other samples.
-            self.peers.traffic_with(server).on_round_trip(took);
+        self.board.retain(&now.others(), &voters);
+        clocks::retain(self, &others);
+        features::publish(self);
+        let own = self.own_vitals();
+        join_all(
+            others
+                .iter()
+                .map(|server| features::ask(self, *server, &own)),
+        )
+        .await;
+    }
+
+    /// Exchanges a status with `server`. Returns true if it has responded.
+    pub(crate) async fn probe(&self, server: u64, own: &Vitals) -> bool {
+        let (begun, sent_ms) = (Instant::now(), self.clock.wall_ms());
+        let message = Message::Vitals(own.clone());
+        let response = message.send(&self.peers, server, INTERVAL).await;
+        // An earlier release responds with an error.
+        let has_responded = matches!(response, Ok(_) | Err(PeerError::Failed { .. }));
+        let (vitals, now): (Option<Vitals>, _) = (response.ok(), Instant::now());
+        clocks::compare(
+            self,
+            server,
+            sent_ms,
+            vitals.as_ref().and_then(|it| it.time_ms),
+        );
+        if self.readiness.is_settled() && self.raft.voter_ids().any(|voter| voter == server) {
+            let took = has_responded.then(|| now - begun);
+            if let Some(took) = took {
+                // Two followers have no other samples.
+                self.peers.traffic_with(server).on_round_trip(took);
+            }
+            self.board.on_probe(server, took, now);
         }
-        self.board.on_probe(server, took, now);
-        if let Some(vitals) = report {
+        if has_responded {
             self.on_report(server, vitals);
         }
-        took.is_some()
+        has_responded
     }
 
     fn on_report(&self, server: u64, vitals: Option<Vitals>) {
@@ -103,6 +135,9 @@ impl Health {
         let sync_us = vitals.as_ref().map_or(0, |it| it.sync_us.min(SYNC_MAX_US));
         let traffic = self.peers.traffic_with(server);
         traffic.sync_us.store(sync_us, Relaxed);
+        if let Some(vitals) = &vitals {
+            features::on_status(self, server, vitals);
+        }
         self.board.on_report(server, vitals, Instant::now());
     }
 
@@ -121,8 +156,11 @@ impl Health {
             is_full: !self.log.has_space(),
             is_draining: self.candidacy.is_draining(),
             abstains: !self.candidacy.stands(),
+            memory: Some(*self.memory.lock()),
+            time_ms: Some(self.clock.wall_ms()),
             ..Vitals::default()
         };
+        self.features.complete(&mut vitals);
         let stored = self.log.state().last.map_or(0, |last| last.index);
         self.board.complete(&mut vitals, stored, Instant::now());
         // The name of a server that is down may be gone with it.

@@ -55,12 +55,10 @@ messages! {
     Usage(NoFields) = "usage",
     /// The receiver's history of lock holders.
     LockHistory(HistoryQuery) = "lock_history",
-    /// Whether the receiver can apply version 4 of the command format.
+    /// Whether the receiver can apply version 4 of the command format. Only exchanged with earlier releases.
     ExtendedKvRequests(NoFields) = "extended-kv-requests",
-    /// Whether the receiver can apply version 5 of the command format.
+    /// Whether the receiver can apply version 5 of the command format. Only exchanged with earlier releases.
     Advances(NoFields) = "advances",
-    /// The size that the data may reach in the receiver's memory.
-    Memory(NoFields) = "memory",
 }
 
 /// An empty body. It is encoded as a map, so that a later release can add fields.
@@ -102,6 +100,7 @@ impl Health {
         match Message::decode(&request)? {
             Message::Vitals(vitals) => ExtraResponse::new(&self.answer_vitals(from, vitals)),
             Message::Echo(echo) => ExtraResponse::new(&echo),
+            Message::ExtendedKvRequests(_) | Message::Advances(_) => ExtraResponse::new(&true),
             message => match self.message_handler.get() {
                 Some(handler) => handler(message).await,
                 None => Err(message.unhandled()),
@@ -143,7 +142,7 @@ mod tests {
     fn messages_keep_their_wire_names_and_bodies() {
         let echo = b"\x81\xa7padding\xc4\x02\x01\x02";
         let query = b"\x83\xa4path\xa2/a\xa8since_ms\x07\xa8until_ms\xc0";
-        let pinned: [(Message, &str, &[u8]); 8] = [
+        let pinned: [(Message, &str, &[u8]); 7] = [
             (
                 Message::Echo(rmp_serde::from_slice(echo).unwrap()),
                 "echo",
@@ -163,7 +162,6 @@ mod tests {
                 EMPTY_MAP,
             ),
             (Message::Advances(NoFields {}), "advances", EMPTY_MAP),
-            (Message::Memory(NoFields {}), "memory", EMPTY_MAP),
         ];
         for (message, name, body) in pinned {
             assert_eq!(message.name(), name);

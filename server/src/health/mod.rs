@@ -8,11 +8,11 @@
 mod availability;
 pub(crate) mod board;
 mod checks;
-pub(crate) mod clocks;
+mod clocks;
 mod connections;
 pub(crate) mod diagnosis;
 pub(crate) mod digests;
-mod exchange;
+pub(crate) mod exchange;
 pub(crate) mod explain;
 pub(crate) mod features;
 mod fitness;
@@ -28,6 +28,7 @@ pub(crate) mod stalls;
 mod tests;
 pub(crate) mod vitals;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -52,7 +53,11 @@ use crate::system::clock::Clock;
 pub(crate) struct Health {
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) board: Board,
-    pub(crate) knowing: features::Knowing,
+    /// What this server reports about its memory.
+    pub(crate) memory: Mutex<vitals::MemoryReport>,
+    features: features::Features,
+    /// The peers whose clocks have been reported as wrong.
+    wrong_clocks: Mutex<BTreeSet<u64>>,
     dissent: Mutex<Option<digests::Dissent>>,
     recent: Recent,
     message_handler: OnceLock<messages::Handler>,
@@ -75,13 +80,16 @@ impl Health {
         readiness: &Arc<Readiness>,
         candidacy: &Arc<Candidacy>,
         placement: Placement,
+        versions: features::Versions,
         parts: &Resources<'_>,
     ) -> Self {
         let membership = Arc::clone(&readiness.membership);
         Self {
             readiness: Arc::clone(readiness),
             board: Board::new(placement),
-            knowing: features::Knowing::default(),
+            memory: Mutex::default(),
+            features: features::Features::new(parts.server, versions),
+            wrong_clocks: Mutex::default(),
             dissent: Mutex::default(),
             recent: Recent::default(),
             message_handler: OnceLock::new(),

@@ -1,4 +1,4 @@
-//! What each server reports about its disk, its links and its progress.
+//! What each server reports about its disk, links, progress, memory, clock and features.
 //!
 //! The diagnosis and the choice of a preferred leader are pure functions of these reports. They use the same rules, so
 //! leadership never moves to a server that the diagnosis does not count.
@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::features::{Records, Versions};
 use crate::config::placement::{DEFAULT_LEADER_PRIORITY, Placement};
 use crate::peers::names::LookupFault;
 
@@ -44,6 +45,13 @@ pub(crate) struct Vitals {
     /// Whether it stays out of elections, as after a hand-over because of a slow disk.
     pub(crate) abstains: bool,
     pub(crate) links: BTreeMap<u64, Link>,
+    /// This field and the following ones are missing from release 0.3.0.
+    pub(crate) memory: Option<MemoryReport>,
+    /// Its wall clock.
+    pub(crate) time_ms: Option<i64>,
+    /// The command format versions that it supports, and what it knows of the other members' versions.
+    pub(crate) versions: Option<Versions>,
+    pub(crate) member_versions: Records,
 }
 
 impl Default for Vitals {
@@ -67,6 +75,10 @@ impl Default for Vitals {
             is_draining: false,
             abstains: false,
             links: BTreeMap::new(),
+            memory: None,
+            time_ms: None,
+            versions: None,
+            member_versions: Records::new(),
         }
     }
 }
@@ -76,6 +88,34 @@ impl Vitals {
         Placement {
             zone: self.zone.clone(),
             leader_priority: self.leader_priority,
+        }
+    }
+}
+
+/// One server's report about its memory. The field names are part of the peer protocol.
+///
+/// It has sizes that the data may reach, and not the free memory, so it stays true while further writes are applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct MemoryReport {
+    pub(crate) data_max: i64,
+    /// `data_max` after a defragmentation.
+    pub(crate) capacity_max: i64,
+    pub(crate) coordination_max: i64,
+    /// It is itself close to the point at which it would stop applying.
+    pub(crate) is_short: bool,
+    pub(crate) has_stopped: bool,
+}
+
+/// The report of a server whose memory is not measured.
+impl Default for MemoryReport {
+    fn default() -> Self {
+        Self {
+            data_max: i64::MAX,
+            capacity_max: i64::MAX,
+            coordination_max: i64::MAX,
+            is_short: false,
+            has_stopped: false,
         }
     }
 }

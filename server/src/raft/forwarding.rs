@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use openraft::OptionalSend;
 use quorate_state::internal::Action;
 use tokio::sync::{Notify, watch};
@@ -22,6 +23,23 @@ use super::timings::{FORWARD_PAUSE_MAX, FORWARD_PAUSE_MIN, RESPONSE_TIMEOUT, STA
 use super::types::{Proposal, TypeConfig};
 use super::undelivered::BrokenStreams;
 use crate::peers::{ForwardStream, Peers};
+
+/// Keeps commands out of the log whose format version a member cannot apply.
+pub(crate) trait VersionGate: Send + Sync {
+    /// Returns false for a command that needs no [`VersionGate::screen`].
+    fn is_in_doubt(&self, command: &[u8]) -> bool;
+
+    /// Returns the command, or a replacement with the same origin that all members can apply.
+    fn screen(&self, command: Bytes) -> BoxFuture<'_, Bytes>;
+}
+
+/// Passes a command through the gate. Every path on which a leader appends a client's command calls this.
+pub(crate) async fn screened(gate: &dyn VersionGate, command: Bytes) -> Bytes {
+    match gate.is_in_doubt(&command) {
+        true => gate.screen(command).await,
+        false => command,
+    }
+}
 
 /// Remembers whether the leader has rejected a write.
 #[derive(Debug, Default)]
@@ -165,6 +183,7 @@ pub(crate) struct Forwarder {
     pub(crate) peers: Peers,
     pub(crate) election_pause: Arc<ElectionPause>,
     pub(crate) broken_streams: Arc<BrokenStreams>,
+    pub(crate) gate: Arc<dyn VersionGate>,
     /// Is told when the stream to the leader ends, and when there is another.
     pub(crate) lost: watch::Sender<LostLeader>,
 }
@@ -336,7 +355,11 @@ impl Forwarder {
         let mut stall = Stall::begin(&self.proposals, stall_period);
         loop {
             match self.proposals.next() {
-                Next::Send(batch) => {
+                Next::Send(mut batch) => {
+                    // A follower screens too: a leader that was rolled back would refuse the same command for ever.
+                    for command in &mut batch {
+                        *command = screened(&*self.gate, std::mem::take(command)).await;
+                    }
                     *sent_term = term.max(*sent_term);
                     if let Err(end) = route.send(&self.raft, batch).await {
                         return end;

@@ -270,10 +270,6 @@ const _: () = assert!(
 pub(crate) const ANSWER_PATIENCE: Duration = seconds(1);
 /// How often the leader looks whether there are states to compare.
 pub(crate) const DIGEST_INTERVAL: Duration = seconds(1);
-/// When a new leader first compares clocks.
-pub(crate) const CLOCK_FIRST: Duration = seconds(1);
-/// And how often after that.
-pub(crate) const CLOCK_INTERVAL: Duration = seconds(30);
 /// A server that serves no clients for so long looks for the reason, and says it after as long again.
 pub(crate) const EXPLAIN_AFTER: Duration = seconds(5);
 /// How often a lasting problem is logged.

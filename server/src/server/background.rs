@@ -10,7 +10,7 @@ use tokio_util::task::TaskTracker;
 use crate::admin::metrics;
 use crate::archive;
 use crate::backup::schedule::Schedule;
-use crate::health::stalls;
+use crate::health::{features, stalls};
 use crate::locks::HistoryFile;
 use crate::security::authentication::kerberos::check_keytab;
 use crate::serving::node::Node;
@@ -80,8 +80,12 @@ pub(super) fn spawn(
     tracker.spawn(lock_history);
     let keep_kv = kv_maintenance::run(Arc::clone(node));
     tracker.spawn(stop.clone().run_until_cancelled_owned(keep_kv));
-    let extended_writes = Arc::clone(&node.health).follow_extended_writes(config.extended_writes);
-    tracker.spawn(stop.clone().run_until_cancelled_owned(extended_writes));
+    let features = features::file::keep(
+        Arc::clone(&node.health),
+        Arc::clone(disk),
+        data_dir.to_owned(),
+    );
+    tracker.spawn(stop.clone().run_until_cancelled_owned(features));
     if let Some(file) = &config.members_file {
         let cluster = Arc::clone(&node.membership);
         tracker.spawn(cluster.follow_file(file.clone(), stop.clone()));

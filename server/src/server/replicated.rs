@@ -11,6 +11,7 @@ use super::start_up::StartError;
 use crate::bootstrap::start::{Beginning, PeerSide};
 use crate::config::Settings;
 use crate::consensus::{Consensus, Parts, ServerRun};
+use crate::health::features::Versions;
 use crate::membership::MemberRules;
 use crate::membership::formation::Misfit;
 use crate::membership::record::MemberRecord;
@@ -101,6 +102,7 @@ impl Replicated {
             joined_at,
             exchange: Arc::clone(peer_side.exchange()),
             placement: config.placements.of(config.server_id),
+            versions: Versions::own(config.extended_writes),
             member_record,
             plan,
             peers: peer_side.peers.clone(),

@@ -8,8 +8,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_state::internal::Action;
-use quorate_state::kv::{self, Answer, Caller, Note, Request, Secret, Store};
+use quorate_state::internal::{Action, version};
+use quorate_state::kv::{self, Answer, Caller, Request, Secret, Store};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
@@ -18,9 +18,8 @@ use super::room::Writes;
 use super::shared_wait::SharedWait;
 use super::submit::Submission;
 pub use crate::compat::services::KvRequests;
-use crate::health::messages::{Message, NoFields};
+use crate::health::features;
 use crate::raft::leadership::Leadership;
-use crate::raft::timings::ANSWER_PATIENCE;
 use crate::system::random::Randomness;
 use crate::traffic::Client;
 use crate::traffic::fairness::Load;
@@ -32,7 +31,6 @@ const OPEN_LOOK: Duration = Duration::from_millis(200);
 /// Writes that are under way or wait for their turn: so many small ones, or fewer of 256 MiB together.
 const UNITS_MAX: usize = 65_536;
 const UNIT_BYTES: usize = 4_096;
-const TXN_OPS_OF_ALL_RELEASES: usize = 128;
 
 /// Why a request has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -128,7 +126,11 @@ impl Node {
         let write = async {
             self.inspect_kv(|_| ())?;
             if request.is_extended() {
-                Box::pin(self.enable_extended_requests()).await?;
+                let confirmed =
+                    Box::pin(features::require(&self.health, version::KV_EXTENDED)).await;
+                confirmed.map_err(|reason| {
+                    KvError::NotOpen(format!("this request needs a newer feature: {reason}"))
+                })?;
             }
             self.propose_kv(writer, waits, caller, request).await
         };
@@ -139,26 +141,6 @@ impl Node {
             self.metrics.kv_writes_failed.fetch_add(1, Relaxed);
         }
         written
-    }
-
-    /// Makes sure, once per ensemble, that every member can apply [extended requests](Request::is_extended).
-    async fn enable_extended_requests(&self) -> Result<(), KvError> {
-        if self.inspect_kv(|store| store.note(Note::ExtendedRequests).is_some())? {
-            return Ok(());
-        }
-        let peers = self
-            .health
-            .broadcast(Message::ExtendedKvRequests(NoFields {}), ANSWER_PATIENCE);
-        let peers: Vec<(u64, Option<bool>)> = peers.await;
-        if let Some((server, _)) = peers.iter().find(|(_, can)| *can != Some(true)) {
-            return Err(KvError::NotOpen(format!(
-                "this request needs a feature that every member must confirm once, and server {server} is down or runs an \
-                 earlier release: start or upgrade it"
-            )));
-        }
-        let (waits, note) = (Arc::new(()), Note::ExtendedRequests.set("true"));
-        let noted = self.propose_kv(None, Arc::downgrade(&waits), Caller::Server, note);
-        noted.await.map(drop)
     }
 
     /// Waits until this server has applied all that was acknowledged before, anywhere. Cancel safe.
@@ -275,20 +257,6 @@ impl Node {
         self.warn_of_open_zookeeper_port();
     }
 
-    /// Prepares for the large transactions that `etcd.txnOpsMax` allows while all members are up, rather than when a client
-    /// first needs one. Cancel safe.
-    pub(crate) async fn prepare_large_kv_transactions(&self) {
-        const RETRY: Duration = Duration::from_secs(1);
-        if self.config.etcd.txn_ops_max > TXN_OPS_OF_ALL_RELEASES {
-            while !matches!(
-                timeout(PATIENCE, self.enable_extended_requests()).await,
-                Ok(Ok(()))
-            ) {
-                sleep(RETRY).await;
-            }
-        }
-    }
-
     /// Complements the warnings about the configuration, which cannot know whether etcd authentication is enabled.
     fn warn_of_open_zookeeper_port(&self) {
         let is_open =
@@ -302,7 +270,13 @@ impl Node {
     }
 
     async fn opening(&self) -> Option<Request> {
-        let Err(why) = self.health.all_know_kv().await else {
+        let confirmed = match features::require(&self.health, version::KV).await {
+            Ok(()) if self.membership.voters().is_none() => {
+                Err("a membership change is in progress".to_owned())
+            }
+            confirmed => confirmed.map_err(|reason| reason.to_string()),
+        };
+        let Err(why) = confirmed else {
             let secret = Secret::drawn(|bytes| self.kv.randomness.fill(bytes));
             return Some(Request::Open { secret });
         };

@@ -80,17 +80,18 @@ async fn answer(server: Arc<Node>, message: Message) -> Result<ExtraResponse, Se
             let has_interactive = server.traffic.fairness.has_interactive(now_us);
             ExtraResponse::new(&Writers { has_interactive })
         }
-        Message::Memory(_) => ExtraResponse::new(&*server.backstop.report.lock()),
         Message::CanServe(_) => ExtraResponse::new(&match server.admission() {
             Ok(Service::Full) => server.readiness.progress.probe().await,
             _ => None,
         }),
         Message::Usage(_) => ExtraResponse::new(&server.own_usage().await),
-        Message::ExtendedKvRequests(_) | Message::Advances(_) => ExtraResponse::new(&true),
         Message::LockHistory(query) => {
             ExtraResponse::new(&locks::own_history(&server, query).await)
         }
         // `Health` serves these itself.
-        Message::Vitals(_) | Message::Echo(_) => Err(message.unhandled()),
+        Message::Vitals(_)
+        | Message::Echo(_)
+        | Message::ExtendedKvRequests(_)
+        | Message::Advances(_) => Err(message.unhandled()),
     }
 }

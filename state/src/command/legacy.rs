@@ -46,6 +46,13 @@ fn has_marker(identities: &[Id]) -> bool {
     identities.iter().any(|id| id.scheme == MARKER_SCHEME)
 }
 
+pub(super) fn without_marker(identities: &[Id]) -> impl Iterator<Item = Id> {
+    identities
+        .iter()
+        .filter(|id| id.scheme != MARKER_SCHEME)
+        .cloned()
+}
+
 fn with_marker(identities: &[Id]) -> Vec<Id> {
     let marker = Id::new(MARKER_SCHEME, "");
     identities.iter().cloned().chain([marker]).collect()

@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 
 use super::growth::{OPERATION_BYTES, Purpose};
 use super::pressure::{Headroom, signed};
-use super::quorum::MemoryReport;
 
 /// Smaller operations are never refused.
 const SMALL_OPERATION_BYTES: u64 = 256 << 10;
@@ -92,8 +91,6 @@ pub(crate) struct Backstop {
     /// Every [`Allowance`] is renewed when this changes.
     pub(super) period: AtomicU64,
     capacity: AtomicI64,
-    /// For the peers.
-    pub(crate) report: Mutex<MemoryReport>,
     pub(crate) rejected: AtomicU64,
 }
 
@@ -109,7 +106,6 @@ impl Default for Backstop {
             connections: i64::MAX.into(),
             period: 0.into(),
             capacity: i64::MAX.into(),
-            report: Mutex::default(),
             rejected: 0.into(),
         }
     }

@@ -1,19 +1,18 @@
 //! The tasks that measure the process's memory, poll the peers for theirs, and act on both.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use quorate_state::State;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::backstop::{LowMemory, MemoryClaim, OVERFLOW_COST};
 use super::pressure::{AddressSpace, Gaps, Headroom, Reading};
-use super::quorum::{MemoryReport, Peers};
+use super::quorum::Peers;
 use super::{OUT_OF_MEMORY, in_memory};
-use crate::health::messages::{Message, NoFields};
+use crate::health::exchange;
+use crate::health::vitals::MemoryReport;
 use crate::metrics::process;
 use crate::replica::defragmentation::Defragmenter;
 use crate::replica::outbox::Disconnect;
@@ -31,9 +30,6 @@ const PAUSE_MS_MAX: i64 = 1_000;
 const LIMIT_INTERVAL: Duration = Duration::from_secs(5);
 /// How often each connection's allowance is renewed.
 const ALLOWANCE_PERIOD_S: u64 = 60;
-const POLL_TIMEOUT: Duration = Duration::from_secs(1);
-/// A peer's report outlasts this many seconds of failed polls, as during one of its pauses.
-const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 /// How often a dropped lock index is tried again. An attempt holds the state's read lock while it visits ephemeral
 /// znodes and leased keys, until it has found too many contenders.
 const LOCK_INDEX_INTERVAL: Duration = Duration::from_secs(30);
@@ -58,7 +54,6 @@ struct Monitor<'a> {
     server: &'a Node,
     /// The last reading, with this server's own headroom.
     latest: watch::Sender<Option<(Reading, Headroom)>>,
-    reports: Mutex<BTreeMap<u64, (MemoryReport, Instant)>>,
 }
 
 /// Runs until it is dropped.
@@ -66,7 +61,6 @@ pub(super) async fn run(server: &Node) {
     let monitor = Monitor {
         server,
         latest: watch::Sender::new(None),
-        reports: Mutex::default(),
     };
     limit_transient_memory(server, i64::MAX);
     tokio::join!(
@@ -146,15 +140,12 @@ impl Monitor<'_> {
     /// Returns the headroom that this server shares with a quorum.
     fn act_on(&self, reading: Reading, own: Headroom) -> Headroom {
         let (server, replica) = (self.server, &self.server.replica);
-        let mut reports = self.reports.lock();
-        reports.retain(|_, (_, at)| at.elapsed() < REPORT_LIFETIME);
         let peers = Peers {
             own: server.config.server_id.into(),
             voters: server.consensus.raft.view().other_voters(),
-            reports: reports.iter().map(|(id, it)| (*id, it.0)).collect(),
+            reports: server.health.board.memory_reports(Instant::now()),
             is_quorum: |servers: &_| server.consensus.raft.view().is_quorum(servers),
         };
-        drop(reports);
         let shared = peers.limit(own, reading.data_size());
         server.backstop.set(shared);
         server.connections.set_out_of_memory(own.applying < 0);
@@ -167,7 +158,7 @@ impl Monitor<'_> {
         replica.affordable.applied_bytes.store(applicable, Relaxed);
         let had_stopped = replica.is_out_of_memory();
         let stops = replica.awaits_snapshot() || own.applying < 0 && peers.may_stop(had_stopped);
-        *server.backstop.report.lock() = MemoryReport::new(own, reading.data_size(), stops);
+        *server.health.memory.lock() = MemoryReport::new(own, reading.data_size(), stops);
         if stops != had_stopped && !replica.awaits_snapshot() {
             replica.set_out_of_memory(stops);
             let (used_mib, limit_mib) = (reading.used >> 20, reading.limit >> 20);
@@ -181,21 +172,14 @@ impl Monitor<'_> {
         shared
     }
 
+    /// Near the limit, the regular status exchange is too slow to follow the peers' memory.
     async fn poll_peers(&self) {
-        if tasks::is_simulated() {
-            return;
-        }
-        let server = self.server;
-        loop {
-            let poll = Message::Memory(NoFields {});
-            let responses = server.health.broadcast(poll, POLL_TIMEOUT).await;
-            let now = Instant::now();
-            let reports = responses.into_iter();
-            self.reports
-                .lock()
-                .extend(reports.filter_map(|(id, report)| Some((id, (report?, now)))));
-            let headroom = server.backstop.data_headroom().unwrap_or(i64::MAX);
+        while !tasks::is_simulated() {
+            let headroom = self.server.backstop.data_headroom().unwrap_or(i64::MAX);
             pause(headroom, POLL_PAUSE_MS_MIN).await;
+            if pause_for(headroom, POLL_PAUSE_MS_MIN) < exchange::INTERVAL {
+                self.server.health.exchange().await;
+            }
         }
     }
 

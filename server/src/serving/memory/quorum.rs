@@ -5,30 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
-
 use super::pressure::Headroom;
-
-/// One server's report about its memory. The field names are part of the peer protocol.
-///
-/// It has sizes that the data may reach, and not the free memory, so it stays true while further writes are applied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct MemoryReport {
-    data_max: i64,
-    /// `data_max` after a defragmentation.
-    capacity_max: i64,
-    coordination_max: i64,
-    /// It is itself close to the point at which it would stop applying.
-    is_short: bool,
-    has_stopped: bool,
-}
-
-impl Default for MemoryReport {
-    fn default() -> Self {
-        Self::new(Headroom::UNLIMITED, 0, false)
-    }
-}
+use crate::health::vitals::MemoryReport;
 
 impl MemoryReport {
     /// `data_size` is the size of the data at the time of the measurement.

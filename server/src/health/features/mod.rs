@@ -1,0 +1,208 @@
+//! Which versions of the command format all members support. No other version enters the log.
+//!
+//! Each server reports its versions in its status. A proposer checks the table so that its client gets a clear error, and the
+//! leader checks it again for every command. Before that check, the leader asks any member whose process is new to it. So a
+//! member that was rolled back is never sent a command that was appended after the leader had met it again.
+
+pub(crate) mod file;
+pub(crate) mod legacy;
+mod table;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use quorate_state::internal::{Command, version};
+use quorate_state::kv::Note;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use self::table::Table;
+pub(crate) use self::table::{Records, Unconfirmed, Versions};
+use super::Health;
+use super::exchange::INTERVAL;
+use super::vitals::Vitals;
+use crate::raft::forwarding::VersionGate;
+use crate::system::log_limit::LogLimit;
+
+pub(super) struct Features {
+    table: Mutex<Table>,
+    /// The process of each member that was last asked for its versions.
+    asked_runs: Mutex<BTreeMap<u64, u32>>,
+    published: watch::Sender<Published>,
+    rejections: LogLimit,
+}
+
+#[derive(Default, PartialEq)]
+struct Published {
+    records: Records,
+    /// The member that has answered without support for extended writes, from then until all members support them.
+    refusing: Option<u64>,
+}
+
+impl Features {
+    pub(super) fn new(server: u64, own: Versions) -> Self {
+        Self {
+            table: Mutex::new(Table::new(server, own)),
+            asked_runs: Mutex::default(),
+            published: watch::Sender::default(),
+            rejections: LogLimit::default(),
+        }
+    }
+
+    /// Adds the table to this server's own status.
+    pub(super) fn complete(&self, own: &mut Vitals) {
+        let table = self.table.lock();
+        own.versions = Some(table.own);
+        own.member_versions = table.records.clone();
+    }
+}
+
+/// Merges the status of a member. One of an earlier release has no versions.
+pub(super) fn on_status(health: &Health, server: u64, status: &Vitals) {
+    let Some(versions) = status.versions else {
+        return;
+    };
+    let mut table = health.features.table.lock();
+    table.on_answer(server, versions);
+    table.on_hearsay(status.member_versions.clone());
+    drop(table);
+    publish(health);
+}
+
+/// Exchanges a status with `server`, and learns its versions whatever its release. Returns false if it is silent.
+pub(super) async fn ask(health: &Health, server: u64, own: &Vitals) -> bool {
+    // Read before the request, so that the response cannot come from an earlier process.
+    let run = run_of(health, server);
+    let mut has_answered = health.probe(server, own).await;
+    let status = health.board.report(server, tokio::time::Instant::now());
+    if has_answered && status.is_none_or(|it| it.vitals.versions.is_none()) {
+        let versions = legacy::ask(health, server).await;
+        has_answered = versions.is_some();
+        if let Some(versions) = versions {
+            health.features.table.lock().on_answer(server, versions);
+            publish(health);
+        }
+    }
+    match has_answered {
+        true => health
+            .features
+            .asked_runs
+            .lock()
+            .extend(run.map(|run| (server, run))),
+        false => health.features.table.lock().on_silence(server),
+    }
+    has_answered
+}
+
+/// The process that completed the last handshake with this server.
+fn run_of(health: &Health, server: u64) -> Option<u32> {
+    Some(health.peers.traffic_with(server).identity()?.run)
+}
+
+/// Asks the members that have restarted since they were last asked. A process that stays silent delays only one call.
+async fn ask_restarted(health: &Health) {
+    let asked_runs = &health.features.asked_runs;
+    let others = health.raft.view().others().into_iter();
+    let runs = others.filter_map(|server| Some((server, run_of(health, server)?)));
+    let restarted = runs.filter(|(server, run)| asked_runs.lock().get(server) != Some(run));
+    let requests = restarted.map(|(server, run)| async move {
+        let own = health.own_vitals();
+        // A connection to the earlier process fails at its first use.
+        let asked = async { ask(health, server, &own).await || ask(health, server, &own).await };
+        timeout(INTERVAL, asked).await.ok();
+        asked_runs.lock().insert(server, run);
+    });
+    join_all(Vec::from_iter(requests)).await;
+}
+
+fn check(health: &Health, version: u8) -> Result<(), Unconfirmed> {
+    // The membership is read under the lock, so that the table never goes back to an earlier one.
+    let mut table = health.features.table.lock();
+    let is_current = health.readiness.is_settled();
+    let others = health.raft.view().others();
+    if is_current {
+        table.set_members(&others);
+    }
+    table.check(version, &others)
+}
+
+/// Checks that a command of this version may enter the log. It may wait up to a second for a member that has just restarted.
+pub(crate) async fn require(health: &Health, version: u8) -> Result<(), Unconfirmed> {
+    ask_restarted(health).await;
+    let checked = check(health, version);
+    // Earlier releases noted this confirmation in the store instead of passing it on.
+    if let (version::KV_EXTENDED, Err(Unconfirmed::Silent(_))) = (version, checked) {
+        health.replica.pause().over().await;
+        let note = health
+            .replica
+            .inspect(|it| it.kv()?.note(Note::ExtendedRequests).map(drop));
+        return checked.or_else(|silent| note.ok_or(silent));
+    }
+    checked
+}
+
+/// Updates what the ZooKeeper port offers, the log and the file, after a change of the table or of the members.
+pub(super) fn publish(health: &Health) {
+    let features = &health.features;
+    // The channel's lock keeps concurrent calls from publishing out of order.
+    features.published.send_if_modified(|published| {
+        // A server that is joining does not know its peers yet.
+        let is_member = health.membership.has(health.server);
+        let extended = check(health, version::EXTENDED);
+        let extensions = health.replica.extensions();
+        extensions.set_writes(is_member && extended.is_ok());
+        extensions.set_advances(is_member && check(health, version::ADVANCE).is_ok());
+        let refusing = match extended {
+            Ok(()) => None,
+            Err(Unconfirmed::Unsupported(server)) if server != health.server => Some(server),
+            Err(_) => published.refusing,
+        };
+        match refusing {
+            _ if refusing == published.refusing => {}
+            Some(server) => tracing::info!(
+                server,
+                "extended writes are disabled: a member runs an earlier release, or has quorate.extendedWrites=false"
+            ),
+            None => tracing::info!("extended writes are enabled: all servers support them"),
+        }
+        let table = features.table.lock();
+        features.asked_runs.lock().retain(|server, _| health.membership.has(*server));
+        let now = Published { records: table.records.clone(), refusing };
+        std::mem::replace(published, now) != *published
+    });
+}
+
+impl VersionGate for Health {
+    fn is_in_doubt(&self, command: &[u8]) -> bool {
+        match Command::version_of(command) {
+            version::BASE => false,
+            // Once the store exists, the handshake keeps out every server that could not load it.
+            version::KV => !self.replica.handshake_facts().has_kv(),
+            _ => true,
+        }
+    }
+
+    fn screen(&self, mut command: Bytes) -> BoxFuture<'_, Bytes> {
+        async move {
+            // Each fallback has a lower version.
+            while self.is_in_doubt(&command)
+                && let Err(reason) = require(self, Command::version_of(&command)).await
+                && let Ok(fallback) = Command::decode(&command)
+                    .and_then(|it| it.into_fallback().encode(command.len()))
+            {
+                if let Some(left_out) = self.features.rejections.next() {
+                    tracing::warn!(
+                        left_out,
+                        "rejected a write that not all members can apply: {reason}"
+                    );
+                }
+                command = fallback;
+            }
+            command
+        }
+        .boxed()
+    }
+}
