@@ -11,6 +11,7 @@ pub mod network;
 pub(crate) mod pause;
 pub(crate) mod platform;
 pub mod random;
+pub(crate) mod rotating_file;
 pub(crate) mod summary;
 pub mod tasks;
 pub(crate) mod text;

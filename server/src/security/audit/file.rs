@@ -3,27 +3,22 @@
 //! `audit.log.1` is the newest of those that were set aside. Somebody else may move the file, as logrotate does: a new one begins
 //! then.
 
-use std::ffi::OsString;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
-use std::path::{Path, PathBuf};
+use std::fs::{self, OpenOptions};
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::Path;
 
 use quorate_protocol::Zxid;
+
+use crate::system::rotating_file::{MODE, RotatingFile};
 
 /// The last records are looked for a zxid. A path may have a megabyte, but the last of so many has not.
 const TAIL_BYTES: u64 = 256 << 10;
 
 pub(super) struct LogFile {
-    path: PathBuf,
-    file: File,
-    bytes: u64,
-    pub(super) bytes_max: u64,
-    kept: u32,
+    pub(super) file: RotatingFile,
     /// How many files have been begun since the log was opened.
-    number: u64,
-    /// The last line was not written to its end.
-    is_torn: bool,
+    pub(super) number: u64,
 }
 
 impl LogFile {
@@ -38,37 +33,13 @@ impl LogFile {
                 .mode(0o750)
                 .create(folder)?;
         }
-        let mut file = create(path)?;
-        let bytes = file.metadata()?.len();
-        file.seek(SeekFrom::Start(bytes.saturating_sub(TAIL_BYTES)))?;
-        let mut tail = Vec::new();
-        (&mut file).take(TAIL_BYTES).read_to_end(&mut tail)?;
-        let log = Self {
-            path: path.to_owned(),
-            file,
-            bytes,
-            bytes_max,
-            kept,
-            number: 0,
-            is_torn: tail.last().is_some_and(|last| *last != b'\n'),
-        };
-        let last = match last_zxid(&tail) {
-            // The file has just been set aside.
-            None => fs::read(log.aside(1))
-                .ok()
-                .and_then(|tail| last_zxid(&tail)),
-            found => found,
-        };
-        Ok((log, last))
-    }
-
-    pub(super) fn path(&self) -> &Path {
-        &self.path
-    }
-
-    /// Changes whenever a new file begins.
-    pub(super) fn number(&self) -> u64 {
-        self.number
+        let tail = read_tail(path)?;
+        // The newest records must survive a rotation.
+        let mut file = RotatingFile::open(path, bytes_max, kept.max(1))?;
+        file.is_torn = tail.last().is_some_and(|last| *last != b'\n');
+        // Without a zxid, the file may just have been rotated.
+        let last = last_zxid(&tail).or_else(|| last_zxid(&fs::read(file.rotated_path(1)).ok()?));
+        Ok((Self { file, number: 0 }, last))
     }
 
     /// Appends whole lines.
@@ -77,72 +48,32 @@ impl LogFile {
         if lines.is_empty() {
             return Ok(());
         }
-        let has_moved = fs::metadata(&self.path)
-            .and_then(|there| Ok((there.ino(), there.dev()) != identity(&self.file)?))
-            .unwrap_or(true);
-        if has_moved {
+        if !self.file.is_in_place() {
             self.begin()?;
-        } else if self.bytes > 0 && self.bytes + lines.len() as u64 > self.bytes_max {
-            self.set_aside()?;
+        } else if self.file.is_too_full_for(lines) {
+            self.file.rotate()?;
             self.begin()?;
         }
-        if self.is_torn {
-            self.write(b"\n")?;
-            self.is_torn = false;
-        }
-        self.write(lines)
-    }
-
-    fn write(&mut self, mut rest: &[u8]) -> io::Result<()> {
-        while !rest.is_empty() {
-            match self.file.write(rest) {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(written) => {
-                    self.bytes += written as u64;
-                    self.is_torn = rest[written - 1] != b'\n';
-                    rest = &rest[written..];
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
+        self.file.append(lines)
     }
 
     fn begin(&mut self) -> io::Result<()> {
-        self.file = create(&self.path)?;
+        self.file = RotatingFile::open(&self.file.path, self.file.bytes_max, self.file.kept)?;
         self.number += 1;
-        self.bytes = self.file.metadata()?.len();
-        self.is_torn = false;
         Ok(())
     }
-
-    fn set_aside(&self) -> io::Result<()> {
-        for number in (1..self.kept).rev() {
-            match fs::rename(self.aside(number), self.aside(number + 1)) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-        }
-        fs::rename(&self.path, self.aside(1))
-    }
-
-    fn aside(&self, number: u32) -> PathBuf {
-        let mut name: OsString = self.path.clone().into();
-        name.push(format!(".{number}"));
-        name.into()
-    }
 }
 
-/// Only the server's own user and group may read it.
-fn create(path: &Path) -> io::Result<File> {
+/// Creates the file if it is missing.
+fn read_tail(path: &Path) -> io::Result<Vec<u8>> {
     let mut options = OpenOptions::new();
-    options.read(true).append(true).create(true).mode(0o640);
-    options.open(path)
-}
-
-fn identity(file: &File) -> io::Result<(u64, u64)> {
-    file.metadata().map(|file| (file.ino(), file.dev()))
+    options.read(true).append(true).create(true).mode(MODE);
+    let mut file = options.open(path)?;
+    let bytes = file.metadata()?.len();
+    file.seek(SeekFrom::Start(bytes.saturating_sub(TAIL_BYTES)))?;
+    let mut tail = Vec::new();
+    file.take(TAIL_BYTES).read_to_end(&mut tail)?;
+    Ok(tail)
 }
 
 fn last_zxid(tail: &[u8]) -> Option<Zxid> {

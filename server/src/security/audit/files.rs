@@ -56,7 +56,7 @@ impl Files {
     }
 
     pub(super) fn path(&self) -> &Path {
-        self.main.path()
+        &self.main.file.path
     }
 
     /// Adds the line that `write` produces to the batch.
@@ -72,7 +72,7 @@ impl Files {
             return;
         }
         let failure_bytes = batch.failure_bytes + (batch.main.len() - start) as u64;
-        match self.failure_bytes + failure_bytes <= self.main.bytes_max / 2 {
+        match self.failure_bytes + failure_bytes <= self.main.file.bytes_max / 2 {
             true => batch.failure_bytes = failure_bytes,
             false => batch.overflow.extend(batch.main.drain(start..)),
         }
@@ -80,9 +80,9 @@ impl Files {
 
     /// Writes the batch, and empties it even if that fails.
     pub(super) fn write(&mut self, batch: &mut Batch) -> io::Result<()> {
-        let number = self.main.number();
+        let number = self.main.number;
         let main = self.main.append(&batch.main);
-        if self.main.number() != number {
+        if self.main.number != number {
             self.failure_bytes = 0;
         }
         self.failure_bytes += std::mem::take(&mut batch.failure_bytes);
@@ -102,7 +102,11 @@ impl Files {
 }
 
 fn open_overflow(main: &LogFile) -> io::Result<(LogFile, Option<Zxid>)> {
-    LogFile::open(&overflow_path(main.path()), main.bytes_max, OVERFLOW_KEPT)
+    LogFile::open(
+        &overflow_path(&main.file.path),
+        main.file.bytes_max,
+        OVERFLOW_KEPT,
+    )
 }
 
 fn overflow_path(main: &Path) -> PathBuf {

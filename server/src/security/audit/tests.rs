@@ -176,7 +176,7 @@ fn a_file_that_was_moved_is_begun_anew_and_a_torn_line_stays_alone() {
     );
     fs::rename(&path, dir.path().join("moved")).unwrap();
     file.append(b"{\"zxid\":\"0x2\"}\n").unwrap();
-    file.bytes_max = 1;
+    file.file.bytes_max = 1;
     file.append(b"").unwrap();
     assert_eq!(zxids(&path), ["0x2"]);
     assert_eq!(LogFile::open(&path, 1 << 20, 2).unwrap().1, Some(Zxid(2)));
