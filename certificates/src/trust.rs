@@ -175,26 +175,38 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<Certificate<'a>, Ref
     Certificate::parse(certificate).map_err(|Malformed| Refusal::malformed())
 }
 
-fn verify_tls12_signature(
-    message: &[u8],
-    shown: &CertificateDer<'_>,
-    signed: &DigitallySignedStruct,
-) -> Result<HandshakeSignatureValid, Error> {
-    let key = parse(shown).map_err(Refusal::into_error)?.key;
-    verify_signature(message, &key, signed, &algorithms::ways(signed.scheme))
-}
+/// The methods that [`ClientCertVerifier`] and [`ServerCertVerifier`] have in common: both sides prove their key in the same way.
+macro_rules! handshake_signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            shown: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            let key = parse(shown).map_err(Refusal::into_error)?.key;
+            verify_signature(message, &key, signed, &algorithms::ways(signed.scheme))
+        }
 
-fn verify_tls13_signature(
-    message: &[u8],
-    shown: &CertificateDer<'_>,
-    signed: &DigitallySignedStruct,
-) -> Result<HandshakeSignatureValid, Error> {
-    let key = parse(shown).map_err(Refusal::into_error)?.key;
-    if signed.scheme == SignatureScheme::ECDSA_NISTP521_SHA512 {
-        return verify_signature(message, &key, signed, &algorithms::ways(signed.scheme)[..1]);
-    }
-    let key = SubjectPublicKeyInfoDer::from(key.whole);
-    verify_tls13_signature_with_raw_key(message, &key, signed, &algorithms::KNOWN)
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            shown: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            let key = parse(shown).map_err(Refusal::into_error)?.key;
+            if signed.scheme == SignatureScheme::ECDSA_NISTP521_SHA512 {
+                let ways = algorithms::ways(signed.scheme);
+                return verify_signature(message, &key, signed, &ways[..1]);
+            }
+            let key = SubjectPublicKeyInfoDer::from(key.whole);
+            verify_tls13_signature_with_raw_key(message, &key, signed, &algorithms::KNOWN)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            algorithms::schemes()
+        }
+    };
 }
 
 fn verify_signature(
@@ -255,27 +267,7 @@ impl ClientCertVerifier for Visitors {
         Ok(ClientCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        shown: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, shown, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        shown: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, shown, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        algorithms::schemes()
-    }
+    handshake_signatures!();
 }
 
 /// For the servers that somebody connects to.
@@ -331,25 +323,5 @@ impl ServerCertVerifier for Hosts {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        shown: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, shown, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        shown: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, shown, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        algorithms::schemes()
-    }
+    handshake_signatures!();
 }
