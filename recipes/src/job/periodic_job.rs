@@ -14,6 +14,7 @@ use crate::job::run::JobRun;
 use crate::job::status::{JobStatus, next};
 use crate::lock::acquire::Acquire;
 use crate::lock::lease::StopReason;
+use crate::lock::methods::lock_delay;
 use crate::lock::naming::Role;
 use crate::lock::options::{Options, options};
 use crate::shared::directory::{Kind, claim_with_acl};
@@ -152,12 +153,7 @@ impl PeriodicJob {
         self
     }
 
-    /// Sets how long a runner waits if the previous one was lost. See [`Mutex::lock_delay`](crate::Mutex::lock_delay).
-    #[must_use]
-    pub fn lock_delay(mut self, delay: Duration) -> Self {
-        self.options.lock_delay = delay;
-        self
-    }
+    lock_delay!();
 
     /// Sets a shutdown token. Cancelling it signals the work to stop and makes [`PeriodicJob::run`]
     /// return.

@@ -12,6 +12,7 @@ use crate::lock::election::Rank;
 use crate::lock::fast_path::FirstLook;
 use crate::lock::guard::{Grant, Guard};
 use crate::lock::held_here;
+use crate::lock::methods::wait_limits;
 use crate::lock::naming::{Naming, Role};
 use crate::lock::options::Options;
 use crate::lock::revocation::is_asked;
@@ -79,18 +80,7 @@ impl Acquire {
         }
     }
 
-    /// Fails immediately instead of waiting if another client holds or is queued for the lock, or
-    /// if there is no connection.
-    pub fn try_now(mut self) -> Self {
-        self.wait_limit = WaitLimit::DoNotWait;
-        self
-    }
-
-    /// Waits at most `limit`.
-    pub fn wait_at_most(mut self, limit: Duration) -> Self {
-        self.wait_limit = WaitLimit::AtMost(limit);
-        self
-    }
+    wait_limits!();
 
     /// Acquires the lock, runs `work` and releases the lock. See [`Guard::run`].
     ///

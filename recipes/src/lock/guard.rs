@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use quorate_client::operation::{Get, Watched};
 use quorate_client::watch::Watcher;
-use quorate_client::{EventType, Reason, SessionState, Transaction, Unfinished};
+use quorate_client::{EventType, Reason, SessionState, Unfinished};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -27,6 +27,7 @@ use crate::lock::grant::StoredRecord;
 use crate::lock::hand_over;
 use crate::lock::held_here;
 use crate::lock::lease::{FencingToken, Granted, Lease, StopReason, Transfer};
+use crate::lock::methods::lease_methods;
 use crate::lock::metrics::Metrics;
 use crate::lock::options::Options;
 use crate::lock::release::{Release, conclude};
@@ -199,29 +200,7 @@ impl Guard {
         self.lease.token()
     }
 
-    /// Returns true if the lock is held, as far as this process can tell. See [`Lease::is_held`].
-    pub fn is_held(&self) -> bool {
-        self.lease.is_held()
-    }
-
-    /// Waits for the stop signal and returns its reason. Cancel safe.
-    pub async fn stopping(&self) -> StopReason {
-        self.lease.stopping().await
-    }
-
-    /// Waits until the lock is no longer held and returns the reason. [`StopReason::is_loss`]
-    /// distinguishes a loss from a release.
-    ///
-    /// Cancel safe.
-    pub async fn lost(&self) -> StopReason {
-        self.lease.lost().await
-    }
-
-    /// Starts a transaction that is applied only while the lock is held. See
-    /// [`Lease::transaction`].
-    pub fn transaction(&self) -> Transaction {
-        self.lease.transaction()
-    }
+    lease_methods!();
 
     /// Releases the lock and waits until another client can acquire it: spawned tasks have ended
     /// and the znode is deleted. Cancel safe: the release continues in the background.

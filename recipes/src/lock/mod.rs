@@ -13,6 +13,7 @@ pub(crate) mod guard;
 pub(crate) mod hand_over;
 pub(crate) mod held_here;
 pub(crate) mod lease;
+pub(crate) mod methods;
 pub(crate) mod metrics;
 pub(crate) mod multi_lock;
 pub(crate) mod mutex;

@@ -10,6 +10,7 @@ use tokio::task::block_in_place;
 use tracing::Instrument;
 
 use crate::lock::acquire::{Acquire, WaitLimit};
+use crate::lock::methods::{lease_methods, wait_limits};
 use crate::lock::release::conclude;
 use crate::lock::work;
 use crate::{Error, FencingToken, Guard, HeldBy, Lease, Mutex, OnSessionLoss, StopReason};
@@ -105,17 +106,7 @@ pub struct AcquireAll {
 }
 
 impl AcquireAll {
-    /// Fails immediately if another client holds or is queued for any of the locks.
-    pub fn try_now(mut self) -> Self {
-        self.wait_limit = WaitLimit::DoNotWait;
-        self
-    }
-
-    /// Waits at most `limit` in total for all the locks.
-    pub fn wait_at_most(mut self, limit: Duration) -> Self {
-        self.wait_limit = WaitLimit::AtMost(limit);
-        self
-    }
+    wait_limits!();
 
     /// Acquires all the locks, runs `work` and releases them. See [`MultiGuard::run`].
     ///
@@ -288,30 +279,11 @@ impl MultiGuard {
         &self.lease
     }
 
-    /// Returns true if all the locks are still held. See [`MultiLease::is_held`].
-    pub fn is_held(&self) -> bool {
-        self.lease.is_held()
-    }
+    lease_methods!();
 
     /// Returns the path and fencing token of each lock.
     pub fn tokens(&self) -> impl Iterator<Item = (&str, FencingToken)> {
         self.lease.tokens()
-    }
-
-    /// Waits for a stop signal from any of the locks. See [`MultiLease::stopping`].
-    pub async fn stopping(&self) -> StopReason {
-        self.lease.stopping().await
-    }
-
-    /// Waits until any of the locks is no longer held. See [`MultiLease::lost`].
-    pub async fn lost(&self) -> StopReason {
-        self.lease.lost().await
-    }
-
-    /// Starts a transaction that is applied only while all the locks are held. See
-    /// [`MultiLease::transaction`].
-    pub fn transaction(&self) -> Transaction {
-        self.lease.transaction()
     }
 
     /// Releases all the locks and waits until other clients can acquire them. Cancel safe: the

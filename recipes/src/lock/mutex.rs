@@ -1,15 +1,14 @@
 //! An exclusive lock.
 
-use std::time::Duration;
-
 use quorate_client::Client;
 
+use crate::Error;
 use crate::lock::acquire::Acquire;
-use crate::lock::naming::{Naming, Role};
+use crate::lock::methods::{lock_delay, run_methods, znode_options};
+use crate::lock::naming::Role;
 use crate::lock::options::{Options, options};
 use crate::lock::view::{Contender, Holder};
-use crate::shared::directory::{Kind, Lifetime};
-use crate::{Error, Lease};
+use crate::shared::directory::Kind;
 
 /// A fair, exclusive distributed lock, granted in FIFO order. Cheap to clone.
 ///
@@ -64,6 +63,9 @@ use crate::{Error, Lease};
 /// token to reject it.
 ///
 /// [`Timing`]: crate::Timing
+/// [`Lease::spawn`]: crate::Lease::spawn
+/// [`Lease::spawn_blocking`]: crate::Lease::spawn_blocking
+/// [`Lease::transaction`]: crate::Lease::transaction
 #[doc(alias("InterProcessMutex", "Lock", "WriteLock"))]
 #[derive(Clone, Debug)]
 pub struct Mutex {
@@ -82,33 +84,9 @@ impl Mutex {
 options!(Mutex);
 
 impl Mutex {
-    /// Sets the znode naming scheme, which determines the libraries that can share this lock. See
-    /// [`Naming`].
-    #[must_use]
-    pub fn naming(mut self, naming: Naming) -> Self {
-        self.options.naming = naming;
-        self
-    }
+    znode_options!();
 
-    /// Sets how long a new holder waits if the previous one lost the lock without releasing it, so
-    /// that its in-flight requests can drain. Default: zero.
-    #[must_use]
-    pub fn lock_delay(mut self, delay: Duration) -> Self {
-        self.options.lock_delay = delay;
-        self
-    }
-
-    /// Lets the servers delete the lock's znode when it is idle, for paths that are used only briefly, such as one for each
-    /// order. Fencing tokens keep increasing. Default: the znode stays.
-    ///
-    /// A missing znode is then created as a container, as Curator does. An existing znode is not affected. Do not use this
-    /// if any contender has a [lock delay](Mutex::lock_delay), if the znode's ACL is changed afterwards, or if kazoo shares
-    /// the lock: a kazoo `Lock` creates the znode only once.
-    #[must_use]
-    pub fn delete_when_idle(mut self) -> Self {
-        self.options.line.lifetime = Lifetime::Container;
-        self
-    }
+    lock_delay!();
 
     pub(crate) fn path(&self) -> &str {
         &self.options.line.path
@@ -118,41 +96,12 @@ impl Mutex {
         self.options.client()
     }
 
-    /// Requests the lock. Awaiting the request returns a [`Guard`](crate::Guard).
+    /// Requests the lock. Awaiting the request returns a [`Guard`](crate::Guard), or fails with the errors of [`Acquire`].
     pub fn acquire(&self) -> Acquire {
         Acquire::new(&self.options, Role::Exclusive)
     }
 
-    /// Acquires the lock, runs `work` and releases the lock. Prefer this to holding a guard,
-    /// because the work is dropped if the lock is lost. See [`Guard::run`](crate::Guard::run).
-    ///
-    /// # Errors
-    ///
-    /// Same as [`Acquire`]; the errors of [`Guard::run`](crate::Guard::run).
-    pub async fn run<F, W, T>(&self, work: F) -> Result<T, Error>
-    where
-        F: FnOnce(Lease) -> W,
-        W: Future<Output = T>,
-    {
-        self.acquire().run(work).await
-    }
-
-    /// Acquires the lock, runs `work` on this thread and releases the lock, for programs without `async`.
-    ///
-    /// The session runs on other threads: those of a `quorate_client::blocking::Client`, or of any multi-threaded runtime.
-    /// Blocking work cannot be dropped, so it must check [`Lease::is_stopping`]; see also [`Overrun`](crate::Overrun). It
-    /// may use the blocking client, and if it closes that client, the session ends after the work.
-    ///
-    /// # Errors
-    ///
-    /// Same as [`Mutex::run`].
-    ///
-    /// # Panics
-    ///
-    /// Panics if called from asynchronous code.
-    pub fn run_blocking<T>(&self, work: impl FnOnce(Lease) -> T) -> Result<T, Error> {
-        self.acquire().run_blocking(work)
-    }
+    run_methods!();
 
     /// Lists the holders and waiters in queue order.
     ///

@@ -1,15 +1,14 @@
 //! A read/write lock.
 
-use std::time::Duration;
-
 use quorate_client::Client;
 
 use crate::Error;
 use crate::lock::acquire::Acquire;
-use crate::lock::naming::{Naming, Role};
+use crate::lock::methods::{lock_delay, znode_options};
+use crate::lock::naming::Role;
 use crate::lock::options::{Options, options};
 use crate::lock::view::{Contender, Holder};
-use crate::shared::directory::{Kind, Lifetime};
+use crate::shared::directory::Kind;
 
 /// A fair read/write lock, held by any number of readers or by one writer. Cheap to clone.
 ///
@@ -32,6 +31,10 @@ use crate::shared::directory::{Kind, Lifetime};
 /// Each holder has the guarantees of [`Mutex`](crate::Mutex) for its work, session and token. Every
 /// reader has its own fencing token, and tokens increase across readers and writers. Readers do not
 /// wait for each other's znode writes when acquiring the lock.
+///
+/// [`Naming::Curator`](crate::Naming::Curator) uses `__READ__` and `__WRIT__`, like Curator's
+/// `InterProcessReadWriteLock`. [`Naming::Kazoo`](crate::Naming::Kazoo) uses `__rlock__` and `__lock__`, like kazoo's
+/// `ReadLock` and `WriteLock`. [`Naming::JavaRecipe`](crate::Naming::JavaRecipe) does not support readers.
 #[doc(alias(
     "InterProcessReadWriteLock",
     "InterProcessReadWriteMutex",
@@ -55,32 +58,9 @@ impl ReadWriteLock {
 options!(ReadWriteLock);
 
 impl ReadWriteLock {
-    /// Sets the znode naming scheme, which determines the libraries that can share this lock.
-    ///
-    /// [`Naming::Curator`] uses `__READ__` and `__WRIT__`, like Curator's
-    /// `InterProcessReadWriteLock`. [`Naming::Kazoo`] uses `__rlock__` and `__lock__`, like kazoo's
-    /// `ReadLock` and `WriteLock`. [`Naming::JavaRecipe`] does not support readers.
-    #[must_use]
-    pub fn naming(mut self, naming: Naming) -> Self {
-        self.options.naming = naming;
-        self
-    }
+    znode_options!();
 
-    /// Sets how long a new holder waits if the previous writer lost the lock without releasing it,
-    /// so that its in-flight requests can drain. Default: zero. A lost reader causes no delay.
-    #[must_use]
-    pub fn lock_delay(mut self, delay: Duration) -> Self {
-        self.options.lock_delay = delay;
-        self
-    }
-
-    /// Lets the servers delete the lock's znode when it is idle. See
-    /// [`Mutex::delete_when_idle`](crate::Mutex::delete_when_idle).
-    #[must_use]
-    pub fn delete_when_idle(mut self) -> Self {
-        self.options.line.lifetime = Lifetime::Container;
-        self
-    }
+    lock_delay!();
 
     /// Requests shared (read) access. Awaiting the request returns a [`Guard`](crate::Guard).
     ///

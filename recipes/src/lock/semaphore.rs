@@ -22,14 +22,15 @@ use quorate_client::watch::Watcher;
 use quorate_client::{Client, Outcome, Reason};
 use serde::{Deserialize, Serialize};
 
+use crate::Error;
 use crate::lock::acquire::Acquire;
 use crate::lock::contenders::{Candidate, Contenders, Place, in_order};
 use crate::lock::held_here;
+use crate::lock::methods::run_methods;
 use crate::lock::naming::Role;
 use crate::lock::options::{Options, options};
 use crate::lock::view::{Contender, Holder};
 use crate::shared::directory::{self, Kind, refuse_strangers};
-use crate::{Error, Lease};
 
 /// How often the record may change under a write before it is given up.
 const ATTEMPTS_MAX: u32 = 16;
@@ -88,31 +89,7 @@ impl Semaphore {
         acquire
     }
 
-    /// Runs `work` with a permit. See [`Guard::run`](crate::Guard::run).
-    ///
-    /// # Errors
-    ///
-    /// Same as [`Semaphore::acquire`]; the errors of [`Guard::run`](crate::Guard::run).
-    pub async fn run<F, W, T>(&self, work: F) -> Result<T, Error>
-    where
-        F: FnOnce(Lease) -> W,
-        W: Future<Output = T>,
-    {
-        self.acquire().run(work).await
-    }
-
-    /// Runs `work` on this thread with a permit. See [`Mutex::run_blocking`](crate::Mutex::run_blocking).
-    ///
-    /// # Errors
-    ///
-    /// Same as [`Semaphore::run`].
-    ///
-    /// # Panics
-    ///
-    /// Panics if called from asynchronous code.
-    pub fn run_blocking<T>(&self, work: impl FnOnce(Lease) -> T) -> Result<T, Error> {
-        self.acquire().run_blocking(work)
-    }
+    run_methods!();
 
     /// Lists the permit holders and then the waiters, in queue order.
     ///

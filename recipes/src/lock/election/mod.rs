@@ -27,6 +27,7 @@ pub(crate) use self::transfer::RequestWatch;
 
 use crate::Error;
 use crate::lock::acquire::{Acquire, WaitLimit};
+use crate::lock::methods::lock_delay;
 use crate::lock::naming::{Naming, Role};
 use crate::lock::options::{Options, options};
 use crate::lock::record::Record;
@@ -176,13 +177,7 @@ impl Election {
         self
     }
 
-    /// Sets how long a new leader waits if the previous one was lost without resigning. Default:
-    /// zero.
-    #[must_use]
-    pub fn lock_delay(mut self, delay: Duration) -> Self {
-        self.options.lock_delay = delay;
-        self
-    }
+    lock_delay!();
 
     /// Sets a shutdown token. Cancelling it signals the closure to stop, and [`Election::run`]
     /// returns the closure's result.
