@@ -20,7 +20,6 @@ mod load;
 mod lock;
 mod machine;
 mod memory;
-mod paging;
 mod probe;
 mod run;
 mod servers;
@@ -97,8 +96,6 @@ enum Command {
     Kubernetes(kubernetes::KubernetesArgs),
     /// Run the largest commands on servers with a memory limit and a full store, and exit with code 1 unless they survive
     Memory(memory::MemoryArgs),
-    /// Time a paged list of N and of 10 N keys, on Quorate and etcd
-    Paging(paging::PagingArgs),
     /// Break down read and write latency by stage, on one server and on three
     Stages(stages::StagesArgs),
     /// Overload servers, and report their resource use and the effect on other clients
@@ -166,7 +163,6 @@ async fn obey(command: Command) -> Result<()> {
         Command::Guard(args) => guard::guard(&args).await,
         Command::Kubernetes(args) => print(&kubernetes::kubernetes(&args).await?),
         Command::Memory(args) => print(&memory::memory(&args).await?),
-        Command::Paging(args) => print(&paging::paging(&args).await?),
         Command::Stages(args) => print(&stages::stages(&args).await?),
         Command::Failover(args) => print(&failover::failover(&args).await?),
         Command::Zones(args) => print(&zones::zones(&args).await?),

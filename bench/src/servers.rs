@@ -97,7 +97,7 @@ pub(crate) struct Programs {
     #[arg(long, default_value = default_binary())]
     quorate: PathBuf,
     /// An earlier Quorate binary to compare with. Required by guard; also used by compare, compare-ensemble, failover,
-    /// kubernetes, paging and zones
+    /// kubernetes and zones
     #[arg(long, value_parser = parse_existing_file)]
     before: Option<PathBuf>,
     /// The Java binary that runs ZooKeeper

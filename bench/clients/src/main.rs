@@ -6,15 +6,12 @@
 //!
 //! `quorate-bench-clients recipes 127.0.0.1:2181` does it with locks and elections: see [`recipes`].
 //!
-//! `quorate-bench-clients permits 127.0.0.1:2181` is about our semaphore: see [`permits`].
-//!
 //! Each library has a process of its own, which prints a line for each figure, and one thread, so that
 //! figures are per thread. The order of the libraries turns from round to round, and a figure is the
 //! median of the rounds.
 
 mod library;
 mod measure;
-mod permits;
 mod recipes;
 
 use std::collections::BTreeMap;
@@ -37,14 +34,11 @@ fn main() -> Result<(), Failure> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match arguments[..] {
         ["recipes", ref servers @ ..] => recipes::compare(servers),
-        ["permits", ref servers @ ..] if !servers.is_empty() => permits::measure(servers),
         // The processes that are started for the two comparisons.
         ["contend", server] => recipes::contend(server),
         [server, library] => measure::drive(server, library),
         [server] => compare(server),
-        _ => {
-            Err("usage: quorate-bench-clients HOST:PORT, or recipes or permits HOST:PORT...".into())
-        }
+        _ => Err("usage: quorate-bench-clients HOST:PORT, or recipes HOST:PORT...".into()),
     }
 }
 

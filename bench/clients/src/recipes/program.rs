@@ -6,7 +6,10 @@ use std::process::{Child, Command, Stdio};
 
 use crate::library::Failure;
 
-const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compatibility/recipes");
+const PROGRAMS: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../tests/compatibility/recipes"
+);
 /// Where Debian puts jars.
 const JARS_FOLDER: &str = "/usr/share/java";
 const JARS: [&str; 9] = [
