@@ -14,6 +14,7 @@ use std::path::Path;
 use quorate_protocol::{Acl, Id, Perms};
 use quorate_state::State;
 use quorate_state::kv::Store;
+use subtle::ConstantTimeEq as _;
 
 use crate::serving::node::Node;
 use crate::system::random::{Randomness, SystemRandomness};
@@ -105,8 +106,7 @@ fn reachable(address: SocketAddr) -> SocketAddr {
 
 /// In a time that does not tell how much of it is right.
 pub fn is_same(known: &[u8], shown: &[u8]) -> bool {
-    let differences = known.iter().zip(shown).fold(0, |all, (a, b)| all | (a ^ b));
-    known.len() == shown.len() && differences == 0
+    known.ct_eq(shown).into()
 }
 
 /// Returns true if an administrator with these [identities](super::handle::AdminHandle::identities) may read etcd's data.

@@ -23,6 +23,14 @@ fn data<const N: usize>(entries: [(&str, Json); N]) -> Data {
         .collect()
 }
 
+/// The fields of a JSON object.
+pub(super) fn fields(object: serde_json::Value) -> Data {
+    match Json::from(object) {
+        Json::Object(data) => data,
+        _ => Data::new(),
+    }
+}
+
 pub(super) fn configuration(server: &Node) -> Data {
     // As in `conf`, with other names.
     const NAMES: [(&str, &str); 15] = [
@@ -234,10 +242,7 @@ pub(super) fn leader(server: &Node) -> Option<Data> {
 
 /// The members that the ensemble has agreed on.
 fn members(server: &Node) -> Vec<Member> {
-    let text = server.replica.inspect(|state| {
-        let text = state.configuration().map(|(text, _)| text.to_vec());
-        String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()
-    });
+    let text = status::membership(server);
     let lines = text.lines().filter_map(|line| {
         let (id, line) = line.strip_prefix("server.")?.split_once('=')?;
         Member::parse(id.parse().ok()?, line).ok()

@@ -104,7 +104,7 @@ pub(crate) fn respond(server: &Node, word: Word, number: Option<i64>) -> Option<
     if let Some(refusal) = refusal(&server.config.four_letter_words, word) {
         return Some(refusal);
     }
-    if let Some(why) = status::not_serving(server)
+    if let Some(why) = server.not_serving()
         && let Some(excuse) = excuse(word, &why)
     {
         return Some(excuse);
@@ -163,7 +163,7 @@ pub(crate) async fn answer_by_leader(
     number: Option<i64>,
 ) -> Option<String> {
     match word {
-        Word::Peer if status::not_serving(server).is_none() => {
+        Word::Peer if server.not_serving().is_none() => {
             let states = crate::health::members::collect(&server.health).await;
             Some(peers::peer(server, states))
         }

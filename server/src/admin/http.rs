@@ -25,7 +25,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::system::log_limit::LogLimit;
 use crate::system::network::tls::{TlsSocket, is_refusal};
-use crate::system::network::{Listener, Stream};
+use crate::system::network::{Listener, Stream, SystemNetwork, listen_at};
 use crate::system::tasks::on_this_host;
 
 /// Probes, scrapers and people: more than there ever are.
@@ -36,6 +36,10 @@ const HEAD_BYTES_MAX: usize = 32 * 1024;
 const STOP_PATIENCE: Duration = Duration::from_secs(1);
 /// How long accepting pauses when the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Connections that wait to be accepted.
+const BACKLOG: u32 = 128;
+/// How often to retry a port that another program is using.
+pub(super) const BIND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Who has sent a request. Handlers find it among the request's extensions.
 #[derive(Clone, Debug)]
@@ -92,6 +96,22 @@ impl Open {
         self.transfers
             .upgrade()
             .is_none_or(|transfers| transfers.load(Relaxed) == 0)
+    }
+}
+
+/// Binds the port called `name`, and retries until it is free. The first failure is logged with `advice`.
+pub(super) async fn listen(address: SocketAddr, name: &str, advice: &str) -> Listener {
+    let mut is_logged = false;
+    loop {
+        match listen_at(&SystemNetwork, address, BACKLOG) {
+            Ok(listener) => return listener,
+            Err(error) if !is_logged => {
+                tracing::warn!(%address, "cannot bind the {name} port ({error}), retrying; clients are unaffected; {advice}");
+                is_logged = true;
+            }
+            Err(_) => {}
+        }
+        sleep(BIND_INTERVAL).await;
     }
 }
 

@@ -19,10 +19,9 @@ use quorate_protocol::{
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
-use super::answers::Data;
+use super::answers::{Data, fields};
 use super::commands::Query;
 use super::json::Json;
-use super::metrics::prometheus::decoded;
 use super::run::Outcome;
 use crate::replica::outbox::Disconnect;
 use crate::serving::inside::OWN_ADDRESS;
@@ -82,10 +81,7 @@ fn list(server: &Node) -> Data {
 }
 
 pub(super) async fn usage(server: &Arc<Node>) -> Data {
-    match Json::from(serde_json::to_value(server.usage().await).unwrap_or_default()) {
-        Json::Object(data) => data,
-        _ => Data::new(),
-    }
+    fields(serde_json::to_value(server.usage().await).unwrap_or_default())
 }
 
 /// `address=10.1.0.0/16&requests=100&watches=none`, optionally with `soft=true`.
@@ -137,8 +133,7 @@ fn scope_of(query: &Query) -> Result<Scope, ChangeError> {
         let text = format!("give exactly one of {}", SCOPES.join(", "));
         return Err(ChangeError::Query(text));
     };
-    let name = query.value(kind).unwrap_or_default().replace('+', " ");
-    Ok(Scope::parse(kind, &decoded(&name))?)
+    Ok(Scope::parse(kind, &query.text(kind))?)
 }
 
 /// Applies an edit to the stored limits. When it succeeds, this server enforces the result.

@@ -3,9 +3,8 @@
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use super::answers::Data;
+use super::answers::{Data, fields};
 use super::commands::Query;
-use super::json::Json;
 use crate::locks::{Contender, ETCD_PREFIX, HistoryQuery, Lock, Tenure};
 use crate::serving::node::Node;
 
@@ -29,7 +28,7 @@ pub(super) async fn list(server: &Node, query: &Query, with_keys: bool) -> Data 
         locks.extend(join_all(some.map(|lock| describe(server, lock))).await);
     }
     let next = paths.next().and(page.last());
-    data(json!({ "locks": locks, "next_after": next.map(|path| &**path) }))
+    fields(json!({ "locks": locks, "next_after": next.map(|path| &**path) }))
 }
 
 async fn describe(server: &Node, lock: Lock) -> Value {
@@ -70,12 +69,5 @@ pub(super) async fn history(server: &Node, query: &Query, with_keys: bool) -> Re
         .tenures
         .retain(|it| with_keys || !it.lock.starts_with(ETCD_PREFIX));
     history.tenures.iter_mut().for_each(Tenure::redact);
-    Ok(data(serde_json::to_value(history).unwrap_or_default()))
-}
-
-fn data(value: Value) -> Data {
-    match Json::from(value) {
-        Json::Object(data) => data,
-        _ => Data::new(),
-    }
+    Ok(fields(serde_json::to_value(history).unwrap_or_default()))
 }

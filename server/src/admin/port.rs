@@ -7,7 +7,6 @@
 //! need no certificate. So a server can be drained and backed up even after its certificate has expired.
 
 use std::any::Any;
-use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,7 +21,6 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::access::{self, LocalKey};
@@ -39,13 +37,8 @@ use crate::serving::health::{Check, Facts, Question, Report};
 use crate::serving::node::Node;
 use crate::system::log_limit::LogLimit;
 use crate::system::network::tls::PlainClients;
-use crate::system::network::{Listener, Network, Stream, SystemNetwork, listen_everywhere};
+use crate::system::network::{Listener, Stream};
 use crate::system::tasks;
-
-/// Connections that wait to be accepted.
-const BACKLOG: u32 = 128;
-/// How often to try for a port that another program has.
-const BIND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The released view of a running server. Only `compat/` knows its type.
 pub(crate) type View = Arc<dyn Any + Send + Sync>;
@@ -282,29 +275,8 @@ async fn check_host(State(shared): State<Arc<Shared>>, request: Request, next: N
 
 /// Waits for the port to be free, if it is not.
 async fn listen(address: SocketAddr) -> Listener {
-    let mut is_told = false;
-    loop {
-        match bind(address) {
-            Ok(listener) => return listener,
-            Err(error) if !is_told => {
-                tracing::warn!(
-                    %address,
-                    "cannot bind the admin port ({error}), retrying; clients are unaffected; change \
-                     admin.serverPort or set admin.enableServer=false"
-                );
-                is_told = true;
-            }
-            Err(_) => {}
-        }
-        sleep(BIND_INTERVAL).await;
-    }
-}
-
-fn bind(address: SocketAddr) -> io::Result<Listener> {
-    match address.ip() == Ipv4Addr::UNSPECIFIED {
-        true => listen_everywhere(&SystemNetwork, address.port(), BACKLOG),
-        false => SystemNetwork.listen(address, BACKLOG),
-    }
+    let advice = "change admin.serverPort or set admin.enableServer=false";
+    http::listen(address, "admin", advice).await
 }
 
 type Page = fn() -> MethodRouter<Arc<Shared>>;

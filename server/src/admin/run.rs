@@ -25,7 +25,6 @@ use super::locks;
 use super::port::Shared;
 use super::sessions;
 use super::snapshot::{self, Snapshot};
-use super::status;
 use crate::admin::http::{Peer, Transfer};
 use crate::locks::observe::describe;
 use crate::security::audit::{self, Record};
@@ -184,7 +183,7 @@ pub(super) async fn run(
         command.act,
         Act::Drain | Act::Undrain | Act::MoveLeader | Act::LockHistory
     );
-    if needs_service && status::not_serving(&server).is_some() {
+    if needs_service && server.not_serving().is_some() {
         return Outcome::error(NOT_SERVING);
     }
     match command.act {

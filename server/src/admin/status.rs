@@ -42,11 +42,6 @@ pub(super) fn mode(server: &Node) -> &'static str {
     }
 }
 
-/// Why this server serves no clients; `None` while it does.
-pub(super) fn not_serving(server: &Node) -> Option<String> {
-    server.not_serving()
-}
-
 /// What `srvr` and `stat` share.
 fn server_lines(server: &Node) -> String {
     let metrics = &server.metrics;
@@ -190,15 +185,9 @@ pub(super) fn conf(server: &Node) -> String {
 
 fn ensemble_conf(server: &Node) -> String {
     let config = &server.config;
-    let own = config
-        .members
-        .iter()
-        .find(|member| member.id == config.server_id);
+    let own = config.this_member();
     let address = own.and_then(|member| member.addresses.first());
-    let members = server.replica.inspect(|state| {
-        let text = state.configuration().map(|(text, _)| text.to_vec());
-        String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()
-    });
+    let members = membership(server);
     format!(
         "initLimit={}\n\
          syncLimit={}\n\
@@ -261,5 +250,13 @@ pub(super) fn folder_bytes(folder: &Path) -> u64 {
             .filter(std::fs::Metadata::is_file)
             .map(|metadata| metadata.len())
             .sum()
+    })
+}
+
+/// The `server.N` lines that the ensemble has agreed on.
+pub(super) fn membership(server: &Node) -> String {
+    server.replica.inspect(|state| {
+        let text = state.configuration().map(|(text, _)| text);
+        String::from_utf8_lossy(text.unwrap_or_default()).into_owned()
     })
 }

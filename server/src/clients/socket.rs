@@ -1,7 +1,7 @@
 //! Client sockets: opening, accepting and closing them.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::config::Settings;
 use crate::security::tls::Credentials;
 use crate::system::log_limit::LogLimit;
 use crate::system::network::tls::PlainClients;
-use crate::system::network::{Listener, Network, ReadHalf, Stream, WriteHalf, listen_everywhere};
+use crate::system::network::{Listener, Network, ReadHalf, Stream, WriteHalf, listen_at};
 
 /// Connections waiting to be accepted when the configuration does not say: ZooKeeper's 50 makes a
 /// reconnect storm of thousands of clients slow.
@@ -36,10 +36,7 @@ pub(crate) fn bind(
 ) -> io::Result<Listener> {
     let backlog = config.client_listen_backlog;
     let backlog = backlog.map_or(BACKLOG_DEFAULT, Into::into);
-    if address.ip() == Ipv4Addr::UNSPECIFIED {
-        return listen_everywhere(network, address.port(), backlog);
-    }
-    network.listen(address, backlog)
+    listen_at(network, address, backlog)
 }
 
 /// The sockets that clients connect to: without TLS, with it, or both.

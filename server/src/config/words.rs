@@ -14,12 +14,7 @@ pub enum FourLetterWords {
 impl FourLetterWords {
     /// Parses a list separated by commas. Blanks around words are ignored, and a `*` means all.
     pub(super) fn parse(list: &str) -> Self {
-        let words: BTreeSet<String> = list
-            .split(',')
-            .map(str::trim)
-            .filter(|word| !word.is_empty())
-            .map(str::to_owned)
-            .collect();
+        let words: BTreeSet<String> = super::value::list(list).collect();
         if words.contains("*") {
             Self::All
         } else {

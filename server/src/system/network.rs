@@ -67,6 +67,18 @@ pub fn listen_everywhere(network: &dyn Network, port: u16, backlog: u32) -> io::
     }
 }
 
+/// Listens on a configured address. As in Java, 0.0.0.0 includes the IPv6 addresses.
+pub(crate) fn listen_at(
+    network: &dyn Network,
+    address: SocketAddr,
+    backlog: u32,
+) -> io::Result<Listener> {
+    match address.ip() == Ipv4Addr::UNSPECIFIED {
+        true => listen_everywhere(network, address.port(), backlog),
+        false => network.listen(address, backlog),
+    }
+}
+
 /// Whether IPv6 is switched off for the kernel or for its interfaces.
 fn is_without_ipv6(error: &io::Error) -> bool {
     matches!(

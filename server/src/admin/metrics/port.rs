@@ -2,8 +2,7 @@
 //!
 //! Should another program have the port, clients are served all the same, and it is tried again.
 
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,21 +12,16 @@ use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use tokio::sync::Mutex;
-use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::prometheus::{self, CONTENT_TYPE, Wanted};
 use crate::admin::http;
 use crate::security::tls::Credentials;
 use crate::serving::node::Node;
+use crate::system::network::Stream;
 use crate::system::network::tls::PlainClients;
-use crate::system::network::{Listener, Network, Stream, SystemNetwork, listen_everywhere};
 use crate::system::tasks;
 
-/// Connections that wait to be accepted.
-const BACKLOG: u32 = 128;
-/// How often to try for a port that another program has.
-const BIND_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a connection may be silent: longer than the pause between two scrapes.
 const IDLE: Duration = Duration::from_secs(90);
 
@@ -45,8 +39,9 @@ pub(crate) async fn serve(
     tls: Option<Arc<Credentials>>,
     stop: CancellationToken,
 ) {
+    let advice = "free the port or change metricsProvider.httpPort or httpsPort";
     let listener = tokio::select! {
-        listener = listen(address) => listener,
+        listener = http::listen(address, "metrics", advice) => listener,
         () = stop.cancelled() => return,
     };
     if let Ok(address) = listener.local_addr() {
@@ -74,34 +69,5 @@ async fn metrics(State(shared): State<Shared>, uri: Uri) -> Response {
     match tasks::blocking(move || prometheus::page(&server, &wanted)).await {
         Ok(page) => ([(header::CONTENT_TYPE, CONTENT_TYPE)], page).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
-    }
-}
-
-/// Waits for the port to be free, if it is not.
-async fn listen(address: SocketAddr) -> Listener {
-    let mut is_told = false;
-    loop {
-        match bind(address) {
-            Ok(listener) => return listener,
-            Err(error) if !is_told => {
-                tracing::warn!(
-                    %address,
-                    "cannot bind the metrics port ({error}), retrying; clients are unaffected; free the port or \
-                     change metricsProvider.httpPort or httpsPort"
-                );
-                is_told = true;
-            }
-            Err(_) => {}
-        }
-        sleep(BIND_INTERVAL).await;
-    }
-}
-
-fn bind(address: SocketAddr) -> io::Result<Listener> {
-    match address.ip() {
-        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => {
-            listen_everywhere(&SystemNetwork, address.port(), BACKLOG)
-        }
-        _ => SystemNetwork.listen(address, BACKLOG),
     }
 }

@@ -8,6 +8,7 @@ use quorate_zookeeper_files::{Folders, load};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::sleep;
 
 use super::*;
 use crate::Server;
@@ -305,7 +306,7 @@ async fn a_port_that_another_program_has_is_taken_when_it_is_free() {
     );
     std::fs::write(&file, text).unwrap();
     let port = AdminPort::open(&Config::load(Some(&file), &[]).unwrap().0);
-    sleep(BIND_INTERVAL / 4).await;
+    sleep(http::BIND_INTERVAL / 4).await;
     assert_eq!(port.address(), None);
     drop(taken);
     while port.address().is_none() {
