@@ -274,11 +274,7 @@ impl Peers {
     ) -> Result<A, PeerError> {
         let known = self.find(server)?;
         let patience = patience + known.target.traffic.round_trip();
-        let lost = |reason: &dyn ToString| PeerError::Lost {
-            server,
-            reason: reason.to_string(),
-        };
-        let body = rmp_serde::to_vec(message).map_err(|error| lost(&error))?;
+        let body = rmp_serde::to_vec(message).map_err(|error| lost(server, error))?;
         let (answer, answered) = oneshot::channel();
         let ask = PendingRequest {
             kind,
@@ -294,7 +290,7 @@ impl Peers {
                 .map_err(|_| PeerError::Unknown(server))?;
             answered
                 .await
-                .map_err(|_| lost(&"this server is stopping"))?
+                .map_err(|_| lost(server, "this server is stopping"))?
         };
         known.target.traffic.on_request();
         let frame = timeout(patience, asked)
@@ -360,11 +356,7 @@ impl Peers {
         let found = status.as_ref().map(|it| (it.cluster, it.server, it.run));
         match is_remembered && found.ok() != known.map(|it| (it.cluster, it.server, it.run)) {
             false => status,
-            true => Err(PeerError::Unreachable {
-                server,
-                address: target.place(),
-                reason: NOT_AT_REMEMBERED_ADDRESS.to_owned(),
-            }),
+            true => Err(target.unreachable(NOT_AT_REMEMBERED_ADDRESS)),
         }
     }
 
@@ -405,7 +397,7 @@ impl Peers {
     pub async fn rejoin(&self, server: u64, rejoin: Rejoin) -> Result<PeerResponse, PeerError> {
         let target = self.target(server);
         let mut connection = connect(&target, false).await?;
-        let broken = |error: io::Error| lost(server, &error.to_string());
+        let broken = |error: io::Error| lost(server, error);
         wire::send_first_frame(&mut connection.writer, Kind::Rejoin, &rejoin)
             .await
             .map_err(broken)?;
@@ -435,24 +427,9 @@ async fn open<Q: Serialize, A: DeserializeOwned>(
 ) -> Result<(A, FrameReader<ReadHalf>, FrameWriter<WriteHalf>), PeerError> {
     let server = target.server;
     connection.reader.take_up_to(STATUS_BYTES_MAX);
-    let asked = async {
-        wire::send_first_frame(&mut connection.writer, kind, request).await?;
-        connection.reader.next().await
-    };
-    let unreachable = |reason: String| PeerError::Unreachable {
-        server,
-        address: target.place(),
-        reason,
-    };
-    let frame = timeout(target.with_round_trips(wait), asked)
-        .await
-        .map_err(|_| unreachable("no response".to_owned()))?
-        .map_err(|error| unreachable(error.to_string()))?
-        .ok_or_else(|| PeerError::Lost {
-            server,
-            reason: "the peer closed the connection".to_owned(),
-        })?;
-    let read = |error: wire::WireError| unreachable(error.to_string());
+    let frame = target.greet(&mut connection, kind, request, wait).await?;
+    let frame = frame.ok_or_else(|| lost(server, "the peer closed the connection"))?;
+    let read = |error: wire::WireError| target.unreachable(error);
     match frame.kind {
         kind if kind == expected => Ok((
             frame.decode().map_err(read)?,
@@ -463,6 +440,6 @@ async fn open<Q: Serialize, A: DeserializeOwned>(
             server,
             refusal: frame.decode().map_err(read)?,
         }),
-        _ => Err(unreachable(frame.unexpected().to_string())),
+        _ => Err(target.unreachable(frame.unexpected())),
     }
 }

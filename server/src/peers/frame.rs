@@ -285,17 +285,16 @@ fn encode_at<T: Serialize>(
     } else {
         message.serialize(&mut rmp_serde::Serializer::new(out.writer()))?;
     }
-    let length = out.len() - start - 4;
-    let too_long = WireError::TooLong {
-        length,
-        limit: FRAME_BYTES_MAX,
-    };
-    if length > FRAME_BYTES_MAX {
-        return Err(too_long);
-    }
-    let announced = u32::try_from(length).map_err(|_| too_long)?;
+    let announced = announced_length(out.len() - start - 4)?;
     out[start..start + 4].copy_from_slice(&announced.to_be_bytes());
     Ok(())
+}
+
+/// Checks the length of an outgoing frame against the limit.
+fn announced_length(length: usize) -> Result<u32, WireError> {
+    let limit = FRAME_BYTES_MAX;
+    let announced = u32::try_from(length).ok().filter(|_| length <= limit);
+    announced.ok_or(WireError::TooLong { length, limit })
 }
 
 /// Decodes a message.
@@ -523,15 +522,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     ///
     /// [`WireError`]: it is too long.
     pub fn queue_encoded(&mut self, kind: Kind, call: u64, body: &[u8]) -> Result<(), WireError> {
-        let length = HEAD_BYTES + body.len();
-        let too_long = WireError::TooLong {
-            length,
-            limit: FRAME_BYTES_MAX,
-        };
-        if length > FRAME_BYTES_MAX {
-            return Err(too_long);
-        }
-        let length = u32::try_from(length).map_err(|_| too_long)?;
+        let length = announced_length(HEAD_BYTES + body.len())?;
         let start = self.framing.begin(&mut self.buffer);
         self.buffer.put_u32(length);
         self.buffer.put_u8(kind as u8);

@@ -2,6 +2,7 @@
 //!
 //! The reason for a failure is logged when it changes, not at each attempt.
 
+use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};
 
@@ -126,6 +128,32 @@ impl Target {
         self.book.addresses(self.server).join(" or ")
     }
 
+    pub(super) fn unreachable(&self, reason: impl Display) -> PeerError {
+        PeerError::Unreachable {
+            server: self.server,
+            address: self.place(),
+            reason: reason.to_string(),
+        }
+    }
+
+    /// Sends the first message of a connection, and waits for the response. Returns `None` if the peer closes the connection.
+    pub(super) async fn greet(
+        &self,
+        connection: &mut Connection,
+        kind: Kind,
+        message: &impl Serialize,
+        wait: Duration,
+    ) -> Result<Option<Frame>, PeerError> {
+        let exchange = async {
+            wire::send_first_frame(&mut connection.writer, kind, message).await?;
+            connection.reader.next().await
+        };
+        timeout(self.with_round_trips(wait), exchange)
+            .await
+            .map_err(|_| self.unreachable("no response"))?
+            .map_err(|error| self.unreachable(error))
+    }
+
     /// Logs a problem, unless it was logged last.
     pub(super) fn on_trouble(&self, error: &PeerError) {
         let text = error.to_string();
@@ -210,15 +238,11 @@ pub(super) async fn dial_once(
     check: Option<&dyn HostCheck>,
 ) -> Result<Connection, PeerError> {
     let server = target.server;
-    let unreachable = |reason: String| PeerError::Unreachable {
-        server,
-        address: target.place(),
-        reason,
-    };
+    let unreadable = |error| target.unreachable(error);
     let refused = |refusal| PeerError::Refused { server, refusal };
     let from = policy
         .own_identity()
-        .ok_or_else(|| unreachable("this server has not joined an ensemble yet".to_owned()))?;
+        .ok_or_else(|| target.unreachable("this server has not joined an ensemble yet"))?;
     let known = target.traffic.identity();
     let known = known.filter(|known| known.cluster == from.cluster);
     let mut connection = connect(target, known.is_some()).await?;
@@ -229,23 +253,16 @@ pub(super) async fn dial_once(
         to: server,
         term,
     };
-    let greeted = async {
-        wire::send_first_frame(&mut connection.writer, Kind::Hello, &hello).await?;
-        connection.reader.next().await
-    };
-    let frame = timeout(target.with_round_trips(HANDSHAKE_PATIENCE), greeted)
-        .await
-        .map_err(|_| unreachable("no response".to_owned()))?
-        .map_err(|error| unreachable(error.to_string()))?
-        .ok_or_else(|| unreachable("the peer closed the connection".to_owned()))?;
+    let frame = target
+        .greet(&mut connection, Kind::Hello, &hello, HANDSHAKE_PATIENCE)
+        .await?
+        .ok_or_else(|| target.unreachable("the peer closed the connection"))?;
     match frame.kind {
         Kind::Welcome => {
-            let welcome: Welcome = frame
-                .decode()
-                .map_err(|error| unreachable(error.to_string()))?;
+            let welcome: Welcome = frame.decode().map_err(unreadable)?;
             let directory = |it: PeerIdentity| (it.cluster, it.server, it.incarnation);
             if connection.is_remembered && known.map(directory) != Some(directory(welcome.host)) {
-                return Err(unreachable(NOT_AT_REMEMBERED_ADDRESS.to_owned()));
+                return Err(target.unreachable(NOT_AT_REMEMBERED_ADDRESS));
             }
             check_host(policy, welcome.host, server, check)
                 .await
@@ -258,15 +275,12 @@ pub(super) async fn dial_once(
         }
         // A refusal has consequences, and does not show who has sent it.
         Kind::Refused if connection.is_remembered => {
-            return Err(unreachable(NOT_AT_REMEMBERED_ADDRESS.to_owned()));
+            return Err(target.unreachable(NOT_AT_REMEMBERED_ADDRESS));
         }
         Kind::Refused => {
-            let refusal = frame
-                .decode()
-                .map_err(|error| unreachable(error.to_string()))?;
-            return Err(refused(refusal));
+            return Err(refused(frame.decode().map_err(unreadable)?));
         }
-        _ => return Err(unreachable(frame.unexpected().to_string())),
+        _ => return Err(target.unreachable(frame.unexpected())),
     }
     connection.reader.handshake_done();
     connection.reader.count_in(&target.traffic);
@@ -434,23 +448,17 @@ pub(super) fn read_answer<A: DeserializeOwned>(
     frame: &Frame,
     expected: Kind,
 ) -> Result<A, PeerError> {
-    let lost = |reason: &dyn ToString| PeerError::Lost {
-        server,
-        reason: reason.to_string(),
-    };
     match frame.kind {
-        kind if kind == expected => frame.decode().map_err(|error| lost(&error)),
+        kind if kind == expected => frame.decode().map_err(|error| lost(server, error)),
         Kind::Failed => Err(PeerError::Failed {
             server,
-            reason: frame.decode().map_err(|error| lost(&error))?,
+            reason: frame.decode().map_err(|error| lost(server, error))?,
         }),
-        _ => Err(lost(&frame.unexpected())),
+        _ => Err(lost(server, frame.unexpected())),
     }
 }
 
-pub(super) fn lost(server: u64, reason: &str) -> PeerError {
-    PeerError::Lost {
-        server,
-        reason: reason.to_owned(),
-    }
+pub(super) fn lost(server: u64, reason: impl Display) -> PeerError {
+    let reason = reason.to_string();
+    PeerError::Lost { server, reason }
 }

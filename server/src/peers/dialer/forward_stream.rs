@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::connection::Connection;
+use super::connection::{Connection, lost};
 use crate::peers::PeerError;
 use crate::peers::wire::{Forward, Kind};
 
@@ -30,16 +30,15 @@ impl ForwardStream {
     /// [`PeerError`]: the leader may have accepted some of the commands.
     pub async fn send(&mut self, commands: &[Bytes]) -> Result<(), PeerError> {
         let server = self.server;
-        let lost = |reason: String| PeerError::Lost { server, reason };
         let (writer, patience) = (&mut self.connection.writer, self.stall_max);
         writer
             .queue(Kind::Forward, self.term, &Forward(commands))
-            .map_err(|error| lost(error.to_string()))?;
+            .map_err(|error| lost(server, error))?;
         while !writer.is_empty() {
             timeout(patience, writer.write_some())
                 .await
                 .map_err(|_| PeerError::Late { server, patience })?
-                .map_err(|error| lost(error.to_string()))?;
+                .map_err(|error| lost(server, error))?;
         }
         Ok(())
     }
@@ -47,15 +46,14 @@ impl ForwardStream {
     /// Resolves when the leader ends the stream, with the reason. Cancel safe.
     pub async fn ended(&mut self) -> PeerError {
         let server = self.server;
-        let lost = |reason: String| PeerError::Lost { server, reason };
         match self.connection.reader.next().await {
             Ok(Some(frame)) if frame.kind == Kind::ForwardEnded => match frame.decode() {
                 Ok(reason) => PeerError::Failed { server, reason },
-                Err(error) => lost(error.to_string()),
+                Err(error) => lost(server, error),
             },
-            Ok(Some(frame)) => lost(frame.unexpected().to_string()),
-            Ok(None) => lost("the connection was closed".to_owned()),
-            Err(error) => lost(error.to_string()),
+            Ok(Some(frame)) => lost(server, frame.unexpected()),
+            Ok(None) => lost(server, "the connection was closed"),
+            Err(error) => lost(server, error),
         }
     }
 }

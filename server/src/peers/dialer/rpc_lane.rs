@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::connection::{Connection, Target, dial, lost, read_answer};
 use super::{HostCheck, RETRY_PAUSE, SILENCE_MAX};
@@ -34,19 +34,12 @@ pub struct RpcLane {
 
 #[derive(Debug)]
 enum LaneState {
-    Closed { retry_at: Option<Instant> },
-    Dialling(Dialling),
+    Closed {
+        retry_at: Option<Instant>,
+    },
+    /// Dropping it ends the attempt.
+    Dialling(AbortOnDropHandle<Result<Connection, PeerError>>),
     Open(Box<OpenLane>),
-}
-
-/// A connection attempt, which dropping ends.
-#[derive(Debug)]
-struct Dialling(JoinHandle<Result<Connection, PeerError>>);
-
-impl Drop for Dialling {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }
 
 #[derive(Debug)]
@@ -163,7 +156,7 @@ impl RpcLane {
 
     fn lose(&mut self, error: &io::Error) -> PeerError {
         self.close();
-        lost(self.target.server, &error.to_string())
+        lost(self.target.server, error)
     }
 
     /// Makes sure that there is a connection. Cancel safe: the attempt goes on.
@@ -179,12 +172,12 @@ impl RpcLane {
             let dialling = crate::system::tasks::spawn(async move {
                 dial(&policy, &target, lane, 0, check.as_deref()).await
             });
-            self.state = LaneState::Dialling(Dialling(dialling));
+            self.state = LaneState::Dialling(AbortOnDropHandle::new(dialling));
         }
         if let LaneState::Dialling(dialling) = &mut self.state {
-            let dialled = (&mut dialling.0)
+            let dialled = dialling
                 .await
-                .unwrap_or_else(|error| Err(lost(self.target.server, &error.to_string())));
+                .unwrap_or_else(|error| Err(lost(self.target.server, error)));
             match dialled {
                 Ok(connection) => {
                     self.state = LaneState::Open(Box::new(OpenLane {
