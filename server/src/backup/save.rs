@@ -118,9 +118,7 @@ pub fn save(
     })?;
     is_free()?;
     temporary.rename(&path).map_err(failed)?;
-    File::open(folder)
-        .and_then(|folder| folder.sync_all())
-        .map_err(failed)?;
+    sync_name(&path).map_err(failed)?;
     Ok((path, manifest))
 }
 

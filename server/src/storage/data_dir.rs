@@ -16,10 +16,11 @@ use serde::{Deserialize, Serialize};
 
 use super::StorageError;
 use super::error::is_no_space;
-use super::file::{Disk, File as DiskFile, RealDisk, read_exact_at, write_all_at};
+use super::file::{Disk, File as DiskFile, RealDisk, read_exact_at};
 use super::joining::Joining;
 use super::log::{EntryId, FatalHook, Log, LogOptions, inspect};
 use super::set_aside;
+use super::small_file;
 use super::snapshots::{self, SnapshotStore};
 
 pub(crate) const IDENTITY_FILE: &str = "identity";
@@ -195,8 +196,8 @@ impl DataDir {
         let mut locks = Vec::new();
         for folder in [data, log] {
             create_folder(&*disk, folder)?;
-            // The same directory may have two paths, so locks are compared by inode.
-            if !locks.iter().any(|held| is_same_folder(data, folder, held)) {
+            // The same directory may have two paths.
+            if locks.is_empty() || !is_same_folder(data, folder) {
                 locks.push(lock(folder)?);
             }
         }
@@ -370,27 +371,12 @@ impl DataDir {
     }
 
     fn write_identity(&mut self, identity: Identity) -> Result<(), StorageError> {
-        let path = self.data.join(IDENTITY_FILE);
-        let temporary = self.data.join(IDENTITY_FILE_TEMPORARY);
-        super::log::remove_if_there(&*self.disk, &temporary)?;
         let mut bytes = encode(identity).to_vec();
         if self.continued.is_some() || self.origin.is_some() {
             bytes.extend(encode_continued(&self.continued));
         }
         bytes.extend(self.origin.iter().flat_map(encode_origin));
-        let file = self
-            .disk
-            .create(&temporary)
-            .map_err(StorageError::during("create", &path))?;
-        write_all_at(&*file, &bytes, 0).map_err(StorageError::during("write", &path))?;
-        file.sync_all()
-            .map_err(StorageError::during("sync", &path))?;
-        self.disk
-            .rename(&temporary, &path)
-            .map_err(StorageError::during("rename", &path))?;
-        self.disk
-            .sync_folder(&self.data)
-            .map_err(StorageError::during("sync", &path))?;
+        small_file::write(&*self.disk, &self.data.join(IDENTITY_FILE), &bytes)?;
         self.identity = Some(identity);
         Ok(())
     }
@@ -462,7 +448,7 @@ fn create_folder(disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
     }
 }
 
-fn is_same_folder(first: &Path, second: &Path, _held: &fs::File) -> bool {
+fn is_same_folder(first: &Path, second: &Path) -> bool {
     match (fs::canonicalize(first), fs::canonicalize(second)) {
         (Ok(first), Ok(second)) => first == second,
         _ => false,
@@ -536,9 +522,7 @@ fn encode(identity: Identity) -> [u8; LENGTH] {
     bytes[16..24].copy_from_slice(&identity.cluster.to_le_bytes());
     bytes[24..32].copy_from_slice(&identity.server.to_le_bytes());
     bytes[32..40].copy_from_slice(&identity.incarnation.to_le_bytes());
-    let checksum = crc32c::crc32c(&bytes[..LENGTH - 4]);
-    bytes[LENGTH - 4..].copy_from_slice(&checksum.to_le_bytes());
-    bytes
+    with_checksum(bytes)
 }
 
 /// Follows the identity if there are older ensembles: `ensembles 4 * u64 | since i64 | forks u8 | copies u8 |
@@ -552,9 +536,7 @@ fn encode_continued(continued: &Continued) -> [u8; LENGTH] {
     bytes[40] = continued.forks;
     bytes[41] = continued.copies;
     bytes[42] = continued.was_single.into();
-    let checksum = crc32c::crc32c(&bytes[..LENGTH - 4]);
-    bytes[LENGTH - 4..].copy_from_slice(&checksum.to_le_bytes());
-    bytes
+    with_checksum(bytes)
 }
 
 /// Follows the older ensembles: `origin 6 * u64 | zeros | checksum u32`. Releases up to 0.2.0 ignore it.
@@ -563,6 +545,10 @@ fn encode_origin(origin: &StoredOrigin) -> [u8; LENGTH] {
     for (place, word) in bytes.chunks_exact_mut(8).zip(origin) {
         place.copy_from_slice(&word.to_le_bytes());
     }
+    with_checksum(bytes)
+}
+
+fn with_checksum(mut bytes: [u8; LENGTH]) -> [u8; LENGTH] {
     let checksum = crc32c::crc32c(&bytes[..LENGTH - 4]);
     bytes[LENGTH - 4..].copy_from_slice(&checksum.to_le_bytes());
     bytes
@@ -625,14 +611,7 @@ fn read_identity(disk: &dyn Disk, folder: &Path) -> Result<Option<Blocks<Identit
     if &bytes[0..8] != MAGIC || crc32c::crc32c(&bytes[..LENGTH - 4]) != u32_at(&bytes, LENGTH - 4) {
         return Err(StorageError::damaged(&path, 0, "not a valid identity file"));
     }
-    let found = u32_at(&bytes, 8);
-    if found > FORMAT_VERSION {
-        return Err(StorageError::NewerFormat {
-            path,
-            found,
-            supported: FORMAT_VERSION,
-        });
-    }
+    StorageError::check_format(&path, u32_at(&bytes, 8), FORMAT_VERSION)?;
     let identity = Identity {
         cluster: u64_at(&bytes, 16),
         server: u64_at(&bytes, 24),

@@ -198,6 +198,22 @@ impl StorageError {
         }
     }
 
+    /// Fails if the file at `path` has a later format version than this release supports.
+    pub(crate) fn check_format(
+        path: &Path,
+        found: u32,
+        supported: u32,
+    ) -> Result<(), StorageError> {
+        if found <= supported {
+            return Ok(());
+        }
+        Err(StorageError::NewerFormat {
+            path: path.to_owned(),
+            found,
+            supported,
+        })
+    }
+
     /// Whether the disk or the quota is full, which may pass.
     pub(crate) fn is_no_space(&self) -> bool {
         matches!(self, StorageError::Io { source, .. } if is_no_space(source))

@@ -152,12 +152,6 @@ fn decode(bytes: &[u8], path: &Path) -> Result<Stored, StorageError> {
     if crc32c::crc32c(checked) != u32::from_le_bytes(*checksum) {
         return Err(damaged());
     }
-    match u32::from_le_bytes(*version) {
-        found if found > FORMAT_VERSION => Err(StorageError::NewerFormat {
-            path: path.to_owned(),
-            found,
-            supported: FORMAT_VERSION,
-        }),
-        _ => rmp_serde::from_slice(body).map_err(|_| damaged()),
-    }
+    StorageError::check_format(path, u32::from_le_bytes(*version), FORMAT_VERSION)?;
+    rmp_serde::from_slice(body).map_err(|_| damaged())
 }

@@ -73,13 +73,7 @@ pub struct SavedVote {
 }
 
 /// The combined effect of all earlier segments, so that these can be deleted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Checkpoint {
-    pub(crate) vote: Option<SavedVote>,
-    pub(crate) committed: Option<EntryId>,
-    pub(crate) purged: Option<EntryId>,
-    pub(crate) last: Option<EntryId>,
-}
+pub(crate) type Checkpoint = super::LogState;
 
 /// A decoded record.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -140,18 +140,12 @@ pub fn outlook(
         return Ok(None);
     };
     let view = &recovered.view;
-    let state = LogState {
-        purged: view.purged,
-        last: view.last,
-        vote: view.vote,
-        committed: view.committed,
-    };
     let active = recovered.segments.values().next_back();
     let torn = active
         .zip(recovered.torn())
         .map(|(active, torn)| (active.path.clone(), torn));
     Ok(Some(Outlook {
-        state,
+        state: view.checkpoint(),
         // None is on disk only, as memory is not bounded.
         entries: view.plan(0, u64::MAX, usize::MAX).cached,
         torn,
@@ -308,12 +302,7 @@ impl Scan<'_> {
             Record::Committed(id) => Item::Committed(id),
             Record::Truncate(last) => Item::Truncated(last),
             Record::Purge(id) => Item::Purged(id),
-            Record::Checkpoint(checkpoint) => Item::Repeated(LogState {
-                purged: checkpoint.purged,
-                last: checkpoint.last,
-                vote: checkpoint.vote,
-                committed: checkpoint.committed,
-            }),
+            Record::Checkpoint(checkpoint) => Item::Repeated(checkpoint),
         }
     }
 

@@ -414,13 +414,7 @@ impl Log {
 
     /// The first and last entry and so on, including queued operations.
     pub fn state(&self) -> LogState {
-        let view = &self.shared.inner.lock().view;
-        LogState {
-            purged: view.purged,
-            last: view.last,
-            vote: view.vote,
-            committed: view.committed,
-        }
+        self.shared.inner.lock().view.checkpoint()
     }
 
     /// Statistics.

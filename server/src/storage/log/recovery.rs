@@ -132,16 +132,8 @@ pub(crate) fn read(
     identity: Identity,
     cache_bytes_max: usize,
 ) -> Result<Option<Recovered>, StorageError> {
-    let names = disk
-        .list(folder)
-        .map_err(StorageError::during("list", folder))?;
-    let mut sequences: Vec<u64> = names
-        .iter()
-        .filter_map(|name| segment::parse_name(name))
-        .collect();
-    sequences.sort_unstable();
     let mut found = Vec::new();
-    for sequence in sequences {
+    for sequence in super::inspect::sequences(disk, folder)? {
         let path = folder.join(segment::name(sequence));
         found.push(segment::open(disk, path, sequence, identity)?);
     }

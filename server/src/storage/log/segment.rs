@@ -223,15 +223,7 @@ fn check_header(
     {
         return Err(StorageError::damaged(path, 0, "invalid log segment header"));
     }
-    let found = u32_at(header, 8);
-    if found > FORMAT_VERSION {
-        let path = path.to_owned();
-        return Err(StorageError::NewerFormat {
-            path,
-            found,
-            supported: FORMAT_VERSION,
-        });
-    }
+    StorageError::check_format(path, u32_at(header, 8), FORMAT_VERSION)?;
     identity.check(path, u64_at(header, 16), u64_at(header, 24))?;
     if u64_at(header, 32) != sequence {
         let what = format!(

@@ -36,12 +36,7 @@ impl StoredLog {
 
     /// Where the log begins and ends.
     pub fn state(&self) -> LogState {
-        LogState {
-            purged: self.view.purged,
-            last: self.view.last,
-            vote: self.view.vote,
-            committed: self.view.committed,
-        }
+        self.view.checkpoint()
     }
 
     /// The index of the oldest entry, or of the next one if there is none.

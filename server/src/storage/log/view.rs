@@ -83,7 +83,7 @@ impl View {
         view
     }
 
-    /// The same information for the next segment's checkpoint.
+    /// The current state of the log, which is also the next segment's checkpoint.
     pub(crate) fn checkpoint(&self) -> Checkpoint {
         Checkpoint {
             vote: self.vote,

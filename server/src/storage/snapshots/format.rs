@@ -244,15 +244,7 @@ pub(crate) fn read_header(
     if crc32c::crc32c(&header[..length - 4]) != u32_at(&header, length - 4) {
         return Err(damaged("header checksum mismatch"));
     }
-    let found = u32_at(&header, 8);
-    if found > FORMAT_VERSION {
-        let path = path.to_owned();
-        return Err(StorageError::NewerFormat {
-            path,
-            found,
-            supported: FORMAT_VERSION,
-        });
-    }
+    StorageError::check_format(path, u32_at(&header, 8), FORMAT_VERSION)?;
     if u64_at(&header, 16) != cluster {
         return Err(StorageError::ForeignSnapshot {
             path: path.to_owned(),
