@@ -51,6 +51,15 @@ fn refused(data_dir: &Path, reason: &dyn ToString, advice: &'static str) -> Stor
     StorageError::refused("migrate etcd's data in", data_dir, reason, advice)
 }
 
+pub(super) fn unreadable(data_dir: &Path, error: &quorate_etcd_files::Error) -> StorageError {
+    refused(data_dir, error, "etcd's data is unchanged")
+}
+
+pub(super) fn open_member(data_dir: &Path, log_dir: &Path) -> Result<StoppedMember, StorageError> {
+    let stopped = StoppedMember::open_with_wal_dir(data_dir, &find_wal_dir(data_dir, log_dir));
+    stopped.map_err(|error| unreadable(data_dir, &error))
+}
+
 impl EtcdData {
     /// Loads and fences etcd's data. `None` if there is none.
     pub(crate) fn load(config: &Settings) -> Result<Option<Self>, StorageError> {
@@ -70,14 +79,14 @@ impl EtcdData {
         if !has_database(&data_dir)? {
             return Ok(None);
         }
-        let unreadable = |error| refused(&config.data_dir, &error, "etcd's data is unchanged");
-        let wal_dir = find_wal_dir(&data_dir, &config.log_dir);
         // It holds etcd's lock until the fence is written.
-        let stopped = StoppedMember::open_with_wal_dir(&data_dir, &wal_dir).map_err(unreadable)?;
+        let stopped = open_member(&data_dir, &config.log_dir)?;
         let found = match check_membership(&stopped, config)? {
             None => Self::Learner { data_dir },
             Some(history) => {
-                let (mut state, revision) = stopped.load_with_committed().map_err(unreadable)?;
+                let loaded = stopped.load_with_committed();
+                let (mut state, revision) =
+                    loaded.map_err(|error| unreadable(&data_dir, &error))?;
                 let source = source_of(&stopped, history, &state, revision);
                 note_cluster(&mut state, history.cluster);
                 tracing::info!(
@@ -197,13 +206,11 @@ pub(crate) fn preview(
     if !has_database(data_dir)? {
         return Ok(None);
     }
-    let unreadable = |error| refused(data_dir, &error, "etcd's data is unchanged");
-    let stopped = StoppedMember::open_with_wal_dir(data_dir, &find_wal_dir(data_dir, log_dir));
-    let stopped = stopped.map_err(unreadable)?;
+    let stopped = open_member(data_dir, log_dir)?;
     if let Some(config) = config {
         check_membership(&stopped, config)?;
     }
-    let state = stopped.load().map_err(unreadable)?;
+    let state = stopped.load().map_err(|it| unreadable(data_dir, &it))?;
     let (keys, revision) = state
         .kv()
         .map_or((0, 0), |it| (it.key_count(), it.revision()));

@@ -1,9 +1,7 @@
 //! What a launcher with etcd's flags needs to know and do before the server starts: whether a directory still takes its members
 //! from the flags, and `--force-new-cluster`.
 
-use std::path::Path;
-
-use quorate_etcd_files::{StoppedMember, find_wal_dir, is_data_dir};
+use quorate_etcd_files::is_data_dir;
 
 use super::renewal::{Legacy, RenewError, Terms};
 use crate::bootstrap::files::etcd;
@@ -88,20 +86,10 @@ pub fn force_new_ensemble(dir: &mut DataDir, terms: &Terms<'_>) -> Result<bool, 
     if !is_data_dir(&data) || etcd::is_migrated(&data) {
         return Ok(false);
     }
-    let stopped = StoppedMember::open_with_wal_dir(&data, &find_wal_dir(&data, &log));
-    let stopped = stopped.map_err(|error| unreadable(&data, &error))?;
-    let state = stopped.load().map_err(|error| unreadable(&data, &error))?;
+    let stopped = etcd::open_member(&data, &log)?;
+    let state = stopped.load().map_err(|it| etcd::unreadable(&data, &it))?;
     etcd::fence(&data)?;
     Legacy::of_foreign(state, &data).move_to(dir, terms)?;
     etcd::note_migrated(&data)?;
     Ok(true)
-}
-
-fn unreadable(data_dir: &Path, error: &quorate_etcd_files::Error) -> StorageError {
-    StorageError::refused(
-        "migrate etcd's data in",
-        data_dir,
-        error,
-        "etcd's data is unchanged",
-    )
 }
