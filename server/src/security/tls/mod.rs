@@ -262,12 +262,13 @@ impl InForce {
         let (first, others) = identity.cert.split_at(1);
         let refusal = trust.check(&first[0], others, Purpose::Server, UnixTime::now());
         let shown = Arc::new(SingleCertAndKey::from(identity));
+        let hosts = Hosts::new(Arc::clone(&trust), settings.hostname_verification);
         Ok(Self {
             own,
             key_store,
             trust_store,
             acceptor: Arc::new(acceptor(settings, &trust, &shown, &provider)?),
-            connector: Arc::new(connector(settings, &trust, &shown, &provider)?),
+            connector: Arc::new(connector(settings, hosts, &shown, &provider)?),
             lives,
             refusal: refusal.err().map(|refusal| refusal.to_string()),
             better_from,
@@ -423,11 +424,10 @@ fn acceptor(
 
 fn connector(
     settings: &TlsPortSettings,
-    trust: &Arc<Trust>,
+    hosts: Hosts,
     shown: &Arc<SingleCertAndKey>,
     provider: &Arc<CryptoProvider>,
 ) -> Result<rustls::ClientConfig, TlsError> {
-    let hosts = Hosts::new(Arc::clone(trust), settings.hostname_verification);
     let mut config = rustls::ClientConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(&versions(settings, provider))
         .map_err(|source| refused(settings, source))?

@@ -11,7 +11,7 @@ use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::{self, ClientConnection, StreamOwned};
 
 use super::store::Files;
-use super::{Role, TlsError, not_safe, now, provider, refused, store_error, versions};
+use super::{Role, TlsError, connector, not_safe, now, provider, store_error};
 use crate::config::TlsPortSettings;
 
 /// Far more than a four-letter word has to say.
@@ -68,14 +68,8 @@ fn config(
     trusted.extend(own.first().cloned());
     let trust = Arc::new(Trust::new(trusted, not_safe(client)));
     let provider = Arc::new(provider(client)?);
-    Ok(
-        rustls::ClientConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(&versions(client, &provider))
-            .map_err(|source| refused(client, source))?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Hosts::new(trust, false)))
-            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(shown))),
-    )
+    let shown = Arc::new(SingleCertAndKey::from(shown));
+    connector(client, Hosts::new(trust, false), &shown, &provider)
 }
 
 fn explain(error: io::Error) -> io::Error {
