@@ -310,7 +310,12 @@ impl Step {
     }
 }
 
-fn read<T>(state: &State, path: &str, with: impl FnOnce(&[u8], &Stat) -> Option<T>) -> Option<T> {
+/// Reads a znode without a permission check, and without a view, whose cost grows with the state.
+pub(crate) fn read<T>(
+    state: &State,
+    path: &str,
+    with: impl FnOnce(&[u8], &Stat) -> Option<T>,
+) -> Option<T> {
     let reader = Reader {
         identities: &[],
         session: SessionId::new(-1)?,

@@ -5,16 +5,15 @@ use std::convert::Infallible;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use quorate_protocol::extension::ExtendedWrite;
-use quorate_protocol::{Acl, Response, SessionId, Zxid};
+use quorate_protocol::{Acl, Zxid};
 use quorate_state::internal::{Action, Command, Digest, Digester, digest_in_stub};
-use quorate_state::{
-    Applied, ChangeKind, Numbers, Query, Reader, State, StoredZnode, Write, ZnodeKind,
-};
+use quorate_state::{Applied, ChangeKind, Numbers, State, StoredZnode, Write, ZnodeKind};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::Stamp;
 use super::incidents::{Incident, Incidents, client_of, parent_of};
+use crate::locks::observe;
 use crate::traffic::targets::paths_of_write;
 
 const SUMMARY_CHARS_MAX: usize = 200;
@@ -245,25 +244,13 @@ impl Follower {
         let Some((_, numbers, then)) = self.znodes.get(path) else {
             return;
         };
-        let Some(session) = SessionId::new(-1) else {
-            return;
-        };
-        // Not through a view, whose cost grows with the state.
-        let reader = Reader {
-            identities: &[],
-            session,
-            skip_acl: true,
-        };
-        let query = Query::GetData {
-            path: path.to_owned(),
-        };
-        let (other_data, other_acl) = match (state.read(&query, &reader), state.node_acl(path)) {
-            (Ok(Response::Data { data, .. }), Some(acl)) => {
-                let now = Content::of(data.as_deref(), &acl);
-                (now.data != then.data, now.acl != then.acl)
-            }
+        let now = observe::read(state, path, |data, _| {
+            Some(Content::of(Some(data), &state.node_acl(path)?))
+        });
+        let (other_data, other_acl) = match now {
+            Some(now) => (now.data != then.data, now.acl != then.acl),
             // The same command has written and deleted it.
-            _ => (true, false),
+            None => (true, false),
         };
         let mut next = *numbers;
         next.version = next.version.saturating_add(other_data.into());
