@@ -460,7 +460,7 @@ async fn a_server_that_asks_twice_to_be_taken_in_again_is_taken_in_once() {
     expiring(leader, server).await;
     let asks = async |incarnation| {
         let rejoin = Rejoin {
-            cluster: leader.ensemble_id,
+            cluster: leader.ensemble_id(),
             server,
             incarnation,
             run: None,
@@ -514,7 +514,7 @@ async fn a_server_that_is_known_by_newer_data_than_it_says_asks_with_a_higher_nu
         client_port: 2181,
         migrated: None,
     };
-    let taken_in = tokio::time::timeout(PATIENCE, applicant.rejoin(leader.ensemble_id, 1));
+    let taken_in = tokio::time::timeout(PATIENCE, applicant.rejoin(leader.ensemble_id(), 1));
     let identity = taken_in.await.unwrap().unwrap().unwrap();
     assert_eq!(identity.incarnation, known + 1);
     assert_eq!(leader.known_incarnation(server), Some(known + 1));

@@ -1,12 +1,12 @@
 //! The diagnosis and the leader preference, with made-up reports and times.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::board::Board;
-use super::diagnosis::{Culprit, Diagnosis};
+use super::diagnosis::Culprit;
 use super::vitals::{Link, Reports, Vitals};
 use crate::config::placement::Placement;
 use crate::leadership::delivery::{Delivery, Lagging};
