@@ -85,7 +85,7 @@ pub(crate) struct Style {
 }
 
 /// Modules of the server that earlier releases logged from, each with a module that has taken over some of its lines.
-const SUCCESSORS: [(&str, &str); 12] = [
+const SUCCESSORS: [(&str, &str); 14] = [
     ("cluster", "membership"),
     ("consensus", "raft"),
     ("consensus_layer", "raft"),
@@ -98,6 +98,8 @@ const SUCCESSORS: [(&str, &str); 12] = [
     ("repair", "backup"),
     ("repair::backup", "backup"),
     ("repair::history", "archive"),
+    ("serving", "health::stalls"),
+    ("serving::stalls", "health::stalls"),
 ];
 
 /// Repeats each directive for the successors of its module. The original directives come last, so they take precedence.

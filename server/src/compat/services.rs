@@ -16,12 +16,10 @@ use std::{fmt, ptr};
 
 use parking_lot::Mutex;
 use quorate_protocol::SessionId;
-use quorate_state::internal::version;
 use quorate_state::kv::{Answer, Caller, Request, Store};
 
 use super::config::{Config, ExtraConfig};
 use crate::consensus::Consensus;
-use crate::health::{exchange, features};
 use crate::locks::{HistoryQuery, Lock, Locks};
 use crate::metrics::Metrics;
 use crate::replica::Replica;
@@ -337,18 +335,10 @@ impl Services {
         self.node().open_kv(port).await;
     }
 
-    /// Resolves when all members have confirmed the large transactions that `etcd.txnOpsMax` allows. They do so without this
-    /// call. Cancel safe.
+    /// Prepares for the large transactions that `etcd.txnOpsMax` allows while all members are up, rather than when a client
+    /// first needs one. Cancel safe.
     pub async fn prepare_large_kv_transactions(&self) {
-        const TXN_OPS_OF_ALL_RELEASES: usize = 128;
-        let node = self.node();
-        while node.config.etcd.txn_ops_max > TXN_OPS_OF_ALL_RELEASES
-            && features::require(&node.health, version::KV_EXTENDED)
-                .await
-                .is_err()
-        {
-            tokio::time::sleep(exchange::INTERVAL).await;
-        }
+        self.node().prepare_large_kv_transactions().await;
     }
 
     /// Lists the members as far as this server knows them.

@@ -51,8 +51,8 @@ impl Consensus {
             .dial_ahead(candidate.server, Lane::Forward, candidate.term);
     }
 
-    /// Returns as much of the leader's commit index as fits into memory: the Raft library reads all entries up to it at once.
-    /// Later requests and heartbeats bring the rest.
+    /// Returns as much of the leader's commit index as fits into memory: the Raft library queues something for each entry up to
+    /// it, and stops storing entries when that queue is full. Later requests and heartbeats bring the rest.
     fn affordable_commit(&self, append: &Append) -> Option<LogPosition> {
         // A stopped server keeps storing entries for the quorum.
         let committed = append

@@ -82,8 +82,14 @@ impl Health {
         }
     }
 
+    /// Exchanges a status with the voters now, without the further questions for earlier releases.
+    pub(crate) async fn probe_voters(&self) {
+        let (own, voters) = (self.own_vitals(), self.raft.view().other_voters());
+        join_all(voters.iter().map(|voter| self.probe(*voter, &own))).await;
+    }
+
     /// Exchanges a status with every other member.
-    pub(crate) async fn exchange(&self) {
+    async fn exchange(&self) {
         let now = self.raft.view();
         let is_removed = self.readiness.out_of_service() == Some(OutOfService::Removed);
         let (others, voters) = match is_removed {

@@ -514,3 +514,29 @@ fn each_step_down_doubles_the_time_until_the_next() {
         delivery.on_step_down(Instant::now());
     }
 }
+
+/// On a link that drops large packets, a larger status would block the votes behind it.
+#[test]
+fn the_status_of_one_of_five_voters_fits_into_one_packet() {
+    let link = Link {
+        round_trip_us: Some(100_000),
+        unchanged_ms: MINUTE_MS * 60,
+        connect_error: Some("x".repeat(100)),
+        ..Link::default()
+    };
+    let record = (super::features::Versions::own(true), 3).into();
+    let status = Vitals {
+        zone: Some("eu-central-1a".to_owned()),
+        applied: u64::MAX,
+        stored: u64::MAX,
+        receiving_bytes: Some(1 << 20),
+        links: (2..=5).map(|server| (server, link.clone())).collect(),
+        memory: Some(super::vitals::MemoryReport::default()),
+        time_ms: Some(i64::MAX),
+        versions: Some(super::features::Versions::own(true)),
+        member_versions: (2..=5).map(|server| (server, record)).collect(),
+        ..Vitals::default()
+    };
+    let bytes = rmp_serde::to_vec_named(&status).unwrap().len();
+    assert!(bytes < 1_300, "{bytes}");
+}

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use super::LeadershipManager;
@@ -154,9 +153,9 @@ impl LeadershipManager {
             // While nothing commits, the reports are needed sooner than usual.
             let probes = async {
                 if is_waiting {
-                    let (own, voters) = (health.own_vitals(), self.raft.view().other_voters());
-                    let probes = voters.iter().map(|voter| health.probe(*voter, &own));
-                    timeout(MAINTENANCE_INTERVAL, join_all(probes)).await.ok();
+                    timeout(MAINTENANCE_INTERVAL, health.probe_voters())
+                        .await
+                        .ok();
                 }
             };
             tokio::join!(probes, tick(MAINTENANCE_INTERVAL));

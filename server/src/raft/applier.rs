@@ -488,6 +488,8 @@ impl Applier {
         for responder in chunk.responders.drain(..) {
             responder.send(());
         }
+        self.log
+            .note_applied(self.last_applied.map_or(0, |last| last.index + 1));
         self.shared.progress.on_applied(count, chunk.bytes);
         chunk.bytes = 0;
     }

@@ -64,7 +64,6 @@ pub(super) async fn apply_committed(log: &Arc<Log>, applier: &mut Applier) -> io
             }
         }
         applier.apply_old(entries);
-        log.note_applied(next);
     }
     Ok(())
 }

@@ -74,6 +74,12 @@ impl Replica {
                 }
                 outcome.applied.push(origin);
             }
+            if self.is_awaited(origin) && !matches!(applied.reply, Reply::Kv(_)) {
+                // The command was replaced, because a member cannot apply it.
+                let rejected = Err(quorate_state::kv::Error::NotOpen);
+                self.kv
+                    .on_applied(&state, Some(origin.sequence), rejected, now_us / 1000);
+            }
             if let Reply::Kv(answer) = applied.reply {
                 let sequence = self.is_awaited(origin).then_some(origin.sequence);
                 self.kv.on_applied(&state, sequence, answer, now_us / 1000);

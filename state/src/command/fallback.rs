@@ -5,7 +5,7 @@
 
 use quorate_protocol::request::CreateTtl;
 
-use super::{Action, Command, Write, legacy};
+use super::{Action, Command, Write, legacy, version};
 
 /// The flags of a persistent znode with a TTL.
 const TTL_MODE: i32 = 5;
@@ -16,8 +16,11 @@ impl Command {
     /// Returns a replacement with a lower format version, unless this command has the lowest.
     ///
     /// A write that raises a znode's numbers is applied as by a release without that feature. Other writes fail with
-    /// `Unimplemented`. A request to the key-value store has no effect and gets no response, so its caller times out.
+    /// `Unimplemented`. Any other command is replaced by one without effect.
     pub fn into_fallback(mut self) -> Self {
+        if self.action.version() == version::BASE {
+            return self;
+        }
         match &mut self.action {
             Action::Write {
                 identities,
@@ -27,7 +30,7 @@ impl Command {
                 *identities = legacy::without_marker(identities).collect();
                 *enabled = false;
             }
-            Action::Write { write, .. } if write.is_extended() => {
+            Action::Write { write, .. } => {
                 // This is the only write that all releases reject with `Unimplemented`.
                 self.rules.ttl_disabled = true;
                 *write = Write::CreateTtl(CreateTtl {
@@ -38,20 +41,12 @@ impl Command {
                     ttl_ms: 1,
                 });
             }
-            Action::Kv(_) | Action::CompactImport(_) => {
-                self.action = Action::Reap {
+            action => {
+                *action = Action::Reap {
                     paths: Vec::new(),
                     never_used_ms: 0,
-                };
+                }
             }
-            Action::OpenSession { .. }
-            | Action::AttachSession { .. }
-            | Action::CloseSession { .. }
-            | Action::ExpireSession { .. }
-            | Action::Write { .. }
-            | Action::Reap { .. }
-            | Action::Marker { .. }
-            | Action::Admit { .. } => {}
         }
         self.rules = self.action.relevant_rules(self.rules);
         self
@@ -65,7 +60,6 @@ mod tests {
     use quorate_protocol::{Password, Zxid};
 
     use super::*;
-    use crate::command::version;
     use crate::{Connection, Numbers, OpError, Origin, Reply, Rules, State, kv};
 
     fn command(sequence: u64, action: Action) -> Command {

@@ -1,8 +1,9 @@
 //! Which versions of the command format all members support. No other version enters the log.
 //!
 //! Each server reports its versions in its status. A proposer checks the table so that its client gets a clear error, and the
-//! leader checks it again for every command. Before that check, the leader asks any member whose process is new to it. So a
-//! member that was rolled back is never sent a command that was appended after the leader had met it again.
+//! leader checks it again for every command. Before that check, the leader asks any member whose process is new to it. So
+//! once the leader has met a member that was rolled back, it appends nothing that this member cannot apply, provided that the
+//! member answers within a second.
 
 pub(crate) mod file;
 pub(crate) mod legacy;
@@ -119,21 +120,15 @@ async fn ask_restarted(health: &Health) {
 }
 
 fn check(health: &Health, version: u8) -> Result<(), Unconfirmed> {
-    // The membership is read under the lock, so that the table never goes back to an earlier one.
-    let mut table = health.features.table.lock();
-    let is_current = health.readiness.is_settled();
     let others = health.raft.view().others();
-    if is_current {
-        table.set_members(&others);
-    }
-    table.check(version, &others)
+    health.features.table.lock().check(version, &others)
 }
 
 /// Checks that a command of this version may enter the log. It may wait up to a second for a member that has just restarted.
 pub(crate) async fn require(health: &Health, version: u8) -> Result<(), Unconfirmed> {
     ask_restarted(health).await;
     let checked = check(health, version);
-    // Earlier releases noted this confirmation in the store instead of passing it on.
+    // The note says that the log may have this version already, so a member that was added since has to support it anyway.
     if let (version::KV_EXTENDED, Err(Unconfirmed::Silent(_))) = (version, checked) {
         health.replica.pause().over().await;
         let note = health
@@ -168,7 +163,10 @@ pub(super) fn publish(health: &Health) {
             ),
             None => tracing::info!("extended writes are enabled: all servers support them"),
         }
-        let table = features.table.lock();
+        let mut table = features.table.lock();
+        if health.readiness.is_settled() {
+            table.retain(&health.raft.view().others());
+        }
         features.asked_runs.lock().retain(|server, _| health.membership.has(*server));
         let now = Published { records: table.records.clone(), refusing };
         std::mem::replace(published, now) != *published

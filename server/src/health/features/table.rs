@@ -1,6 +1,6 @@
 //! The table of the command format versions that each member supports. Synchronous, without I/O or clocks.
 //!
-//! Only a member's own answer changes what is recorded for it. Servers pass their records on, and the newer record wins. So a
+//! Every record comes from its member's own answer. Servers pass their records on, and the newer record wins. So a
 //! confirmation outlasts the member's silence, and reaches servers that have never met that member.
 
 use std::cmp::Ordering;
@@ -45,8 +45,8 @@ impl Versions {
 #[serde(from = "(Versions, u32)", into = "(Versions, u32)")]
 pub(crate) struct Record {
     pub(super) versions: Versions,
-    /// Rises with each answer that differs from the record, and never falls. 0 means that no answer is known: the versions
-    /// are inherited, or come from a server of an earlier release.
+    /// Rises with each answer that differs from the record, and never falls. 0 means that the versions are hearsay
+    /// from a server of an earlier release, which passes on only some of them.
     pub(super) generation: u32,
 }
 
@@ -90,8 +90,6 @@ pub(super) struct Table {
     pub(super) records: Records,
     /// The members that answered the last request. No hearsay overrides their versions.
     answering: BTreeSet<u64>,
-    /// The other members at the last call of [`Table::set_members`].
-    others: Option<BTreeSet<u64>>,
 }
 
 impl Table {
@@ -101,7 +99,6 @@ impl Table {
             own,
             records: Records::new(),
             answering: BTreeSet::new(),
-            others: None,
         }
     }
 
@@ -139,23 +136,8 @@ impl Table {
         }
     }
 
-    /// Follows the current membership, and must not be given an old one.
-    ///
-    /// A new member inherits what all earlier ones support, until it answers. It would have to apply their log in any case, so
-    /// rejecting commands before it has started would protect nothing.
-    pub(super) fn set_members(&mut self, others: &BTreeSet<u64>) {
-        if self.others.as_ref() != Some(others)
-            && let Some(before) = self.others.replace(others.clone())
-        {
-            let supported = before.iter().map(|server| self.record(*server).versions);
-            let inherited = Record {
-                versions: supported.fold(self.own, Versions::intersection),
-                generation: 0,
-            };
-            for server in others.difference(&before) {
-                self.records.entry(*server).or_insert(inherited);
-            }
-        }
+    /// Forgets former members. It must not be given an old membership.
+    pub(super) fn retain(&mut self, others: &BTreeSet<u64>) {
         self.records.retain(|server, _| others.contains(server));
         self.answering.retain(|server| others.contains(server));
     }
@@ -263,24 +245,11 @@ mod tests {
     }
 
     #[test]
-    fn an_added_member_inherits_the_confirmations_until_it_answers() {
+    fn a_member_that_is_added_again_has_to_confirm_again() {
         let mut table = table(1);
-        table.set_members(&[2].into());
-        table.set_members(&[2, 3].into());
-        assert_eq!(check(&table), Ok(()));
-        table.on_answer(3, Versions::BASE);
-        assert_eq!(check(&table), Err(Unsupported(3)));
-        table.set_members(&[2].into());
-        assert_eq!(Vec::from_iter(table.records.keys()), [&2]);
-    }
-
-    #[test]
-    fn a_member_from_before_startup_inherits_nothing() {
-        let mut table = table(1);
-        table.set_members(&[2, 3].into());
-        table.set_members(&[2, 3, 4].into());
+        table.on_answer(3, new());
+        table.retain(&[2].into());
         assert_eq!(check(&table), Err(Silent(3)));
-        assert_eq!(table.check(version::KV, &[4].into()), Err(Silent(4)));
     }
 
     #[test]

@@ -23,7 +23,8 @@ const PREFETCHED_BYTES_MAX: usize = 1 << 20;
 /// number of streams, and keeps them while the applier waits for memory.
 const PREFETCHED_COMMAND_BYTES_MAX: usize = 2 << 10;
 /// With more entries of earlier terms than this, one placeholder stands for them all. The others get one each, because the
-/// library responds to a proposal only if its entry is in the stream.
+/// library responds to a proposal only if its entry is in the stream. If a former leader still awaits such a response, the
+/// library drops it and the later ones of that stream. Only membership changes await one, and they are retried.
 const OLD_PLACEHOLDERS_MAX: u64 = 16_384;
 
 /// The position of a stream.
@@ -54,7 +55,10 @@ impl Cursor {
         let mut cursor = cursor.filter(|it| !it.left.is_empty())?;
         if cursor.fetched.len() == 0 && cursor.bytes_left > 0 {
             let Range { start, end } = cursor.left;
-            cursor.log.note_applied(start);
+            // The library reads ahead, and earlier placeholders still need their entries. The applier reports its own progress.
+            if !cursor.uses_placeholders {
+                cursor.log.note_applied(start);
+            }
             match read(cursor.log.find(start, end, STREAM_BYTES_MAX)).await {
                 Ok(entries) if entries.is_empty() => return None,
                 Ok(entries) => cursor.fetched = entries.into_iter(),
@@ -117,7 +121,6 @@ impl Refill {
         // The library joins streams, so entries that were fetched here may have arrived whole since.
         let mut entry = self.fetched.find(|it| it.log_id.index >= index);
         if entry.is_none() {
-            log.note_applied(index);
             let piece = log.find(index, u64::MAX, STREAM_BYTES_MAX);
             self.fetched = read(piece).await?.into_iter();
             entry = self.fetched.next();

@@ -178,7 +178,7 @@ impl Monitor<'_> {
             let headroom = self.server.backstop.data_headroom().unwrap_or(i64::MAX);
             pause(headroom, POLL_PAUSE_MS_MIN).await;
             if pause_for(headroom, POLL_PAUSE_MS_MIN) < exchange::INTERVAL {
-                self.server.health.exchange().await;
+                self.server.health.probe_voters().await;
             }
         }
     }
