@@ -166,7 +166,8 @@ impl Health {
             time_ms: Some(self.clock.wall_ms()),
             ..Vitals::default()
         };
-        self.features.complete(&mut vitals);
+        self.features
+            .complete(&mut vitals, &self.raft.view().others());
         let stored = self.log.state().last.map_or(0, |last| last.index);
         self.board.complete(&mut vitals, stored, Instant::now());
         // The name of a server that is down may be gone with it.

@@ -524,7 +524,7 @@ fn the_status_of_one_of_five_voters_fits_into_one_packet() {
         connect_error: Some("x".repeat(100)),
         ..Link::default()
     };
-    let record = (super::features::Versions::own(true), 3).into();
+    let record = (super::features::Versions::own(true), u64::MAX).into();
     let status = Vitals {
         zone: Some("eu-central-1a".to_owned()),
         applied: u64::MAX,
@@ -538,5 +538,5 @@ fn the_status_of_one_of_five_voters_fits_into_one_packet() {
         ..Vitals::default()
     };
     let bytes = rmp_serde::to_vec_named(&status).unwrap().len();
-    assert!(bytes < 1_300, "{bytes}");
+    assert!(bytes < 1_400, "{bytes}");
 }

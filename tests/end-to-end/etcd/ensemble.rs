@@ -14,8 +14,9 @@ use quorate_tests::etcd::{Gateway, base64, ensemble, list, number, revision, sta
 fn the_api_opens_when_all_members_have_answered_and_says_so_until_then() {
     let mut ensemble = ensemble(3);
     ensemble.unset("etcdPort");
-    ensemble.start().unwrap();
-    ensemble.kill(3);
+    ensemble.spawn(1).unwrap();
+    ensemble.spawn(2).unwrap();
+    ensemble.wait_until_all_serve().unwrap();
     ensemble.stop(1).unwrap();
     ensemble.set("etcdPort", "2379");
     ensemble.spawn(1).unwrap();
@@ -40,6 +41,24 @@ fn the_api_opens_when_all_members_have_answered_and_says_so_until_then() {
     ensemble.spawn(1).unwrap();
     one.until_healthy();
     assert_eq!(one.put("a", "2"), 3);
+}
+
+#[test]
+fn the_api_opens_while_a_member_is_down_that_has_answered_before() {
+    let mut ensemble = ensemble(3);
+    ensemble.unset("etcdPort");
+    ensemble.start().unwrap();
+    until(|| match ensemble.word(2, "ftfl") {
+        Ok(flags) if flags.contains("try_remove\t1") => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    ensemble.kill(3);
+    ensemble.stop(1).unwrap();
+    ensemble.set("etcdPort", "2379");
+    ensemble.spawn(1).unwrap();
+    let one = Gateway::of(&ensemble, 1);
+    one.until_healthy();
+    assert_eq!(one.put("a", "1"), 2);
 }
 
 /// Each writer puts two keys in one transaction, with a value that no other has. Returns what was acknowledged.

@@ -118,7 +118,7 @@ mod tests {
             records[&3],
             Record {
                 versions,
-                generation: 4
+                answered_ms: 4
             }
         );
         assert!((1..=5).all(|version| records[&2].versions.contains(version)));

@@ -37,7 +37,7 @@ pub(super) async fn ask(health: &Health, server: u64) -> Option<Versions> {
                     server,
                     Record {
                         versions,
-                        generation: 0,
+                        answered_ms: 0,
                     },
                 )
             });

@@ -9,7 +9,7 @@ pub(crate) mod file;
 pub(crate) mod legacy;
 mod table;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -20,8 +20,8 @@ use quorate_state::kv::Note;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use self::table::Table;
 pub(crate) use self::table::{Records, Unconfirmed, Versions};
+use self::table::{Stage, Table};
 use super::Health;
 use super::exchange::INTERVAL;
 use super::vitals::Vitals;
@@ -54,10 +54,12 @@ impl Features {
     }
 
     /// Adds the table to this server's own status.
-    pub(super) fn complete(&self, own: &mut Vitals) {
+    pub(super) fn complete(&self, own: &mut Vitals, others: &BTreeSet<u64>) {
         let table = self.table.lock();
         own.versions = Some(table.own);
         own.member_versions = table.records.clone();
+        own.member_versions
+            .retain(|server, _| others.contains(server));
     }
 }
 
@@ -67,7 +69,7 @@ pub(super) fn on_status(health: &Health, server: u64, status: &Vitals) {
         return;
     };
     let mut table = health.features.table.lock();
-    table.on_answer(server, versions);
+    table.on_answer(server, versions, health.clock.wall_ms().unsigned_abs());
     table.on_hearsay(status.member_versions.clone());
     drop(table);
     publish(health);
@@ -83,7 +85,11 @@ pub(super) async fn ask(health: &Health, server: u64, own: &Vitals) -> bool {
         let versions = legacy::ask(health, server).await;
         has_answered = versions.is_some();
         if let Some(versions) = versions {
-            health.features.table.lock().on_answer(server, versions);
+            health.features.table.lock().on_answer(
+                server,
+                versions,
+                health.clock.wall_ms().unsigned_abs(),
+            );
             publish(health);
         }
     }
@@ -119,15 +125,22 @@ async fn ask_restarted(health: &Health) {
     join_all(Vec::from_iter(requests)).await;
 }
 
-fn check(health: &Health, version: u8) -> Result<(), Unconfirmed> {
+fn check(health: &Health, version: u8, stage: Stage) -> Result<(), Unconfirmed> {
     let others = health.raft.view().others();
-    health.features.table.lock().check(version, &others)
+    health.features.table.lock().check(version, &others, stage)
 }
 
-/// Checks that a command of this version may enter the log. It may wait up to a second for a member that has just restarted.
+/// Checks that a command of this version may be proposed.
 pub(crate) async fn require(health: &Health, version: u8) -> Result<(), Unconfirmed> {
-    ask_restarted(health).await;
-    let checked = check(health, version);
+    confirm(health, version, Stage::Requested).await
+}
+
+/// A leader may wait up to a second for a member that has just restarted.
+async fn confirm(health: &Health, version: u8, stage: Stage) -> Result<(), Unconfirmed> {
+    if health.raft.leads() {
+        ask_restarted(health).await;
+    }
+    let checked = check(health, version, stage);
     // The note says that the log may have this version already, so a member that was added since has to support it anyway.
     if let (version::KV_EXTENDED, Err(Unconfirmed::Silent(_))) = (version, checked) {
         health.replica.pause().over().await;
@@ -146,10 +159,10 @@ pub(super) fn publish(health: &Health) {
     features.published.send_if_modified(|published| {
         // A server that is joining does not know its peers yet.
         let is_member = health.membership.has(health.server);
-        let extended = check(health, version::EXTENDED);
+        let extended = check(health, version::EXTENDED, Stage::Requested);
         let extensions = health.replica.extensions();
         extensions.set_writes(is_member && extended.is_ok());
-        extensions.set_advances(is_member && check(health, version::ADVANCE).is_ok());
+        extensions.set_advances(is_member && check(health, version::ADVANCE, Stage::Requested).is_ok());
         let refusing = match extended {
             Ok(()) => None,
             Err(Unconfirmed::Unsupported(server)) if server != health.server => Some(server),
@@ -165,7 +178,7 @@ pub(super) fn publish(health: &Health) {
         }
         let mut table = features.table.lock();
         if health.readiness.is_settled() {
-            table.retain(&health.raft.view().others());
+            table.trim(&health.raft.view().others());
         }
         features.asked_runs.lock().retain(|server, _| health.membership.has(*server));
         let now = Published { records: table.records.clone(), refusing };
@@ -187,7 +200,8 @@ impl VersionGate for Health {
         async move {
             // Each fallback has a lower version.
             while self.is_in_doubt(&command)
-                && let Err(reason) = require(self, Command::version_of(&command)).await
+                && let Err(reason) =
+                    confirm(self, Command::version_of(&command), Stage::Proposed).await
                 && let Ok(fallback) = Command::decode(&command)
                     .and_then(|it| it.into_fallback().encode(command.len()))
             {

@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_state::internal::version;
 use serde::{Deserialize, Serialize};
 
+const FORMER_MEMBERS_MAX: usize = 16;
+
 /// A set of command format versions. Bit N stands for version N, on the wire and in the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -42,26 +44,26 @@ impl Versions {
 
 /// What is known of one member. It is encoded as a pair, because a status should fit into one packet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "(Versions, u32)", into = "(Versions, u32)")]
+#[serde(from = "(Versions, u64)", into = "(Versions, u64)")]
 pub(crate) struct Record {
     pub(super) versions: Versions,
-    /// Rises with each answer that differs from the record, and never falls. 0 means that the versions are hearsay
-    /// from a server of an earlier release, which passes on only some of them.
-    pub(super) generation: u32,
+    /// Orders the records of one member, and never falls: the wall clock of the server that got the answer, but later than the
+    /// record that it replaced. 0 is hearsay from a server of an earlier release, which passes on only some of the versions.
+    pub(super) answered_ms: u64,
 }
 
-impl From<(Versions, u32)> for Record {
-    fn from((versions, generation): (Versions, u32)) -> Self {
+impl From<(Versions, u64)> for Record {
+    fn from((versions, answered_ms): (Versions, u64)) -> Self {
         Self {
             versions,
-            generation,
+            answered_ms,
         }
     }
 }
 
-impl From<Record> for (Versions, u32) {
+impl From<Record> for (Versions, u64) {
     fn from(record: Record) -> Self {
-        (record.versions, record.generation)
+        (record.versions, record.answered_ms)
     }
 }
 
@@ -80,6 +82,15 @@ pub(crate) enum Unconfirmed {
          remove it"
     )]
     Silent(u64),
+}
+
+/// How far a command has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    Requested,
+    /// Its proposer has had a confirmation from every member. One of an earlier release cannot pass all of them on, so its
+    /// partial hearsay about a silent member suffices.
+    Proposed,
 }
 
 #[derive(Debug)]
@@ -102,13 +113,15 @@ impl Table {
         }
     }
 
-    pub(super) fn on_answer(&mut self, server: u64, versions: Versions) {
-        self.answering.insert(server);
+    /// A member that keeps giving the same answer does not change its record.
+    pub(super) fn on_answer(&mut self, server: u64, versions: Versions, now_ms: u64) {
+        let was_silent = self.answering.insert(server);
         let record = self.records.entry(server).or_default();
-        if record.generation == 0 || record.versions != versions {
+        if was_silent || record.versions != versions {
+            let answered_ms = now_ms.max(record.answered_ms.saturating_add(1));
             *record = Record {
                 versions,
-                generation: record.generation.saturating_add(1),
+                answered_ms,
             };
         }
     }
@@ -117,7 +130,7 @@ impl Table {
         self.answering.remove(&server);
     }
 
-    /// Merges the records of a peer, or of this server's last run. Two records of one generation leave what both confirm.
+    /// Merges the records of a peer, or of this server's last run. Two records of the same time leave what both confirm.
     pub(super) fn on_hearsay(&mut self, records: Records) {
         for (server, heard) in records {
             if server == self.server {
@@ -125,25 +138,32 @@ impl Table {
             }
             let record = self.records.entry(server).or_insert(heard);
             let answered = record.versions;
-            match heard.generation.cmp(&record.generation) {
+            match heard.answered_ms.cmp(&record.answered_ms) {
                 Ordering::Greater => *record = heard,
                 Ordering::Equal => record.versions = record.versions.intersection(heard.versions),
                 Ordering::Less => {}
             }
             if self.answering.contains(&server) {
-                self.on_answer(server, answered);
+                self.on_answer(server, answered, 0);
             }
         }
     }
 
-    /// Forgets former members. It must not be given an old membership.
-    pub(super) fn retain(&mut self, others: &BTreeSet<u64>) {
-        self.records.retain(|server, _| others.contains(server));
+    /// Limits the records of former members. They are kept, because a server that rejoins is removed and added again.
+    pub(super) fn trim(&mut self, others: &BTreeSet<u64>) {
         self.answering.retain(|server| others.contains(server));
+        if self.records.len() > others.len() + FORMER_MEMBERS_MAX {
+            self.records.retain(|server, _| others.contains(server));
+        }
     }
 
     /// Checks that this server and all `others` support `version`. A member that has answered without it is reported first.
-    pub(super) fn check(&self, version: u8, others: &BTreeSet<u64>) -> Result<(), Unconfirmed> {
+    pub(super) fn check(
+        &self,
+        version: u8,
+        others: &BTreeSet<u64>,
+        stage: Stage,
+    ) -> Result<(), Unconfirmed> {
         if !self.own.contains(version) {
             return Err(Unconfirmed::Unsupported(self.server));
         }
@@ -151,10 +171,13 @@ impl Table {
         for &server in others {
             match self.record(server) {
                 record if record.versions.contains(version) => {}
-                Record { generation: 0, .. } => {
-                    result = result.and(Err(Unconfirmed::Silent(server)))
+                Record {
+                    answered_ms: 1.., ..
+                } => return Err(Unconfirmed::Unsupported(server)),
+                hearsay
+                    if stage == Stage::Proposed && hearsay.versions.contains(version::EXTENDED) => {
                 }
-                _ => return Err(Unconfirmed::Unsupported(server)),
+                _ => result = result.and(Err(Unconfirmed::Silent(server))),
             }
         }
         result
@@ -177,30 +200,43 @@ mod tests {
     /// The table of one of servers 1 to 3, to which the other one of servers 1 and 2 has confirmed everything.
     fn table(server: u64) -> Table {
         let mut table = Table::new(server, new());
-        table.on_answer(3 - server, new());
+        table.on_answer(3 - server, new(), 1);
         table
     }
 
-    fn check(table: &Table) -> Result<(), Unconfirmed> {
-        table.check(version::ADVANCE, &[3 - table.server, 3].into())
+    /// Server 3 answers once, and falls silent.
+    fn hear(table: &mut Table, versions: Versions, now_ms: u64) {
+        table.on_answer(3, versions, now_ms);
+        table.on_silence(3);
     }
 
-    fn exchange(one: &mut Table, other: &mut Table) {
+    fn check(table: &Table) -> Result<(), Unconfirmed> {
+        table.check(
+            version::ADVANCE,
+            &[3 - table.server, 3].into(),
+            Stage::Requested,
+        )
+    }
+
+    fn exchange(one: &mut Table, other: &mut Table) -> [Result<(), Unconfirmed>; 2] {
         one.on_hearsay(other.records.clone());
         other.on_hearsay(one.records.clone());
+        [check(one), check(other)]
     }
 
     #[test]
     fn only_an_answer_revokes_a_confirmation() {
         let mut table = table(1);
         assert_eq!(check(&table), Err(Silent(3)));
-        table.on_answer(3, new());
-        table.on_silence(3);
-        assert_eq!(check(&table), Ok(()));
-        table.on_answer(3, Versions::own(false));
-        table.on_silence(3);
+        hear(&mut table, new(), 10);
+        table.trim(&[2].into());
+        assert_eq!(check(&table), Ok(()), "a rejoin");
+        hear(&mut table, Versions::own(false), 20);
         assert_eq!(check(&table), Err(Unsupported(3)));
-        assert_eq!(table.check(version::KV_EXTENDED, &[2, 3].into()), Ok(()));
+        assert_eq!(
+            table.check(version::KV_EXTENDED, &[3].into(), Stage::Requested),
+            Ok(())
+        );
     }
 
     #[test]
@@ -210,50 +246,66 @@ mod tests {
             (new(), Versions::BASE, Err(Unsupported(3))),
         ] {
             let (mut stale, mut current) = (table(1), table(2));
-            for table in [&mut stale, &mut current] {
-                table.on_answer(3, before);
-                table.on_silence(3);
-            }
-            current.on_answer(3, after);
-            current.on_silence(3);
-            exchange(&mut stale, &mut current);
-            assert_eq!([check(&stale), check(&current)], [expected; 2]);
+            hear(&mut stale, before, 10);
+            hear(&mut current, after, 20);
+            assert_eq!(exchange(&mut stale, &mut current), [expected; 2]);
         }
     }
 
     #[test]
-    fn hearsay_never_overrides_a_member_that_is_answering() {
+    fn a_repeated_answer_outdates_what_a_peer_has_heard_in_between() {
         let (mut stale, mut current) = (table(1), table(2));
-        for versions in [new(), Versions::BASE, new()] {
-            stale.on_answer(3, versions);
-        }
-        stale.on_silence(3);
-        current.on_answer(3, Versions::BASE);
-        exchange(&mut current, &mut stale);
-        assert_eq!([check(&stale), check(&current)], [Err(Unsupported(3)); 2]);
+        hear(&mut current, Versions::BASE, 10);
+        hear(&mut stale, new(), 20);
+        hear(&mut current, Versions::BASE, 30);
+        assert_eq!(exchange(&mut current, &mut stale), [Err(Unsupported(3)); 2]);
+    }
+
+    #[test]
+    fn a_record_from_a_clock_that_is_ahead_never_overrides_a_member_that_is_answering() {
+        let (mut stale, mut current) = (table(1), table(2));
+        hear(&mut stale, new(), 1_000_000);
+        current.on_answer(3, Versions::BASE, 20);
+        assert_eq!(exchange(&mut current, &mut stale), [Err(Unsupported(3)); 2]);
     }
 
     #[test]
     fn records_whose_order_is_unknown_leave_what_both_confirm() {
         let (mut one, mut other) = (table(1), table(2));
-        for (table, versions) in [(&mut one, new()), (&mut other, Versions::BASE)] {
-            table.on_answer(3, versions);
-            table.on_silence(3);
-        }
-        exchange(&mut one, &mut other);
-        assert_eq!([check(&one), check(&other)], [Err(Unsupported(3)); 2]);
+        hear(&mut one, new(), 10);
+        hear(&mut other, Versions::BASE, 10);
+        assert_eq!(exchange(&mut one, &mut other), [Err(Unsupported(3)); 2]);
     }
 
     #[test]
-    fn a_member_that_is_added_again_has_to_confirm_again() {
+    fn a_proposer_of_an_earlier_release_is_trusted_about_a_silent_member_that_it_has_heard() {
         let mut table = table(1);
-        table.on_answer(3, new());
-        table.retain(&[2].into());
-        assert_eq!(check(&table), Err(Silent(3)));
+        let proposed =
+            |table: &Table| table.check(version::ADVANCE, &[2, 3].into(), Stage::Proposed);
+        assert_eq!(proposed(&table), Err(Silent(3)));
+        let versions = Versions::BASE.with(version::EXTENDED, true);
+        table.on_hearsay([(3, (versions, 0).into())].into());
+        assert_eq!((check(&table), proposed(&table)), (Err(Silent(3)), Ok(())));
+        hear(&mut table, versions, 10);
+        assert_eq!(proposed(&table), Err(Unsupported(3)));
+    }
+
+    #[test]
+    fn the_records_of_former_members_are_limited() {
+        let mut table = table(1);
+        for server in 3..100 {
+            table.on_answer(server, new(), 10);
+            table.trim(&[2, server].into());
+            assert!(table.records.len() <= 2 + FORMER_MEMBERS_MAX);
+            assert!(table.records.contains_key(&2) && table.records.contains_key(&server));
+        }
     }
 
     #[test]
     fn a_version_beyond_the_set_is_unsupported() {
-        assert_eq!(table(1).check(u8::MAX, &[2].into()), Err(Unsupported(1)));
+        assert_eq!(
+            table(1).check(u8::MAX, &[2].into(), Stage::Requested),
+            Err(Unsupported(1))
+        );
     }
 }

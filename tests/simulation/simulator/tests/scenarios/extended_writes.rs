@@ -90,7 +90,7 @@ fn the_leader_rejects_a_write_whose_proposer_has_not_heard_of_a_withdrawal() {
                     Some(Outcome::Refused { code, .. })
                         if code == ErrorCode::Unimplemented.code() =>
                     {
-                        assert!(!is_enabled)
+                        assert!(!is_enabled);
                     }
                     outcome => panic!("{outcome:?}"),
                 }
