@@ -303,7 +303,7 @@ impl Life {
         })
     }
 
-    /// Beyond the guide's size, the command may decline for lack of memory. It must never stop halfway, or be killed.
+    /// Only beyond the guide's size may the command keep declining for lack of memory. It must never stop halfway, or be killed.
     fn undo(&mut self, route: Route) {
         let (mut writer, is_small) = (self.writer(), self.stored_bytes() <= GUIDE_BYTES);
         let teams = (0..self.teams.len()).filter(|it| !self.teams[*it].entries.is_empty());
@@ -339,9 +339,16 @@ impl Life {
         let cgroup = &scene.cgroups[usize::try_from(id).unwrap() - 1];
         let cgroup = Some(cgroup).filter(|_| route == Route::Files);
         let undo = format!("undo {top} --from {from} --before {moment} --yes");
+        let has_declined = |code| matches!(code, Some(1 | 3 | 7));
         // The archive is a moment behind the log.
         let finished = until(|| match scene.run(id, cgroup, &undo) {
             finished if finished.code == Some(6) => Err(finished.stderr),
+            // Like a write, it may be refused until the memory of the last deletes is released.
+            finished if is_small && has_declined(finished.code) => {
+                assert_eq!(self.count(id, team), kept, "{}", finished.stderr);
+                say("declined for now");
+                Err(finished.stderr)
+            }
             finished => Ok(finished),
         });
         let outcome = format!("{:?} {}{}", finished.code, finished.stdout, finished.stderr);
@@ -351,8 +358,7 @@ impl Life {
             return;
         }
         say(outcome.lines().take(2).collect::<String>().trim());
-        let has_declined = matches!(finished.code, Some(1 | 3 | 7));
-        assert!(has_declined && !is_small, "{outcome}");
+        assert!(has_declined(finished.code), "{outcome}");
         assert_eq!(self.count(id, team), kept, "{outcome}");
         self.teams[index].entries.truncate(kept);
     }
