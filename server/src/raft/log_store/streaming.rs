@@ -1,7 +1,7 @@
 //! Streams committed entries to the applier without holding them all in memory.
 //!
 //! The Raft library collects a whole stream before it applies the first entry, and a new leader commits a backlog of any size
-//! in one step. So a long stream ends in *placeholders*, for which the applier reads the log itself. A placeholder stands for
+//! in one step. So the later commands of a long stream are *placeholders*, for which the applier reads the log itself. A placeholder stands for
 //! all entries up to its own that were not streamed yet. They stay in the log until then, because the library purges only what
 //! an applied snapshot covers.
 
@@ -12,7 +12,7 @@ use std::vec::IntoIter;
 
 use bytes::Bytes;
 
-use super::{STREAM_BYTES_MAX, read, to_log_id};
+use super::{STREAM_BYTES_MAX, read};
 use crate::raft::ADVICE;
 use crate::raft::types::{Entry, EntryPayload, LogId, Proposal};
 use crate::storage::log::Log;
@@ -22,17 +22,18 @@ const PREFETCHED_BYTES_MAX: usize = 1 << 20;
 /// The placeholders also begin at a command that is larger than this: the library reads up to 1,024 entries ahead, in any
 /// number of streams, and keeps them while the applier waits for memory.
 const PREFETCHED_COMMAND_BYTES_MAX: usize = 2 << 10;
-/// With more entries of earlier terms than this, one placeholder stands for them all. The others get one each, because the
-/// library responds to a proposal only if its entry is in the stream. If a former leader still awaits such a response, the
-/// library drops it and the later ones of that stream. Only membership changes await one, and they are retried.
-const OLD_PLACEHOLDERS_MAX: u64 = 16_384;
+/// Beyond this many entries, consecutive commands of earlier terms share a placeholder. The others get one each, because the
+/// library responds to a proposal only if its entry is in the stream. A former leader that still awaits such a response loses it,
+/// and the later ones of that stream.
+const UNSHARED_ENTRIES: u64 = 16_384;
 
 /// The position of a stream.
 pub(super) struct Cursor {
     log: Arc<Log>,
     left: Range<u64>,
+    shared_from: u64,
     fetched: IntoIter<Entry>,
-    /// The bytes of commands that may still be read.
+    /// The bytes of commands that may still be streamed whole.
     bytes_left: usize,
     uses_placeholders: bool,
 }
@@ -41,57 +42,72 @@ impl Cursor {
     pub(super) fn new(log: &Arc<Log>, range: Range<u64>, uses_placeholders: bool) -> Self {
         Self {
             log: Arc::clone(log),
+            shared_from: range.start.saturating_add(UNSHARED_ENTRIES),
             left: range,
             fetched: IntoIter::default(),
-            bytes_left: match uses_placeholders {
-                true => PREFETCHED_BYTES_MAX,
-                false => usize::MAX,
-            },
+            bytes_left: PREFETCHED_BYTES_MAX,
             uses_placeholders,
         }
     }
 
     pub(super) async fn advance(cursor: Option<Self>) -> Option<(io::Result<Entry>, Option<Self>)> {
-        let mut cursor = cursor.filter(|it| !it.left.is_empty())?;
-        if cursor.fetched.len() == 0 && cursor.bytes_left > 0 {
-            let Range { start, end } = cursor.left;
-            // The library reads ahead, and earlier placeholders still need their entries. The applier reports its own progress.
-            if !cursor.uses_placeholders {
-                cursor.log.note_applied(start);
-            }
-            match read(cursor.log.find(start, end, STREAM_BYTES_MAX)).await {
-                Ok(entries) if entries.is_empty() => return None,
-                Ok(entries) => cursor.fetched = entries.into_iter(),
-                Err(error) => return Some((Err(error), None)),
-            }
-        }
-        let is_large = |it: &Entry| command_bytes(it) > PREFETCHED_COMMAND_BYTES_MAX;
-        if cursor.uses_placeholders && cursor.fetched.as_slice().first().is_some_and(is_large) {
-            (cursor.fetched, cursor.bytes_left) = (IntoIter::default(), 0);
-        }
-        let entry = cursor.fetched.next().or_else(|| cursor.placeholder())?;
-        cursor.left.start = entry.log_id.index + 1;
-        cursor.bytes_left = cursor.bytes_left.saturating_sub(command_bytes(&entry));
-        Some((Ok(entry), Some(cursor)))
+        let mut cursor = cursor?;
+        let entry = cursor.next().await.transpose()?;
+        let rest = entry.is_ok().then_some(cursor);
+        Some((entry, rest))
     }
 
-    fn placeholder(&self) -> Option<Entry> {
-        let Range { start, end } = self.left;
-        let distant = start.saturating_add(OLD_PLACEHOLDERS_MAX)..end - 1;
-        let term_ends = (!distant.is_empty()).then(|| self.log.term_ends());
-        let old = term_ends.into_iter().flatten();
-        let last_old = old.rev().find(|it| distant.contains(&it.index));
-        Some(Entry {
-            log_id: to_log_id(last_old.or_else(|| self.log.id_at(start))?),
-            payload: EntryPayload::Normal(Proposal(Bytes::new())),
-        })
+    /// Every entry is read, because only commands may become placeholders: the library itself needs the memberships.
+    async fn next(&mut self) -> io::Result<Option<Entry>> {
+        loop {
+            if self.fetched.len() == 0 && !self.left.is_empty() {
+                let Range { start, end } = self.left;
+                // With placeholders, earlier streams still need their entries. The applier then reports its own progress.
+                if !self.uses_placeholders {
+                    self.log.note_applied(start);
+                }
+                self.fetched = read(self.log.find(start, end, STREAM_BYTES_MAX))
+                    .await?
+                    .into_iter();
+            }
+            let Some(mut entry) = self.fetched.next() else {
+                return Ok(None);
+            };
+            self.left.start = entry.log_id.index + 1;
+            let Some(bytes) = command_bytes(&entry).filter(|_| self.uses_placeholders) else {
+                return Ok(Some(entry));
+            };
+            if bytes <= PREFETCHED_COMMAND_BYTES_MAX.min(self.bytes_left) {
+                self.bytes_left -= bytes;
+                return Ok(Some(entry));
+            }
+            // From here on, every command becomes a placeholder, so one follows each entry that is left out.
+            self.bytes_left = 0;
+            if !self.shares_next_placeholder(entry.log_id) {
+                entry.payload = EntryPayload::Normal(Proposal(Bytes::new()));
+                return Ok(Some(entry));
+            }
+        }
+    }
+
+    fn shares_next_placeholder(&self, id: LogId) -> bool {
+        let last_term = || Some(self.log.id_at(self.left.end - 1)?.term);
+        id.index >= self.shared_from
+            && self
+                .fetched
+                .as_slice()
+                .first()
+                .and_then(command_bytes)
+                .is_some()
+            && Some(id.leader_id.term) < last_term()
     }
 }
 
-fn command_bytes(entry: &Entry) -> usize {
+/// Returns `None` for an entry that is not a command.
+fn command_bytes(entry: &Entry) -> Option<usize> {
     match &entry.payload {
-        EntryPayload::Normal(command) => command.0.len(),
-        _ => 0,
+        EntryPayload::Normal(command) => Some(command.0.len()),
+        _ => None,
     }
 }
 

@@ -255,7 +255,7 @@ async fn a_long_stream_is_small_and_its_placeholders_give_every_entry_once() {
     store.use_placeholders();
     let stream = store.entries_stream(0..40_005).await;
     let streamed: Vec<Entry> = stream.try_collect().await.unwrap();
-    assert!(streamed.len() < 10_000, "{}", streamed.len());
+    assert!(streamed.len() < 16_500, "{}", streamed.len());
     let newest = streamed.iter().filter(|it| it.log_id.index >= 40_000);
     assert_eq!(newest.count(), 5, "a proposal would get no response");
 
@@ -280,6 +280,30 @@ async fn a_long_stream_is_small_and_its_placeholders_give_every_entry_once() {
     let streamed: Vec<Entry> = stream.try_collect().await.unwrap();
     let kinds = streamed.iter().map(streaming::is_placeholder);
     assert!(kinds.eq([false, true]));
+}
+
+#[tokio::test]
+async fn a_membership_among_placeholders_is_streamed_whole() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut store = open(folder.path(), LogOptions::default());
+    let payload = |index| match index % 10_000 {
+        5 => EntryPayload::Membership(Membership::default()),
+        _ => proposal(if index == 0 { 5_000 } else { 10 }),
+    };
+    let entries = (0..30_010).map(|index| entry(1 + index / 30_000, index, payload(index)));
+    store.blocking_append(entries).await.unwrap();
+    store.use_placeholders();
+    let stream = store.entries_stream(0..30_010).await;
+    let streamed: Vec<Entry> = stream.try_collect().await.unwrap();
+    let mut memberships = Vec::new();
+    for pair in streamed.windows(2) {
+        if !streaming::is_placeholder(&pair[1]) {
+            assert!(matches!(pair[1].payload, EntryPayload::Membership(_)));
+            assert_eq!(pair[0].log_id.index + 1, pair[1].log_id.index);
+            memberships.push(pair[1].log_id.index);
+        }
+    }
+    assert_eq!(memberships, [5, 10_005, 20_005, 30_005]);
 }
 
 #[tokio::test]
