@@ -6,7 +6,7 @@ use std::future::pending;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use quorate_server::internal::memory_limit_bytes;
+use quorate_server::internal::{memory_limit_bytes, on_memory_shortage};
 
 use crate::platform::{allow_huge_pages, huge_pages_are_allowed};
 
@@ -31,6 +31,7 @@ static MAY_DECIDE: OnceLock<bool> = OnceLock::new();
 
 /// Has a server begin without huge pages. To be called before it allocates: pages that are huge stay so.
 pub(crate) fn begin_small() {
+    on_memory_shortage(quorate_allocator::release_immediately);
     if *MAY_DECIDE.get_or_init(huge_pages_are_allowed) {
         allow_huge_pages(false);
     }

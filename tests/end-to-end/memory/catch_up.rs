@@ -1,6 +1,6 @@
 //! Servers in memory cgroups that catch up with a leader whose data barely fits, or does not.
 
-use quorate_tests::client::exists;
+use quorate_tests::client::{exists, set_data};
 
 use super::contained::{Contained, LIMIT_BYTES, batch_len, flood, store};
 use crate::ensemble::scene::wait_for_line;
@@ -51,5 +51,33 @@ fn a_server_with_a_backlog_beyond_its_limit_leads_until_a_peer_has_caught_up() {
     scene.take_locks(2);
     scene.cgroups[2].set_limit(2 * LIMIT_BYTES);
     scene.take_locks(3);
+    scene.ensemble.check_running().unwrap();
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn a_server_that_has_stopped_applying_stores_batches_of_all_sizes_within_its_limit() {
+    let mut scene = Contained::start(
+        &[2 * LIMIT_BYTES, 2 * LIMIT_BYTES, LIMIT_BYTES * 3 / 8],
+        &[],
+    );
+    let mut session = scene.session(1);
+    for batch in 0..120 {
+        let first = batch * batch_len(90_000);
+        assert_eq!(store(&mut session, "/data", first, 90_000), 0);
+    }
+    wait_for_line(&scene.ensemble, 3, &["stopped applying"]);
+    let value = vec![1; 200_000];
+    let sizes = [10, 200_000, 10, 9_000, 500, 60_000, 2_100].iter().cycle();
+    for round in 0..100 {
+        let writes = sizes.clone().skip(round).take(20 + round % 41);
+        let writes = Vec::from_iter(writes.map(|size| set_data("/data0", &value[..*size], -1)));
+        assert!(
+            session
+                .ask_all(&writes)
+                .iter()
+                .all(|reply| reply.code() == 0)
+        );
+    }
     scene.ensemble.check_running().unwrap();
 }

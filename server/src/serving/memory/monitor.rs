@@ -18,6 +18,7 @@ use crate::replica::defragmentation::Defragmenter;
 use crate::replica::outbox::Disconnect;
 use crate::replica::{CONTENDER_BYTES, CONTENDERS_KEPT, Replica};
 use crate::serving::node::Node;
+use crate::system::memory::notify_shortage;
 use crate::system::tasks;
 use crate::system::ticks::tick;
 
@@ -98,7 +99,7 @@ impl Monitor<'_> {
     async fn measure(&self) {
         let read_limit = || (!tasks::is_simulated()).then(process::resident_limit_bytes);
         let (mut limit, mut limit_read) = (read_limit().flatten(), Instant::now());
-        let (mut own, mut was_refused) = (Headroom::UNLIMITED, false);
+        let (mut own, mut was_refused, mut was_short) = (Headroom::UNLIMITED, false, false);
         let started = Instant::now();
         let (mut address_space, mut gaps) = (AddressSpace::default(), Gaps::default());
         loop {
@@ -123,6 +124,11 @@ impl Monitor<'_> {
                 own.clients = own.coordination;
             }
             own.capacity = own.data.saturating_add_unsigned(gaps.update(reading));
+            // The margin keeps the pages that this releases from ending the shortage immediately.
+            let is_short = own.data < if was_short { reading.reserve() / 2 } else { 0 };
+            if std::mem::replace(&mut was_short, is_short) != is_short {
+                notify_shortage(is_short);
+            }
             let shared = self.act_on(reading, own);
             let (backstop, extensions) = (&self.server.backstop, self.server.replica.extensions());
             extensions.set_data_capacity(backstop.data_capacity());
