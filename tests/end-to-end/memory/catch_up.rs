@@ -2,7 +2,7 @@
 
 use quorate_tests::client::{exists, set_data};
 
-use super::contained::{Contained, LIMIT_BYTES, batch_len, flood, store};
+use super::contained::{BATCH_BYTES, Contained, LIMIT_BYTES, batch_len, flood, store};
 use crate::ensemble::scene::wait_for_line;
 
 #[test]
@@ -62,7 +62,7 @@ fn a_server_that_has_stopped_applying_stores_batches_of_all_sizes_within_its_lim
         &[],
     );
     let mut session = scene.session(1);
-    for batch in 0..120 {
+    for batch in 0..LIMIT_BYTES / 2 / BATCH_BYTES {
         let first = batch * batch_len(90_000);
         assert_eq!(store(&mut session, "/data", first, 90_000), 0);
     }

@@ -26,7 +26,7 @@ pub(super) const ADMIN_PORT: u16 = 8080;
 /// `QuotaExceeded`.
 pub(super) const REFUSED: i32 = -125;
 const SUPERUSER: &str = "super:secret";
-const BATCH_BYTES: usize = 400_000;
+pub(super) const BATCH_BYTES: usize = 400_000;
 
 pub(super) struct Contained {
     pub(super) ensemble: Ensemble,
