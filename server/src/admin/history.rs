@@ -122,10 +122,11 @@ pub(super) async fn accept(shared: &Shared, server: Arc<Node>, query: &Query) ->
         .memory_budget
         .data_capacity()
         .saturating_sub(server.stored_bytes());
-    let room = room.min(unbudgeted.max(RESERVE_BYTES_MAX.unsigned_abs()));
+    // The measurement covers the whole process, so only the state is held to the budget.
+    let budgeted = room.min(unbudgeted.max(RESERVE_BYTES_MAX.unsigned_abs()));
     Outcome::History(Accepted {
         spare_bytes_min: spare.saturating_sub_unsigned(room),
-        state_bytes_max: room / STATE_SHARE,
+        state_bytes_max: budgeted / STATE_SHARE,
         server,
         top,
         moment,
