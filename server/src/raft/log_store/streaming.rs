@@ -1,9 +1,9 @@
 //! Streams committed entries to the applier without holding them all in memory.
 //!
 //! The Raft library collects a whole stream before it applies the first entry, and a new leader commits a backlog of any size
-//! in one step. So the later commands of a long stream are *placeholders*, for which the applier reads the log itself. A placeholder stands for
-//! all entries up to its own that were not streamed yet. They stay in the log until then, because the library purges only what
-//! an applied snapshot covers.
+//! in one step. So the later commands of a long stream are *placeholders*, for which the applier reads the log itself.
+//! A placeholder stands for all entries up to its own that were not streamed yet. They stay in the log until then, because the
+//! library purges only what an applied snapshot covers.
 
 use std::io;
 use std::ops::Range;
