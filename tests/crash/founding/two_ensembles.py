@@ -1,4 +1,4 @@
-"""Detects that release 0.2.0 has bootstrapped two ensembles, and repairs that as server/src/bootstrap/README.md describes."""
+"""Detects that release 0.2.0 has bootstrapped two ensembles, and repairs that as documented for operators."""
 
 import re
 from collections.abc import Iterable, Sequence
