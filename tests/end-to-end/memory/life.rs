@@ -27,7 +27,6 @@ const OUTAGE_MAX: Duration = Duration::from_secs(30);
 const ENTRY_BYTES: usize = 250;
 const LOCK_BYTES: usize = 300;
 const WATCHES_BYTES: usize = 24 * MIB;
-const REPLAYED_MAX: usize = 50_000;
 const NO_NODE: i32 = -101;
 const NODE_EXISTS: i32 = -110;
 
@@ -304,7 +303,7 @@ impl Life {
         })
     }
 
-    /// Only beyond the guide's size, or for a long history, may the command keep declining for lack of memory. It must never stop halfway, or be killed.
+    /// Only beyond the guide's size may the command keep declining for lack of memory. It must never stop halfway, or be killed.
     fn undo(&mut self, route: Route) {
         let (mut writer, is_small) = (self.writer(), self.stored_bytes() <= GUIDE_BYTES);
         let teams = (0..self.teams.len()).filter(|it| !self.teams[*it].entries.is_empty());
@@ -340,10 +339,6 @@ impl Life {
         let cgroup = &scene.cgroups[usize::try_from(id).unwrap() - 1];
         let cgroup = Some(cgroup).filter(|_| route == Route::Files);
         let undo = format!("undo {top} --from {from} --before {moment} --yes");
-        // A replay within a server's cgroup holds the name of every entry of an earlier snapshot, and declines if they do not fit.
-        let entries = self.teams.iter().map(|it| it.next).sum::<usize>() + self.locks_taken;
-        let is_small =
-            is_small && (entries < REPLAYED_MAX || matches!(route, Route::Archive | Route::Backup));
         let has_declined = |code| matches!(code, Some(1 | 3 | 7));
         // The archive is a moment behind the log.
         let finished = until(|| match scene.run(id, cgroup, &undo) {
