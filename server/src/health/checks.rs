@@ -1,19 +1,17 @@
-//! Whether a server is alive, and whether clients should be sent to it: what probes ask.
+//! The liveness and readiness checks behind the probes.
 //!
-//! The two differ in what follows from a no. A server that is not alive is started again, so only what a new
-//! start can cure counts: no lost majority, no full disk, no load. One that is not ready gets no new clients, and
-//! whoever restarts servers one after the other waits until it is.
+//! A server that is not alive is restarted, so liveness fails only for what a restart can cure: not for quorum loss, a full
+//! disk or load. A server that is not ready gets no new clients, and a rolling restart waits for it.
 
 use std::time::Duration;
 
-/// A write that the disk has not taken after so long will never be: the kernel, or the storage behind it,
-/// has lost it.
+/// A write that has not completed after this time is assumed to be lost by the kernel or the storage.
 const DISK_LOST: Duration = Duration::from_secs(60);
-/// A disk that takes so long for a write keeps all clients waiting.
+/// A write that takes this long delays all clients.
 const DISK_SLOW: Duration = Duration::from_secs(5);
-/// The Raft library does a step in microseconds. After so long it will never do another.
+/// The Raft library does a step in microseconds. After this time without one, it is assumed to hang.
 const LIBRARY_LOST: Duration = Duration::from_secs(30);
-/// What a server says whose log has no room for more.
+/// The reason that a server with a full log disk reports.
 pub(crate) const FULL: &str = "the log disk is full";
 
 /// What is asked.

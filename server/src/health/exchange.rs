@@ -1,7 +1,6 @@
 //! The status exchange: once a second, each server sends its [`Vitals`] to every other member, and gets theirs in response.
 //!
-//! It is the only regular source of what servers know about each other: their disks, links, progress, memory, clocks and
-//! features. A caller that needs fresher reports runs the same exchange sooner.
+//! It covers disks, links, progress, memory, clocks and features. A caller that needs fresher reports runs it sooner.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

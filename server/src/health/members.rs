@@ -1,7 +1,7 @@
-//! How all members are, as their leader sees them: any server can say it, and all say the same.
+//! The members' states as their leader sees them. Every server can report them, and all report the same.
 //!
-//! Whoever asks one server may not be able to ask the others: the `server.N` lines need not have their ports for clients,
-//! and one address may stand for all of them.
+//! A client may be able to reach only one server: the `server.N` lines need not have client ports, and one address may stand for
+//! all servers.
 
 use super::Health;
 use crate::peers::wire::MemberState;

@@ -12,10 +12,10 @@ use super::node::Node;
 use crate::raft::Stopped;
 use crate::raft::leadership::Leadership;
 
-/// How often the leader looks at the leases, and while there is something to sweep.
+/// How often the leader checks the leases, and how often while there is something to sweep.
 const LOOK: Duration = Duration::from_millis(100);
 const SWEEP_LOOK: Duration = Duration::from_millis(10);
-/// With so long between two looks, this server has stood still.
+/// A longer time between two checks means that this server was paused.
 const PAUSE_MS: u64 = 1_000;
 const EXPIRED_AT_ONCE: usize = 500;
 

@@ -1,7 +1,8 @@
 //! What goes into the log in place of a command whose format version a member cannot apply.
 //!
 //! The proposer resends a command until it is applied, and a connection's commands are numbered without gaps. So a command that
-//! must not be appended is replaced by one with the same origin. Servers of every release then report a failure to the client.
+//! must not be appended is replaced by one with the same origin. The client gets an error, except that an etcd client of an
+//! earlier release's server times out.
 
 use quorate_protocol::request::CreateTtl;
 
