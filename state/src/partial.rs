@@ -176,6 +176,15 @@ impl PartialState {
         self.state
     }
 
+    /// An estimate of the memory that [`PartialState::excerpt`] takes.
+    pub fn excerpt_bytes(&self, scope: &Scope) -> u64 {
+        match Filter::of(scope, None) {
+            Filter::None => 0,
+            Filter::Znodes(subtree) => subtree.excerpt_bytes(&self.state),
+            Filter::Keys(prefix) => self.state.kv().map_or(0, |it| prefix.excerpt_bytes(it)),
+        }
+    }
+
     /// Copies the contents of `scope`, which must be within the scope of this state, and nothing else: no other znodes or
     /// keys, past revisions, users or session passwords. Returns `None` for [`Scope::All`].
     pub fn excerpt(&self, scope: &Scope) -> Option<State> {

@@ -31,8 +31,6 @@ use crate::serving::node::Node;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// An empty line is sent this often during the replay, so that each side notices when the other is gone.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// The replayed state may take one part in this many of the request's memory. The response is a second copy of its scope.
-const STATE_SHARE: u64 = 2;
 /// A server that rejects writes can still undo the one that caused it, with up to this much of its reserve.
 const RESERVE_BYTES_MAX: i64 = 16 << 20;
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -58,7 +56,7 @@ pub(super) struct Accepted {
     values: Values,
     /// How far the server's spare memory may fall during the replay.
     spare_bytes_min: i64,
-    /// The memory for the replayed state.
+    /// The memory for the replayed state, and for the copy of its scope in the response.
     state_bytes_max: u64,
     _turn: OwnedMutexGuard<()>,
 }
@@ -111,22 +109,18 @@ pub(super) async fn accept(shared: &Shared, server: Arc<Node>, query: &Query) ->
         let why = "this server is reading its history for another client: try again, or use another server";
         return Outcome::Failed(StatusCode::TOO_MANY_REQUESTS, why.to_owned());
     };
-    let (spare, for_data) = (
-        server.backstop.spare_bytes(),
-        server.backstop.data_headroom(),
-    );
+    let spare = server.backstop.spare_bytes();
+    let unmeasured = || {
+        let capacity = server.memory_budget.data_capacity();
+        0_i64.saturating_add_unsigned(capacity.saturating_sub(server.stored_bytes()))
+    };
+    let for_data = server.backstop.data_headroom().unwrap_or_else(unmeasured);
     // A quarter stays free for other clients' writes.
-    let room = (for_data.unwrap_or(spare) / 4 * 3).max(RESERVE_BYTES_MAX.min(spare / 2));
+    let room = (for_data / 4 * 3).max(RESERVE_BYTES_MAX.min(spare / 2));
     let room = room.max(0).unsigned_abs();
-    let unbudgeted = server
-        .memory_budget
-        .data_capacity()
-        .saturating_sub(server.stored_bytes());
-    // The measurement covers the whole process, so only the state is held to the budget.
-    let budgeted = room.min(unbudgeted.max(RESERVE_BYTES_MAX.unsigned_abs()));
     Outcome::History(Accepted {
         spare_bytes_min: spare.saturating_sub_unsigned(room),
-        state_bytes_max: budgeted / STATE_SHARE,
+        state_bytes_max: room,
         server,
         top,
         moment,

@@ -153,6 +153,11 @@ impl Prefix {
         counts.map(|count| count.min(self.largest)).sum()
     }
 
+    pub(crate) fn excerpt_bytes(&self, store: &Store) -> u64 {
+        let bytes = |pair: Pair| (pair.key.len() + pair.value.len()) as u64 + VERSION_BYTES;
+        store.pairs(&self.keys).map(bytes).sum()
+    }
+
     pub(crate) fn excerpt(&self, store: Option<&Store>) -> State {
         let Some(store) = store else {
             return State::new();

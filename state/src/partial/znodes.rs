@@ -2,12 +2,14 @@
 //! and through `checkStat`.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 
 use bytes::Bytes;
 use quorate_protocol::Password;
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 
+use super::ZNODE_BYTES;
 use super::digests::Digester;
 use crate::advance;
 use crate::builder::{StateBuilder, StoredZnode};
@@ -80,6 +82,19 @@ impl Subtree {
         self.is_whole() && !has_stubs || !(checks_length || rules.enforce_quota && limits_bytes)
     }
 
+    fn top(&self) -> &str {
+        if self.top.is_empty() { "/" } else { &self.top }
+    }
+
+    pub(super) fn excerpt_bytes(&self, state: &State) -> u64 {
+        let (view, mut bytes) = (state.view(), 0);
+        let Ok(()) = view.for_each_znode_below::<Infallible>(self.top(), |path, znode, _| {
+            bytes += ZNODE_BYTES + (path.len() + znode.data.map_or(0, <[u8]>::len)) as u64;
+            Ok(())
+        });
+        bytes
+    }
+
     pub(super) fn excerpt(&self, state: &State) -> State {
         let view = state.view();
         let (mut builder, mut acls) = (StateBuilder::new(), BTreeMap::new());
@@ -101,8 +116,7 @@ impl Subtree {
             });
             ancestor.err().transpose().expect(ORDERED);
         }
-        let top = if self.top.is_empty() { "/" } else { &self.top };
-        view.for_each_znode_below(top, |path, znode, _| add(path, znode))
+        view.for_each_znode_below(self.top(), |path, znode, _| add(path, znode))
             .expect(ORDERED);
         builder.finish(state.last_zxid())
     }

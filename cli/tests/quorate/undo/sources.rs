@@ -102,22 +102,12 @@ fn the_admin_port_refuses_its_history_if_backups_are_disabled() {
 }
 
 #[test]
-fn a_server_without_free_memory_sends_large_values_and_refuses_a_history_whose_names_do_not_fit() {
-    let scene = Scene::start("quorate.memoryBudgetBytes=1000000000000000\n").with_administrator();
+fn the_admin_port_reports_that_a_server_has_no_archive() {
+    let scene = Scene::start("").with_administrator();
     scene.out("create /small x", 0);
-    scene.flood("/large", 10);
-    let undo = |top| format!("undo {top} --from {} {ROOT} --latest", scene.admin);
-    scene.out(&undo("/small"), 0);
-    scene.out(&undo("/large"), 0);
-    // A replay holds no values, but all names.
-    scene.with_client(async |client| {
-        for number in 0..10 {
-            let path = format!("/large/{number}{}", "n".repeat(1_000_000));
-            client.create(&path, b"").await.unwrap();
-        }
-    });
-    assert_names(&said(&scene.run(&undo("/large")), 3), &["--with-history"]);
-    scene.out(&format!("{} --archive", undo("/small")), 6);
+    let undo = format!("undo /small --from {} {ROOT} --latest", scene.admin);
+    scene.out(&undo, 0);
+    scene.out(&format!("{undo} --archive"), 6);
 }
 
 #[test]

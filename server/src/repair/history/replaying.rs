@@ -1,12 +1,14 @@
 //! Replays a [`Timeline`] from its snapshots, with only the values of one scope in memory.
 
-use std::io;
+use std::io::{self, Read};
 
 use quorate_protocol::Zxid;
 use quorate_state::internal::{Command, PartialState, Scope};
 use quorate_state::{Applied, SnapshotError, State};
+use tokio_util::sync::CancellationToken;
 
 use super::{Chain, HistoryError, Stamp, Timeline};
+use crate::backup::SaveError;
 use crate::raft::snapshot_io;
 use crate::raft::types::Membership;
 use crate::repair::offline::contents::{self, Contents};
@@ -33,6 +35,21 @@ impl Cursor {
             members: Membership::default(),
             time_ms: None,
             next: 0,
+        }
+    }
+}
+
+/// Fails once `stop` is cancelled. A snapshot can take more memory than its estimate.
+struct StoppableReader<'a, R> {
+    reader: R,
+    stop: &'a CancellationToken,
+}
+
+impl<R: Read> Read for StoppableReader<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.stop.is_cancelled() {
+            true => Err(io::Error::other("the replay was stopped")),
+            false => self.reader.read(buffer),
         }
     }
 }
@@ -231,8 +248,13 @@ impl Timeline {
 
     fn load(&self, last: u64, file: &SnapshotFile, scope: &Scope) -> Result<Cursor, HistoryError> {
         let members = snapshot_io::decode_membership(file)?;
-        let state = PartialState::load(&mut file.read()?, scope, self.bytes_max);
+        let mut reader = StoppableReader {
+            reader: file.read()?,
+            stop: &self.stop,
+        };
+        let state = PartialState::load(&mut reader, scope, self.bytes_max);
         let state = state.map_err(|error| match error {
+            _ if self.stop.is_cancelled() => SaveError::Stopped.into(),
             SnapshotError::Io(error) if error.kind() == io::ErrorKind::OutOfMemory => {
                 self.too_large()
             }
@@ -246,7 +268,7 @@ impl Timeline {
         })
     }
 
-    fn too_large(&self) -> HistoryError {
+    pub(super) fn too_large(&self) -> HistoryError {
         HistoryError::TooLarge {
             bytes_max: self.bytes_max,
         }

@@ -42,9 +42,9 @@ pub struct Timeline {
     /// The first snapshot of an archive whose header cannot be read.
     damage: Option<StorageError>,
     entries: Entries,
-    /// The most memory that a replayed state may take.
+    /// The most memory that a replayed state may take, with an excerpt of it.
     pub(super) bytes_max: u64,
-    stop: CancellationToken,
+    pub(super) stop: CancellationToken,
 }
 
 /// The state at one moment.
@@ -297,6 +297,9 @@ impl Timeline {
                 earlier.note(zxid, stored, command, applied, state);
             },
         )?;
+        if cursor.state.bytes() + cursor.state.excerpt_bytes(scope) > self.bytes_max {
+            return Err(self.too_large());
+        }
         let state = cursor.state.excerpt(scope).unwrap_or_default();
         let has_digests = cursor.state.has_digests();
         let mut follower =

@@ -121,6 +121,22 @@ fn a_replay_ends_at_its_memory_limit_and_when_it_is_cancelled() {
 }
 
 #[test]
+fn an_excerpt_counts_towards_the_memory_limit_and_a_cancelled_replay_loads_no_snapshot() {
+    let (scene, zxid) = dependent_write();
+    let (moment, stop) = (Moment::Before(zxid), CancellationToken::new());
+    let timeline = |bytes_max| {
+        let timeline = Timeline::of_server(&scene.folders()).unwrap();
+        timeline.limited(bytes_max, stop.clone())
+    };
+    timeline(9_000).read_below(moment, "/other").unwrap();
+    let excerpt = timeline(9_000).excerpt(moment, "/other");
+    assert!(matches!(excerpt, Err(HistoryError::TooLarge { .. })));
+    timeline(14_000).excerpt(moment, "/other").unwrap();
+    stop.cancel();
+    timeline(14_000).read_below(moment, "/other").unwrap_err();
+}
+
+#[test]
 fn a_response_that_is_cut_short_anywhere_is_an_error() {
     let (scene, zxid) = dependent_write();
     let timeline = Timeline::of_server(&scene.folders()).unwrap();
