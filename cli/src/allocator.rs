@@ -6,7 +6,7 @@ use std::future::pending;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use quorate_server::internal::{memory_limit_bytes, on_memory_shortage};
+use quorate_server::internal::{memory_limit_bytes, release_free_pages_with};
 
 use crate::platform::{allow_huge_pages, huge_pages_are_allowed};
 
@@ -29,9 +29,14 @@ const HUGE_PAGES_LIMIT_SHARE: u64 = 3;
 /// so.
 static MAY_DECIDE: OnceLock<bool> = OnceLock::new();
 
+/// Sets up the allocator for every command. Any of several can end in a server.
+pub(crate) fn configure() {
+    quorate_allocator::configure();
+    release_free_pages_with(quorate_allocator::release_free_pages);
+}
+
 /// Has a server begin without huge pages. To be called before it allocates: pages that are huge stay so.
 pub(crate) fn begin_small() {
-    on_memory_shortage(quorate_allocator::release_immediately);
     if *MAY_DECIDE.get_or_init(huge_pages_are_allowed) {
         allow_huge_pages(false);
     }

@@ -194,6 +194,7 @@ pub fn main() -> ExitCode {
 }
 
 fn run() -> Result<Exit, Failure> {
+    allocator::configure();
     build::is_of(build::Commit {
         name: env!("QUORATE_COMMIT"),
         time: env!("QUORATE_COMMIT_TIME"),

@@ -91,7 +91,7 @@ pub mod internal {
     pub use crate::repair::history::sequel::value_digest;
     pub use crate::repair::offline::contents::{Contents, read as read_entry};
     pub use crate::storage::set_aside::is_stored_file;
-    pub use crate::system::memory::{on_memory_shortage, reserve_bytes};
+    pub use crate::system::memory::{release_free_pages_with, reserve_bytes};
     pub use crate::system::rotating_file::RotatingFile;
     pub use crate::system::text::{printable, printable_except};
 }

@@ -14,7 +14,7 @@ use crate::state::State;
 const STEP_ITEMS: u32 = 2_048;
 const STEP_BYTES: usize = 1 << 20;
 /// The allocator gives a larger value pages of its own.
-const MOVED_BYTES_MAX: usize = 512 << 10;
+const MOVED_BYTES_MAX: usize = 80 << 10;
 /// The allocator's pages begin at multiples of 64 KiB.
 const PAGE_SHIFT: u32 = 16;
 

@@ -72,12 +72,17 @@ impl History {
         for change in changes {
             self.bytes += bytes_of(change);
             self.changes.push_back((zxid, change.clone()));
-            while let Some((first, change)) = self.changes.front()
-                && (self.bytes > self.bytes_max || *first <= self.oldest)
-            {
-                (self.oldest, self.bytes) = (*first, self.bytes - bytes_of(change));
-                self.changes.pop_front();
-            }
+            self.forget_beyond(self.bytes_max);
+        }
+    }
+
+    /// Drops the changes of the oldest writes until the rest takes at most `bytes_max`.
+    fn forget_beyond(&mut self, bytes_max: usize) {
+        while let Some((first, change)) = self.changes.front()
+            && (self.bytes > bytes_max || *first <= self.oldest)
+        {
+            (self.oldest, self.bytes) = (*first, self.bytes - bytes_of(change));
+            self.changes.pop_front();
         }
     }
 }
@@ -112,6 +117,19 @@ impl State {
             bytes_max,
             ..History::default()
         };
+    }
+
+    /// An estimate of the memory that the change history takes.
+    #[doc(hidden)]
+    pub fn history_bytes(&self) -> usize {
+        self.history.bytes
+    }
+
+    /// Frees the oldest changes beyond `bytes`. The history grows to its usual size again afterwards.
+    #[doc(hidden)]
+    pub fn shorten_history(&mut self, bytes: usize) {
+        self.history.forget_beyond(bytes);
+        self.history.changes.shrink_to_fit();
     }
 
     /// What a watch of the reader's would have been told.

@@ -42,6 +42,8 @@ pub(super) fn run_with(
     given: &Serve,
     (full, warnings): (FullConfig, Vec<ConfigWarning>),
 ) -> Result<Exit, Failure> {
+    // `zkServer.sh` gets here without it, because the processes that it starts would inherit the setting.
+    allocator::begin_small();
     // The first line of a log: what the others are to be read by.
     let commit = build::commit().unwrap_or("unknown");
     tracing::info!(version = build::VERSION, commit, "quorate is starting");

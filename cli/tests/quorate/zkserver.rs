@@ -96,6 +96,21 @@ fn a_server_is_started_looked_at_and_stopped_as_by_zookeepers_script() {
     assert!(said(&installed.run(&["stop"]), 0).contains("no zookeeper to stop"));
 }
 
+/// This is the container image's command.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_server_in_the_foreground_begins_without_huge_pages() {
+    rustix::thread::disable_transparent_huge_pages(false).expect("Linux has this setting");
+    let installed = Installed::new();
+    let mut command = installed.command(&["start-foreground"]);
+    let mut server = command.stderr(Stdio::null()).spawn().expect("it starts");
+    until("it serves", || installed.run(&["status"]).status.success());
+    let status = fs::read_to_string(format!("/proc/{}/status", server.id()));
+    server.kill().expect("it runs");
+    server.wait().expect("it exits");
+    assert!(status.expect("it ran").contains("THP_enabled:\t0\n"));
+}
+
 #[test]
 fn stop_ends_a_server_whose_binary_has_another_name() {
     // A hard link needs the binary's file system.

@@ -43,6 +43,16 @@ pub(crate) fn status() -> Option<Status> {
     Some(parse_status(&fs::read_to_string("/proc/self/status").ok()?))
 }
 
+/// The anonymous resident memory. Beyond half of `limit`, free pages are released first, so that no decision depends on them.
+pub(crate) fn used_bytes(limit: u64) -> Option<u64> {
+    let used = status()?.anonymous_bytes;
+    if used <= limit / 2 {
+        return Some(used);
+    }
+    crate::system::memory::release_free_pages();
+    Some(status()?.anonymous_bytes)
+}
+
 fn parse_status(text: &str) -> Status {
     let number = |name: &str| -> u64 {
         let mut values = text.lines().filter_map(|line| line.strip_prefix(name));

@@ -20,7 +20,7 @@ use super::ADVICE;
 use super::compaction::Progress;
 #[expect(deprecated, reason = "a released name")]
 pub use super::compat::Zxids;
-use super::loading_limit::{DoesNotFit, RELEASE_TIME};
+use super::loading_limit::DoesNotFit;
 use super::log_store::streaming::{Refill, is_placeholder};
 use super::proposals::Proposals;
 use super::snapshot_io::Source;
@@ -297,10 +297,7 @@ impl Applier {
                 // The state is too small for freeing it to help.
                 Err(reason) if self.has_room_for_both(u64::MAX) => return Ok(Err(reason)),
                 // The file's length says little if its data compresses well.
-                Err(reason) => {
-                    beside = Some(Err(reason));
-                    tokio::time::sleep(RELEASE_TIME).await;
-                }
+                Err(reason) => beside = Some(Err(reason)),
             }
         }
         let loaded = match beside {
@@ -361,11 +358,12 @@ impl Applier {
         if tasks::is_simulated() {
             return true;
         }
-        let Some((limit, status)) = process::resident_limit_bytes().zip(process::status()) else {
+        let limit = process::resident_limit_bytes();
+        let Some((limit, used)) = limit.zip(limit.and_then(process::used_bytes)) else {
             return true;
         };
         let stored = self.replica.inspect(State::footprint).stored_bytes;
-        may_keep_old_state(limit, status.anonymous_bytes, stored, snapshot_bytes)
+        may_keep_old_state(limit, used, stored, snapshot_bytes)
     }
 
     /// Returns true if the last applied membership has several voters.

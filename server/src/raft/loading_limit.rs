@@ -23,8 +23,10 @@ const STOPPING_SHARE: u64 = 2;
 const MARGIN_BYTES_MIN: u64 = 6 << 20;
 /// A snapshot's contents take up to four times their size.
 const CHECK_EVERY_BYTES: usize = 512 << 10;
-/// The allocator returns free pages after a second.
-pub(super) const RELEASE_TIME: Duration = Duration::from_millis(2_500);
+/// Only one thread releases free pages at a time, so a measurement beyond the limit is repeated after this pause.
+const REMEASURE_PAUSE: Duration = Duration::from_millis(250);
+/// How often a server that waits for a higher limit reads it.
+const LIMIT_INTERVAL: Duration = Duration::from_millis(2_500);
 
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the data does not fit into the memory limit of {} MiB", .0 >> 20)]
@@ -35,7 +37,7 @@ impl DoesNotFit {
     pub(super) async fn until_worth_retrying(self, pause: Duration) {
         let raised = async {
             while LoadingLimit::read().0.is_none_or(|limit| limit <= self.0) {
-                tokio::time::sleep(RELEASE_TIME).await;
+                tokio::time::sleep(LIMIT_INTERVAL).await;
             }
         };
         tokio::time::timeout(pause, raised).await.ok();
@@ -58,7 +60,7 @@ impl LoadingLimit {
     /// Returns the memory in use, and the limit.
     fn measure(self) -> Option<(u64, u64)> {
         let limit = self.0?;
-        Some((process::status()?.anonymous_bytes, limit))
+        Some((process::used_bytes(limit)?, limit))
     }
 
     /// Checks that one part in `share` of the reserve is free.
@@ -115,9 +117,9 @@ impl LoadingLimit {
         if self.check(share).is_ok() {
             return Ok(());
         }
-        tokio::time::sleep(RELEASE_TIME).await;
+        defragmenter.rest().await;
         defragmenter.run_if_due(replica, (used, limit), true).await;
-        tokio::time::sleep(RELEASE_TIME).await;
+        tokio::time::sleep(REMEASURE_PAUSE).await;
         self.check(share)
     }
 }
@@ -162,7 +164,11 @@ impl<R> LimitedReader<R> {
 impl<R: Read> Read for LimitedReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.unchecked_bytes >= CHECK_EVERY_BYTES {
-            (self.unchecked_bytes, self.failure) = (0, self.limit.check(self.share).err());
+            let checked = self.limit.check(self.share).or_else(|_| {
+                std::thread::sleep(REMEASURE_PAUSE);
+                self.limit.check(self.share)
+            });
+            (self.unchecked_bytes, self.failure) = (0, checked.err());
         }
         if let Some(failure) = self.failure {
             return Err(io::Error::other(failure));

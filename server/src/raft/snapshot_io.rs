@@ -129,8 +129,7 @@ pub(super) fn load_instead_of(
         (Err(reason), Some(kept), _) => Ok((kept, Err(reason))),
         // Without a limit, because it has fitted before.
         (Err(reason), None, Some(saved)) => {
-            // The pages of the abandoned state count against the limit until the allocator has returned them.
-            std::thread::sleep(loading_limit::RELEASE_TIME);
+            crate::system::memory::release_free_pages();
             State::load(&mut saved.read()?)
                 .map(|state| (state, Err(reason)))
                 .map_err(|error| damaged(saved, &error))

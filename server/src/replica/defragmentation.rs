@@ -6,20 +6,15 @@ use std::time::Duration;
 
 use quorate_state::State;
 use quorate_state::internal::{Defragmentation, Defragmented};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Replica;
-use crate::metrics::process;
-use crate::system::memory::reserve_bytes;
+use crate::system::memory::{release_free_pages, reserve_bytes};
 
 /// How long a step waits for the state. A worker must not wait for long work.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 /// How long a pass waits for a snapshot or a large read to finish.
 const BLOCKED_PAUSE: Duration = Duration::from_millis(20);
-/// The allocator releases a free page after a second.
-const RELEASE_WAIT: Duration = Duration::from_secs(2);
-/// What a pass may add before it waits, once it has used a quarter of the reserve.
-const GROWTH_BYTES: u64 = 2 << 20;
 /// The rest after a pass, as a multiple of its work. It bounds the share of time in which passes hold the state.
 const REST: u32 = 9;
 const URGENT_REST: u32 = 2;
@@ -42,6 +37,13 @@ fn is_due((used, limit): (u64, u64), stored: u64, freed: u64, is_urgent: bool) -
 }
 
 impl Defragmenter {
+    /// Waits until an urgent pass may begin.
+    pub(crate) async fn rest(&self) {
+        if let Some((ended, work)) = self.last_pass {
+            sleep_until(ended + work * URGENT_REST).await;
+        }
+    }
+
     /// Runs a pass if one is due, in steps between which other tasks can use the state. `memory` is what the process uses, and
     /// its limit. `is_urgent` is true if writes are refused, or are about to be.
     pub(crate) async fn run_if_due(
@@ -66,8 +68,6 @@ impl Defragmenter {
         }
         self.freed_before = freed;
         let (mut pass, mut work) = (Defragmentation::default(), Duration::ZERO);
-        let (used, limit) = memory;
-        let mut used_max = (limit - reserve_bytes(limit) / 4 * 3).max(used + GROWTH_BYTES);
         loop {
             let begun = Instant::now();
             let step = replica.defragment(&mut pass);
@@ -75,9 +75,10 @@ impl Defragmenter {
                 Defragmented::Completely => break,
                 Defragmented::Blocked => sleep(BLOCKED_PAUSE).await,
                 Defragmented::Partly => {
+                    // Otherwise copies take new pages while those of the originals still count.
+                    release_free_pages();
                     work += begun.elapsed();
                     tokio::task::yield_now().await;
-                    used_max = until_released(used_max).await;
                 }
             }
         }
@@ -87,22 +88,6 @@ impl Defragmenter {
             "defragmented the stored data"
         );
         self.last_pass = Some((Instant::now(), work));
-    }
-}
-
-/// Waits while the process uses more than `used_max`, and returns the next such limit. Copies take new pages before the
-/// allocator has released those of the originals. The memory may also be another task's, so the wait has an end.
-async fn until_released(used_max: u64) -> u64 {
-    let deadline = Instant::now() + RELEASE_WAIT;
-    loop {
-        let used = process::status().map_or(0, |status| status.anonymous_bytes);
-        if used <= used_max {
-            return used_max;
-        }
-        if Instant::now() >= deadline {
-            return used + GROWTH_BYTES;
-        }
-        sleep(BLOCKED_PAUSE).await;
     }
 }
 

@@ -1,8 +1,10 @@
-//! What the replica gives up when memory runs out: first the lock index, and last applying entries.
+//! What the replica gives up when memory runs out: first the lock index, then the change history, and last applying entries.
 
 use std::io;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
+
+use quorate_state::State;
 
 use super::{CONTENDERS_KEPT, Replica};
 
@@ -10,6 +12,8 @@ use super::{CONTENDERS_KEPT, Replica};
 const MEASUREMENT_WAIT: Duration = Duration::from_millis(50);
 /// What may be applied after that wait, even if no measurement has come.
 const UNMEASURED_BYTES: i64 = 1 << 20;
+/// The part of the change history that a server keeps when memory is short: enough for clients that reconnect quickly.
+const HISTORY_BYTES_KEPT: usize = 1 << 20;
 
 /// What the last measurement of the memory has left for replication.
 #[derive(Debug)]
@@ -45,6 +49,16 @@ impl Replica {
         if self.locks.contender_count() > CONTENDERS_KEPT {
             self.locks.suspend();
         }
+    }
+
+    /// Returns true if [`Replica::shorten_history`] would free enough to be worth a pause.
+    pub(crate) fn has_long_history(&self) -> bool {
+        self.inspect(State::history_bytes) > 2 * HISTORY_BYTES_KEPT
+    }
+
+    /// Frees all but the newest part of the change history. That may take long.
+    pub(crate) fn shorten_history(&self) {
+        self.state.write().shorten_history(HISTORY_BYTES_KEPT);
     }
 
     /// Returns true while this server has stopped applying entries, and so serving, for lack of memory.

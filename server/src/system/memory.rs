@@ -9,16 +9,16 @@ pub fn reserve_bytes(limit: u64) -> u64 {
     (limit / 5).min(RESERVE_BYTES_MAX)
 }
 
-static SHORTAGE_LISTENER: OnceLock<fn(bool)> = OnceLock::new();
+static RELEASE: OnceLock<fn()> = OnceLock::new();
 
-/// Sets the function that is notified when the process gets close to its memory limit, and when that is over. The pages that an
-/// allocator keeps for reuse can exceed the reserve. Only the first call has an effect.
-pub fn on_memory_shortage(listener: fn(bool)) {
-    SHORTAGE_LISTENER.set(listener).ok();
+/// Sets the function that makes the allocator return its free pages to the system. Only the first call has an effect.
+pub fn release_free_pages_with(release: fn()) {
+    RELEASE.set(release).ok();
 }
 
-pub(crate) fn notify_shortage(is_short: bool) {
-    if let Some(listener) = SHORTAGE_LISTENER.get() {
-        listener(is_short);
+/// The pages that an allocator keeps for reuse count against the memory limit, and can exceed the reserve.
+pub(crate) fn release_free_pages() {
+    if let Some(release) = RELEASE.get() {
+        release();
     }
 }

@@ -2,6 +2,7 @@
 
 use quorate_tests::client::{exists, set_data};
 
+use super::MIB;
 use super::contained::{BATCH_BYTES, Contained, LIMIT_BYTES, batch_len, flood, store};
 use crate::ensemble::scene::wait_for_line;
 
@@ -54,15 +55,11 @@ fn a_server_with_a_backlog_beyond_its_limit_leads_until_a_peer_has_caught_up() {
     scene.ensemble.check_running().unwrap();
 }
 
-#[test]
-#[ignore = "CI tier: needs a memory cgroup"]
-fn a_server_that_has_stopped_applying_stores_batches_of_all_sizes_within_its_limit() {
-    let mut scene = Contained::start(
-        &[2 * LIMIT_BYTES, 2 * LIMIT_BYTES, LIMIT_BYTES * 3 / 8],
-        &[],
-    );
+/// Fills the peers of a server with `limit` until that stops applying, and then sends it batches of all sizes.
+fn with_stopped_server(limit: usize) -> Contained {
+    let mut scene = Contained::start(&[2 * LIMIT_BYTES, 2 * LIMIT_BYTES, limit], &[]);
     let mut session = scene.session(1);
-    for batch in 0..LIMIT_BYTES / 2 / BATCH_BYTES {
+    for batch in 0..limit / BATCH_BYTES * 9 / 8 {
         let first = batch * batch_len(90_000);
         assert_eq!(store(&mut session, "/data", first, 90_000), 0);
     }
@@ -79,5 +76,29 @@ fn a_server_that_has_stopped_applying_stores_batches_of_all_sizes_within_its_lim
                 .all(|reply| reply.code() == 0)
         );
     }
+    scene.ensemble.check_running().unwrap();
+    scene
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn a_server_that_has_stopped_applying_stores_batches_of_all_sizes_within_its_limit() {
+    with_stopped_server(LIMIT_BYTES * 3 / 8);
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn a_server_that_has_stopped_applying_sends_its_log_to_a_peer_within_its_limit() {
+    let mut scene = with_stopped_server(200 * MIB);
+    scene.ensemble.kill(2);
+    scene.take_locks(1);
+    let mut session = scene.session(1);
+    for size in (1..200).map(|n| n * 997) {
+        let write = set_data("/data0", &vec![1; size], -1);
+        assert_eq!(session.ask(&write).code(), 0);
+    }
+    scene.ensemble.kill(1);
+    scene.ensemble.spawn(2).unwrap();
+    scene.take_locks(2);
     scene.ensemble.check_running().unwrap();
 }

@@ -438,6 +438,62 @@ fn undo_restores_a_subtree_that_is_larger_than_its_own_memory() {
 
 #[test]
 #[ignore = "CI tier: needs a memory cgroup"]
+fn a_full_server_sends_large_values_and_refuses_names_that_do_not_fit_until_its_limit_is_raised() {
+    let scene = Contained::start(&[LIMIT_BYTES / 2], &[]);
+    let mut session = scene.session(1);
+    let undo = format!("undo /app --from http://{} --latest", scene.admin(1));
+    session.ask(&create("/app", b"", PERSISTENT));
+    for n in 0..25 {
+        let large = create(&format!("/app/{n}"), &vec![1; 1_000_000], PERSISTENT);
+        assert_eq!(session.ask(&large).code(), 0);
+    }
+    let filler = flood(&mut session, "/filler", 100_000);
+    let finished = scene.run(1, None, &undo);
+    assert!(finished.success, "{}", finished.stderr);
+
+    // A replay holds no values, but all names.
+    for n in 0..filler {
+        assert_eq!(session.ask(&delete(&format!("/filler{n}"), -1)).code(), 0);
+    }
+    for n in 0..350 {
+        let long = create(&format!("/{n}{}", "n".repeat(100_000)), b"", PERSISTENT);
+        until(|| match session.ask(&long).code() {
+            0 => Ok(()),
+            code => Err(code),
+        });
+    }
+    let finished = scene.run(1, None, &undo);
+    assert_eq!(finished.code, Some(3), "{}", finished.stderr);
+    assert_has(&finished.stderr, "--with-history");
+
+    scene.cgroups[0].set_limit(LIMIT_BYTES);
+    until(|| match scene.run(1, None, &undo) {
+        finished if finished.success => Ok(()),
+        finished => Err(finished.stderr),
+    });
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn a_server_gives_up_its_change_history_before_it_stops_applying() {
+    let limits = [2 * LIMIT_BYTES, 2 * LIMIT_BYTES, LIMIT_BYTES / 2];
+    let history_bytes = (48 * MIB).to_string();
+    let mut scene = Contained::start(&limits, &[("quorate.historyBytes", &history_bytes)]);
+    let (mut session, path) = (scene.session(1), format!("/{}", "n".repeat(8_000)));
+    session.ask(&create(&path, b"", PERSISTENT));
+    for _ in 0..60 {
+        session.ask_all(&vec![set_data(&path, b"", -1); 100]);
+    }
+    for batch in 0..180 {
+        let first = batch * batch_len(90_000);
+        assert_eq!(store(&mut session, "/data", first, 90_000), 0);
+    }
+    scene.take_locks(3);
+    scene.ensemble.check_running().unwrap();
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
 fn a_leader_that_cannot_fit_the_data_stops_serving_until_its_limit_is_raised() {
     // Without snapshots, which could not be loaded within the lower limit below.
     let mut scene = Contained::start(&[2 * LIMIT_BYTES; 3], &[("snapSizeLimitInKb", "0")]);

@@ -18,7 +18,6 @@ use crate::replica::defragmentation::Defragmenter;
 use crate::replica::outbox::Disconnect;
 use crate::replica::{CONTENDER_BYTES, CONTENDERS_KEPT, Replica};
 use crate::serving::node::Node;
-use crate::system::memory::notify_shortage;
 use crate::system::tasks;
 use crate::system::ticks::tick;
 
@@ -68,6 +67,7 @@ pub(super) async fn run(server: &Node) {
         monitor.measure(),
         monitor.poll_peers(),
         monitor.keep_lock_index(),
+        monitor.shorten_history(),
         monitor.defragment()
     );
 }
@@ -92,14 +92,14 @@ impl Monitor<'_> {
             limit: limit?,
             // Before the process is measured, because this may wait for a long entry.
             footprint: self.server.replica.inspect(State::footprint),
-            used: process::status()?.anonymous_bytes,
+            used: process::used_bytes(limit?)?,
         })
     }
 
     async fn measure(&self) {
         let read_limit = || (!tasks::is_simulated()).then(process::resident_limit_bytes);
         let (mut limit, mut limit_read) = (read_limit().flatten(), Instant::now());
-        let (mut own, mut was_refused, mut was_short) = (Headroom::UNLIMITED, false, false);
+        let (mut own, mut was_refused) = (Headroom::UNLIMITED, false);
         let started = Instant::now();
         let (mut address_space, mut gaps) = (AddressSpace::default(), Gaps::default());
         loop {
@@ -124,11 +124,6 @@ impl Monitor<'_> {
                 own.clients = own.coordination;
             }
             own.capacity = own.data.saturating_add_unsigned(gaps.update(reading));
-            // The margin keeps the pages that this releases from ending the shortage immediately.
-            let is_short = own.data < if was_short { reading.reserve() / 2 } else { 0 };
-            if std::mem::replace(&mut was_short, is_short) != is_short {
-                notify_shortage(is_short);
-            }
             let shared = self.act_on(reading, own);
             let (backstop, extensions) = (&self.server.backstop, self.server.replica.extensions());
             extensions.set_data_capacity(backstop.data_capacity());
@@ -228,6 +223,19 @@ impl Monitor<'_> {
             }
             // The sender is ours.
             latest.changed().await.ok();
+        }
+    }
+
+    /// Peers that have started recently have no change history, so they accept more data than would fit beside it.
+    async fn shorten_history(&self) {
+        let (mut latest, replica) = (self.latest.subscribe(), &self.server.replica);
+        while latest.changed().await.is_ok() {
+            let is_short = latest
+                .borrow_and_update()
+                .is_some_and(|(_, own)| own.operations < own.rationed);
+            if is_short && replica.has_long_history() {
+                replica.in_pause(Replica::shorten_history).await.ok();
+            }
         }
     }
 

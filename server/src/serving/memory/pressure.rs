@@ -14,9 +14,9 @@ use quorate_state::Footprint;
 
 use crate::system::memory::reserve_bytes;
 
-/// What a server needs to store the log after it has stopped applying, with the kernel's memory for the process. It takes up to
-/// half of a small reserve.
-const STOPPED_BYTES_MIN: i64 = 12 << 20;
+/// What a server needs to store the log after it has stopped applying, or to lead for a moment, with the allocator's partly
+/// used pages and the kernel's memory for the process. It takes up to half of a small reserve.
+const STOPPED_BYTES_MIN: i64 = 20 << 20;
 
 /// All sizes are in bytes.
 #[derive(Clone, Copy, Debug)]
