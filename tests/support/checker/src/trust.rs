@@ -119,13 +119,13 @@ pub const AIMS: &[Aim] = &[
 const INTRODUCTION: &str = "\
 # Test evidence
 
-This page reports how much testing stands behind the [guarantees](guarantees.md). Each row names the commits that it was measured on.
+This page reports how much testing stands behind the [guarantees](guarantees.md). Each row names the dates of its runs.
 Where a row combines several runs, the command is that of the latest run, or of the fuzz target with the fewest executions.
 
-`just trust` generates the table from [`figures.jsonl`](trust/figures.jsonl), which also has the date and details of each
+`just trust` generates the table from [`figures.jsonl`](trust/figures.jsonl), which also has the commit and details of each
 result. The commands append to that file when given `--record FILE`.
 
-| Check | Count | Violations | Seeds | Commit | Command |
+| Check | Count | Violations | Seeds | Date | Command |
 | --- | ---: | ---: | --- | --- | --- |
 ";
 
@@ -198,7 +198,8 @@ fn sum<'f>(runs: impl Iterator<Item = &'f Figure> + Clone) -> Option<Figure> {
     Some(Figure {
         count: counted.clone().map(|run| run.count).sum(),
         seconds: counted.clone().map(|run| run.seconds).sum(),
-        commit: commits(counted.copied()),
+        date: list(counted.clone().map(|run| &*run.date)),
+        commit: list(counted.map(|run| &*run.commit)),
         violations: runs.values().map(|run| run.violations).sum(),
         seeds: joined(&seeds),
         ..newest.clone()
@@ -215,14 +216,14 @@ fn least(figures: &[Figure]) -> Option<Figure> {
         least.seeds.clear();
     }
     least.violations = figures.iter().map(|figure| figure.violations).sum();
-    least.commit = commits(figures.iter());
+    least.date = list(figures.iter().map(|figure| &*figure.date));
     Some(least)
 }
 
-/// Lists each commit of these figures once, so that a recent run does not hide the age of the others.
-fn commits<'f>(figures: impl Iterator<Item = &'f Figure>) -> String {
-    let commits: BTreeSet<&str> = figures.flat_map(|it| it.commit.split(", ")).collect();
-    Vec::from_iter(commits).join(", ")
+/// Lists each date or commit once, so that a recent run does not hide the age of the others.
+fn list<'f>(lists: impl Iterator<Item = &'f str>) -> String {
+    let items: BTreeSet<&str> = lists.flat_map(|it| it.split(", ")).collect();
+    Vec::from_iter(items).join(", ")
 }
 
 /// One row of the table.
@@ -232,7 +233,7 @@ fn row(label: &str, figure: &Figure) -> String {
         Grouped(figure.count).to_string(),
         figure.violations.to_string(),
         figure.seeds.clone(),
-        figure.commit.clone(),
+        figure.date.clone(),
         format!("`{}`", figure.command),
     ];
     let cells = cells.map(|cell| cell.replace('|', "\\|"));
@@ -342,9 +343,10 @@ mod tests {
     }
 
     #[test]
-    fn a_row_names_the_commits_of_the_runs_that_it_counts() {
-        let at = |commit: &str, name, seeds| Figure {
-            commit: commit.to_owned(),
+    fn a_row_names_the_dates_of_the_runs_that_it_counts() {
+        let at = |mark: &str, name, seeds| Figure {
+            date: mark.to_owned(),
+            commit: mark.to_uppercase(),
             ..figure(name, 1.0, seeds)
         };
         let figures = [
@@ -357,6 +359,7 @@ mod tests {
         let page = page(&figures, "");
         assert!(line(&page, AIMS[0].what).contains("| bbb, ccc |"), "{page}");
         assert!(line(&page, "2 targets").contains("| ddd, eee |"), "{page}");
+        assert_eq!(current(&figures)[0].commit, "BBB, CCC");
     }
 
     #[test]
