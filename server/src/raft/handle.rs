@@ -51,6 +51,8 @@ pub(crate) struct View {
     pub(crate) membership: Arc<StoredMembership>,
     /// The entry that set the newest committed membership.
     pub(crate) committed: Option<LogId>,
+    /// The membership that `committed` set.
+    pub(crate) committed_membership: Arc<StoredMembership>,
 }
 
 impl View {
@@ -123,6 +125,13 @@ impl View {
         servers.filter(|server| *server != self.server).collect()
     }
 
+    /// Returns true if no other server votes in the committed membership or in the newest one. Learners may be changing.
+    pub(crate) fn is_sole_voter(&self) -> bool {
+        [&self.committed_membership, &self.membership]
+            .iter()
+            .all(|it| it.membership().voter_ids().eq([self.server]))
+    }
+
     /// Whether the membership is committed, and no change of it is under way.
     pub(crate) fn is_in_force(&self) -> bool {
         self.set_at() == self.committed && self.members().get_joint_config().len() == 1
@@ -187,6 +196,7 @@ impl Raft {
             vote: now.vote,
             membership: Arc::clone(&now.membership_config),
             committed: *now.committed_membership_config.log_id(),
+            committed_membership: Arc::clone(&now.committed_membership_config),
         }
     }
 

@@ -110,6 +110,11 @@ class Process:
 
         threading.Thread(target=keep_running, daemon=True).start()
 
+    def delay_syncs(self, seconds: int, log: Path) -> "Process":
+        """Delays every sync of this process until the returned process is killed."""
+        options = ["-e", "trace=fsync,fdatasync", "-e", f"inject=fsync,fdatasync:delay_enter={seconds}s"]
+        return Process(["strace", "-f", "-p", self._child.pid, *options], log)
+
     def send(self, number: signal.Signals) -> None:
         self._child.send_signal(number)
 

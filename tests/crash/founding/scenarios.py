@@ -799,6 +799,26 @@ def grown_ensemble_survives_its_first_server_with_a_blank_one_that_restarts(lab:
 
 
 @scenario
+def grown_ensemble_survives_its_first_server_with_one_that_joined_during_a_slow_sync(lab: Lab) -> None:
+    """The first server has not committed the addition of the third as a learner when the third joins."""
+    first, second, third = lab.ensemble(ZooServer, 3)
+    source(lab, ZooServer, 1, CURRENT).copy_to(lab, [first])
+    first.start()
+    lab.until(f"{first} leads", lambda: "a membership change is waiting" in first.process.output())
+    delay = first.process.delay_syncs(1, lab.root / "strace.log")
+    lab.until(f"the syncs of {first} are slow", lambda: "attached" in delay.output())
+    third.start()
+    lab.until(f"{third} joins", lambda: third.has("joining"))
+    third.kill()
+    delay.kill()
+    second.start()
+    lab.converge([first, second])
+    first.kill()
+    third.start()
+    lab.converge([second, third])
+
+
+@scenario
 def blank_server_that_may_not_bootstrap_elects_nobody_after_a_growth(lab: Lab) -> None:
     """Another directory may have taken its seat meanwhile, and have acknowledged writes that the second one lacks."""
     first, second, blank = servers = growth_misses_a_joining_server(lab, Server.kill, has_marker=False)

@@ -382,9 +382,8 @@ impl Cluster {
 
     fn sole_voter_at(&self) -> Option<(u64, u64)> {
         let (last, now) = (self.raft.logs().last()?, self.raft.view());
-        let is_sole_voter = now.is_in_force() && now.voters().iter().eq([&self.server]);
         match now.leadership {
-            Leadership::Mine { term } if is_sole_voter => Some((term, last)),
+            Leadership::Mine { term } if now.is_sole_voter() => Some((term, last)),
             _ => None,
         }
     }

@@ -30,6 +30,7 @@ fn view(leadership: Leadership, halves: &[&[u64]]) -> View {
         vote: Vote::new(7, 1),
         membership: Arc::new(StoredMembership::new(None::<LogId>, members)),
         committed: None,
+        committed_membership: Arc::default(),
     }
 }
 

@@ -330,13 +330,11 @@ impl Ensemble {
     fn enter(&self, state: &mut State, leader: usize, directory: usize) {
         let leader = state.leaders[leader];
         let (log, own) = (leader.log, state.directories[leader.directory].server);
-        let is_in_force = leader
-            .committed
-            .is_some_and(|it| it.len() >= log.members_at);
-        let is_sole_voter = (1..IDS).all(|id| log.votes(id) == (id == own));
+        let votes_alone = |log: Log| (1..IDS).all(|id| log.votes(id) == (id == own));
+        let is_sole_voter = leader.committed.is_some_and(votes_alone) && votes_alone(log);
         let directory = &mut state.directories[directory];
         directory.phase = Phase::Joining;
-        if is_in_force && is_sole_voter && !self.reverts(Revert::NoEarlyVote) {
+        if is_sole_voter && !self.reverts(Revert::NoEarlyVote) {
             directory.joined_at = Some(log);
             if !self.reverts(Revert::EarlyVoterKeepsTerm) {
                 directory.term = leader.term;
