@@ -269,9 +269,10 @@ fn membership() -> Vec<Scenario> {
             .called("revert/applied-names")
             .reverting(&[Revert::AppliedNamesOnly])
             .breaks(Durability),
+        // An early voter rejects the old leader by its term, but a directory that may not bootstrap has no early vote.
         shrink()
             .called("revert/no-eligibility-proof")
-            .reverting(&[Revert::NoEligibilityProof])
+            .reverting(&[Revert::NoEligibilityProof, Revert::NoEarlyVote])
             .breaks(Durability),
         members(&[&[1], THREE])
             .losing(1, &[3])
@@ -323,5 +324,9 @@ fn membership() -> Vec<Scenario> {
         grow()
             .called("masked/joining-votes")
             .reverting(&[Revert::JoiningVotes]),
+        // So the violation in `revert/no-eligibility-proof` is due to the missing proof.
+        shrink()
+            .called("masked/no-early-vote")
+            .reverting(&[Revert::NoEarlyVote]),
     ]
 }
