@@ -229,6 +229,9 @@ impl Operator {
             self.check_origin(Some(&source));
             self.stop_members().await;
             self.note("-- the migration is called off");
+            for machine in &self.machines {
+                self.books.abandon(machine.disk_id);
+            }
             source.resume(absent);
             self.write_files_of(&source);
         }

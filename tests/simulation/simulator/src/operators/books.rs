@@ -181,6 +181,11 @@ impl Books {
         self.inner.lock().held.insert(to, from.0);
     }
 
+    /// The history on a disk was abandoned before any client wrote. What its server applies next does not continue it.
+    pub fn abandon(&self, disk: DiskId) {
+        self.inner.lock().held.remove(&disk);
+    }
+
     /// A disk is of an ensemble that has no clients.
     pub fn try_out(&self, disk: DiskId) {
         self.inner.lock().trials.push(disk);
