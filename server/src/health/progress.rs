@@ -128,19 +128,23 @@ impl Progress {
         Some(Term { leader, number })
     }
 
+    /// Returns the oldest one, so that a second symptom of a stall does not restart its detection.
     pub(crate) fn unfinished_probe(&self) -> Option<Probe> {
-        let undelivered = self.broken_streams.last();
-        if let Some(Undelivered {
+        let undelivered = self.undelivered_since().map(|begun| Probe { begun });
+        let probes = [undelivered, self.probes.lock().unfinished];
+        probes.into_iter().flatten().min_by_key(|it| it.begun)
+    }
+
+    fn undelivered_since(&self) -> Option<Instant> {
+        let Undelivered {
             write,
             leadership,
-            since: Some(begun),
-        }) = undelivered
-            && self.raft.leadership() == leadership
-            && (write.is_none() || write == self.proposals.front())
-        {
-            return Some(Probe { begun });
-        }
-        self.probes.lock().unfinished
+            since,
+        } = self.broken_streams.last()?;
+        since.filter(|_| {
+            self.raft.leadership() == leadership
+                && (write.is_none() || write == self.proposals.front())
+        })
     }
 
     /// Returns how long the last probe took, or the age of the unfinished one if that is longer.
