@@ -149,7 +149,7 @@ impl Board {
         (inner.undelivered_for, inner.commit_stall) = (undelivered_for, commit_stall);
     }
 
-    pub(super) fn commit_stall(&self) -> Duration {
+    pub(crate) fn commit_stall(&self) -> Duration {
         self.inner.lock().commit_stall
     }
 

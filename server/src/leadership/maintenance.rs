@@ -141,8 +141,13 @@ impl LeadershipManager {
             return;
         }
         let leaderless = *since.leaderless.get_or_insert_with(Instant::now);
+        // Its undelivered entries would win against a candidate that is still waiting for a vote to be synced.
+        let slow_votes = match self.candidacy.abstains_for(Abstention::Undelivered) {
+            true => 2 * self.longest_sync_time(),
+            false => Duration::ZERO,
+        };
         self.candidacy
-            .set_needed(leaderless.elapsed() >= LEADERLESS_MAX);
+            .set_needed(leaderless.elapsed() >= LEADERLESS_MAX + slow_votes);
     }
 }
 

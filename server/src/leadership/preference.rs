@@ -183,7 +183,13 @@ impl LeadershipManager {
             return BTreeSet::new();
         }
         let (mut voters, logs) = (now.voters(), self.raft.logs());
-        voters.retain(|server| self.readiness.hears(*server, &now) && logs.caught_up(*server));
+        // A target that cannot get the last entries loses to this server, and the new term restarts the progress rule.
+        let is_stalled = !self.health.board.commit_stall().is_zero();
+        let has_log = |server| match is_stalled {
+            true => logs.acknowledged(server) >= logs.last(),
+            false => logs.caught_up(server),
+        };
+        voters.retain(|server| self.readiness.hears(*server, &now) && has_log(*server));
         voters
     }
 

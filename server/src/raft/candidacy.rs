@@ -60,7 +60,11 @@ impl Candidacy {
     }
 
     pub(crate) fn is_draining(&self) -> bool {
-        self.state.lock().against.contains(&Abstention::Draining)
+        self.abstains_for(Abstention::Draining)
+    }
+
+    pub(crate) fn abstains_for(&self, reason: Abstention) -> bool {
+        self.state.lock().against.contains(&reason)
     }
 
     /// Adds or removes a reason not to stand for election.
