@@ -185,7 +185,8 @@ impl Cluster {
         Ok(Goal {
             desired: Desired {
                 members: seats::desired(&lines.nodes().into_iter().map(named).collect()),
-                waits_for_learners: true,
+                // A single voter rejects clients until it has grown, so it waits only for a quorum.
+                waits_for_learners: old.len() > 1,
             },
             running: lines.servers().filter(is_running).collect(),
         })

@@ -819,6 +819,24 @@ def grown_ensemble_survives_its_first_server_with_one_that_joined_during_a_slow_
 
 
 @scenario
+def growth_does_not_wait_for_a_third_server_whose_disk_hangs(lab: Lab) -> None:
+    first, second, third = servers = lab.ensemble(ZooServer, 3)
+    source(lab, ZooServer, 1, CURRENT).copy_to(lab, [first])
+    first.listed = [first]
+    start(servers)
+    lab.until("the new servers wait for the log", lambda: second.has("identity") and third.has("identity"))
+    delay = third.process.delay_syncs(int(2 * PATIENCE_S), lab.root / "strace.log")
+    lab.until(f"the disk of {third} hangs", lambda: "attached" in delay.output())
+    first.kill()
+    first.listed = servers
+    first.start()
+    lab.converge([first, second])
+    first.kill()
+    delay.kill()
+    lab.converge([second, third])
+
+
+@scenario
 def blank_server_that_may_not_bootstrap_elects_nobody_after_a_growth(lab: Lab) -> None:
     """Another directory may have taken its seat meanwhile, and have acknowledged writes that the second one lacks."""
     first, second, blank = servers = growth_misses_a_joining_server(lab, Server.kill, has_marker=False)

@@ -317,10 +317,7 @@ impl<A: Clone + Eq> Observation<'_, A> {
         }
         // Otherwise only two of three would vote, and the third could not stand in for a lost one.
         let is_founding = self.actual.voters[0].len() == 1;
-        let absent = learners
-            .iter()
-            .filter(|id| is_founding && !is_running(**id));
-        let voters = voters.iter().chain(absent).copied().collect();
+        let voters = if is_founding { participants } else { voters };
         Some(self.change(Purpose::Apply, |next| {
             next.voters = vec![voters];
             for seat in next.seats.values_mut() {

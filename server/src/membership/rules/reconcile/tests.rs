@@ -134,6 +134,17 @@ fn a_single_server_grows_to_all_intended_voters_once_a_majority_is_ready() {
 }
 
 #[test]
+fn a_single_server_that_does_not_wait_gives_a_slow_third_one_its_vote() {
+    let mut leader = Leader::of(&[1]).wants(&[1, 2, 3]);
+    leader.follows(2);
+    leader.peer(3).is_running = true;
+    assert_eq!(leader.run().0, Step::Wait(Obstacle::Learner(3)));
+    leader.desired.as_mut().unwrap().waits_for_learners = false;
+    assert_eq!(leader.run().0, Step::Done);
+    assert_eq!(leader.voters(), [1, 2, 3]);
+}
+
+#[test]
 fn members_without_a_live_quorum_change_nothing() {
     let mut leader = Leader::of(&[1, 2, 3]).wants(&[1, 2, 4]);
     leader.peer(2).heard = None;
