@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_checker::history::Request;
 use quorate_sim::calm;
-use quorate_sim::gray::{Delay, Fault, Plan, run_plan, session_at};
+use quorate_sim::gray::{Cell, Delay, Fault, Latent, Plan, Scope, Trigger, run_plan, session_at};
 use tokio::time::{Instant, sleep};
 
 fn survives_all_faults(sync_ms: u32, round_trip_ms: u32) {
@@ -59,6 +59,45 @@ fn a_follower_with_a_cut_link_moves_its_clients_although_its_other_peer_has_just
         sync: everywhere(1),
         round_trip: everywhere(14),
         faults: vec![Fault::LeaderLosesPower, Fault::LinkCut],
+    });
+    assert_eq!(verdict.violations, Vec::<String>::new());
+}
+
+#[test]
+fn a_follower_with_a_cut_link_moves_its_clients_although_its_stream_of_writes_breaks_meanwhile() {
+    let verdict = run_plan(Plan {
+        seed: 338_514_773_364,
+        servers: 3,
+        sync: Delay {
+            ms: 13,
+            server: None,
+        },
+        round_trip: Delay {
+            ms: 306,
+            server: Some(3),
+        },
+        faults: vec![Fault::LinkCut],
+    });
+    assert_eq!(verdict.violations, Vec::<String>::new());
+}
+
+#[test]
+fn a_leader_that_cannot_commit_does_not_win_again_while_a_vote_is_synced() {
+    let on_one = |ms| Delay {
+        ms,
+        server: Some(1),
+    };
+    let catch_up = Cell {
+        latent: Latent::NameServerDown,
+        scope: Scope::All,
+        trigger: Trigger::Snapshot,
+    };
+    let verdict = run_plan(Plan {
+        seed: 338_514_773_339,
+        servers: 3,
+        sync: on_one(1_884),
+        round_trip: on_one(172),
+        faults: vec![Fault::LeaderDropsLargePackets, Fault::Latent(catch_up)],
     });
     assert_eq!(verdict.violations, Vec::<String>::new());
 }
