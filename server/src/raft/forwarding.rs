@@ -257,7 +257,7 @@ impl Forwarder {
                 self.lost.send_if_modified(|lost| lost.take().is_some());
                 let begun = Instant::now();
                 // Writes wait for the marker of the newest epoch, so an epoch must outlast a commit, however slow that is.
-                let period = (STALL + self.election_pause.election_time()) * backoff.factor();
+                let period = (STALL + self.commit_delays(now)) * backoff.factor();
                 match self.send_epoch(now, route, period, &mut sent_term).await {
                     SendEnd::Stopping => return,
                     SendEnd::RouteEnded => {
@@ -296,6 +296,16 @@ impl Forwarder {
                 }
             }
         }
+    }
+
+    /// Returns what slow disks and links add to a commit. It waits for the leader's disk as well as for this server's.
+    fn commit_delays(&self, now: Leadership) -> Duration {
+        let own = self.election_pause.election_time();
+        let Leadership::Other { leader, .. } = now else {
+            return own;
+        };
+        let leader_sync = self.peers.traffic_with(leader).sync_time();
+        own.max(self.election_pause.election_time_with(leader_sync))
     }
 
     async fn open_route(&self, now: Leadership) -> Option<Route> {
