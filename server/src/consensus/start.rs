@@ -269,7 +269,7 @@ impl Consensus {
             Compaction::start(&raft, service, shared.progress, &resources, &tasks);
         tasks.spawn(Arc::clone(&readiness).confirm_quorum());
         tasks.spawn(Arc::clone(&health).run());
-        tasks.spawn(manager().watch_delivery(heartbeat, silenced, Arc::clone(&election_pause)));
+        tasks.spawn(manager().watch_delivery(heartbeat, silenced));
         tasks.spawn(explain::run(Arc::clone(&health), parts.is_given_back));
 
         Ok(Ok(Arc::new(Self {

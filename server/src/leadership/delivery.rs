@@ -17,7 +17,6 @@ use super::LeadershipManager;
 use crate::health::board::Received;
 use crate::health::vitals::Vitals;
 use crate::raft::candidacy::Abstention;
-use crate::raft::election_pause::ElectionPause;
 use crate::raft::quorum_loss::Silenced;
 use crate::raft::timings::{
     HOLD_OFF, MAINTENANCE_INTERVAL, SHORTER_LOG_HEARTBEATS, SILENCE_HEARTBEATS, confirmed_within,
@@ -140,12 +139,7 @@ impl Delivery {
 
 impl LeadershipManager {
     /// Applies the rule while this server leads. Runs until it is dropped.
-    pub(crate) async fn watch_delivery(
-        self: Arc<Self>,
-        heartbeat: Duration,
-        silenced: Silenced,
-        election_pause: Arc<ElectionPause>,
-    ) {
+    pub(crate) async fn watch_delivery(self: Arc<Self>, heartbeat: Duration, silenced: Silenced) {
         let (health, mut delivery) = (&self.health, Delivery::default());
         let (mut awaited, mut stalled_for) = (None, Duration::ZERO);
         let (mut is_waiting, mut received) = (false, BTreeMap::new());
@@ -189,8 +183,7 @@ impl LeadershipManager {
             self.candidacy
                 .abstain(Abstention::Undelivered, delivery.abstains(Instant::now()));
             if steps_down {
-                self.step_down_for(&overdue, heartbeat, &silenced, &election_pause)
-                    .await;
+                self.step_down_for(&overdue, heartbeat, &silenced).await;
             }
         }
     }
@@ -257,16 +250,14 @@ impl LeadershipManager {
         lacking: &BTreeSet<u64>,
         heartbeat: Duration,
         silenced: &Silenced,
-        election_pause: &ElectionPause,
     ) {
         tracing::warn!(
             ?lacking,
             "this leader's entries do not reach a quorum, whose disks are idle: stepping down; `quorate health` shows which links fail"
         );
         // If the heartbeats resumed during the election, its candidate would only depose this server, whose log is longer.
-        let slowest_sync = self.longest_sync_time();
         let silence = heartbeat * (SILENCE_HEARTBEATS + SHORTER_LOG_HEARTBEATS)
-            + election_pause.election_time_with(slowest_sync);
+            + self.slowest_election_time();
         silenced.until_replaced(&self.raft, silence).await;
     }
 }

@@ -141,9 +141,9 @@ impl LeadershipManager {
             return;
         }
         let leaderless = *since.leaderless.get_or_insert_with(Instant::now);
-        // Its undelivered entries would win against a candidate that is still waiting for a vote to be synced.
+        // Its undelivered entries would win against a candidate that is still waiting for a slow or distant voter.
         let slow_votes = match self.candidacy.abstains_for(Abstention::Undelivered) {
-            true => 2 * self.longest_sync_time(),
+            true => self.slowest_election_time(),
             false => Duration::ZERO,
         };
         self.candidacy

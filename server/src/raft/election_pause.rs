@@ -28,7 +28,7 @@ const TARGET_SYNC_MAX: Duration = Duration::from_millis(250);
 
 /// How long an election takes from its first vote until the voters hear the winner: the votes are synced, the responses
 /// return, and the winner connects, perhaps with TLS.
-fn election_time(sync: Duration, round_trip: Duration) -> Duration {
+pub(crate) fn election_time(sync: Duration, round_trip: Duration) -> Duration {
     2 * sync + 6 * round_trip
 }
 
