@@ -103,6 +103,34 @@ fn a_leader_that_cannot_commit_does_not_win_again_while_a_vote_is_synced() {
 }
 
 #[test]
+fn a_follower_keeps_its_stream_to_a_leader_with_a_slow_disk_when_it_could_open_no_other() {
+    let failover = Cell {
+        latent: Latent::InboundBlocked,
+        scope: Scope::All,
+        trigger: Trigger::LeaderKilled,
+    };
+    let verdict = run_plan(Plan {
+        seed: 921_899_316_474,
+        servers: 3,
+        sync: Delay {
+            ms: 1_805,
+            server: Some(1),
+        },
+        round_trip: Delay {
+            ms: 304,
+            server: None,
+        },
+        faults: vec![
+            Fault::LeaderDropsLargePackets,
+            Fault::FollowerDiskHangs,
+            Fault::FollowerDropsLargePackets,
+            Fault::Latent(failover),
+        ],
+    });
+    assert_eq!(verdict.violations, Vec::<String>::new());
+}
+
+#[test]
 fn concurrent_syncs_wait_for_one_round_trip_to_each_server_on_their_path() {
     for round_trip_ms in [20, 200] {
         let latency_ms = (round_trip_ms / 2, round_trip_ms / 2);
