@@ -212,11 +212,7 @@ impl Run {
         let sent = network.sent_bytes(&ways) as u64;
         network.set_faults(&ways, LinkFaults::default());
         let overhead = OVERHEAD_PER_SECOND + LINK_TESTS_PER_SECOND * (self.plan.servers - 1);
-        // A leader with the only slow disk hands over meanwhile, and its successor may send the same entries.
-        let has_handed_over = self.plan.sync.server == Some(leader)
-            && next_leader(&self.ensemble, None, limit).await != Some(leader);
-        let senders = 1 + u64::from(has_handed_over);
-        match sent <= senders * data * 6 / 5 + begun.elapsed().as_secs() * overhead {
+        match sent <= data * 6 / 5 + begun.elapsed().as_secs() * overhead {
             true => Ok(()),
             false => Err(format!("{sent} bytes were sent for {data} bytes of data")),
         }

@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_all};
-use quorate_server::consensus::hand_over::HandOverError;
 use quorate_server::consensus::vitals::Diagnosis;
 use tokio::time::{sleep, timeout};
 
@@ -24,8 +23,6 @@ pub(super) const SNAPSHOT_ENTRIES: usize = 100;
 /// A lookup that goes to the second name server, after the first has not responded.
 const SLOW_LOOKUP: Duration = Duration::from_secs(5);
 const SLOW_SYNC_MS: u32 = 200;
-/// Servers with fast disks wait for no slower syncs of a transfer's target, so that writes resume soon if it has failed.
-const TARGET_SYNC_MAX: Duration = Duration::from_millis(250);
 const CONGESTED_ROUND_TRIP_MS: u32 = 400;
 /// The interval of the connection tests, two attempts, and the exchange of reports. Round trips are added.
 const DIAGNOSED_WITHIN: Duration = Duration::from_secs(5);
@@ -275,13 +272,7 @@ impl Run {
                 let transfer = server.services().consensus.hand_over(Some(follower));
                 let transferred =
                     within(self.plan.recovery_limit(), "a transfer", transfer).await?;
-                let is_only_slow_disk = self.plan.sync.server == Some(follower)
-                    && self.plan.sync.time() > TARGET_SYNC_MAX;
-                match transferred {
-                    Ok(_) => {}
-                    Err(HandOverError::Missed(_)) if is_only_slow_disk => {}
-                    Err(error) => return Err(error.to_string()),
-                }
+                transferred.map_err(|error| error.to_string())?;
                 return self.write_without(setting, None).await;
             }
             Trigger::RollingRestart if !setting.is_promised => {
