@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, TryAcquireError};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -398,13 +398,15 @@ impl<S: Service> PeerPort<S> {
         if self.service.get().is_none() {
             return Err(starting());
         }
+        let begun = Instant::now();
         let found = match &self.peers {
             Some(peers) if !self.runs.is_known(hello.from) => {
-                peer_processes::find(peers, me.server, hello.from).await
+                let limit = self.runs.lookup_timeout(hello.from);
+                peer_processes::find(peers, me.server, hello.from, limit).await
             }
             _ => None,
         };
-        let connected = self.runs.connect(hello.from, address, found)?;
+        let connected = self.runs.connect(hello.from, address, found, begun)?;
         Ok((me, connected))
     }
 

@@ -21,8 +21,7 @@ use super::wire::{
 
 /// By then the connections of a process that has ended are closed.
 const OLD_CONNECTIONS_PATIENCE: Duration = Duration::from_secs(5);
-/// How long a server may take to answer at its address. The process that connects waits for a
-/// second.
+/// The least time that a server gets to respond at its address. The process that connects waits for a second.
 const PATIENCE: Duration = Duration::from_millis(400);
 /// The same where a server asks to be taken in again, which waits longer.
 const RETURN_PATIENCE: Duration = Duration::from_secs(3);
@@ -71,13 +70,26 @@ impl PeerProcesses {
             .is_some_and(|run| run.number == from.run)
     }
 
+    /// Returns how long to look for `from` at its server's address. A distant server needs several round trips to respond.
+    /// The lookup may last for as long as `from` would otherwise be refused in favour of a connected process.
+    pub(super) fn lookup_timeout(&self, from: PeerIdentity) -> Duration {
+        let runs = self.0.lock();
+        let other = runs.get(&from.server).filter(|run| run.number != from.run);
+        let refused_for = other.map(|run| {
+            let contested_for = run.contested.map_or(Duration::ZERO, |at| at.elapsed());
+            OLD_CONNECTIONS_PATIENCE.saturating_sub(contested_for)
+        });
+        refused_for.unwrap_or_default().max(PATIENCE)
+    }
+
     /// Registers a connection, unless another process counts as the server. `found` is the process
-    /// that answers at the server's address, and that address.
+    /// that answers at the server's address, and that address. The lookup of that process began at `begun`.
     pub(super) fn connect(
         self: &Arc<Self>,
         from: PeerIdentity,
         address: SocketAddr,
         found: Option<(u32, String)>,
+        begun: Instant,
     ) -> Result<Connected, Refusal> {
         let server = from.server;
         let mut runs = self.0.lock();
@@ -87,7 +99,10 @@ impl PeerProcesses {
                 return Err(duplicate(server, &place, address));
             }
             (None, Some(run)) => {
-                let since = *run.contested.get_or_insert_with(Instant::now);
+                // A long lookup counts towards the wait, so that it does not delay a server that has moved.
+                let since = *run
+                    .contested
+                    .get_or_insert(Instant::now().min(begun + PATIENCE));
                 if since.elapsed() < OLD_CONNECTIONS_PATIENCE {
                     let reason = format!(
                         "server {server} is still connected from {}, by another process",
@@ -129,13 +144,18 @@ fn duplicate(server: u64, place: &str, address: SocketAddr) -> Refusal {
 }
 
 /// The process that answers at the address of `from`, and that address. A server of another ensemble does not count.
-pub(super) async fn find(peers: &Peers, own: u64, from: PeerIdentity) -> Option<(u32, String)> {
+pub(super) async fn find(
+    peers: &Peers,
+    own: u64,
+    from: PeerIdentity,
+    limit: Duration,
+) -> Option<(u32, String)> {
     let server = from.server;
     let asked = StatusAsked {
         server: own,
         ..StatusAsked::default()
     };
-    let found = timeout(PATIENCE, peers.status(server, asked)).await;
+    let found = timeout(limit, peers.status(server, asked)).await;
     let found = found.ok()?.ok()?;
     let is_ours = found.server == server && [0, from.cluster].contains(&found.cluster);
     is_ours.then(|| (found.run, peers.book().addresses(server).join(" or ")))
@@ -204,7 +224,7 @@ mod tests {
     fn the_process_that_answers_where_the_server_should_be_is_the_server() {
         let runs = Arc::new(PeerProcesses::default());
         let found = |run| Some((run, "zk2:2888".to_owned()));
-        let copy = runs.connect(identity(7), from(1), found(8));
+        let copy = runs.connect(identity(7), from(1), found(8), Instant::now());
         let refusal = copy.expect_err("it is elsewhere");
         assert_eq!(refusal.code, RefusalCode::ReusedId);
         assert!(refusal.reason.contains("zk2:2888 is kept"), "{refusal}");
@@ -213,10 +233,10 @@ mod tests {
             "{refusal}"
         );
         let old = runs
-            .connect(identity(7), from(1), None)
+            .connect(identity(7), from(1), None, Instant::now())
             .expect("nobody else");
         let new = runs
-            .connect(identity(8), from(2), found(8))
+            .connect(identity(8), from(2), found(8), Instant::now())
             .expect("it is there");
         assert!(runs.is_known(identity(8)) && !runs.is_known(identity(7)));
         drop(old);
@@ -229,15 +249,36 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn where_nobody_answers_the_process_that_is_connected_stays_for_some_seconds() {
         let runs = Arc::new(PeerProcesses::default());
-        let _first = runs.connect(identity(7), from(1), None).expect("the first");
+        let _first = runs
+            .connect(identity(7), from(1), None, Instant::now())
+            .expect("the first");
         let early = runs
-            .connect(identity(8), from(2), None)
+            .connect(identity(8), from(2), None, Instant::now())
             .expect_err("another");
         assert_eq!(early.code, RefusalCode::Starting);
+        assert_eq!(runs.lookup_timeout(identity(8)), OLD_CONNECTIONS_PATIENCE);
         tokio::time::advance(OLD_CONNECTIONS_PATIENCE).await;
+        // A server that has moved gets its response before its handshake times out.
+        assert_eq!(runs.lookup_timeout(identity(8)), PATIENCE);
         let _second = runs
-            .connect(identity(8), from(2), None)
+            .connect(identity(8), from(2), None, Instant::now())
             .expect("the first is gone");
         assert!(runs.is_known(identity(8)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_lookup_does_not_delay_a_server_that_has_moved() {
+        let runs = Arc::new(PeerProcesses::default());
+        let begun = Instant::now();
+        let _first = runs
+            .connect(identity(7), from(1), None, begun)
+            .expect("the first");
+        tokio::time::advance(runs.lookup_timeout(identity(8))).await;
+        assert!(runs.connect(identity(8), from(2), None, begun).is_err());
+        tokio::time::advance(PATIENCE).await;
+        assert!(
+            runs.connect(identity(8), from(2), None, Instant::now())
+                .is_ok()
+        );
     }
 }
