@@ -13,7 +13,7 @@ use super::standalone::StandaloneServers;
 use crate::bootstrap::contact::etcd_history::{EtcdHistory, origin_query};
 use crate::bootstrap::rules::ballot::{Member, Peer, Undecided};
 use crate::bootstrap::rules::encounter::{Contact, Party, Verdict, judge};
-use crate::bootstrap::rules::origin::Kind;
+use crate::bootstrap::rules::origin::{Kind, Origin};
 use crate::membership::server_lines::ServerLines;
 use crate::peers::wire::{Rejoin, ServerStatus, Standing, StatusAsked, ZookeeperHistory};
 use crate::peers::{PeerError, PeerResponse, Peers};
@@ -50,15 +50,21 @@ pub(crate) struct Round {
 }
 
 impl Round {
+    /// Returns the origin of data that an operator has restored or recovered on an undecided peer.
+    fn chosen_origin(&self) -> Option<Origin> {
+        let sources = self
+            .responses
+            .values()
+            .filter_map(|it| it.undecided()?.source);
+        let mut origins = sources.map(|it| it.origin);
+        origins.find(|it| it.kind.is_by_command())
+    }
+
     /// Describes a caller that keeps `own` from founding an ensemble. One whose ensemble has responded is judged by that response.
     fn objection(&self, mut own: Party, callers: &[Party]) -> Option<String> {
         let responses = || self.responses.values();
         // A new record has the origin that an operator has chosen on any server.
-        let sources = responses().filter_map(|it| it.undecided()?.source);
-        let chosen = sources
-            .map(|it| it.origin)
-            .find(|it| it.kind.is_by_command());
-        own.origin = chosen.or(own.origin);
+        own.origin = self.chosen_origin().or(own.origin);
         let speaks_for =
             |it: &Response, ensemble| it.status.cluster == ensemble && !it.is_blank_learner();
         let Party {
@@ -83,6 +89,8 @@ struct Holder {
     description: String,
     /// It held a source and belonged to no ensemble.
     is_undecided: bool,
+    /// The peer was loading its data, and had not responded as a member before.
+    is_unclassified: bool,
 }
 
 /// What earlier rounds have shown. It is kept only in memory.
@@ -139,10 +147,15 @@ impl Survey {
                 && response.status.standing == Standing::Unsettled;
             let is_undecided = response.undecided().is_some_and(|it| it.source.is_some());
             if is_undecided || is_loading || matches!(peer, Some(Peer::Member(_))) {
+                let was_member = self
+                    .holders
+                    .get(&server)
+                    .is_some_and(|it| !it.is_undecided && !it.is_unclassified);
                 let holder = Holder {
                     ensemble: other.ensemble,
                     description: describe_server(&response.status),
                     is_undecided,
+                    is_unclassified: is_loading && !was_member,
                 };
                 self.holders.insert(server, holder);
             } else {
@@ -158,8 +171,15 @@ impl Survey {
         let takes_part = |server: &u64| round.peers.contains_key(server);
         let has_source = own.source.is_some() || self.holders.keys().any(takes_part);
         // With a source at hand, the rules decide whether enough of its holders are present.
+        // A peer that has failed while loading must not block the majority for which an operator has chosen the data.
+        let is_chosen = round
+            .chosen_origin()
+            .or(party.origin)
+            .is_some_and(|it| it.kind.is_by_command());
+        let is_dispensable =
+            |it: &Holder| it.is_undecided && has_source || it.is_unclassified && is_chosen;
         let mut holders = self.holders.iter();
-        let missed = holders.find(|(id, it)| !(takes_part(id) || it.is_undecided && has_source));
+        let missed = holders.find(|(id, it)| !(takes_part(id) || is_dispensable(it)));
         let missed = missed.map(|(server, holder)| match round.responses.contains_key(server) {
             true => format!(
                 "server {server} has data, and different server.N lines from this server: make them identical; if it \

@@ -150,6 +150,41 @@ fn a_peer_that_had_data_holds_up_a_bootstrap_until_it_responds_again() {
 }
 
 #[test]
+fn a_peer_that_fails_while_it_loads_does_not_block_a_restore_or_a_recovery() {
+    let mut loading = plain(3, Standing::Unsettled);
+    loading.report = Some(Report::default());
+    // Server 3 gives the responses in `seen` and fails. Then server 2 responds.
+    let is_held = |own: Option<Kind>, second: Option<Kind>, seen: &[&Response]| {
+        with_applicant(&THREE, |applicant| {
+            let source = |kind: Option<Kind>| kind.map(|kind| Source::complete(kind, 9, 1));
+            let own = Undecided {
+                source: source(own),
+                ..Undecided::default()
+            };
+            let second = undecided(2, source(second));
+            let (mut survey, mut hold) = (Survey::default(), None);
+            for response in seen.iter().copied().chain([&second]) {
+                let mut round = Round::default();
+                round
+                    .responses
+                    .insert(response.status.server, response.clone());
+                survey.observe(&applicant, &own, &[], &mut round);
+                hold = round.hold;
+            }
+            hold.is_some()
+        })
+    };
+    let [backup, recovered, migrated] = [Kind::Backup, Kind::Directory, Kind::ZooKeeper].map(Some);
+    for (own, second) in [(backup, backup), (recovered, None), (None, recovered)] {
+        assert!(!is_held(own, second, &[&loading, &loading]));
+        let member = plain(3, Standing::Settled);
+        assert!(is_held(own, second, &[&member, &loading, &loading]));
+    }
+    assert!(is_held(None, None, &[&loading]));
+    assert!(is_held(migrated, migrated, &[&loading]));
+}
+
+#[test]
 fn a_peer_with_other_lines_takes_no_part_and_its_source_is_not_founded_over() {
     with_applicant(&THREE[..2], |applicant| {
         let round = observe(&mut Survey::default(), &applicant, &[undecided(2, None)]);
