@@ -76,6 +76,12 @@ impl Reports {
         self.is_majority(connects) && self.slower_commit_us(server, self.own).is_none()
     }
 
+    /// Returns true if the reports show that the disk of `server` is much slower than this server's.
+    pub(crate) fn has_slower_disk(&self, server: u64) -> bool {
+        let both = self.vitals.get(&server).zip(self.vitals.get(&self.own));
+        both.is_some_and(|(vitals, own)| is_much_slower(vitals.disk_us(), own.sync_us))
+    }
+
     /// Returns true if `server` would lead as well as this server, judging by the reports.
     pub(crate) fn is_fit_to_lead(&self, server: u64) -> bool {
         let link = self.link(self.own, server);
@@ -83,8 +89,10 @@ impl Reports {
         {
             return false;
         }
-        let (Some(vitals), Some(own)) = (self.vitals.get(&server), self.vitals.get(&self.own))
-        else {
+        let (Some(vitals), true) = (
+            self.vitals.get(&server),
+            self.vitals.contains_key(&self.own),
+        ) else {
             // It responds without a report, so it runs an earlier release.
             return true;
         };
@@ -95,7 +103,7 @@ impl Reports {
             && !vitals.is_draining
             && !vitals.abstains
             && vitals.behind_ms < BEHIND_MAX_MS
-            && !is_much_slower(vitals.disk_us(), own.sync_us)
+            && !self.has_slower_disk(server)
             && !self.has_degraded_links(server)
             && self.is_well_placed(server)
             && !self.misses_writes(server)
@@ -111,6 +119,7 @@ impl Reports {
         Rank {
             is_willing: priority > 0,
             is_well_placed: self.is_well_placed(server),
+            has_fast_disk: !self.has_slower_disk(server),
             priority,
         }
     }
@@ -121,6 +130,8 @@ impl Reports {
 pub(crate) struct Rank {
     is_willing: bool,
     is_well_placed: bool,
+    /// No writes commit while the successor syncs its last entries and its vote.
+    has_fast_disk: bool,
     /// A high priority counts only while its server is fit.
     pub(super) priority: u8,
 }

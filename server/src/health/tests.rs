@@ -347,6 +347,18 @@ fn only_a_server_that_a_quorum_can_connect_to_leads() {
 }
 
 #[test]
+fn a_leader_that_has_to_hand_over_prefers_a_fast_disk_to_a_priority_but_not_a_tie_breaker() {
+    for (third, expected) in [(1, 3), (0, 2)] {
+        let mut timeline = Timeline::new(&[1, 5, third]);
+        timeline.reports.of(2).sync_us = 900_000;
+        let rank = |server| timeline.reports.successor_rank(server);
+        assert_eq!(rank(3) > rank(2), expected == 3);
+        timeline.reports.block_port(1, &[2, 3]);
+        assert_eq!(timeline.transfer_within(60), Some((expected, 1)));
+    }
+}
+
+#[test]
 fn a_preferred_server_is_fit_if_it_is_distant_or_all_disks_are_slow() {
     let mut timeline = Timeline::new(&[1, 2, 1]);
     timeline.reports.set_zones("aba");

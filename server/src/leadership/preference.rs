@@ -97,8 +97,11 @@ impl Preference {
         let ready = self.fit_since.iter().filter(is_ready);
         let best = ready.map(|(server, _)| *server).max_by_key(|server| {
             let distance = reports.quorum_round_trip_us(*server).unwrap_or(u64::MAX);
+            let priority = reports.leader_priority(*server);
             (
-                reports.leader_priority(*server),
+                priority > TIE_BREAKER,
+                !reports.has_slower_disk(*server),
+                priority,
                 std::cmp::Reverse(distance),
             )
         })?;

@@ -23,8 +23,9 @@ use crate::system::tasks;
 /// From the third election in a row without a leader, the pause grows by this, doubling each time.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_millis(3_200);
-/// Limits the head start of a transfer's target whose disk is slower than this server's. No writes commit if that target fails.
-const TARGET_SYNC_MAX: Duration = Duration::from_millis(250);
+/// Limits the head start of a transfer's target whose disk is slower than this server's, because no writes commit meanwhile.
+/// A leader chooses such a target only if an operator names it, or if it has no better successor.
+const TARGET_SYNC_MAX: Duration = Duration::from_secs(2);
 
 /// How long an election takes from its first vote until the voters hear the winner: the votes are synced, the responses
 /// return, and the winner connects, perhaps with TLS.

@@ -321,6 +321,67 @@ fn a_failed_transfer_to_a_distant_server_costs_about_one_of_its_round_trips() {
     }
 }
 
+/// Makes the syncs of `server` take `sync_ms`, and waits until its peers know that.
+async fn slow_down_disk(ensemble: &Ensemble, leader: u64, server: u64, sync_ms: u64) {
+    ensemble.disk(server).set_sync_ms(sync_ms);
+    let mut client = session_at(&ensemble.network, leader).await;
+    for _ in 0..3 {
+        assert!(overwrite(&mut client, 1).await);
+        sleep(Duration::from_millis(sync_ms)).await;
+    }
+    sleep(seconds(3)).await;
+}
+
+#[test]
+fn a_requested_transfer_reaches_the_only_server_with_a_slow_disk() {
+    with_three(async |ensemble, leader| {
+        let target = leader % 3 + 1;
+        slow_down_disk(&ensemble, leader, target, 1_600).await;
+        let server = ensemble.server(leader).unwrap();
+        let transfer = server.services().consensus.hand_over(Some(target));
+        transfer.await.expect("the target takes over");
+    });
+}
+
+#[test]
+fn a_failed_transfer_to_a_server_with_a_slow_disk_stops_writes_for_a_limited_time() {
+    for (sync_ms, limit) in [(500, seconds(4)), (4_000, seconds(10))] {
+        with_three(async |mut ensemble, leader| {
+            let target = leader % 3 + 1;
+            slow_down_disk(&ensemble, leader, target, sync_ms).await;
+            let server = ensemble.server(leader).unwrap();
+            let transfer = server.services().consensus.hand_over(Some(target));
+            let write = async {
+                sleep(Duration::from_millis(100)).await;
+                ensemble.freeze(target);
+                // A long election exceeds the time for which a server keeps its clients without a quorum.
+                while !overwrite(&mut session_at(&ensemble.network, leader).await, 1).await {}
+            };
+            let (transferred, written) = tokio::join!(transfer, timeout(limit, write));
+            assert!(transferred.is_err() && written.is_ok(), "{sync_ms} ms");
+        });
+    }
+}
+
+#[test]
+fn a_leader_that_stops_passes_over_a_successor_with_a_slow_disk() {
+    // Of five servers, a quorum remains without the leader and the slow one.
+    for offset in 0..4 {
+        calm::with_ensemble(
+            1,
+            (0, 1),
+            calm::settings(5),
+            async |mut ensemble, leader| {
+                let slow = (leader + offset) % 5 + 1;
+                slow_down_disk(&ensemble, leader, slow, 900).await;
+                ensemble.stop(leader);
+                let next = next_leader(&ensemble, Some(leader), Duration::from_millis(500)).await;
+                assert!(next.is_some_and(|next| next != slow), "{slow}: {next:?}");
+            },
+        );
+    }
+}
+
 #[test]
 fn a_preferred_server_leads_only_once_its_link_is_no_longer_congested() {
     with_three(async |mut ensemble, leader| {
