@@ -40,7 +40,7 @@ use crate::raft::leadership::Leadership;
 use crate::raft::proposals::Proposals;
 use crate::raft::quorum_contact::QuorumContact;
 use crate::raft::read_index::{ReadIndexWaiter, ReadIndexes};
-use crate::raft::replication::Forwarders;
+use crate::raft::replication::{Forwarders, NewestTerm};
 pub use crate::raft::{
     Role, ServerRun, Stopped, applier, compaction, forwarding, leadership, log_store, network,
     proposals, read_index, runtime, snapshot_io, types, zxids,
@@ -100,6 +100,7 @@ pub struct Consensus {
     author: Author,
     proposals: Arc<Proposals>,
     forwarders: Forwarders,
+    newest_term: NewestTerm,
     reads: ReadIndexes,
     log: Arc<Log>,
     pub(crate) snapshots: SnapshotStore,

@@ -150,8 +150,9 @@ impl Service for Consensus {
     async fn append(&self, _from: u64, mut append: Append) -> Result<Appended, ServiceError> {
         self.backstop.check_append(&append)?;
         append.committed = self.affordable_commit(&append);
-        let entries = append.entries.len() as u64;
+        let (term, entries) = (append.leader.term, append.entries.len() as u64);
         let request = translate::append_request(append)?;
+        self.newest_term.on_leader(term);
         // The response waits for the disk. An election may begin meanwhile, and this leader must not seem to have won it.
         let received_at = Instant::now();
         let response = match entries {

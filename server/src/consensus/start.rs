@@ -163,7 +163,7 @@ impl Consensus {
             Arc::clone(&election_pause),
             Arc::clone(parts.log.log()),
         );
-        let forwarders = network.forwarders.clone();
+        let (forwarders, newest_term) = (network.forwarders.clone(), network.newest_term.clone());
         let raft = start_library(applier, network, &resources).await;
         let raft = raft.map_err(ConsensusError::Library)?;
         let log = Arc::clone(parts.log.log());
@@ -282,6 +282,7 @@ impl Consensus {
             author,
             proposals,
             forwarders,
+            newest_term,
             reads,
             backstop: Backstop::new(Arc::clone(&log)),
             log,

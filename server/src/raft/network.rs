@@ -33,7 +33,7 @@ use super::heartbeats::Heartbeats;
 use super::log_search::LogSearch;
 use super::quorum_contact::QuorumContact;
 use super::quorum_loss::Silenced;
-use super::replication::Forwarders;
+use super::replication::{Forwarders, NewestTerm};
 use super::timings::{RESPONSE_TIMEOUT, SNAPSHOT_PATIENCE};
 use super::types::{PeerNode, Snapshot, SnapshotData, TypeConfig, Vote};
 use super::{replication, translate};
@@ -70,6 +70,7 @@ pub struct Network {
     election_pause: Arc<ElectionPause>,
     search: LogSearch,
     pub(crate) forwarders: Forwarders,
+    pub(crate) newest_term: NewestTerm,
     outages: Arc<Mutex<BTreeMap<u64, watch::Sender<u64>>>>,
 }
 
@@ -93,6 +94,7 @@ impl Network {
             election_pause,
             search: LogSearch::new(log),
             forwarders: Forwarders::default(),
+            newest_term: NewestTerm::default(),
             outages: Arc::default(),
         }
     }
@@ -112,6 +114,7 @@ impl Network {
             silenced: self.silenced.clone(),
             contact: Arc::clone(&self.contact),
             forwarders: self.forwarders.clone(),
+            newest_term: self.newest_term.clone(),
             election_pause: Arc::clone(&self.election_pause),
             heartbeats: Heartbeats::new(outages),
             search: self.search.clone(),
@@ -147,6 +150,7 @@ pub struct PeerClient {
     silenced: Silenced,
     contact: Arc<QuorumContact>,
     forwarders: Forwarders,
+    newest_term: NewestTerm,
     election_pause: Arc<ElectionPause>,
     heartbeats: Heartbeats,
     search: LogSearch,
@@ -315,7 +319,15 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let outages = self.heartbeats.outages.subscribe();
         let (silenced, forwarders) = (self.silenced.clone(), self.forwarders.clone());
         let (lane, search) = (&mut self.lane, &self.search);
-        let answers = replication::answers(lane, search, outages, silenced, forwarders, requests);
+        let answers = replication::answers(
+            lane,
+            search,
+            outages,
+            silenced,
+            forwarders,
+            &self.newest_term,
+            requests,
+        );
         Box::pin(async { Ok(answers) })
     }
 

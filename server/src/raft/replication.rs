@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream};
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt as _, Stream, StreamExt};
 use openraft::error::RPCError;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use parking_lot::Mutex;
@@ -61,6 +61,28 @@ impl Forwarders {
     }
 }
 
+/// The newest term in which a leader has contacted this server. Clones share it.
+///
+/// The Raft library ends a replaced leader's replication only once the new term is on disk. Until then, a leader with a slow
+/// disk would fill a thin link with entries that the follower must reject.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NewestTerm(watch::Sender<u64>);
+
+impl NewestTerm {
+    pub(crate) fn on_leader(&self, term: u64) {
+        self.0.send_if_modified(|newest| {
+            let is_newer = term > *newest;
+            *newest = term.max(*newest);
+            is_newer
+        });
+    }
+}
+
+fn replaced(server: u64) -> PeerError {
+    let reason = "this server is no longer the leader".to_owned();
+    PeerError::Failed { server, reason }
+}
+
 /// Whether entries have been following commits closely.
 #[derive(Debug, Default)]
 struct Pace {
@@ -98,6 +120,7 @@ pub(super) fn answers<'s, S>(
     outages: watch::Receiver<u64>,
     silenced: Silenced,
     forwarders: Forwarders,
+    newest_term: &NewestTerm,
     requests: S,
 ) -> BoxStream<'s, Answer>
 where
@@ -108,6 +131,7 @@ where
         lane,
         search,
         outages,
+        newest_term: newest_term.0.subscribe(),
         silenced,
         requests: Requests {
             stream: requests.fuse(),
@@ -137,6 +161,7 @@ struct Replication<'s, S> {
     search: &'s LogSearch,
     /// Counts outages that have ended.
     outages: watch::Receiver<u64>,
+    newest_term: watch::Receiver<u64>,
     silenced: Silenced,
     requests: Requests<S>,
     unanswered: VecDeque<Sent>,
@@ -192,6 +217,8 @@ where
 /// A request that has not been answered.
 struct Sent {
     call: u64,
+    /// The leader's term.
+    term: u64,
     at: Instant,
     previous: Option<LogId>,
     last: Option<LogId>,
@@ -211,6 +238,9 @@ where
             };
             // A distant voter reports the end of its log while the connection is opened.
             self.silenced.check(server)?;
+            if *self.newest_term.borrow() > request.vote.leader_id.term {
+                return Err(replaced(server));
+            }
             self.lane.open().await?;
             let previous = request.prev_log_id;
             match self.search.complete(server, request).await {
@@ -238,8 +268,14 @@ where
                 && self.unanswered_bytes < BYTES_MAX;
             let is_early = self.unanswered.len() >= AT_ONCE && Instant::now() < self.next_at;
             let transfer = Duration::from_secs((oldest.bytes / BYTES_PER_SECOND_MIN) as u64);
+            let is_newer = |newest: &u64| *newest > oldest.term;
+            let is_replaced = self.newest_term.wait_for(is_newer).map(|it| it.is_ok());
             tokio::select! {
                 biased;
+                true = is_replaced => {
+                    self.lane.close();
+                    return Err(replaced(self.lane.server()));
+                }
                 answered = self.lane.response(Kind::Appended, APPEND_PATIENCE + transfer) => {
                     if matches!(answered, Err(PeerError::Lost { .. })) && self.unanswered_bytes > 0 {
                         self.lane.traffic().loses_entries.store(true, Relaxed);
@@ -297,6 +333,7 @@ where
         self.unanswered_bytes += bytes;
         self.unanswered.push_back(Sent {
             call,
+            term: append.leader.term,
             at,
             previous,
             last: last.or(previous),
@@ -308,7 +345,6 @@ where
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt as _;
     use openraft::EntryPayload;
     use tokio::sync::mpsc;
     use tokio::time::sleep;

@@ -103,6 +103,44 @@ fn a_leader_that_cannot_commit_does_not_win_again_while_a_vote_is_synced() {
 }
 
 #[test]
+fn a_server_that_has_lost_power_is_admitted_by_a_distant_peer_soon_after_its_restart() {
+    let on_three = |ms| Delay {
+        ms,
+        server: Some(3),
+    };
+    let verdict = run_plan(Plan {
+        seed: 290_846_502_818,
+        servers: 3,
+        sync: on_three(204),
+        round_trip: on_three(384),
+        faults: vec![
+            Fault::FollowerDropsLargePackets,
+            Fault::LeaderLosesPower,
+            Fault::LeaderKilled,
+        ],
+    });
+    assert_eq!(verdict.violations, Vec::<String>::new());
+}
+
+#[test]
+fn a_replaced_leader_with_a_slow_disk_leaves_a_thin_link_to_its_successor() {
+    let verdict = run_plan(Plan {
+        seed: 921_899_316_584,
+        servers: 5,
+        sync: Delay {
+            ms: 1_128,
+            server: Some(1),
+        },
+        round_trip: Delay {
+            ms: 11,
+            server: None,
+        },
+        faults: vec![Fault::ThinLink],
+    });
+    assert_eq!(verdict.violations, Vec::<String>::new());
+}
+
+#[test]
 fn a_follower_keeps_its_stream_to_a_leader_with_a_slow_disk_when_it_could_open_no_other() {
     let failover = Cell {
         latent: Latent::InboundBlocked,
