@@ -225,6 +225,7 @@ impl Consensus {
             transferring: tokio::sync::Mutex::default(),
             leads_since_ms: 0.into(),
             candidacy,
+            election_pause: Arc::clone(&election_pause),
             server: parts.server,
             raft: raft.clone(),
             health: Arc::clone(&health),

@@ -17,6 +17,7 @@ pub use self::hand_over::HandOverError;
 use crate::health::{Health, Readiness};
 use crate::peers::Peers;
 use crate::raft::candidacy::Candidacy;
+use crate::raft::election_pause::ElectionPause;
 use crate::raft::handle::Raft;
 use crate::raft::leadership::Leadership;
 use crate::storage::log::Log;
@@ -44,6 +45,7 @@ pub(crate) struct LeadershipManager {
     /// When this server became the leader, by the monotonic clock; 0 while it does not lead.
     pub(crate) leads_since_ms: AtomicU64,
     pub(crate) candidacy: Arc<Candidacy>,
+    pub(crate) election_pause: Arc<ElectionPause>,
 
     pub(crate) server: u64,
     pub(crate) raft: Raft,

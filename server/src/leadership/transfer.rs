@@ -10,7 +10,6 @@ use tokio::time::Instant;
 
 use super::{HandOverError, LeadershipManager};
 use crate::raft::candidacy::{Abstention, Candidacy};
-use crate::raft::election_pause::election_time;
 use crate::raft::leadership::Leadership;
 use crate::raft::timings::TRANSFER_ATTEMPT;
 
@@ -89,16 +88,8 @@ impl LeadershipManager {
         }
     }
 
-    /// Returns the time of an election that needs the slowest disk and the most distant voter, as one without this server may.
     pub(crate) fn slowest_election_time(&self) -> Duration {
-        let now = self.raft.view();
-        let syncs = now.voters().into_iter().map(|id| self.sync_time_of(id));
-        let others = now.other_voters().into_iter();
-        let round_trips = others.map(|id| self.peers.traffic_with(id).round_trip());
-        election_time(
-            syncs.max().unwrap_or_default(),
-            round_trips.max().unwrap_or_default(),
-        )
+        self.election_pause.slowest_election_time(&self.raft.view())
     }
 
     /// Returns what slow disks and links add to a transfer to `server`. It finishes a sync, and syncs the last entries and its

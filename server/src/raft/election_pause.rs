@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use rand::RngExt as _;
 use tokio::time::Instant;
 
+use super::handle::View;
 use super::quorum_contact::QuorumContact;
 use super::timings::TRANSFER_HEAD_START;
 use crate::peers::Peers;
@@ -140,6 +141,17 @@ impl ElectionPause {
     /// Returns the time of an election among servers whose syncs take `sync`.
     pub(crate) fn election_time_with(&self, sync: Duration) -> Duration {
         election_time(sync, self.peers.traffic.quorum_round_trip())
+    }
+
+    /// Returns the time of an election that needs the slowest disk and the most distant voter, as one without some server may.
+    pub(crate) fn slowest_election_time(&self, now: &View) -> Duration {
+        let (mut sync, mut round_trip) = (self.log.sync_time(), Duration::ZERO);
+        for voter in now.other_voters() {
+            let peer = self.peers.traffic_with(voter);
+            sync = sync.max(peer.sync_time());
+            round_trip = round_trip.max(peer.round_trip());
+        }
+        election_time(sync, round_trip)
     }
 
     /// This server's vote in `term` is on disk. `peer` is the candidate, unless that is this server.

@@ -114,8 +114,9 @@ pub(crate) async fn write(
 
 /// Gives a new leader time to hear its majority. A write that it rejected would cost a new stream and a marker.
 pub(crate) async fn until_writable(raft: &Raft, election_pause: &ElectionPause) {
-    raft.until_writable(FORWARD_PAUSE_MAX + election_pause.election_time())
-        .await;
+    // That majority may need the slowest voter, which first syncs the new leader's term.
+    let delays = election_pause.slowest_election_time(&raft.view());
+    raft.until_writable(FORWARD_PAUSE_MAX + delays).await;
 }
 
 /// Notices that nothing of what was sent is applied.

@@ -141,6 +141,34 @@ fn a_replaced_leader_with_a_slow_disk_leaves_a_thin_link_to_its_successor() {
 }
 
 #[test]
+fn a_new_leader_keeps_the_only_stream_of_a_follower_whose_slow_disk_it_waits_for() {
+    let failover = Cell {
+        latent: Latent::OutboundBlocked,
+        scope: Scope::Follower,
+        trigger: Trigger::LeaderStopped,
+    };
+    let verdict = run_plan(Plan {
+        seed: 1_049_229_655_322,
+        servers: 3,
+        sync: Delay {
+            ms: 960,
+            server: Some(2),
+        },
+        round_trip: Delay {
+            ms: 47,
+            server: Some(3),
+        },
+        faults: vec![
+            Fault::LeaderLosesPower,
+            Fault::LinkCut,
+            Fault::LeaderDropsLargePackets,
+            Fault::Latent(failover),
+        ],
+    });
+    assert_eq!(verdict.violations, Vec::<String>::new());
+}
+
+#[test]
 fn a_follower_keeps_its_stream_to_a_leader_with_a_slow_disk_when_it_could_open_no_other() {
     let failover = Cell {
         latent: Latent::InboundBlocked,
