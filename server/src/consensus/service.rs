@@ -173,6 +173,7 @@ impl Service for Consensus {
             return Ok(self.no_vote());
         }
         let request = translate::vote_request(asked, &self.raft.view().vote);
+        let _voting = self.election_pause.voting.lock().await;
         let response = self.raft.vote(request).await;
         let voted = translate::voted(&response.map_err(failed)?);
         if voted.granted {
@@ -199,6 +200,7 @@ impl Service for Consensus {
         let request = translate::vote_request(asked, &self.raft.view().vote);
         let response = self.raft.pre_vote(request).await;
         let mut voted = translate::voted(&response.map_err(failed)?);
+        let _voting = self.election_pause.voting.lock().await;
         voted.granted &= !self.election_pause.is_paused();
         if voted.granted {
             self.election_pause

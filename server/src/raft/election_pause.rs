@@ -121,6 +121,9 @@ pub(crate) struct ElectionPause {
     log: Arc<Log>,
     contact: Arc<QuorumContact>,
     rounds: Mutex<Rounds>,
+    /// Held while this server syncs a vote for a peer, until the pause has begun. A pre-vote that was queued behind that
+    /// sync waits for it, or it would interrupt the election that the vote decides.
+    pub(crate) voting: tokio::sync::Mutex<()>,
 }
 
 impl ElectionPause {
@@ -131,6 +134,7 @@ impl ElectionPause {
             log,
             contact,
             rounds,
+            voting: tokio::sync::Mutex::default(),
         }
     }
 
