@@ -115,8 +115,13 @@ impl Watcher<'_> {
             tick(self.step).await;
             if let Some(peer) = progress.first_serving_peer().await {
                 let applied = self.health.replica.last_zxid();
-                self.wait(self.allowance(&peer) + progress.time_to_follow(peer.term))
-                    .await;
+                let allowance = self.allowance(&peer);
+                // More time does not help a server whose disk hangs to follow a new leader.
+                let time_to_follow = match self.health.log.stats().writing_for > Some(allowance) {
+                    true => Duration::ZERO,
+                    false => progress.time_to_follow(peer.term),
+                };
+                self.wait(allowance + time_to_follow).await;
                 if self.health.replica.last_zxid() != applied {
                     self.wait(self.step * LAG_CHECKS).await;
                 }

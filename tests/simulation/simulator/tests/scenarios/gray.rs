@@ -169,6 +169,24 @@ fn a_new_leader_keeps_the_only_stream_of_a_follower_whose_slow_disk_it_waits_for
 }
 
 #[test]
+fn a_follower_whose_disk_hangs_moves_its_clients_although_a_slow_leader_hands_over_meanwhile() {
+    let verdict = run_plan(Plan {
+        seed: 203_454_761_547,
+        servers: 3,
+        sync: Delay {
+            ms: 1_164,
+            server: Some(3),
+        },
+        round_trip: Delay {
+            ms: 188,
+            server: None,
+        },
+        faults: vec![Fault::FollowerDiskHangs],
+    });
+    assert_eq!(verdict.violations, Vec::<String>::new());
+}
+
+#[test]
 fn a_follower_keeps_its_stream_to_a_leader_with_a_slow_disk_when_it_could_open_no_other() {
     let failover = Cell {
         latent: Latent::InboundBlocked,
