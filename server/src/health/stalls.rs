@@ -116,12 +116,12 @@ impl Watcher<'_> {
             if let Some(peer) = progress.first_serving_peer().await {
                 let applied = self.health.replica.last_zxid();
                 let allowance = self.allowance(&peer);
-                // More time does not help a server whose disk hangs to follow a new leader.
-                let time_to_follow = match self.health.log.stats().writing_for > Some(allowance) {
-                    true => Duration::ZERO,
-                    false => progress.time_to_follow(peer.term),
-                };
-                self.wait(allowance + time_to_follow).await;
+                let time_to_follow = progress.time_to_follow(peer.term);
+                self.wait(allowance).await;
+                // More time to follow a new leader does not help if one disk write has taken the whole allowance.
+                if self.health.log.stats().writing_for <= Some(allowance) {
+                    self.wait(time_to_follow).await;
+                }
                 if self.health.replica.last_zxid() != applied {
                     self.wait(self.step * LAG_CHECKS).await;
                 }

@@ -35,6 +35,7 @@ struct PeerProcess {
     number: u32,
     address: SocketAddr,
     connections: usize,
+    admitted_at: Instant,
     /// Since when another process has claimed to be this server.
     contested: Option<Instant>,
 }
@@ -100,9 +101,8 @@ impl PeerProcesses {
             }
             (None, Some(run)) => {
                 // A long lookup counts towards the wait, so that it does not delay a server that has moved.
-                let since = *run
-                    .contested
-                    .get_or_insert(Instant::now().min(begun + PATIENCE));
+                let claimed_at = Instant::now().min(begun + PATIENCE).max(run.admitted_at);
+                let since = *run.contested.get_or_insert(claimed_at);
                 if since.elapsed() < OLD_CONNECTIONS_PATIENCE {
                     let reason = format!(
                         "server {server} is still connected from {}, by another process",
@@ -119,6 +119,7 @@ impl PeerProcesses {
             number: from.run,
             address,
             connections: 0,
+            admitted_at: Instant::now(),
             contested: None,
         });
         run.connections += 1;
@@ -280,5 +281,13 @@ mod tests {
             runs.connect(identity(8), from(2), None, Instant::now())
                 .is_ok()
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_process_that_is_admitted_during_a_lookup_stays_for_the_whole_wait() {
+        let (runs, begun) = (Arc::new(PeerProcesses::default()), Instant::now());
+        tokio::time::advance(2 * OLD_CONNECTIONS_PATIENCE).await;
+        let _first = runs.connect(identity(7), from(1), None, Instant::now());
+        assert!(runs.connect(identity(8), from(2), None, begun).is_err());
     }
 }
