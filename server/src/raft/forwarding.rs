@@ -309,6 +309,18 @@ impl Forwarder {
         own.max(self.election_pause.election_time_with(leader_sync))
     }
 
+    /// Returns false while new connections to the leader fail. Closing a stream that is merely slow would then stop all writes.
+    fn can_reconnect(&self, now: Leadership) -> bool {
+        let Leadership::Other { leader, .. } = now else {
+            return true;
+        };
+        !self
+            .peers
+            .traffic_with(leader)
+            .is_irreplaceable
+            .load(Relaxed)
+    }
+
     async fn open_route(&self, now: Leadership) -> Option<Route> {
         match now {
             Leadership::Mine { term } => {
@@ -387,7 +399,9 @@ impl Forwarder {
                     after = &mut after => {
                         return if after.is_some() { SendEnd::RouteEnded } else { SendEnd::Stopping };
                     }
-                    () = stall.detected() => return SendEnd::Stalled,
+                    () = stall.detected() => if self.can_reconnect(now) {
+                        return SendEnd::Stalled;
+                    },
                 },
             }
         }
