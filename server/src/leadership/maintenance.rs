@@ -25,6 +25,8 @@ struct Since {
     /// When it was handed over because of a full disk, as long as that is full.
     handed_over_full: Option<Instant>,
     leaderless: Option<Instant>,
+    /// The last log index when the current disk write was first seen to be slow.
+    slow_write_at: Option<u64>,
 }
 
 impl LeadershipManager {
@@ -79,11 +81,14 @@ impl LeadershipManager {
     /// session expires, and writes soon hang as well.
     async fn watch_disk(&self, since: &mut Since) {
         let is_full = !self.log.has_space();
-        let hangs = self
-            .log
-            .stats()
-            .writing_for
-            .is_some_and(|d| d >= DISK_PATIENCE && self.others_are_faster(d));
+        let writing_for = self.log.stats().writing_for.unwrap_or_default();
+        let last_index = || self.log.state().last.map(|last| last.index);
+        since.slow_write_at = match writing_for >= DISK_PATIENCE / 2 {
+            true => since.slow_write_at.or_else(last_index),
+            false => None,
+        };
+        let hangs = writing_for >= DISK_PATIENCE
+            && self.others_are_faster(writing_for, since.slow_write_at);
         let last = match is_full {
             true => &mut since.handed_over_full,
             false => &mut since.handed_over,
@@ -102,12 +107,14 @@ impl LeadershipManager {
     }
 
     /// Returns true if a majority of other voters has stored entries that this server's disk has not, in less than half
-    /// the time that its current write has taken. If all disks are slow, another leader would do no better.
-    fn others_are_faster(&self, writing_for: Duration) -> bool {
+    /// the time that its current write has taken. If all disks are slow, another leader would do no better. Only
+    /// voters that have stored the log up to `required` count, because a disk that was fast may have begun to hang.
+    fn others_are_faster(&self, writing_for: Duration, required: Option<u64>) -> bool {
         let (voters, logs) = (self.raft.view().voters(), self.raft.logs());
         let is_faster = |id: &&u64| {
             let stored = logs
                 .acknowledged(**id)
+                .filter(|index| Some(*index) >= required)
                 .and_then(|index| self.log.id_at(index));
             let took = Duration::from_micros(self.peers.traffic_with(**id).append_us.load(Relaxed));
             **id != self.server

@@ -187,6 +187,47 @@ fn a_follower_whose_disk_hangs_moves_its_clients_although_a_slow_leader_hands_ov
 }
 
 #[test]
+fn a_slow_leader_does_not_hand_over_to_a_quorum_that_needs_a_hung_disk() {
+    let verdict = run_plan(Plan {
+        seed: 628_829_038_237,
+        servers: 3,
+        sync: Delay {
+            ms: 1_134,
+            server: Some(3),
+        },
+        round_trip: Delay {
+            ms: 1,
+            server: None,
+        },
+        faults: vec![Fault::FollowerDiskHangs],
+    });
+    assert_eq!(verdict.violations, Vec::<String>::new());
+}
+
+#[test]
+fn followers_keep_their_only_streams_while_a_new_leader_is_slow_to_commit() {
+    let everywhere = |ms| Delay { ms, server: None };
+    let failover = Cell {
+        latent: Latent::InboundBlocked,
+        scope: Scope::Follower,
+        trigger: Trigger::LeaderPaused,
+    };
+    let verdict = run_plan(Plan {
+        seed: 628_829_038_309,
+        servers: 5,
+        sync: everywhere(1_906),
+        round_trip: everywhere(124),
+        faults: vec![
+            Fault::FollowerDiskHangs,
+            Fault::LeaderDropsLargePackets,
+            Fault::None,
+            Fault::Latent(failover),
+        ],
+    });
+    assert_eq!(verdict.violations, Vec::<String>::new());
+}
+
+#[test]
 fn a_follower_keeps_its_stream_to_a_leader_with_a_slow_disk_when_it_could_open_no_other() {
     let failover = Cell {
         latent: Latent::InboundBlocked,
