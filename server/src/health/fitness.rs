@@ -118,7 +118,7 @@ impl Reports {
         };
         Rank {
             is_willing: priority > 0,
-            is_well_placed: self.is_well_placed(server),
+            is_well_placed: self.is_well_placed(server) && !self.misses_writes(server),
             has_fast_disk: !self.has_slower_disk(server),
             priority,
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::board::Board;
-use super::diagnosis::Culprit;
+use super::diagnosis::{Culprit, FAILED_TESTS_MIN};
 use super::vitals::{Link, Reports, Vitals};
 use crate::config::placement::Placement;
 use crate::leadership::delivery::{Delivery, Lagging};
@@ -426,6 +426,14 @@ fn a_leader_that_leaves_prefers_fit_successors_and_tries_a_tie_breaker_last() {
         [2, 3, 4, 5].map(|id| reports.successor_rank(id).priority),
         [0, 1, 5, 1]
     );
+}
+
+#[test]
+fn a_leader_that_leaves_passes_over_a_successor_whose_links_drop_large_packets() {
+    let mut reports = ensemble(&[1; 3]);
+    reports.fail_tests(3, 1, FAILED_TESTS_MIN);
+    reports.fail_tests(3, 2, FAILED_TESTS_MIN);
+    assert!(reports.successor_rank(2) > reports.successor_rank(3));
 }
 
 #[test]
