@@ -19,7 +19,9 @@ use super::election_pause::ElectionPause;
 use super::handle::Raft;
 use super::leadership::Leadership;
 use super::proposals::{Next, Proposals};
-use super::timings::{FORWARD_PAUSE_MAX, FORWARD_PAUSE_MIN, RESPONSE_TIMEOUT, STALL};
+use super::timings::{
+    FORWARD_PAUSE_MAX, FORWARD_PAUSE_MIN, IRREPLACEABLE_STALL, RESPONSE_TIMEOUT, STALL,
+};
 use super::types::{Proposal, TypeConfig};
 use super::undelivered::BrokenStreams;
 use crate::peers::{ForwardStream, Peers};
@@ -124,6 +126,8 @@ struct Stall<'a> {
     proposals: &'a Proposals,
     looks: tokio::time::Interval,
     front: Option<(u64, u64)>,
+    /// When `front` was first seen.
+    since: Instant,
 }
 
 impl<'a> Stall<'a> {
@@ -132,18 +136,21 @@ impl<'a> Stall<'a> {
             proposals,
             looks: tokio::time::interval(period),
             front: None,
+            since: Instant::now(),
         }
     }
 
-    /// Resolves when the oldest write under way was the same at two looks in a row. Cancel safe.
-    async fn detected(&mut self) {
+    /// Resolves when the oldest write in flight was the same at two consecutive checks. Returns for how long it has been
+    /// the oldest. Cancel safe.
+    async fn detected(&mut self) -> Duration {
         loop {
             self.looks.tick().await;
             let front = self.proposals.front();
             if front.is_some() && front == self.front {
-                return;
+                return self.since.elapsed();
             }
             self.front = front;
+            self.since = Instant::now();
         }
     }
 }
@@ -206,8 +213,8 @@ impl Route {
             Self::Local { term, rejections } => {
                 let last = batch.len().saturating_sub(1);
                 for (index, command) in batch.into_iter().enumerate() {
-                    // One notification is enough: after a rejection the rest of the batch is
-                    // rejected as well, or has no effect.
+                    // One notification is enough: after a rejection, the rest of the batch is usually
+                    // rejected as well. Otherwise the rejected write stalls, which ends the epoch too.
                     let on_rejection = (index == last).then(|| Arc::clone(rejections) as _);
                     write(raft, *term, command, on_rejection)
                         .await
@@ -399,9 +406,11 @@ impl Forwarder {
                     after = &mut after => {
                         return if after.is_some() { SendEnd::RouteEnded } else { SendEnd::Stopping };
                     }
-                    () = stall.detected() => if self.can_reconnect(now) {
-                        return SendEnd::Stalled;
-                    },
+                    stalled_for = stall.detected() => {
+                        if self.can_reconnect(now) || stalled_for >= IRREPLACEABLE_STALL + stall_period {
+                            return SendEnd::Stalled;
+                        }
+                    }
                 },
             }
         }

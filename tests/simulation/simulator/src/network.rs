@@ -107,6 +107,8 @@ struct Wires {
     /// Ways that are slow, with what that adds.
     slow: BTreeMap<Way, Duration>,
     links: BTreeMap<Way, Link>,
+    /// The next connection that carries these bytes on this way stops delivering.
+    swallow_trigger: Option<(Way, &'static [u8])>,
     listeners: BTreeMap<SocketAddr, Listening>,
     /// The name service: what each name has meant, the last of them now.
     names: BTreeMap<String, Vec<Node>>,
@@ -171,6 +173,8 @@ struct Side {
     reader: Option<Waker>,
     /// Waits for room on the way to the other side.
     writer: Option<Waker>,
+    /// Bytes for this side are acknowledged and discarded.
+    is_swallowed: bool,
     /// How long its bytes may stay untaken.
     patience: Option<Duration>,
 }
@@ -211,6 +215,7 @@ impl SimNetwork {
             filtered: BTreeSet::new(),
             slow: BTreeMap::new(),
             links: BTreeMap::new(),
+            swallow_trigger: None,
             listeners: BTreeMap::new(),
             names: BTreeMap::new(),
             name_services: BTreeMap::new(),
@@ -282,6 +287,11 @@ impl SimNetwork {
     /// Leaves new connections on these ways without a response. Established connections are unaffected.
     pub fn block_new(&self, ways: &[Way]) {
         self.0.lock().filtered.extend(ways);
+    }
+
+    /// Makes the next connection that carries `bytes` on this way acknowledge data without delivering it, as a stuck proxy does.
+    pub fn swallow_from(&self, way: Way, bytes: &'static [u8]) {
+        self.0.lock().swallow_trigger = Some((way, bytes));
     }
 
     /// `None` repairs the node's name service.
@@ -441,6 +451,13 @@ impl Wires {
             at = at.max(*last);
         }
         if let Segment::Bytes(bytes) = &segment {
+            let trigger = self.swallow_trigger.take_if(|(on, wanted)| {
+                *on == way && bytes.windows(wanted.len()).any(|it| it == *wanted)
+            });
+            receiver.is_swallowed |= trigger.is_some();
+            if receiver.is_swallowed {
+                return;
+            }
             receiver.unread += bytes.len();
         }
         receiver.flying.push_back((at, segment));

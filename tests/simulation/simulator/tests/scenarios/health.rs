@@ -11,7 +11,7 @@ use quorate_sim::gray::session_at;
 use quorate_sim::link::LinkFaults;
 use quorate_sim::network::{Way, ways_between};
 use quorate_workload::{Connected, Raw};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// An etcd client may renew a lease of 5 s as late as this before its end.
 const LEASE_LEFT: Duration = Duration::from_secs(3);
@@ -106,6 +106,32 @@ fn a_partitioned_minority_sends_its_clients_away_before_their_leases_end() {
             resume(&mut clients[0], minority[0]).await;
         });
     }
+}
+
+#[test]
+fn a_follower_whose_only_write_stream_is_swallowed_sends_its_clients_away_after_a_long_stall() {
+    with_servers(3, async |ensemble, leader| {
+        let (follower, network) = (leader % 3 + 1, &ensemble.network);
+        let way = (node(follower), node(leader));
+        let mut client = session_at(network, follower).await;
+        network.block_new(&[way]);
+        sleep(seconds(10)).await;
+        network.swallow_from(way, b"/swallowed");
+        let set = Request::SetData {
+            path: "/swallowed".into(),
+            data: Data::default(),
+            version: -1,
+        };
+        assert!(client.call(set, seconds(25)).await.is_none());
+        // So far, the stream may merely be slow.
+        assert!(admits_clients(&ensemble, follower));
+        sleep(seconds(25)).await;
+        assert!(!admits_clients(&ensemble, follower));
+        assert!(write(&mut session_at(network, leader).await, 1).await);
+        network.unblock(|_| true);
+        let resumes = async { write(&mut session_at(network, follower).await, 1).await };
+        assert_eq!(timeout(seconds(10), resumes).await, Ok(true));
+    });
 }
 
 #[test]
