@@ -26,7 +26,7 @@ struct Since {
     handed_over_full: Option<Instant>,
     leaderless: Option<Instant>,
     /// The last log index when the current disk write was first seen to be slow.
-    slow_write_at: Option<u64>,
+    slow_write_index: Option<u64>,
 }
 
 impl LeadershipManager {
@@ -60,6 +60,7 @@ impl LeadershipManager {
         self.stand_again(since);
         if !self.raft.leads() {
             self.leads_since_ms.store(0, Relaxed);
+            since.slow_write_index = None;
             return;
         }
         if self.leads_since_ms.load(Relaxed) == 0 {
@@ -83,12 +84,12 @@ impl LeadershipManager {
         let is_full = !self.log.has_space();
         let writing_for = self.log.stats().writing_for.unwrap_or_default();
         let last_index = || self.log.state().last.map(|last| last.index);
-        since.slow_write_at = match writing_for >= DISK_PATIENCE / 2 {
-            true => since.slow_write_at.or_else(last_index),
+        since.slow_write_index = match writing_for >= DISK_PATIENCE / 2 {
+            true => since.slow_write_index.or_else(last_index),
             false => None,
         };
         let hangs = writing_for >= DISK_PATIENCE
-            && self.others_are_faster(writing_for, since.slow_write_at);
+            && self.others_are_faster(writing_for, since.slow_write_index);
         let last = match is_full {
             true => &mut since.handed_over_full,
             false => &mut since.handed_over,
