@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::time::sleep;
 
 use super::Health;
+use super::stalls::STALLED;
 use crate::membership::formation::describe_server;
 use crate::peers::wire::Standing;
 use crate::raft::timings::{EXPLAIN_AFTER, REPORT_INTERVAL};
@@ -93,6 +94,7 @@ async fn why_not_serving(health: &Health) -> String {
                  replicate: free disk space, and it resumes automatically"
                     .to_owned()
             }
+            _ if health.readiness.is_stalled() => STALLED.to_owned(),
             true => format!(
                 "servers {voters:?} are reachable, but no leader has contacted this server: an \
                  election is in progress, this server was removed, or the leader's server.N \
