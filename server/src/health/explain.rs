@@ -94,7 +94,9 @@ async fn why_not_serving(health: &Health) -> String {
                  replicate: free disk space, and it resumes automatically"
                     .to_owned()
             }
-            _ if health.readiness.is_stalled() => STALLED.to_owned(),
+            _ if health.readiness.is_stalled() && health.readiness.has_quorum() => {
+                STALLED.to_owned()
+            }
             true => format!(
                 "servers {voters:?} are reachable, but no leader has contacted this server: an \
                  election is in progress, this server was removed, or the leader's server.N \

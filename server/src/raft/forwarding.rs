@@ -124,33 +124,41 @@ pub(crate) async fn until_writable(raft: &Raft, election_pause: &ElectionPause) 
 /// Notices that nothing of what was sent is applied.
 struct Stall<'a> {
     proposals: &'a Proposals,
+    raft: &'a Raft,
     looks: tokio::time::Interval,
     front: Option<(u64, u64)>,
-    /// When `front` was first seen.
-    since: Instant,
+    /// This server's last log index at the previous check.
+    last_index: Option<u64>,
+    /// The last check at which `front` was new, or this server's log was not being applied.
+    excused_at: Instant,
 }
 
 impl<'a> Stall<'a> {
-    fn begin(proposals: &'a Proposals, period: Duration) -> Self {
+    fn begin(proposals: &'a Proposals, raft: &'a Raft, period: Duration) -> Self {
         Self {
             proposals,
+            raft,
             looks: tokio::time::interval(period),
             front: None,
-            since: Instant::now(),
+            last_index: None,
+            excused_at: Instant::now(),
         }
     }
 
-    /// Resolves when the oldest write in flight was the same at two consecutive checks. Returns for how long it has been
-    /// the oldest. Cancel safe.
+    /// Resolves when the oldest write in flight was the same at two consecutive checks. Returns how long that write has waited
+    /// although this server applied its whole log: while commits stall too, the stream is not to blame. Cancel safe.
     async fn detected(&mut self) -> Duration {
         loop {
             self.looks.tick().await;
             let front = self.proposals.front();
-            if front.is_some() && front == self.front {
-                return self.since.elapsed();
+            let is_same = front.is_some() && front == self.front;
+            if !is_same || self.raft.applied_index() < self.last_index {
+                self.excused_at = Instant::now();
             }
-            self.front = front;
-            self.since = Instant::now();
+            (self.front, self.last_index) = (front, self.raft.logs().last());
+            if is_same {
+                return self.excused_at.elapsed();
+            }
         }
     }
 }
@@ -382,7 +390,7 @@ impl Forwarder {
         }
         let after = self.raft.leadership_after(now);
         tokio::pin!(after);
-        let mut stall = Stall::begin(&self.proposals, stall_period);
+        let mut stall = Stall::begin(&self.proposals, &self.raft, stall_period);
         loop {
             match self.proposals.next() {
                 Next::Send(mut batch) => {
@@ -407,7 +415,7 @@ impl Forwarder {
                         return if after.is_some() { SendEnd::RouteEnded } else { SendEnd::Stopping };
                     }
                     stalled_for = stall.detected() => {
-                        if self.can_reconnect(now) || stalled_for >= IRREPLACEABLE_STALL + stall_period {
+                        if self.can_reconnect(now) || stalled_for >= IRREPLACEABLE_STALL {
                             return SendEnd::Stalled;
                         }
                     }

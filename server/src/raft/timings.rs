@@ -133,8 +133,8 @@ pub(crate) const FORWARD_PAUSE_MAX: Duration = ms(160);
 /// Timeout for forwarded writes, to which the measured delays are added: if none is applied, the connection counts as
 /// broken. A spurious timeout costs one marker, and repeated ones double the timeout.
 pub(crate) const STALL: Duration = seconds(3);
-/// Added to that timeout while new connections to the leader fail. After a spurious timeout, the follower sends its clients
-/// to other servers until it can connect again.
+/// The minimum of [`STALL`] while new connections to the leader fail. It does not run while the follower's log waits to be
+/// committed or applied, so slow disks do not count.
 pub(crate) const IRREPLACEABLE_STALL: Duration = seconds(30);
 /// How long a follower may take to store entries: a slow disk is no reason to send them again. Dead
 /// connections are noticed earlier.

@@ -11,7 +11,7 @@ use quorate_sim::gray::session_at;
 use quorate_sim::link::LinkFaults;
 use quorate_sim::network::{Way, ways_between};
 use quorate_workload::{Connected, Raw};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// An etcd client may renew a lease of 5 s as late as this before its end.
 const LEASE_LEFT: Duration = Duration::from_secs(3);
@@ -132,6 +132,33 @@ fn a_follower_whose_only_write_stream_is_swallowed_sends_its_clients_away_after_
         let resumes = async { write(&mut session_at(network, follower).await, 1).await };
         assert_eq!(timeout(seconds(10), resumes).await, Ok(true));
     });
+}
+
+#[test]
+fn a_follower_keeps_its_only_write_stream_while_disks_hang() {
+    // The servers whose disks hang, by their distance from the leader's ID. The follower is at 1.
+    for offsets in [&[1][..], &[1, 2], &[0, 1, 2]] {
+        with_servers(3, async |ensemble, leader| {
+            let (follower, network) = (leader % 3 + 1, &ensemble.network);
+            let mut at_leader = session_at(network, leader).await;
+            let mut client = session_at(network, follower).await;
+            network.block_new(&[(node(follower), node(leader))]);
+            sleep(seconds(10)).await;
+            let ends = Instant::now() + seconds(60);
+            for offset in offsets {
+                ensemble
+                    .disk((leader - 1 + offset) % 3 + 1)
+                    .hang_until(ends);
+            }
+            let forwarded = async {
+                sleep(Duration::from_millis(200)).await;
+                write(&mut client, 1).await
+            };
+            tokio::join!(write(&mut at_leader, 1), forwarded, sleep_until(ends));
+            let resumes = async { write(&mut session_at(network, follower).await, 1).await };
+            assert_eq!(timeout(seconds(10), resumes).await, Ok(true), "{offsets:?}");
+        });
+    }
 }
 
 #[test]
