@@ -317,12 +317,17 @@ impl<'a> Conductor<'a> {
         pair.next().zip(pair.next()).expect("there are two servers")
     }
 
-    /// Connections of one link are reset, in both directions.
-    fn resets(&mut self) -> Weather {
+    /// Resets the connections of one link for a moment, in both directions.
+    fn reset_link(&mut self) -> io::Result<()> {
         let (one, other) = self.link();
-        [(one, other), (other, one)]
-            .map(|(from, to)| (from, to, Trouble::Reset))
-            .into()
+        let Some(network) = &self.ensemble.network else {
+            return Ok(());
+        };
+        std::thread::scope(|scope| {
+            let back = scope.spawn(|| network.reset_for(other, one, RESETS));
+            network.reset_for(one, other, RESETS)?;
+            back.join().expect("nft is run without a panic")
+        })
     }
 
     fn make(&mut self, fault: &mut Active, servers: &BTreeSet<u64>) -> io::Result<()> {
@@ -355,8 +360,8 @@ impl<'a> Conductor<'a> {
             }
             Act::Partition(shape) => undo.weather = self.cuts(shape, servers),
             Act::Resets => {
-                undo.weather = self.resets();
-                undo.toggles = Some((now + RESETS, u32::MAX));
+                self.reset_link()?;
+                undo.toggles = Some((Instant::now() + 2 * RESETS, u32::MAX));
             }
             Act::Destroyed => {
                 for _ in 0..3 {
@@ -443,7 +448,7 @@ impl<'a> Conductor<'a> {
             && left > 0
         {
             let next = self.toggle(fault)?;
-            fault.undo.toggles = Some((now + next, left - 1));
+            fault.undo.toggles = Some((Instant::now() + next, left - 1));
         }
         if let Some(id) = fault.undo.to_restart.front().copied() {
             self.restart_in_turn(fault, id)?;
@@ -461,15 +466,11 @@ impl<'a> Conductor<'a> {
         Ok(())
     }
 
-    /// Starts or kills the one that is killed again and again, or changes the weather to and fro;
-    /// returns when it is to go on.
+    /// Starts or kills the server in a kill loop, or resets another link. Returns the time until the next toggle.
     fn toggle(&mut self, fault: &mut Active) -> io::Result<Duration> {
         if fault.act == Act::Resets {
-            fault.undo.weather = match fault.undo.weather.is_empty() {
-                true => self.resets(),
-                false => Weather::new(),
-            };
-            return Ok(RESETS);
+            self.reset_link()?;
+            return Ok(2 * RESETS);
         }
         for id in fault.undo.down.clone() {
             match self.ensemble.runs(id) {

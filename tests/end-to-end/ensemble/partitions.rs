@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use quorate_tests::ensemble::Ensemble;
-use quorate_tests::faults::{Trouble, Weather, enter};
+use quorate_tests::faults::enter;
 use quorate_tests::scene::{PURGE, Scene};
 use rand::Rng;
 
@@ -107,13 +107,11 @@ fn connections_between_servers_that_are_reset_cost_clients_nothing() {
     in_own_network(3, 1, |scene, _| {
         for _ in 0..10 {
             let pair = scene.some(2);
-            let lasts = Duration::from_millis(scene.rng.random_range(1..80));
-            let network = scene.ensemble.network.as_mut().unwrap();
+            let lasts = Duration::from_millis(scene.rng.random_range(20..100));
+            let network = scene.ensemble.network.as_ref().unwrap();
             // The one loses its connections at once, and the other does not know.
-            let reset = [(pair[0], pair[1], Trouble::Reset)];
-            network.set_weather(&reset.into()).unwrap();
+            network.reset_for(pair[0], pair[1], lasts).unwrap();
             thread::sleep(lasts);
-            network.set_weather(&Weather::new()).unwrap();
             scene.writes(20);
         }
     });

@@ -38,8 +38,6 @@ pub type Weather = BTreeSet<(u64, u64, Trouble)>;
 pub enum Trouble {
     /// No packet gets there.
     Cut,
-    /// Every packet is answered with a reset.
-    Reset,
     /// So many of a hundred packets get lost.
     Loss(u8),
 }
@@ -54,7 +52,6 @@ fn rules(weather: &Weather, server: u64) -> String {
         };
         let what = match trouble {
             Trouble::Cut => "drop".to_owned(),
-            Trouble::Reset => "meta l4proto tcp reject with tcp reset".to_owned(),
             Trouble::Loss(percent) => format!("numgen random mod 100 < {percent} drop"),
         };
         format!("add rule inet cuts input ip saddr {from} {what}\n")
@@ -185,6 +182,22 @@ impl Network {
         }
         weather.clone_into(&mut self.weather);
         Ok(())
+    }
+
+    /// Responds to each packet from `from` to `to` with a reset, for `period`. The kernel ends the period, so a busy machine
+    /// does not lengthen it into a partition. Older kernels never end a period that is shorter than their tick of up to 10 ms.
+    pub fn reset_for(&self, from: u64, to: u64, period: Duration) -> io::Result<()> {
+        let (source, ms) = (address(from), period.as_millis());
+        shell(&format!(
+            "nsenter --net=/run/netns/s{to} nft -f - <<'rules'\n\
+             add set inet cuts reset_sources {{ type ipv4_addr; flags timeout; }}\n\
+             add chain inet cuts resets {{ type filter hook input priority 1; }}\n\
+             flush set inet cuts reset_sources\n\
+             flush chain inet cuts resets\n\
+             add rule inet cuts resets ip saddr @reset_sources meta l4proto tcp reject with tcp reset\n\
+             add element inet cuts reset_sources {{ {source} timeout {ms}ms }}\n\
+             rules\n"
+        ))
     }
 
     /// As it was set last.
