@@ -73,8 +73,8 @@ enum Weather {
     FailingSyncs,
     /// Answers from one server take long.
     Slow,
-    /// The servers are far apart.
-    Far,
+    /// One server is distant, and every read needs a read index, so that the requests for it overlap.
+    SlowLinearizableReads,
     /// Everybody changes servers.
     CutOffClients,
     /// There are no faults at all.
@@ -142,7 +142,6 @@ impl Weather {
         let (often, never, drawn) = (20, 1_000_000, plan.settings.snapshot_entries);
         let (faults, snapshot_entries): (&[(F, u64)], u64) = match self {
             Self::Drawn
-            | Self::Far
             | Self::Services
             | Self::Calm
             | Self::Gray
@@ -168,6 +167,7 @@ impl Weather {
             Self::SnapshotsAndPartitions => (&[(F::Partition, 8_000), (F::Slow, 10_000)], often),
             Self::FailingSyncs => (&[(F::SyncFails, 4_000), (F::PowerCutOfMany, 8_000)], drawn),
             Self::Slow | Self::Etcd => (&[(F::Slow, 5_000), (F::Partition, 20_000)], drawn),
+            Self::SlowLinearizableReads => (&[(F::Slow, 3_000)], drawn),
             Self::CutOffClients => (&[(F::ClientsCutOff, 4_000), (F::Slow, 10_000)], drawn),
         };
         plan.settings.snapshot_entries = snapshot_entries;
@@ -177,7 +177,11 @@ impl Weather {
         plan.settings.has_etcd = matches!(self, Self::Etcd);
         match self {
             Self::Calm => plan.faults.clear(),
-            Self::Far => plan.weather.latency_ms = (1, 20),
+            Self::SlowLinearizableReads => {
+                plan.settings.linearizable_reads = true;
+                // The same workload in less time.
+                plan.faulty_ms /= 6;
+            }
             Self::Services | Self::ServicesAndPartitions => plan.services = SERVICES,
             _ => {}
         }
@@ -206,7 +210,7 @@ const PLANTED: &[(Canary, Weather)] = {
         (C::FuzzySnapshot, W::Snapshots),
         (C::VoteForShorterLog, W::Partitions),
         (C::QuorumOffByOne, W::Partitions),
-        (C::ReusedReadIndex, W::Far),
+        (C::ReusedReadIndex, W::SlowLinearizableReads),
         (C::ReadIndexWithoutQuorum, W::Partitions),
         (C::ConflictNotTruncated, W::Partitions),
         (C::ExpiryByOldLeader, W::Slow),
