@@ -1,4 +1,4 @@
-//! kazoo's own tests, as they are, with three servers of Quorate where they start Java.
+//! kazoo's own tests, with three servers of Quorate where they start Java.
 
 use std::path::Path;
 use std::process::Command;
