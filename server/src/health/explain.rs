@@ -75,6 +75,9 @@ async fn why_not_serving(health: &Health) -> String {
              members' server.N lines, or with a reconfig"
             .to_owned();
     }
+    if health.readiness.is_stalled() && health.readiness.has_quorum() && health.log.has_space() {
+        return STALLED.to_owned();
+    }
     let answers = health.ask_others(&voters).await;
     let count = |voters: &BTreeSet<u64>| {
         let others = answers
@@ -93,9 +96,6 @@ async fn why_not_serving(health: &Health) -> String {
                 "the disk has no space for the next log segment, so this server cannot \
                  replicate: free disk space, and it resumes automatically"
                     .to_owned()
-            }
-            _ if health.readiness.is_stalled() && health.readiness.has_quorum() => {
-                STALLED.to_owned()
             }
             true => format!(
                 "servers {voters:?} are reachable, but no leader has contacted this server: an \
