@@ -1,6 +1,6 @@
 //! Forwards this server's writes to the leader, which may be this server itself.
 //!
-//! A new epoch begins whenever the leader changes or the connection to it breaks: see
+//! A new epoch begins whenever the leader changes or rejects a write, or the connection to it breaks: see
 //! [`super::proposals`].
 
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use super::timings::{
 };
 use super::types::{Proposal, TypeConfig};
 use super::undelivered::BrokenStreams;
-use crate::peers::{ForwardStream, Peers};
+use crate::peers::{ForwardStream, PeerError, Peers};
 
 /// Keeps commands out of the log whose format version a member cannot apply.
 pub(crate) trait VersionGate: Send + Sync {
@@ -235,12 +235,19 @@ impl Route {
     }
 
     /// Resolves when a write was rejected or the stream has ended. Cancel safe.
-    async fn broken(&mut self) {
+    async fn broken(&mut self) -> SendEnd {
         match self {
-            Self::Local { rejections, .. } => rejections.first().await,
+            Self::Local { rejections, .. } => {
+                rejections.first().await;
+                SendEnd::Rejected
+            }
             Self::Remote(stream) => {
                 let error = stream.ended().await;
-                tracing::debug!(%error, "the leader closed the stream");
+                tracing::debug!(%error, "the leader ended the stream");
+                match error {
+                    PeerError::Failed { .. } => SendEnd::Rejected,
+                    _ => SendEnd::RouteEnded,
+                }
             }
         }
     }
@@ -250,6 +257,8 @@ impl Route {
 enum SendEnd {
     /// The route is broken or outdated: find another.
     RouteEnded,
+    /// A write did not reach the log, but the route may still work.
+    Rejected,
     /// Nothing that was sent has been applied for too long: try a new route.
     Stalled,
     /// The server is stopping.
@@ -263,20 +272,32 @@ impl Forwarder {
         let mut backoff = StallBackoff::default();
         // The newest term for which a write was sent.
         let mut sent_term = 0;
+        // A route that cannot be replaced serves the next epoch too, unless the leadership has changed.
+        let mut kept = None;
         loop {
             let now = self.raft.leadership();
             if now != before {
                 pause = FORWARD_PAUSE_MIN;
                 before = now;
+                kept = None;
             }
-            if let Some(route) = self.open_route(now).await {
+            let route = match kept.take() {
+                None => self.open_route(now).await,
+                route => route,
+            };
+            if let Some(mut route) = route {
                 self.lost.send_if_modified(|lost| lost.take().is_some());
                 let begun = Instant::now();
                 // Writes wait for the marker of the newest epoch, so an epoch must outlast a commit, however slow that is.
                 let period = (STALL + self.commit_delays(now)) * backoff.factor();
-                match self.send_epoch(now, route, period, &mut sent_term).await {
+                let end = self
+                    .send_epoch(now, &mut route, period, &mut sent_term)
+                    .await;
+                let is_kept = matches!(end, SendEnd::Rejected) && !self.can_reconnect(now);
+                kept = is_kept.then_some(route);
+                match end {
                     SendEnd::Stopping => return,
-                    SendEnd::RouteEnded => {
+                    SendEnd::RouteEnded | SendEnd::Rejected => {
                         if let (Leadership::Other { .. }, Some(write)) =
                             (now, self.proposals.front())
                         {
@@ -371,7 +392,7 @@ impl Forwarder {
     async fn send_epoch(
         &self,
         now: Leadership,
-        mut route: Route,
+        route: &mut Route,
         stall_period: Duration,
         sent_term: &mut u64,
     ) -> SendEnd {
@@ -403,14 +424,14 @@ impl Forwarder {
                         return end;
                     }
                 }
-                Next::Renew => return SendEnd::RouteEnded,
+                Next::Renew => return SendEnd::Rejected,
                 Next::Wait => tokio::select! {
                     () = self.proposals.work() => {}
                     () = self.raft.applied_term(term), if awaits_term => {
                         awaits_term = false;
                         self.proposals.on_marker(epoch);
                     }
-                    () = route.broken() => return SendEnd::RouteEnded,
+                    end = route.broken() => return end,
                     after = &mut after => {
                         return if after.is_some() { SendEnd::RouteEnded } else { SendEnd::Stopping };
                     }

@@ -35,8 +35,10 @@ use crate::system::tasks;
 const CONNECT_PATIENCE: Duration = Duration::from_millis(400);
 /// How long an attempt that has timed out continues, to measure a peer whose distance is not known yet.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(30);
-/// See [`Target::silence_max`]. Requests have timed out by then.
-const IRREPLACEABLE_SILENCE_MAX: Duration = Duration::from_secs(10);
+/// See [`Target::silence_max`]. It outlasts a stall of the peer's disk.
+const IRREPLACEABLE_SILENCE_MAX: Duration = Duration::from_secs(300);
+/// How long the peer's host may leave data unacknowledged on a connection that cannot be replaced.
+const IRREPLACEABLE_UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(10);
 /// How long the other side may take for its part: it may be busy.
 pub(super) const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(1);
 
@@ -85,7 +87,8 @@ impl Target {
         self.prolonged(self.with_round_trips(usual))
     }
 
-    /// Extends a timeout that closes a connection, if that cannot be replaced.
+    /// Extends a timeout that closes a connection, if that cannot be replaced. Call this again while waiting,
+    /// because the extension ends when new connections work.
     pub(super) fn prolonged(&self, timeout: Duration) -> Duration {
         match self.traffic.is_irreplaceable.load(Relaxed) {
             true => timeout.max(IRREPLACEABLE_SILENCE_MAX),
@@ -97,7 +100,10 @@ impl Target {
     pub(super) fn prolong(&self, writer: &FrameWriter<WriteHalf>) {
         if self.traffic.is_irreplaceable.load(Relaxed) {
             // It fails only on a broken connection, which the request then finds.
-            writer.io().give_up_after(IRREPLACEABLE_SILENCE_MAX).ok();
+            writer
+                .io()
+                .give_up_after(IRREPLACEABLE_UNACKNOWLEDGED_MAX)
+                .ok();
         }
     }
 

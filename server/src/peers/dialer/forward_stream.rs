@@ -43,7 +43,8 @@ impl ForwardStream {
         Ok(())
     }
 
-    /// Resolves when the leader ends the stream, with the reason. Cancel safe.
+    /// Resolves when the leader ends the stream or refuses a write, with the reason. After [`PeerError::Failed`], the connection
+    /// may still be usable. Cancel safe.
     pub async fn ended(&mut self) -> PeerError {
         let server = self.server;
         match self.connection.reader.next().await {

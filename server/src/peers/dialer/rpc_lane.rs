@@ -136,16 +136,17 @@ impl RpcLane {
     ) -> Result<(u64, A), PeerError> {
         let server = self.target.server;
         let patience = patience + self.target.traffic.round_trip();
-        let patience = self.target.prolonged(patience);
         loop {
             let LaneState::Open(open) = &mut self.state else {
                 return Err(lost(server, "the connection was closed"));
             };
             let since = *open.waiting_since.get_or_insert_with(Instant::now);
-            match timeout_at(since + patience, open.next_frame()).await {
+            let deadline = || since + self.target.prolonged(patience);
+            let check_at = deadline().min(Instant::now() + patience);
+            match timeout_at(check_at, open.next_frame()).await {
                 Ok(Ok(frame)) => return Ok((frame.call, read_answer(server, &frame, expected)?)),
                 Ok(Err(error)) => return Err(self.lose(&error)),
-                Err(_) if open.waiting_since == Some(since) => {
+                Err(_) if open.waiting_since == Some(since) && Instant::now() >= deadline() => {
                     self.close();
                     return Err(PeerError::Late { server, patience });
                 }

@@ -94,7 +94,16 @@ async fn serve_forwards<S: Service>(
         let frame = tokio::select! {
             biased;
             () = stop.cancelled() => break "replaced by a newer stream from the same server".to_owned(),
-            () = forwarded.refused() => break "a write was refused".to_owned(),
+            // The follower begins a new epoch. It does so on this connection if it cannot open another.
+            () = forwarded.refused(), if writer.is_empty() => {
+                writer.queue(Kind::ForwardEnded, 0, &"a write was refused")?;
+                forwarded = service.open_forwarded(from, term);
+                continue;
+            }
+            written = writer.write_some(), if !writer.is_empty() => {
+                written?;
+                continue;
+            }
             frame = reader.next() => frame?,
         };
         let Some(frame) = frame else {

@@ -220,7 +220,6 @@ fn a_leader_that_cannot_reconnect_after_its_followers_disks_have_stalled_is_repl
         let mut outbound = ways_of(&ensemble, leader);
         outbound.retain(|(from, _)| *from == node(leader));
         ensemble.network.block_new(&outbound);
-        // Long enough for the leader to give up its connections for entries, and the spare ones too.
         let ends = Instant::now() + seconds(45);
         for id in ensemble.ids().into_iter().filter(|id| *id != leader) {
             ensemble.disk(id).hang_until(ends);
@@ -238,8 +237,24 @@ fn a_leader_that_cannot_reconnect_after_its_followers_disks_have_stalled_is_repl
                 );
             }
         };
-        // This write only puts an entry in flight. Its client does not wait that long.
-        tokio::join!(overwrite(&mut client, 1), stalls);
+        // This entry ends the leader's connections for entries, and the spare ones too.
+        let loses_connections = async {
+            let small_packets = LinkFaults {
+                segment_bytes_max: Some(1_500),
+                ..LinkFaults::default()
+            };
+            ensemble.network.set_faults(&outbound, small_packets);
+            let write = Request::SetData {
+                path: "/".into(),
+                data: Data::from(vec![0; 10_000]),
+                version: -1,
+            };
+            tokio::join!(client.call(write, seconds(20)), sleep(seconds(30)));
+            ensemble
+                .network
+                .set_faults(&outbound, LinkFaults::default());
+        };
+        tokio::join!(loses_connections, stalls);
         tokio::time::sleep_until(ends).await;
         let mut client = session_at(&ensemble.network, leader % 3 + 1).await;
         let is_written = overwrite(&mut client, 1).await;
@@ -253,6 +268,65 @@ fn a_leader_that_cannot_reconnect_after_its_followers_disks_have_stalled_is_repl
             .unwrap();
         let server = ensemble.server(next).unwrap();
         assert_eq!(server.services().consensus.commit_stall(), None);
+    });
+}
+
+/// Blocks all new connections, and waits until the servers have noticed.
+async fn block_new_connections(ensemble: &Ensemble) {
+    sleep(seconds(5)).await;
+    for id in ensemble.ids() {
+        ensemble.network.block_new(&ways_of(ensemble, id));
+    }
+    sleep(seconds(10)).await;
+}
+
+async fn assert_all_accept_writes(ensemble: &Ensemble) {
+    for id in ensemble.ids() {
+        let write = async { overwrite(&mut session_at(&ensemble.network, id).await, 1).await };
+        assert_eq!(timeout(seconds(10), write).await, Ok(true), "server {id}");
+    }
+}
+
+#[test]
+fn a_leader_whose_disk_has_hung_follows_its_successor_without_new_connections() {
+    with_three(async |ensemble, leader| {
+        let mut client = session_at(&ensemble.network, leader).await;
+        block_new_connections(&ensemble).await;
+        ensemble
+            .disk(leader)
+            .hang_until(Instant::now() + seconds(40));
+        let handed_over = next_leader(&ensemble, Some(leader), seconds(10));
+        let (_, next, ()) =
+            tokio::join!(overwrite(&mut client, 1), handed_over, sleep(seconds(40)));
+        assert!(next.is_some());
+        assert_all_accept_writes(&ensemble).await;
+    });
+}
+
+#[test]
+fn a_write_that_the_leader_rejects_is_resent_without_a_new_connection() {
+    with_three(async |mut ensemble, leader| {
+        let follower = leader % 3 + 1;
+        let mut client = session_at(&ensemble.network, follower).await;
+        block_new_connections(&ensemble).await;
+        // The write arrives while both followers are paused, after the leader's lease has ended.
+        let (network, way) = (ensemble.network.clone(), [(node(follower), node(leader))]);
+        network.slow_down(&way, Some(Duration::from_millis(700)));
+        let pauses = async {
+            sleep(Duration::from_millis(10)).await;
+            network.slow_down(&way, None);
+            let followers = [follower, follower % 3 + 1];
+            for id in followers {
+                ensemble.freeze(id);
+            }
+            sleep(Duration::from_millis(750)).await;
+            for id in followers {
+                ensemble.thaw(id);
+            }
+        };
+        let (is_written, ()) = tokio::join!(overwrite(&mut client, 1), pauses);
+        assert!(is_written);
+        assert_all_accept_writes(&ensemble).await;
     });
 }
 
