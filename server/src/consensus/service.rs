@@ -337,8 +337,7 @@ impl Forwarded for ForwardedWrites {
         }
         self.consensus.forwarders.on_write(self.from);
         let time_ms = self.consensus.clock.wall_ms();
-        let last = commands.len().saturating_sub(1);
-        for (index, mut command) in commands.into_iter().enumerate() {
+        for mut command in commands {
             Command::set_time(&mut command, time_ms).map_err(|error| error.to_string())?;
             // Every server would stop at a committed entry that it cannot decode, and again after each restart.
             let command = command.freeze();
@@ -347,8 +346,7 @@ impl Forwarded for ForwardedWrites {
                 return Err(error.to_string());
             }
             let command = forwarding::screened(&*self.consensus.health, command).await;
-            // One notification is enough: see [`forwarding`].
-            let on_rejection = (index == last).then(|| Arc::clone(&self.rejections) as _);
+            let on_rejection = Some(Arc::clone(&self.rejections) as _);
             forwarding::write(&self.consensus.raft, term, command, on_rejection)
                 .await
                 .map_err(|stopped| stopped.to_string())?;
@@ -357,6 +355,6 @@ impl Forwarded for ForwardedWrites {
     }
 
     async fn refused(&self) {
-        self.rejections.first().await;
+        self.rejections.next().await;
     }
 }

@@ -322,6 +322,7 @@ impl Peers {
             server,
             term,
             connection,
+            target: Arc::clone(&known.target),
             stall_max,
         })
     }

@@ -152,7 +152,7 @@ pub trait Forwarded: Send + 'static {
     /// Why the stream ends. No later write may be accepted.
     fn take(&mut self, commands: Vec<BytesMut>) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// Resolves when an accepted write was refused later. The sender is then notified. Cancel safe.
+    /// Resolves when an accepted write has been rejected since this last resolved. The sender is then notified. Cancel safe.
     fn refused(&self) -> impl Future<Output = ()> + Send;
 }
 

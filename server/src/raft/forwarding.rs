@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use openraft::OptionalSend;
 use quorate_state::internal::Action;
@@ -73,6 +74,12 @@ impl Rejections {
         while !self.any() {
             self.notify.notified().await;
         }
+    }
+
+    /// Resolves once a write has been rejected since this last resolved. Cancel safe.
+    pub(crate) async fn next(&self) {
+        self.first().await;
+        self.any.store(false, Relaxed);
     }
 }
 
@@ -219,11 +226,8 @@ impl Route {
     async fn send(&mut self, raft: &Raft, batch: Vec<Bytes>) -> Result<(), SendEnd> {
         match self {
             Self::Local { term, rejections } => {
-                let last = batch.len().saturating_sub(1);
-                for (index, command) in batch.into_iter().enumerate() {
-                    // One notification is enough: after a rejection, the rest of the batch is usually
-                    // rejected as well. Otherwise the rejected write stalls, which ends the epoch too.
-                    let on_rejection = (index == last).then(|| Arc::clone(rejections) as _);
+                for command in batch {
+                    let on_rejection = Some(Arc::clone(rejections) as _);
                     write(raft, *term, command, on_rejection)
                         .await
                         .map_err(|_| SendEnd::Stopping)?;
@@ -232,6 +236,19 @@ impl Route {
             }
             Self::Remote(stream) => stream.send(&batch).await.map_err(|_| SendEnd::RouteEnded),
         }
+    }
+
+    /// Discards the rejections of the last epoch, and returns the route unless it has ended.
+    fn if_open(mut self) -> Option<Self> {
+        let Self::Remote(stream) = &mut self else {
+            return None;
+        };
+        while let Some(error) = stream.ended().now_or_never() {
+            if !matches!(error, PeerError::Failed { .. }) {
+                return None;
+            }
+        }
+        Some(self)
     }
 
     /// Resolves when a write was rejected or the stream has ended. Cancel safe.
@@ -281,7 +298,7 @@ impl Forwarder {
                 before = now;
                 kept = None;
             }
-            let route = match kept.take() {
+            let route = match kept.take().and_then(Route::if_open) {
                 None => self.open_route(now).await,
                 route => route,
             };
@@ -307,7 +324,7 @@ impl Forwarder {
                     }
                     SendEnd::Stalled => backoff.on_stall(self.proposals.front()),
                 }
-                if self.raft.leadership() == now {
+                if self.raft.leadership() == now && kept.is_none() {
                     self.lost.send_replace(Some(now));
                 }
                 // It worked for a while, so this is a new problem.

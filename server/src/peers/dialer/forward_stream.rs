@@ -1,11 +1,12 @@
 //! Streams this server's writes to the leader.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::connection::{Connection, lost};
+use super::connection::{Connection, Target, lost};
 use crate::peers::PeerError;
 use crate::peers::wire::{Forward, Kind};
 
@@ -19,6 +20,7 @@ pub struct ForwardStream {
     /// Each frame has it as its call number, because a spare connection may be older than the term.
     pub(super) term: u64,
     pub(super) connection: Connection,
+    pub(super) target: Arc<Target>,
     pub(super) stall_max: Duration,
 }
 
@@ -30,6 +32,7 @@ impl ForwardStream {
     /// [`PeerError`]: the leader may have accepted some of the commands.
     pub async fn send(&mut self, commands: &[Bytes]) -> Result<(), PeerError> {
         let server = self.server;
+        self.target.prolong(&self.connection.writer);
         let (writer, patience) = (&mut self.connection.writer, self.stall_max);
         writer
             .queue(Kind::Forward, self.term, &Forward(commands))
@@ -43,7 +46,7 @@ impl ForwardStream {
         Ok(())
     }
 
-    /// Resolves when the leader ends the stream or refuses a write, with the reason. After [`PeerError::Failed`], the connection
+    /// Resolves when the leader ends the stream or rejects a write, with the reason. After [`PeerError::Failed`], the connection
     /// may still be usable. Cancel safe.
     pub async fn ended(&mut self) -> PeerError {
         let server = self.server;

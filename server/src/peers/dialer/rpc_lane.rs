@@ -128,7 +128,7 @@ impl RpcLane {
     /// # Errors
     ///
     /// [`PeerError`], also when nothing was sent or received for `patience` plus the measured
-    /// round trip. Then the connection is closed.
+    /// round trip, or for longer if the connection cannot be replaced. Then the connection is closed.
     pub async fn response<A: DeserializeOwned>(
         &mut self,
         expected: Kind,
@@ -147,6 +147,7 @@ impl RpcLane {
                 Ok(Ok(frame)) => return Ok((frame.call, read_answer(server, &frame, expected)?)),
                 Ok(Err(error)) => return Err(self.lose(&error)),
                 Err(_) if open.waiting_since == Some(since) && Instant::now() >= deadline() => {
+                    let patience = deadline() - since;
                     self.close();
                     return Err(PeerError::Late { server, patience });
                 }

@@ -97,7 +97,6 @@ async fn serve_forwards<S: Service>(
             // The follower begins a new epoch. It does so on this connection if it cannot open another.
             () = forwarded.refused(), if writer.is_empty() => {
                 writer.queue(Kind::ForwardEnded, 0, &"a write was refused")?;
-                forwarded = service.open_forwarded(from, term);
                 continue;
             }
             written = writer.write_some(), if !writer.is_empty() => {
