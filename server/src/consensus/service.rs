@@ -20,7 +20,7 @@ use crate::peers::wire::{
 use crate::peers::{
     ExtraRequest, ExtraResponse, Forwarded, Lane, PeerRequest, PeerResponse, Service, ServiceError,
 };
-use crate::raft::forwarding::{self, Rejections};
+use crate::raft::forwarding::{self, OnRejection as _, Rejections};
 use crate::raft::inbound::{IncomingSnapshot, failed, hear_leader};
 use crate::raft::leadership::Leadership;
 use crate::raft::read_index::ReadIndex;
@@ -333,7 +333,9 @@ impl Forwarded for ForwardedWrites {
             forwarding::until_writable(&self.consensus.raft, &self.consensus.election_pause).await;
         }
         if self.consensus.raft.leadership() != (Leadership::Mine { term }) {
-            return Err(format!("this server is not the leader of term {term}"));
+            // The connection can still serve a later term.
+            self.rejections.on_rejection();
+            return Ok(());
         }
         self.consensus.forwarders.on_write(self.from);
         let time_ms = self.consensus.clock.wall_ms();

@@ -138,7 +138,7 @@ impl Peers {
     pub(crate) async fn test_connection(&self, server: u64) -> Result<(), PeerError> {
         let target = self.find(server)?.target;
         let connection = dial_once(&*self.policy, &target, Lane::Heartbeat, 0, None).await?;
-        target.spares.replace(Lane::Heartbeat, connection);
+        target.spares.replace((Lane::Heartbeat, 0), connection);
         Ok(())
     }
 

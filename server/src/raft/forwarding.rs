@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use openraft::OptionalSend;
 use quorate_state::internal::Action;
@@ -238,31 +237,18 @@ impl Route {
         }
     }
 
-    /// Discards the rejections of the last epoch, and returns the route unless it has ended.
-    fn if_open(mut self) -> Option<Self> {
-        let Self::Remote(stream) = &mut self else {
-            return None;
-        };
-        while let Some(error) = stream.ended().now_or_never() {
-            if !matches!(error, PeerError::Failed { .. }) {
-                return None;
-            }
-        }
-        Some(self)
-    }
-
     /// Resolves when a write was rejected or the stream has ended. Cancel safe.
     async fn broken(&mut self) -> SendEnd {
         match self {
             Self::Local { rejections, .. } => {
                 rejections.first().await;
-                SendEnd::Rejected
+                SendEnd::Outdated
             }
             Self::Remote(stream) => {
                 let error = stream.ended().await;
                 tracing::debug!(%error, "the leader ended the stream");
                 match error {
-                    PeerError::Failed { .. } => SendEnd::Rejected,
+                    PeerError::Failed { .. } => SendEnd::Outdated,
                     _ => SendEnd::RouteEnded,
                 }
             }
@@ -272,10 +258,10 @@ impl Route {
 
 /// Why sending has ended.
 enum SendEnd {
-    /// The route is broken or outdated: find another.
+    /// The route is broken: find another.
     RouteEnded,
-    /// A write did not reach the log, but the route may still work.
-    Rejected,
+    /// A write was rejected or the leadership has changed. The connection may still work.
+    Outdated,
     /// Nothing that was sent has been applied for too long: try a new route.
     Stalled,
     /// The server is stopping.
@@ -289,20 +275,13 @@ impl Forwarder {
         let mut backoff = StallBackoff::default();
         // The newest term for which a write was sent.
         let mut sent_term = 0;
-        // A route that cannot be replaced serves the next epoch too, unless the leadership has changed.
-        let mut kept = None;
         loop {
             let now = self.raft.leadership();
             if now != before {
                 pause = FORWARD_PAUSE_MIN;
                 before = now;
-                kept = None;
             }
-            let route = match kept.take().and_then(Route::if_open) {
-                None => self.open_route(now).await,
-                route => route,
-            };
-            if let Some(mut route) = route {
+            if let Some(mut route) = self.open_route(now).await {
                 self.lost.send_if_modified(|lost| lost.take().is_some());
                 let begun = Instant::now();
                 // Writes wait for the marker of the newest epoch, so an epoch must outlast a commit, however slow that is.
@@ -310,11 +289,13 @@ impl Forwarder {
                 let end = self
                     .send_epoch(now, &mut route, period, &mut sent_term)
                     .await;
-                let is_kept = matches!(end, SendEnd::Rejected) && !self.can_reconnect(now);
-                kept = is_kept.then_some(route);
+                let is_kept = matches!(end, SendEnd::Outdated) && !self.can_reconnect(now);
+                if let (true, Route::Remote(stream)) = (is_kept, route) {
+                    stream.keep_as_spare();
+                }
                 match end {
                     SendEnd::Stopping => return,
-                    SendEnd::RouteEnded | SendEnd::Rejected => {
+                    SendEnd::RouteEnded | SendEnd::Outdated => {
                         if let (Leadership::Other { .. }, Some(write)) =
                             (now, self.proposals.front())
                         {
@@ -324,7 +305,7 @@ impl Forwarder {
                     }
                     SendEnd::Stalled => backoff.on_stall(self.proposals.front()),
                 }
-                if self.raft.leadership() == now && kept.is_none() {
+                if self.raft.leadership() == now && !is_kept {
                     self.lost.send_replace(Some(now));
                 }
                 // It worked for a while, so this is a new problem.
@@ -441,7 +422,7 @@ impl Forwarder {
                         return end;
                     }
                 }
-                Next::Renew => return SendEnd::Rejected,
+                Next::Renew => return SendEnd::Outdated,
                 Next::Wait => tokio::select! {
                     () = self.proposals.work() => {}
                     () = self.raft.applied_term(term), if awaits_term => {
@@ -450,7 +431,7 @@ impl Forwarder {
                     }
                     end = route.broken() => return end,
                     after = &mut after => {
-                        return if after.is_some() { SendEnd::RouteEnded } else { SendEnd::Stopping };
+                        return if after.is_some() { SendEnd::Outdated } else { SendEnd::Stopping };
                     }
                     stalled_for = stall.detected() => {
                         if self.can_reconnect(now) || stalled_for >= IRREPLACEABLE_STALL {

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::connection::{Connection, Target, lost};
 use crate::peers::PeerError;
-use crate::peers::wire::{Forward, Kind};
+use crate::peers::wire::{Forward, Kind, Lane};
 
 /// How long a leader may accept no bytes.
 pub(super) const FORWARD_STALL_MAX: Duration = Duration::from_secs(5);
@@ -44,6 +44,12 @@ impl ForwardStream {
                 .map_err(|error| lost(server, error))?;
         }
         Ok(())
+    }
+
+    /// Keeps the connection for the next stream to this server, in this term or a later one.
+    pub(crate) fn keep_as_spare(self) {
+        let spares = &self.target.spares;
+        spares.replace((Lane::Forward, self.term), self.connection);
     }
 
     /// Resolves when the leader ends the stream or rejects a write, with the reason. After [`PeerError::Failed`], the connection

@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::connection::Connection;
 use crate::peers::traffic::PeerTraffic;
-use crate::peers::wire::Lane;
+use crate::peers::wire::{Kind, Lane};
 use crate::system::tasks;
 
 /// The spare connections to one peer, each with the term in its handshake.
@@ -38,8 +38,13 @@ impl Spare {
             },
             Self::Open(connection) => connection,
         };
-        // The peer sends nothing on an idle connection, except its end.
-        let is_open = connection.reader.next().now_or_never().is_none();
+        // The peer sends nothing on an idle connection, except its end and the rejections of an earlier stream.
+        let is_open = loop {
+            match connection.reader.next().now_or_never() {
+                Some(Ok(Some(frame))) if frame.kind == Kind::ForwardEnded => {}
+                received => break received.is_none(),
+            }
+        };
         (is_open && connection.host == peer.identity()).then_some(Self::Open(connection))
     }
 }
@@ -64,10 +69,10 @@ impl Spares {
         spares.insert(lane, kept.unwrap_or_else(start));
     }
 
-    /// Replaces the spare connection of a lane that has no term.
-    pub(super) fn replace(&self, lane: Lane, connection: Connection) {
+    /// Replaces the spare connection of a lane. The term is 0 for a lane that has none.
+    pub(super) fn replace(&self, (lane, term): (Lane, u64), connection: Connection) {
         let spare = Spare::Open(Box::new(connection));
-        self.0.lock().insert(lane, (0, spare));
+        self.0.lock().insert(lane, (term, spare));
     }
 
     /// Returns the spare connection of a lane, once it is open.

@@ -304,6 +304,24 @@ fn a_leader_whose_disk_has_hung_follows_its_successor_without_new_connections() 
 }
 
 #[test]
+fn followers_forward_writes_to_a_leader_that_returns_without_new_connections() {
+    with_three(async |ensemble, first| {
+        let second = first % 3 + 1;
+        sleep(seconds(5)).await;
+        let inbound = ensemble.ids().into_iter().filter(|id| *id != first);
+        let inbound = Vec::from_iter(inbound.map(|id| (node(id), node(first))));
+        ensemble.network.block_new(&inbound);
+        sleep(seconds(10)).await;
+        for (from, to) in [(first, second), (second, first)] {
+            let server = ensemble.server(from).unwrap();
+            let transfer = server.services().consensus.hand_over(Some(to));
+            transfer.await.expect("the target takes over");
+            assert_all_accept_writes(&ensemble).await;
+        }
+    });
+}
+
+#[test]
 fn a_write_that_the_leader_rejects_is_resent_without_a_new_connection() {
     with_three(async |mut ensemble, leader| {
         let follower = leader % 3 + 1;
