@@ -24,6 +24,8 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[3]
 MODULE = "go.etcd.io/etcd/tests/v3@v3.7.4"
 TIMEOUT_S = 300
+# These need half of their own 15 s timeout on an idle machine, also with etcd, so nothing runs beside them.
+ALONE = {"TestCtlV3AuthFromKeyPerm"}
 ISOLATED = [
     *("unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"),
     # The shell stays as process 1, to reap the orphans of the test.
@@ -121,7 +123,11 @@ def main() -> int:
         programs = Path(temporary)
         for name, target in (("etcd", server), ("etcdctl", tools / "etcdctl"), ("etcdutl", tools / "etcdutl")):
             (programs / name).symlink_to(target.resolve(strict=True))
-        outcomes = list(pool.map(lambda test: run(test, sources, work, programs, logs), tests))
+        alone = [test for test in tests if test.name in ALONE]
+        concurrent = [test for test in tests if test.name not in ALONE]
+        tests = alone + concurrent
+        outcomes = [run(test, sources, work, programs, logs) for test in alone]
+        outcomes += pool.map(lambda test: run(test, sources, work, programs, logs), concurrent)
 
     print(", ".join(f"{count} {outcome}" for outcome, count in Counter(outcomes).most_common()), f"(logs: {logs})")
     failed = [test.name for test, outcome in zip(tests, outcomes, strict=True) if test.expected == "pass" != outcome]
