@@ -6,6 +6,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 CURRENT = Path(os.environ.get("QUORATE_BIN", "target/debug/quorate")).resolve()
@@ -95,10 +96,19 @@ class Process:
                         self.kill()
                     self.send(signal.SIGCONT)
 
+    def _tracer(self) -> int:
+        """Returns the ID of the process that traces this one, or 0 if there is none."""
+        if self.exit_code() is not None:
+            return 0
+        try:
+            status = Path(f"/proc/{self._child.pid}/status").read_text()
+        except (FileNotFoundError, ProcessLookupError):
+            return 0
+        return int(status.partition("TracerPid:")[2].split()[0])
+
     def stop_tracing(self) -> None:
         """Lets the process run at full speed. It cannot be paused afterwards."""
-        status = Path(f"/proc/{self._child.pid}/status").read_text()
-        tracer = int(status.partition("TracerPid:")[2].split()[0])
+        tracer = self._tracer()
         require(tracer > 0, "the process is not traced")
         os.kill(tracer, signal.SIGKILL)
 
@@ -120,7 +130,13 @@ class Process:
 
     def kill(self) -> None:
         self.was_killed = True
+        tracer = self._tracer()
         self._child.kill()
+        # If a process is killed while its threads are stopping, strace can deadlock: it waits for the main thread to
+        # exit, but holds the other threads. The process could then never be reaped.
+        if tracer > 0:
+            with suppress(ProcessLookupError):
+                os.kill(tracer, signal.SIGKILL)
 
     def wait(self) -> int:
         return self._child.wait(PATIENCE_S)
