@@ -85,12 +85,12 @@ fn count(etcd: &Gateway) -> i64 {
 fn a_switch_under_load_keeps_every_acknowledged_write() {
     let both = Both::with(program("etcd"), ensemble(1));
     let mut import = following(&both, &kill_etcd(&both));
-    let acknowledged = std::thread::scope(|scope| {
-        let writer = scope.spawn(|| count(&both.etcd));
-        until(|| both.etcd.get("counter").ok_or("no write yet"));
-        assert!(finish(&mut import), "{}", import.log_tail());
-        writer.join().unwrap()
-    });
+    // The writer runs until etcd stops, so a scoped thread would turn a failed assertion into a hang.
+    let etcd = both.etcd.clone();
+    let writer = std::thread::spawn(move || count(&etcd));
+    until(|| both.etcd.get("counter").ok_or("no write yet"));
+    assert!(finish(&mut import), "{}", import.log_tail());
+    let acknowledged = writer.join().unwrap();
     assert_eq!(
         number(&both.quorate.get("counter").unwrap()["version"]),
         acknowledged
