@@ -26,7 +26,7 @@ use super::quorum_loss::Silenced;
 use super::timings::{APPEND_PATIENCE, APPEND_PAUSE, COMMIT_WAIT, FORWARDING, OUTAGE};
 use super::translate;
 use super::types::{LogId, TypeConfig};
-use crate::peers::wire::{Appended, Kind};
+use crate::peers::wire::{Append, Appended, Kind};
 use crate::peers::{PeerError, RpcLane, ServiceError};
 
 /// So many requests need not wait for a pause. With more, each would carry a single write.
@@ -223,6 +223,8 @@ struct Sent {
     previous: Option<LogId>,
     last: Option<LogId>,
     bytes: usize,
+    /// The request, if it is small and has not been resent yet.
+    request: Option<Append>,
 }
 
 impl<S> Replication<'_, S>
@@ -296,11 +298,7 @@ where
                     let can_resend = self.unanswered_bytes <= RESEND_BYTES_MAX
                         && !self.lane.traffic().is_irreplaceable.load(Relaxed);
                     if oldest.at.elapsed() >= OUTAGE && can_resend {
-                        self.lane.close();
-                        return Err(PeerError::Lost {
-                            server: self.lane.server(),
-                            reason: "the server was unreachable".to_owned(),
-                        });
+                        self.resend().await?;
                     }
                 }
                 request = self.requests.next(), if has_room && !is_early => {
@@ -312,6 +310,26 @@ where
                 () = sleep_until(self.next_at), if has_room && is_early => {}
             }
         }
+    }
+
+    /// Sends the requests in flight again on a new connection. Fails if one has been resent before, so that the Raft library retries.
+    ///
+    /// An error at the first outage would make a new leader search the follower's whole log for its end, although the follower may
+    /// only have been syncing its vote.
+    async fn resend(&mut self) -> Result<(), PeerError> {
+        let server = self.lane.server();
+        self.lane.close();
+        self.silenced.check(server)?;
+        let kept = self.unanswered.iter_mut().map(|sent| sent.request.take());
+        let Some(requests) = kept.collect::<Option<Vec<Append>>>() else {
+            let reason = "the server was unreachable".to_owned();
+            return Err(PeerError::Lost { server, reason });
+        };
+        for (sent, request) in self.unanswered.iter_mut().zip(requests) {
+            sent.call = self.lane.send(Kind::Append, &request).await?;
+            sent.at = Instant::now();
+        }
+        Ok(())
     }
 
     /// `previous` is the entry that preceded the library's own request.
@@ -338,6 +356,7 @@ where
             previous,
             last: last.or(previous),
             bytes,
+            request: (bytes <= RESEND_BYTES_MAX).then_some(append),
         });
         Ok(())
     }

@@ -187,6 +187,24 @@ fn a_follower_whose_disk_hangs_moves_its_clients_although_a_slow_leader_hands_ov
 }
 
 #[test]
+fn a_new_leader_soon_commits_with_a_follower_that_was_slow_to_sync_its_vote() {
+    let verdict = run_plan(Plan {
+        seed: 674_785_498_965,
+        servers: 3,
+        sync: Delay {
+            ms: 1_802,
+            server: Some(3),
+        },
+        round_trip: Delay {
+            ms: 118,
+            server: None,
+        },
+        faults: vec![Fault::FollowerDiskHangs],
+    });
+    assert_eq!(verdict.violations, Vec::<String>::new());
+}
+
+#[test]
 fn a_slow_leader_does_not_hand_over_to_a_quorum_that_needs_a_hung_disk() {
     let verdict = run_plan(Plan {
         seed: 628_829_038_237,
