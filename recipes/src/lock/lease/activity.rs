@@ -1,0 +1,128 @@
+//! Tracks what may still be running under a lease: the parts of its work, and the owner of its guard.
+
+use std::slice;
+use std::sync::{Arc, Weak};
+
+use parking_lot::MutexGuard;
+use quorate_client::LeaseInstant;
+use tokio::sync::futures::Notified;
+
+use super::{Lease, Owner, StopReason};
+use crate::lock::tracker::{Ending, Moment, PartId, Tracker};
+use crate::lock::work;
+
+impl Lease {
+    /// Makes work under any of these leases keep all of their locks.
+    pub(crate) fn tie_together(leases: &[Self]) {
+        let group: Vec<_> = leases.iter().map(|it| Arc::downgrade(&it.inner)).collect();
+        for lease in leases {
+            lease.inner.group.set(group.clone()).ok();
+        }
+    }
+
+    /// Returns the leases that work under this one relies on, including this one.
+    pub(super) fn group(&self) -> Vec<Self> {
+        let Some(group) = self.inner.group.get() else {
+            return vec![self.clone()];
+        };
+        let alive = group.iter().filter_map(Weak::upgrade);
+        alive.map(|inner| Self { inner }).collect()
+    }
+
+    /// Runs the closure of a `run` method while the lock is held. See [`work::run`].
+    pub(crate) async fn run<F: Future>(&self, work: impl FnOnce() -> F) -> Option<F::Output> {
+        work::run(slice::from_ref(self), work, self.inner.over.cancelled()).await
+    }
+
+    /// Whether somebody may still be at work: a closure, a task, or the owner of the guard.
+    pub(crate) fn is_at_work(&self) -> bool {
+        self.has_work() || self.inner.state.lock().owner != Owner::Gone
+    }
+
+    /// Whether a closure or task still exists.
+    pub(crate) fn has_work(&self) -> bool {
+        self.tracker().has_parts_except(&[])
+    }
+
+    /// Returns the time since which work has been executing without a pause. A suspended future is not executing.
+    pub(crate) fn running_since(&self) -> Option<LeaseInstant> {
+        let owner = self.inner.state.lock().owner;
+        match owner {
+            Owner::Program { since } => Some(since),
+            Owner::Recipe | Owner::Gone => self.tracker().running_since(),
+        }
+    }
+
+    /// Returns true if the program has the guard, and may be working under it.
+    pub(crate) fn is_guarded(&self) -> bool {
+        matches!(self.inner.state.lock().owner, Owner::Program { .. })
+    }
+
+    pub(crate) fn pass_guard_to_recipe(&self) {
+        self.inner.state.lock().owner = Owner::Recipe;
+    }
+
+    pub(crate) fn pass_guard_to_program(&self) {
+        let since = self.client().clock().lease_now();
+        self.inner.state.lock().owner = Owner::Program { since };
+    }
+
+    /// The owner of the guard does nothing more under it.
+    pub(crate) fn leave(&self) {
+        self.inner.state.lock().owner = Owner::Gone;
+        self.tracker().on_returned();
+        self.inner.changed.notify_all();
+    }
+
+    pub(crate) fn tracker(&self) -> MutexGuard<'_, Tracker> {
+        self.inner.tracker.lock()
+    }
+
+    /// Resolves when a part of the work ends after this call.
+    pub(crate) fn part_ended(&self) -> Notified<'_> {
+        self.inner.part_ended.notified()
+    }
+
+    /// Ends the parts that `select` returns, and returns their number. Whether the lock was still ours is recorded before
+    /// the release can proceed.
+    pub(crate) fn end_parts(
+        &self,
+        ending: Ending,
+        select: impl FnOnce(&Tracker) -> Vec<PartId>,
+    ) -> usize {
+        self.look();
+        // A lease that has ended for a missed progress deadline still has its lock, until its session is in doubt.
+        let is_alive = self.inner.client.lease_of(self.inner.session).is_some()
+            && !self.deadline().remaining().is_zero();
+        let (now, over) = (self.inner.client.clock().lease_now(), self.over());
+        let loss = over.clone().filter(StopReason::is_loss);
+        let loss = loss.or((!is_alive).then_some(StopReason::SessionOver));
+        let (at, mut tracker) = (Moment { now, over, loss }, self.tracker());
+        let ids = select(&tracker);
+        let cancelled = ids
+            .iter()
+            .filter(|id| tracker.end(**id, ending, &at))
+            .count();
+        drop(tracker);
+        if cancelled > 0 {
+            self.on_cancelled();
+        }
+        self.inner.part_ended.notify_waiters();
+        self.inner.changed.notify_all();
+        ids.len()
+    }
+
+    /// Reports an overrun, once, if the lease has ended. The caller has just seen work running.
+    pub(crate) fn report_if_ended(&self) {
+        if self.is_held() || self.is_kept() {
+            return;
+        }
+        let mut state = self.inner.state.lock();
+        let is_first = !std::mem::replace(&mut state.has_reported_overrun, true);
+        let reason = state.over.clone().filter(|_| is_first);
+        drop(state);
+        if let Some(reason) = reason {
+            tracing::warn!(path = self.path(), %reason, "work was still running after its lease had ended");
+        }
+    }
+}
