@@ -1,67 +1,131 @@
 #!/usr/bin/env python3
-"""Compares each library with its client's own lock, on three local servers: latency alone, and handovers among four."""
+"""Compares each library with its client's plain lock in alternating runs, and prints a Markdown table.
+
+Run `sdk/check drivers` first, and set QUORATE_BIN to an optimized server and PYTHONPATH to sdk/python/src.
+"""
 
 import argparse
 import contextlib
+import os
 import statistics
-import subprocess
+import sys
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import NamedTuple
 
-from holders import command
+from clients import Client, Failure
+from holders import BUILD, command
 from quorate_locks.testing import Ensemble
+from relay import Relay
+from servers import mode, wait_until
 
+LANGUAGES = ["python", "go", "java"]
+LOCKS = ["library", "plain"]
+LOGS = BUILD / "measure"
 RUN_MS = 1000
 
 
-@contextlib.contextmanager
-def contenders(language, connect, count, options):
-    path = f"/{language}-{count}-{len(options)}"
+def handovers(clients: list[Client], path: str, limit_s: float) -> list[float]:
+    with ThreadPoolExecutor(len(clients)) as pool:
+        return [sum(pool.map(lambda it: it.run("cycle", path, RUN_MS, limit_s)[0], clients)) * 1000 / RUN_MS]
+
+
+def free(clients: list[Client], path: str, limit_s: float) -> list[float]:
+    return [clients[0].run("cycle", path, RUN_MS, limit_s)[1] / 1000]
+
+
+def crowd(clients: list[Client], path: str, limit_s: float) -> list[float]:
+    # Otherwise, every waiter would try to create the path.
+    clients[0].run("take", path, -1, limit_s)
+    return [it / 1e6 for it in clients[0].run("crowd", path, 1000, limit_s)]
+
+
+class Metric(NamedTuple):
+    run: Callable[[list[Client], str, float], list[float]]
+    rows: list[str]
+    digits: int
+    jvm_warm_up: int
+    warm_up: int = 1
+    runs: int = 5
+    processes: int = 1
+    round_trip_s: float = 0
+
+
+METRICS = {
+    "handovers": Metric(handovers, ["Handovers per second, 4 processes"], digits=0, jvm_warm_up=20, processes=4),
+    "free": Metric(free, ["Free lock at a 5 ms round trip (ms)"], digits=1, jvm_warm_up=8, round_trip_s=0.005),
+    "crowd": Metric(
+        crowd, ["1,000 waiters, time (s)", "1,000 waiters, CPU (s)"], digits=2, jvm_warm_up=3, warm_up=0, runs=3
+    ),
+}
+
+
+def compare(metric: Metric, language: str, server: str, arguments: argparse.Namespace) -> dict[str, list[list[float]]]:
+    """Returns the runs of each lock. A lock that fails is not run again, and is omitted."""
+    default_warm_up = metric.jvm_warm_up if language == "java" else metric.warm_up
+    warm_up = default_warm_up if arguments.warm_up is None else arguments.warm_up
+    name = f"{metric.run.__name__}-{language}"
     with contextlib.ExitStack() as stack:
-        processes = []
-        for number in range(count):
-            words = command(language, connect, path, f"holder-{number}", 10_000, "-", RUN_MS, options)
-            pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL}
-            processes.append(stack.enter_context(subprocess.Popen(words, text=True, bufsize=1, **pipes)))
-        for process in processes:
-            assert process.stdout.readline() == "ready\n"
-        yield processes
+        relay = stack.enter_context(contextlib.closing(Relay([server])))
+        connect = relay.address if metric.round_trip_s else server
+
+        def start(lock: str, number: int) -> Client:
+            words = command(language, connect, "/unused", lock, 30_000, "-", 0, ["measure", lock])
+            client = stack.enter_context(contextlib.closing(Client(words, LOGS / f"{name}-{lock}-{number}.log")))
+            client.expect("ready")
+            return client
+
+        clients = {lock: [start(lock, number) for number in range(metric.processes)] for lock in LOCKS}
+        runs: dict[str, list[list[float]]] = {lock: [] for lock in LOCKS}
+        for number in range(warm_up + (arguments.runs or metric.runs)):
+            # Without latency, the warm-up has more iterations.
+            relay.round_trip_s = metric.round_trip_s if number >= warm_up else 0
+            for lock in sorted(runs, reverse=number % 2 == 1):
+                try:
+                    runs[lock].append(metric.run(clients[lock], f"/{name}-{lock}-{os.getpid()}", arguments.limit))
+                except Failure as failure:
+                    print(f"{LOGS}/{failure}", file=sys.stderr)
+                    del runs[lock]
+                    for client in clients[lock]:
+                        client.close()
+    return {lock: it[warm_up:] for lock, it in runs.items()}
 
 
-def run(processes):
-    """Returns acquisitions per second, and the first process's median time to acquire in milliseconds."""
-    for process in processes:
-        print("run", file=process.stdin)
-    results = [process.stdout.readline().split() for process in processes]
-    return sum(int(it[1]) for it in results) * 1000 / RUN_MS, int(results[0][2]) / 1000
+def summary(values: list[float], digits: int) -> str:
+    if not values:
+        return "failed"
+    return f"{statistics.median(values):.{digits}f} ({min(values):.{digits}f}–{max(values):.{digits}f})"
 
 
-def summary(values, digits):
-    return f"{statistics.median(values):.{digits}f} ({min(values):.{digits}f} to {max(values):.{digits}f})"
-
-
-def main():
+def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("language", choices=["python", "go", "java"])
-    parser.add_argument("--server", help="HOST:PORT of a running server, instead of three new ones")
-    parser.add_argument("--warm-up", type=int, default=5, help="runs that are discarded")
-    parser.add_argument("--runs", type=int, default=7)
+    parser.add_argument("only", nargs="*", help=f"any of {', '.join([*LANGUAGES, *METRICS])}; the default is all")
+    parser.add_argument("--server", help="HOST:PORT of a running server, instead of a follower of three new ones")
+    parser.add_argument("--warm-up", type=int, help="runs that are discarded; the default is highest for Java")
+    parser.add_argument("--runs", type=int, help="the default is 5, and 3 for the crowd")
+    parser.add_argument("--limit", type=float, default=60, help="seconds after which a run has failed")
     arguments = parser.parse_args()
+    if unknown := set(arguments.only) - {*LANGUAGES, *METRICS}:
+        parser.error(f"not a language or metric: {', '.join(unknown)}")
+    LOGS.mkdir(parents=True, exist_ok=True)
+    has_failed = False
     with contextlib.ExitStack() as stack:
         # One server for all clients, so that both locks take the same route.
-        connect = arguments.server or stack.enter_context(Ensemble()).connect.split(",")[0]
-        for count in (1, 4):
-            with (
-                contenders(arguments.language, connect, count, ["measure"]) as library,
-                contenders(arguments.language, connect, count, ["measure", "plain"]) as plain,
-            ):
-                pairs = [(run(library), run(plain)) for _ in range(arguments.warm_up + arguments.runs)]
-            for name, runs in zip(("library", "plain"), zip(*pairs[arguments.warm_up :], strict=True), strict=True):
-                rates, waits = zip(*runs, strict=True)
-                if count == 1:
-                    cycles = [1000 / it for it in rates]
-                    print(f"{name}: acquire {summary(waits, 2)} ms, with release {summary(cycles, 2)} ms")
-                else:
-                    print(f"{name}: {summary(rates, 0)} handovers per second")
+        if not (server := arguments.server):
+            addresses = stack.enter_context(Ensemble()).connect.split(",")
+            server = wait_until(lambda: [it for it in addresses if mode(it) == "follower"], "a follower")[0]
+        print("| Median (range) | Language | Library | Plain lock | Ratio |\n| --- | --- | ---: | ---: | ---: |")
+        for metric in [METRICS[it] for it in METRICS if it in arguments.only] or METRICS.values():
+            for language in [it for it in LANGUAGES if it in arguments.only] or LANGUAGES:
+                runs = compare(metric, language, server, arguments)
+                has_failed |= len(runs) < len(LOCKS)
+                for index, row in enumerate(metric.rows):
+                    library, plain = ([it[index] for it in runs.get(lock, [])] for lock in LOCKS)
+                    ratio = f"{statistics.median(library) / statistics.median(plain):.2f}" if library and plain else ""
+                    figures = f"{summary(library, metric.digits)} | {summary(plain, metric.digits)} | {ratio}"
+                    print(f"| {row} | {language.title()} | {figures} |", flush=True)
+    return int(has_failed)
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

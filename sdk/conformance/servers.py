@@ -1,6 +1,7 @@
 """Three servers of Quorate or of Apache ZooKeeper, with the faults that need the servers' help."""
 
 import contextlib
+import re
 import socket
 import subprocess
 import time
@@ -16,6 +17,15 @@ def wait_until(condition, what):
         assert time.monotonic() < deadline, f"timed out waiting for {what}"
         time.sleep(0.1)
     return result
+
+
+def mode(address: str) -> str:
+    """Returns `leader` or `follower`, or an empty string if the server is not serving."""
+    host, port = address.split(":")
+    with contextlib.suppress(OSError), socket.create_connection((host, int(port)), timeout=5) as server:
+        server.sendall(b"srvr")
+        return "".join(re.findall(r"Mode: (leader|follower)", server.makefile().read()))
+    return ""
 
 
 class Quorate:
@@ -51,24 +61,16 @@ class ZooKeeper:
                 command = [*java, "org.apache.zookeeper.server.quorum.QuorumPeerMain", home / "zoo.cfg"]
                 self._processes.append(subprocess.Popen(command, stdout=log, stderr=log))
         try:
-            wait_until(lambda: all("Mode: " in self._status(it) for it in self.addresses), "ZooKeeper")
+            wait_until(lambda: all(mode(it) for it in self.addresses), "ZooKeeper")
         except BaseException:
             self.close()
             raise
-
-    @staticmethod
-    def _status(address):
-        host, port = address.split(":")
-        with contextlib.suppress(OSError), socket.create_connection((host, int(port)), timeout=5) as server:
-            server.sendall(b"srvr")
-            return server.makefile().read()
-        return ""
 
     def expire(self, link):
         link.close_session()
 
     def kill_leader(self):
-        modes = ["Mode: leader" in self._status(it) for it in self.addresses]
+        modes = [mode(it) == "leader" for it in self.addresses]
         self._processes[modes.index(True)].kill()
 
     def close(self):

@@ -6,8 +6,6 @@ import io.quorate.locks.Work;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.time.Duration;
-import java.util.ArrayList;
-import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.Callable;
@@ -17,6 +15,8 @@ import java.util.concurrent.locks.LockSupport;
 import java.util.function.BooleanSupplier;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
+import org.apache.curator.framework.recipes.leader.LeaderLatch;
+import org.apache.curator.framework.recipes.leader.LeaderLatchListener;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.retry.RetryNTimes;
 
@@ -104,22 +104,21 @@ final class Driver {
         REPORTED.complete(null);
     }
 
-    private static void measure(DistributedLock lock, PlainMutex plain, long milliseconds) throws Exception {
-        while (COMMANDS.take() != null) {
-            List<Long> waits = new ArrayList<>();
-            for (long end = System.nanoTime() + milliseconds * 1_000_000; System.nanoTime() < end;) {
-                long begun = System.nanoTime();
-                if (options.contains("plain")) {
-                    plain.acquire();
-                    waits.add(System.nanoTime() - begun);
-                    plain.release();
-                } else {
-                    lock.run(held -> waits.add(System.nanoTime() - begun));
-                }
+    /** Leads with Curator's own recipe, which gives up whenever the client loses its connection. */
+    private static void holdLatch(CuratorFramework client, String path) throws Exception {
+        LeaderLatch latch = new LeaderLatch(client, path);
+        latch.addListener(new LeaderLatchListener() {
+            @Override
+            public void isLeader() {
             }
-            Collections.sort(waits);
-            System.out.println("measured " + waits.size() + " " + waits.get(waits.size() / 2) / 1000);
-        }
+
+            @Override
+            public void notLeader() {
+                System.out.println("latch-lost");
+            }
+        });
+        latch.start();
+        latch.await();
     }
 
     public static void main(String[] arguments) throws Exception {
@@ -127,15 +126,25 @@ final class Driver {
         witness = arguments[4];
         int rounds = Integer.parseInt(arguments[5]);
         options = List.of(arguments[6].split(","));
-        new Thread(() -> {
-            new BufferedReader(new InputStreamReader(System.in)).lines().forEach(COMMANDS::add);
-            Runtime.getRuntime().halt(0);
-        }).start();
         // Curator would otherwise adopt the servers' own addresses, and bypass the proxy.
         CuratorFramework client = CuratorFrameworkFactory.builder().connectString(arguments[0]).ensembleTracker(false)
                 .sessionTimeoutMs(Integer.parseInt(arguments[3])).retryPolicy(new RetryNTimes(10, 100)).build();
+        Jobs jobs = new Jobs(client, options.contains("plain"));
+        new Thread(() -> {
+            new BufferedReader(new InputStreamReader(System.in)).lines().forEach(line -> {
+                if (line.contains(" ")) {
+                    new Thread(() -> System.out.println(jobs.run(line.split(" ")))).start();
+                } else {
+                    COMMANDS.add(line);
+                }
+            });
+            Runtime.getRuntime().halt(0);
+        }).start();
         client.start();
         client.blockUntilConnected();
+        if (options.contains("latch")) {
+            holdLatch(client, path + "-latch");
+        }
         System.out.println("ready");
         Options settings = Options.DEFAULT.withIdentity(arguments[2]);
         settings = options.contains("kazoo") ? settings.withKazooNames() : settings;
@@ -145,10 +154,8 @@ final class Driver {
             lead(new Election(client, path, settings), work);
             return;
         }
-        DistributedLock lock = new DistributedLock(client, path, settings);
-        if (options.contains("measure")) {
-            measure(lock, new PlainMutex(client, path), rounds);
-        }
+        // Creating a lock starts the library's heartbeat, which a plain client must not have.
+        DistributedLock lock = options.contains("plain") ? null : new DistributedLock(client, path, settings);
         for (int round = 0; round < rounds; round++) {
             conclude(() -> {
                 if (options.contains("plain")) {

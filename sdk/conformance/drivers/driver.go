@@ -84,33 +84,26 @@ func lead(election *quorate.Election) error {
 	return election.Run(ctx, work)
 }
 
-func measure(conn *zk.Conn, lock *quorate.Lock) {
-	plain := zk.NewLock(conn, path, zk.WorldACL(zk.PermAll))
-	for range commands {
-		var waits []time.Duration
-		for end := time.Now().Add(time.Duration(rounds) * time.Millisecond); time.Now().Before(end); {
-			begun := time.Now()
-			note := func(context.Context, int64) error { waits = append(waits, time.Since(begun)); return nil }
-			if has("plain") {
-				must(0, errors.Join(plain.Lock(), note(context.Background(), 0), plain.Unlock()))
-			} else {
-				must(0, lock.Run(context.Background(), note))
-			}
-		}
-		slices.Sort(waits)
-		fmt.Println("measured", len(waits), waits[len(waits)/2].Microseconds())
-	}
+func holdPlain(conn *zk.Conn) error {
+	lock := zk.NewLock(conn, path, zk.WorldACL(zk.PermAll))
+	must(0, lock.Lock())
+	token := must(conn.Set(path, nil, -1)).Mzxid
+	return errors.Join(work(context.Background(), token), lock.Unlock())
 }
 
 func main() {
+	conn, _, err := zk.Connect(strings.Split(connect, ","), time.Duration(timeoutMs)*time.Millisecond)
+	must(0, err)
 	go func() {
 		for input := bufio.NewScanner(os.Stdin); input.Scan(); {
-			commands <- input.Text()
+			if words := strings.Fields(input.Text()); len(words) > 1 {
+				go runJob(conn, words[0], words[1], must(strconv.Atoi(words[2])))
+			} else {
+				commands <- input.Text()
+			}
 		}
 		os.Exit(0)
 	}()
-	conn, _, err := zk.Connect(strings.Split(connect, ","), time.Duration(timeoutMs)*time.Millisecond)
-	must(0, err)
 	for conn.State() != zk.StateHasSession {
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -126,12 +119,15 @@ func main() {
 		conclude(lead(quorate.NewElection(conn, path, options...)))
 		select {}
 	}
-	lock := quorate.NewLock(conn, path, options...)
-	if has("measure") {
-		measure(conn, lock)
+	// Creating a lock starts the library's heartbeat, which a plain client must not have.
+	var lock *quorate.Lock
+	if !has("plain") {
+		lock = quorate.NewLock(conn, path, options...)
 	}
 	for range rounds {
 		switch {
+		case has("plain"):
+			conclude(holdPlain(conn))
 		case has("try"):
 			conclude(lock.TryRun(context.Background(), 0, work))
 		case has("wait"):

@@ -6,18 +6,18 @@ import fcntl
 import os
 import queue
 import signal
-import statistics
 import sys
 import threading
 import time
 
+from jobs import Jobs
 from kazoo.client import KazooClient
 from quorate_locks import Election, IncompatiblePath, Lock, LockLost, NotAcquired
 
 POLL_S = 0.02
 connect, path, identity, timeout_ms, witness, rounds, option_list = sys.argv[1:]
 options = option_list.split(",")
-commands = queue.Queue()
+commands, job_lines = queue.Queue(), queue.Queue()
 
 
 class WorkFailed(Exception):
@@ -30,7 +30,7 @@ def report(event):
 
 def read_commands():
     for line in sys.stdin:
-        commands.put(line.strip())
+        (job_lines if " " in line else commands).put(line.strip())
     os._exit(0)
 
 
@@ -101,13 +101,9 @@ def hold(client, lock):
             work(lease.token, lease.stopping)
 
 
-def measure(lock):
-    while commands.get():
-        waits, end = [], time.monotonic() + int(rounds) / 1000
-        while (begun := time.monotonic()) < end:
-            with lock if "plain" in options else lock.hold():
-                waits.append(time.monotonic() - begun)
-        report(f"measured {len(waits)} {statistics.median(waits) * 1e6:.0f}")
+def start_jobs(jobs):
+    while line := job_lines.get():
+        threading.Thread(target=lambda it: report(jobs.run(*it.split())), args=(line,), daemon=True).start()
 
 
 def conclude(action, *arguments):
@@ -132,14 +128,13 @@ def main():
         os._exit(0)
     client = KazooClient(connect, timeout=int(timeout_ms) / 1000, connection_retry={"max_tries": -1, "max_delay": 0.5})
     client.start(timeout=120)
+    threading.Thread(target=start_jobs, args=(Jobs(client, options),), daemon=True).start()
     report("ready")
     settings = {"identity": identity, "kazoo_names": "kazoo" in options, "exit_on_overrun": "exit" in options}
     if "elect" in options:
         conclude(lead, Election(client, path, **settings))
     else:
         lock = client.Lock(path, identity) if "plain" in options else Lock(client, path, **settings)
-        if "measure" in options:
-            measure(lock)
         for _ in range(int(rounds)):
             conclude(hold, client, lock)
     threading.Event().wait()
