@@ -5,6 +5,7 @@ mod certs;
 mod command_line;
 mod configuration;
 mod container;
+mod cron;
 mod dev;
 mod ending;
 mod ensemble_of_one_machine;

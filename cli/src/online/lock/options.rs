@@ -31,7 +31,7 @@ pub(super) const PROMISES: &str = "Environment of the command:\n  \
     always before another client can acquire the lock, the command and all its descendants receive SIGKILL. The same \
     happens if quorate itself is paused or killed. SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 are \
     forwarded to the command; Ctrl-Z does not suspend it. The lock is released once all of the command's processes \
-    have exited; any that it leaves running receive SIGTERM after --grace.\n\n\
+    have exited; any that it leaves running receive SIGTERM after --grace, unless --wait-for-background is given.\n\n\
     On Linux, if quorate is killed, its lock-guard process stops the command and then closes the session, so the next \
     holder does not wait for the session timeout.\n\n\
     --check also runs before the command starts. If it probes the command itself, skip it until then: \
@@ -60,6 +60,10 @@ pub(crate) struct Options {
     /// Maximum time between SIGTERM and SIGKILL; shortened if the session would expire first
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "5s")]
     pub(super) grace: Duration,
+    /// After the command exits, keep the lock until its background processes have exited too, instead of stopping them
+    /// after --grace; their exit codes are ignored. Linux only
+    #[arg(long, requires = "COMMAND")]
+    pub(super) wait_for_background: bool,
     /// Wait this long if the previous holder did not release cleanly, so that its in-flight requests can finish
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "0s")]
     pub(super) lock_delay: Duration,
@@ -86,6 +90,10 @@ impl Options {
             None if is_last => refused(
                 125,
                 "no command after --: add one, or omit -- to hold without a command".to_owned(),
+            ),
+            _ if self.wait_for_background && !crate::platform::TRACKS_DESCENDANTS => refused(
+                125,
+                "--wait-for-background needs Linux: end the script with 'wait' instead".to_owned(),
             ),
             Some(program) if !exists(program) => {
                 refused(127, format!("command not found: {}", program.display()))

@@ -270,6 +270,7 @@ impl Turns {
                 variable(ticket::SESSION_VARIABLE, lease.session().to_string()),
             ],
             grace: self.options.grace,
+            wait_for_background: self.options.wait_for_background,
         };
         task.variables.extend(
             more.iter()

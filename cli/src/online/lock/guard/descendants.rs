@@ -9,15 +9,31 @@ use rustix::process::{
 
 /// Between two looks at what does not end.
 const PAUSE: Duration = Duration::from_millis(5);
+/// The number of processes that a message names.
+const NAMED_MAX: usize = 10;
 
-/// Sends a signal to all that is below this process. Returns how many there were.
-pub(super) fn signal_all(signal: Signal) -> usize {
+/// Sends a signal to all that is below this process.
+pub(super) fn signal_all(signal: Signal) {
     let found = below(getpid().as_raw_nonzero().get());
     for pid in found.iter().copied().filter_map(Pid::from_raw) {
         // It may have ended since.
         let _ = kill_process(pid, signal);
     }
-    found.len()
+}
+
+/// Lists the descendants of this process for a message, if there are any. Arguments are omitted, because they may contain
+/// secrets.
+pub(super) fn describe() -> Option<String> {
+    let found = below(getpid().as_raw_nonzero().get());
+    let describe = |id: &i32| {
+        let name = std::fs::read(format!("/proc/{id}/comm")).unwrap_or_default();
+        format!("{} (pid {id})", String::from_utf8_lossy(&name).trim_end())
+    };
+    let mut list = Vec::from_iter(found.iter().take(NAMED_MAX).map(describe));
+    if found.len() > NAMED_MAX {
+        list.push(format!("and {} more", found.len() - NAMED_MAX));
+    }
+    (!list.is_empty()).then(|| list.join(", "))
 }
 
 /// Kills `first` and all else that is below this process, and returns when nothing is left.

@@ -122,6 +122,17 @@ async fn keep(
     Ok(())
 }
 
+/// What happens to the processes that outlive the command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Background {
+    /// They are stopped after the grace period.
+    Stopped,
+    /// They are part of the work.
+    Awaited,
+    /// They were awaited until a signal interrupted the work, and are now stopped after the grace period.
+    Interrupted,
+}
+
 struct Keeper {
     /// The command's process, and its process group.
     command: Pid,
@@ -129,8 +140,11 @@ struct Keeper {
     grace: Duration,
     /// As the command itself has ended.
     code: Option<u8>,
-    /// When that was.
+    /// When the work ended, which is not while background processes are awaited.
     ended: Option<Duration>,
+    background: Background,
+    /// The last signal that was forwarded to background processes after the command had exited.
+    forwarded: Option<i32>,
     /// When the command, or what it has left behind, was told to stop.
     told: Option<Duration>,
     /// The command was, before it had ended.
@@ -165,6 +179,11 @@ impl Keeper {
             grace: task.grace,
             code: None,
             ended: None,
+            background: match task.wait_for_background {
+                true => Background::Awaited,
+                false => Background::Stopped,
+            },
+            forwarded: None,
             told: None,
             was_told: false,
             were_others_told: false,
@@ -194,12 +213,9 @@ impl Keeper {
         if self.ended.is_some_and(|ended| now >= ended + self.grace) {
             self.stop();
         }
-        if self.ended.is_some() && self.told.is_some() && !self.were_others_told {
+        if self.code.is_some() && self.told.is_some() && !self.were_others_told {
             self.were_others_told = true;
-            let count = descendants::signal_all(Signal::TERM);
-            if count > 0 && !self.was_told {
-                say("the command has exited; sending SIGTERM to the processes it left running");
-            }
+            self.stop_background();
         }
         let kill = match self.told {
             Some(told) => self.until.kill.min(told + self.grace),
@@ -229,10 +245,49 @@ impl Keeper {
         }
     }
 
-    fn pass_on(&self, number: i32) {
-        if let Some(signal) = Signal::from_named_raw(number) {
-            self.signal_group(signal);
-            self.signal_group(Signal::CONT);
+    fn stop_background(&self) {
+        let names = (!self.was_told).then(descendants::describe).flatten();
+        descendants::signal_all(Signal::TERM);
+        let advice = match self.background {
+            Background::Stopped => "; pass --wait-for-background to let them finish",
+            Background::Awaited | Background::Interrupted => "",
+        };
+        if let Some(names) = names {
+            say(&format!(
+                "the command has exited; sending SIGTERM to the processes it left running: {names}{advice}"
+            ));
+        }
+    }
+
+    fn pass_on(&mut self, number: i32) {
+        let Some(signal) = Signal::from_named_raw(number) else {
+            return;
+        };
+        self.signal_group(signal);
+        self.signal_group(Signal::CONT);
+        if self.background != Background::Awaited {
+            return;
+        }
+        if self.code.is_some() {
+            self.forwarded = Some(number);
+            descendants::signal_all(signal);
+            descendants::signal_all(Signal::CONT);
+        }
+        // Forwarding is not enough: a shell starts background processes with SIGINT and SIGQUIT ignored.
+        if [Signal::INT, Signal::QUIT, Signal::TERM].contains(&signal) {
+            self.interrupt_background(number);
+        }
+    }
+
+    /// Stops waiting for background processes because of `signal`. An earlier success of the command no longer counts.
+    fn interrupt_background(&mut self, signal: i32) {
+        if self.background != Background::Awaited {
+            return;
+        }
+        self.background = Background::Interrupted;
+        self.ended = self.code.map(|_| now());
+        if self.code == Some(0) {
+            self.code = Some(u8::try_from(128 + signal).unwrap_or(u8::MAX));
         }
     }
 
@@ -254,8 +309,17 @@ impl Keeper {
         }
         loop {
             match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
-                Ok(Some((process, status))) if process == self.command => self.note(status),
-                Ok(Some(_)) => {}
+                // A background process can reuse the command's process ID.
+                Ok(Some((process, status))) if process == self.command && self.code.is_none() => {
+                    self.note(status);
+                }
+                Ok(Some((_, status))) => {
+                    if let Some(signal) = status.terminating_signal()
+                        && self.forwarded == Some(signal)
+                    {
+                        self.interrupt_background(signal);
+                    }
+                }
                 // Whatever lives has this process, or one below it that lives, as its parent.
                 Err(Errno::CHILD) => return true,
                 Ok(None) | Err(_) => return false,
@@ -270,7 +334,11 @@ impl Keeper {
             .or_else(|| status.terminating_signal().map(|signal| 128 + signal));
         if let Some(code) = code {
             self.code = Some(u8::try_from(code).unwrap_or(u8::MAX));
-            self.ended = Some(now());
+            self.ended = (self.background != Background::Awaited).then(now);
+            // Ctrl-C reaches a command that has the terminal without being forwarded.
+            if let Some(signal) = status.terminating_signal() {
+                self.interrupt_background(signal);
+            }
             return;
         }
         let by = status.stopping_signal().and_then(Signal::from_named_raw);

@@ -51,6 +51,8 @@ pub(in super::super) struct Task {
     pub(in super::super) variables: Vec<(String, String)>,
     /// Between the signal to stop and the end.
     pub(in super::super) grace: Duration,
+    /// The processes that outlive the command are part of its work.
+    pub(in super::super) wait_for_background: bool,
 }
 
 /// How long the command may run, on the clock of leases.
