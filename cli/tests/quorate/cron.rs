@@ -3,7 +3,9 @@
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, SystemTime};
 
+use chrono::{DateTime, Datelike as _, Utc};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -125,4 +127,36 @@ fn the_background_processes_of_a_killed_command_are_not_awaited() {
         .arg("exec 3<&0; read _ <&3 & kill -9 $$")
         .stdin(Stdio::piped());
     assert_eq!(exit_code(command.spawn().expect("it starts")), Some(137));
+}
+
+#[test]
+fn a_run_that_is_skipped_because_summer_time_has_started_warns() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let (host, now) = (Host::start(), SystemTime::now());
+    // The period ends in half an hour, and summer time started two hours ago.
+    let offset = DateTime::<Utc>::from(now + HOUR / 2).timestamp() % 86_400;
+    let change = DateTime::<Utc>::from(now - 2 * HOUR);
+    let (day, time) = (change.ordinal0(), change.format("%T"));
+    let summer = format!("AAA0BBB,{day}/{time},{}", (day + 100) % 365);
+    let job = format!("lock /job --every 1d --offset {offset}s -- echo executed");
+    let run_in = |zone: &str| run(host.command(&job).env("TZ", zone), 0);
+    assert_eq!(run_in(&summer), "executed\n");
+    assert_eq!(run_in(&summer), "", "a second host is silent");
+
+    let mut record = host.record();
+    record["began"] = humantime::format_rfc3339(now - 23 * HOUR)
+        .to_string()
+        .into();
+    run(host.command("set /job").arg(record.to_string()), 0);
+    assert_eq!(
+        run_in("AAA-1"),
+        "",
+        "a later invocation is silent without a clock change"
+    );
+    let warning = run_in(&summer);
+    assert_names(
+        &warning,
+        &["--offset", record["period"].as_str().expect("a name")],
+    );
+    assert!(!warning.contains("executed"), "{warning}");
 }

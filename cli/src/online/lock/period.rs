@@ -1,7 +1,9 @@
 //! `quorate lock --every`: one attempt at the current period of a [`PeriodicJob`].
 
+mod clock_change;
+
 use std::io::{self, IsTerminal as _};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate_recipes::{Error, Every, JobRun, Lease, Mutex, PeriodicJob};
 
@@ -28,24 +30,51 @@ impl Length {
     }
 }
 
-/// Returns the name of the current period.
-pub(super) fn current(length: Length, offset: Duration) -> Result<String, Failure> {
+/// The period in which this process was started.
+pub(super) struct Period {
+    name: String,
+    length: Duration,
+    offset: Duration,
+    invoked: SystemTime,
+}
+
+impl Period {
+    /// Returns true if only a clock change has put this invocation into the period of the run that `began` earlier.
+    fn is_repeated_by_clock_change(&self, began: SystemTime) -> bool {
+        let seconds = |it: Duration| i64::try_from(it.as_secs()).unwrap_or(i64::MAX);
+        let unix = |it: SystemTime| seconds(it.duration_since(UNIX_EPOCH).unwrap_or_default());
+        let (now, length) = (unix(self.invoked), seconds(self.length));
+        let start = now - (now - seconds(self.offset)) % length;
+        let period = start..start.saturating_add(length);
+        clock_change::skips_run(&period, unix(began), now, clock_change::utc_offset)
+    }
+}
+
+/// Returns the current period.
+pub(super) fn current(length: Length, offset: Duration) -> Result<Period, Failure> {
     if length.has_calendar_unit {
         say(
             "warning: --every counts a month as 30.44 days and a year as 365.25, so it skips some calendar months or years. \
             Let cron choose the day, as in '0 2 1 * *', and pass --every 1d",
         );
     }
-    let period = Every::new(length.duration)
+    let (length, invoked) = (length.duration, SystemTime::now());
+    let name = Every::new(length)
         .offset(offset)
-        .period_at(SystemTime::now());
-    period.map_err(|error| failure!((Exit::Command(125)): "--every and --offset: {error}"))
+        .period_at(invoked)
+        .map_err(|error| failure!((Exit::Command(125)): "--every and --offset: {error}"))?;
+    Ok(Period {
+        name,
+        length,
+        offset,
+        invoked,
+    })
 }
 
 pub(super) async fn attempt(
     cli: &Cli,
     client: &Client,
-    period: &str,
+    period: &Period,
     turns: &mut Turns,
 ) -> Result<Exit, Failure> {
     let options = turns.options.clone();
@@ -70,10 +99,10 @@ pub(super) async fn attempt(
         Waited::Interrupted(exit) => return Ok(exit),
     };
     let lease = held.lease().clone();
-    let ended = match while_held(&lease, job.begin(&lease, period)).await {
+    let ended = match while_held(&lease, job.begin(&lease, &period.name)).await {
         Ok(Some(run)) => {
             let variables = [
-                ("QUORATE_PERIOD", period.to_owned()),
+                ("QUORATE_PERIOD", period.name.clone()),
                 ("QUORATE_ATTEMPT", run.attempt().to_string()),
             ];
             let ended = turns.take(guard, &lease, &variables).await;
@@ -89,7 +118,8 @@ pub(super) async fn attempt(
 }
 
 /// Returns true if `period` is complete, and fails if it can no longer run because a later one has begun.
-async fn is_done(job: &PeriodicJob, period: &str) -> Result<bool, Failure> {
+async fn is_done(job: &PeriodicJob, current: &Period) -> Result<bool, Failure> {
+    let period = current.name.as_str();
     let last = job.status().await.map_err(failure)?;
     let Some(last) = last.filter(|last| last.covers(period)) else {
         return Ok(false);
@@ -99,8 +129,14 @@ async fn is_done(job: &PeriodicJob, period: &str) -> Result<bool, Failure> {
         bail!(Conflict: "cannot run {period}, because {by} has already begun the later period {theirs}: check the clocks and \
             --every, and if that period is wrong, reset the job with 'quorate rm -r'");
     }
-    // Cron mails all output.
-    if io::stderr().is_terminal() {
+    if current.is_repeated_by_clock_change(last.began) {
+        say(&format!(
+            "warning: skipping this run: the local clocks went forward, so it falls into the UTC period {period}, which {by} \
+            has already completed. If it was due, run the command by hand. To prevent this, schedule the job in UTC, \
+            or move the period's boundary away from the job's time with --offset"
+        ));
+    } else if io::stderr().is_terminal() {
+        // Cron mails all output.
         say(&format!("{by} has already completed {period}"));
     }
     Ok(true)
