@@ -6,54 +6,11 @@ import threading
 import time
 
 import pytest
-from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionClosedError
 from kazoo.security import make_digest_acl
 from quorate_locks import Election, Lock, LockLost, NotAcquired, Stopped
 from quorate_locks.testing import Ensemble
-
-LIMIT_S = 60
-
-
-@pytest.fixture(scope="module")
-def ensemble():
-    with Ensemble(servers=1) as servers:
-        yield servers
-
-
-@pytest.fixture
-def connect(ensemble):
-    clients = []
-
-    def connect(hosts=ensemble.connect, **settings):
-        clients.append(KazooClient(hosts, timeout=40, **settings))
-        clients[-1].start(LIMIT_S)
-        return clients[-1]
-
-    yield connect
-    for client in clients:
-        client.stop()
-        client.close()
-
-
-@pytest.fixture
-def client(connect):
-    return connect()
-
-
-@pytest.fixture
-def path(request):
-    return f"/{request.node.name}"
-
-
-def revoke(client, path):
-    client.set(f"{path}/{client.get_children(path)[0]}", b"__REVOKE__ the reason")
-
-
-async def until(condition):
-    async with asyncio.timeout(LIMIT_S):
-        while not condition():
-            await asyncio.sleep(0.01)
+from support import LIMIT_S, revoke, until
 
 
 def test_the_stop_signal_becomes_an_error_and_leaves_the_task_usable(client, path):
@@ -91,7 +48,8 @@ def test_a_cancelled_holder_keeps_the_lock_until_its_thread_has_returned(client,
         assert not task.done() and client.get_children(path)
         may_return.set()
         await asyncio.wait([task])
-        assert task.cancelled() and not client.get_children(path)
+        assert task.cancelled()
+        await until(lambda: not client.get_children(path))
 
     asyncio.run(main())
 

@@ -1,298 +1,299 @@
-"""One contender's requests, on a thread of its own: queue, take the lock, watch it, and release it.
+"""One acquisition, as a coroutine on the client's loop: queue, take the lock, watch it, and release it.
 
 Callers wait only for the tenure's events, so their time limits hold whatever the network does. kazoo silently starts
 new sessions, so each write of the record is conditional on the contender's znode, and the lease is that of its owner.
 """
 
-import threading
-import time
-import uuid
-from typing import Any
+import contextlib
 
 from kazoo import exceptions
 
 from . import _layout
+from ._directory import Directory, is_ephemeral
 from ._errors import IncompatiblePath, NotAcquired
-from ._layout import Record
+from ._layout import Child
+from ._loop import Signal, log, now
+from ._place import Place
+from ._requests import TRANSIENT, Response
 from ._session import RETRY_S
-from ._tenure import UNCONFIRMED, Tenure, log
+from ._tenure import UNCONFIRMED, Tenure
 
-_TRANSIENT = (
-    exceptions.ConnectionLoss,
-    exceptions.SessionExpiredError,
-    exceptions.SessionMovedError,
-    exceptions.OperationTimeoutError,
-    exceptions.NotReadOnlyCallError,
-    getattr(exceptions, "ThrottledOpError", exceptions.ConnectionLoss),  # since kazoo 2.11
-)
 # Work that ends within this time needs no watch, and its release is the only write of the record.
 _BRIEF_S = 0.01
+# The minimum interval between a holder's lists of the other contenders.
+_SURVEY_S = 1.0
+_TAKEN = "another contender holds it or is ahead in the queue"
 
 
-class Contender:
+async def contend(tenure: Tenure, is_try: bool) -> None:
+    tenure.runtime.tenures[tenure] = None
+    try:
+        await _Contender(tenure, is_try).run()
+    except Exception as error:  # noqa: BLE001 - the caller raises it
+        tenure.error = error
+        tenure.decided.open()
+    finally:
+        del tenure.runtime.tenures[tenure]
+        tenure.left.open()
+
+
+class _Contender:
     def __init__(self, tenure: Tenure, is_try: bool) -> None:
         self._tenure, self._is_try = tenure, is_try
-        self._target, self._session = tenure.target, tenure.session
-        self._client, self._path, self._wait = tenure.target.client, tenure.target.path, tenure.session.wait
-        self._prefix = f"_c_{uuid.uuid4().hex}-{tenure.target.pattern}"
-        self._name = ""
-        self._stat: Any = None
-        # A create was sent, and its outcome is unknown.
-        self._is_unsure = False
-        self._token = 0
-        self._record: Record | None = None
+        self._session, self._loop, self._path = tenure.session, tenure.runtime.loop, tenure.target.path
+        self._directory = Directory(tenure.target, tenure.runtime)
+        self._line, self._place = self._directory.line, Place(tenure, self._directory)
+        # The lock's znode was found not to exist.
+        self._is_missing = False
 
-    def run(self) -> None:
+    async def run(self) -> None:
         tenure = self._tenure
+        self._line.join(tenure.wake)
         try:
-            if self._acquire():
-                tenure.token = self._token
+            if await self._acquire():
+                self._place.find_successor()
+                tenure.token = self._place.token
                 tenure.decided.open()
-                self._hold()
+                self._line.leave(tenure.wake)
+                await self._hold()
         except Exception as error:  # noqa: BLE001 - the caller raises it
             if tenure.token:
                 tenure.stop(UNCONFIRMED, f"cannot watch the lock: {error!r}")
             else:
                 tenure.error = error
+                self._line.is_checked &= isinstance(error, NotAcquired)
         tenure.decided.open()
-        tenure.ended.wait()
-        self._leave()
-        tenure.left.open()
+        while not tenure.has_ended:
+            tenure.wake.clear()
+            await tenure.wake.wait()
+        await self._place.leave()
+        self._line.leave(tenure.wake)
 
-    @property
-    def _node(self) -> str:
-        return f"{self._path}/{self._name}"
-
-    def _acquire(self) -> bool:
+    async def _acquire(self) -> bool:
+        tenure = self._tenure
         while True:
-            self._tenure.wake.clear()
-            if self._tenure.ended.is_set():
+            tenure.wake.clear()
+            if tenure.has_ended:
                 return False
             if self._session.is_closed:
                 raise exceptions.ConnectionClosedError(f"cannot acquire {self._path}: the client is not started")
             try:
-                if self._advance():
+                if tenure.wake not in self._line.seated:
+                    await self._wait_for_seat()
+                elif await self._advance():
                     return True
             except exceptions.BadVersionError:
                 pass
             except exceptions.NoNodeError:
                 # The lock's znode or ours was deleted.
-                self._name, self._target.is_checked = "", False
+                self._place.name, self._line.is_checked = "", False
             except exceptions.NoAuthError:
                 advice = "log in with the READ, WRITE, CREATE and DELETE permissions on it"
                 raise exceptions.NoAuthError(f"cannot acquire {self._path}: {advice}") from None
-            except _TRANSIENT:
-                if self._is_try:
-                    raise
-                self._tenure.obstacle = "no server is reachable"
-                time.sleep(RETRY_S)
+            except TRANSIENT as error:
+                tenure.obstacle = f"a request has failed with {type(error).__name__}"
+                await self._loop.sleep(RETRY_S)
 
-    def _advance(self) -> bool:
+    async def _wait_for_seat(self) -> None:
+        self._tenure.obstacle = "other contenders of this client are ahead in the queue"
+        if self._line.blocked:
+            self._refuse_if_late()
+        await self._tenure.wake.wait(RETRY_S if self._tenure.is_late else None)
+
+    def _refuse_if_late(self) -> None:
+        self._tenure.obstacle = _TAKEN
+        if self._tenure.is_late:
+            raise NotAcquired(f"cannot acquire {self._path}: {_TAKEN}")
+
+    async def _advance(self) -> bool:
         """Takes the next step towards the lock. Returns true once it is granted."""
         if not self._session.connected_id:
-            raise exceptions.ConnectionLoss(f"cannot acquire {self._path}: no server is reachable")
-        self._find()
-        created = None
-        if not self._name:
-            if self._is_try or not self._target.is_checked:
-                self._inspect()
-            if not self._confirm(self._session.connected_id):
-                return False
-            self._is_unsure, self._stat, self._token = True, None, 0
-            identity, flags = self._target.identity.encode(), {"ephemeral": True, "sequence": True}
-            created = self._client.create_async(f"{self._path}/{self._prefix}", identity, include_data=True, **flags)
-        listing, reading = self._client.get_children_async(self._path, include_data=True), self._get(self._path)
-        if created:
-            node, self._stat = self._wait(created)
-            self._name, self._is_unsure = node.rpartition("/")[2], False
-        (names, listed), record = self._wait(listing), self._parse(reading)
-        self._stat = self._stat or self._wait(self._get(self._node))[1]
-        owner = self._tenure.owner = self._stat.ephemeralOwner
-        if self._name not in names or self._session.has_ended(owner):
-            return self._withdraw()
-        if not self._name.removeprefix(self._prefix).isdigit():
-            raise IncompatiblePath(f"the sequence numbers of {self._path} have overflowed: delete it while it is idle")
-        queue = _layout.queue(self._path, names, record)
-        place = [child.name for child in queue].index(self._name)
-        if self._wait_behind(queue[:place]):
-            return False
-        if not self._confirm(owner):
-            # If even steady heartbeats are too slow, keeping the place would block all other contenders.
-            return self._session.is_steady and self._withdraw()
-        if record.holder == self._name:
-            # The previous holder has written our grant, or the response to our own write was lost.
-            self._token = record.token
-        elif listed.pzxid == self._stat.czxid and listed.mzxid == record.mzxid and record.admits(self._stat.czxid):
-            # No child has come or gone since ours, so no other grant can have a higher token.
-            self._token = self._stat.czxid
-        else:
-            record = self._write(self._granted(record, None))
-            self._token = record.mzxid
-        self._record = record
-        return self._confirm(owner)
+            raise exceptions.ConnectionLoss
+        await self._place.find()
+        if self._place.name:
+            return await self._examine(self._directory.children(), self._directory.read())
+        if (self._is_try or not self._line.is_checked) and not self._is_missing:
+            await self._inspect()
+        return await self._confirm(self._session.connected_id) and not self._tenure.has_ended and await self._join()
 
-    def _withdraw(self) -> bool:
-        self._wait(self._client.delete_async(self._node))
-        self._name = ""
-        return False
-
-    def _confirm(self, session: int) -> bool:
-        self._tenure.obstacle = "the session is not confirmed yet"
-        return self._session.confirm(session)
-
-    def _find(self) -> None:
-        """Looks for the znode of a create whose response was lost. The sync is answered after that create."""
-        if self._is_unsure:
-            self._wait(self._client.sync_async(self._path))
-            try:
-                names = self._wait(self._client.get_children_async(self._path))
-            except exceptions.NoNodeError:
-                names = []
-            self._name = next((name for name in names if name.startswith(self._prefix)), "")
-            self._is_unsure = False
-
-    def _inspect(self, is_synced: bool = False) -> None:
+    async def _inspect(self, is_synced: bool = False) -> None:
         """Reads before it writes, so that a wrong path stays untouched and a try on a taken lock writes nothing."""
-        listing, reading = self._client.get_children_async(self._path), self._get(self._path)
+        directory = self._directory
+        listing, reading = directory.children(), directory.read()
         try:
-            queue = _layout.queue(self._path, self._wait(listing), self._parse(reading))
+            queue = await directory.queue((await listing)[0], await directory.record(reading))
         except exceptions.NoNodeError:
-            queue, mark = [], Record(self._target.recipe, {}).encode()
-            try:
-                self._wait(self._client.create_async(self._path, mark, makepath=True))
-            except exceptions.NodeExistsError:
-                return self._inspect()
-        self._target.is_checked = True
-        if self._is_try and any(child.is_known for child in queue):
+            self._is_missing = True
+            return
+        self._line.is_checked = True
+        if self._tenure.is_late and await directory.first(queue):
             if is_synced:
-                raise NotAcquired(f"cannot acquire {self._path}: another contender holds it")
+                self._refuse_if_late()
             # This server may not have applied the last release yet.
-            self._wait(self._client.sync_async(self._path))
-            self._inspect(is_synced=True)
+            await directory.sync()
+            await self._inspect(is_synced=True)
 
-    def _wait_behind(self, ahead: list[_layout.Child]) -> bool:
+    async def _join(self) -> bool:
+        """Creates the znode and reads the lock in one round trip."""
+        directory = self._directory
+        parent = directory.create() if self._is_missing else None
+        creation, listing = self._place.create(), directory.children()
+        # Only the first contender needs the record.
+        reading = None if self._line.blocked or now() - self._line.handed_over_at < _BRIEF_S else directory.read()
+        self._is_missing = False
+        try:
+            await self._place.created(creation)
+        except exceptions.NoNodeError:
+            self._is_missing = True
+            try:
+                if parent:
+                    await parent
+            except exceptions.NodeExistsError:
+                pass
+            except exceptions.NoNodeError:
+                await directory.create_parents()
+            return False
+        self._line.is_checked = True
+        return await self._examine(listing, reading)
+
+    async def _examine(self, listing: Response, reading: Response | None) -> bool:
+        """Takes the lock if our znode is first, and otherwise waits for a change."""
+        directory, place = self._directory, self._place
+        names, listed = await listing
+        record = await directory.record(reading) if reading else None
+        place.stat = place.stat or (await directory.read_child(place.name))[1]
+        owner = self._tenure.owner = place.stat.ephemeralOwner
+        if place.name not in names or self._session.has_ended(owner):
+            await place.withdraw()
+            return False
+        if not place.name.removeprefix(place.prefix).isdigit():
+            raise IncompatiblePath(f"the sequence numbers of {self._path} have overflowed: delete it while it is idle")
+        queue = await directory.queue(names, record)
+        if await self._wait_behind(queue[: [child.name for child in queue].index(place.name)]):
+            # With a known successor, a grant by the predecessor needs no further list.
+            return not self._tenure.has_ended and place.find_successor() and await self._accept_grant()
+        record = record or await directory.record()
+        if not await self._confirm(owner):
+            # If even steady heartbeats are too slow, keeping the place would block all other contenders.
+            if self._session.is_steady:
+                await place.withdraw()
+            return False
+        if record.holder == place.name:
+            # The previous holder has written our grant, or the response to our own write was lost.
+            place.token = record.token
+        elif listed.pzxid == place.stat.czxid and listed.mzxid == record.mzxid and record.admits(place.stat.czxid):
+            # No child has come or gone since ours, so no other grant can have a higher token.
+            place.token = place.stat.czxid
+        else:
+            place.find_successor()
+            record = await directory.write(place.name, place.granted(record, None))
+            place.token = record.mzxid
+        place.record = record
+        return await self._confirm(owner)
+
+    async def _accept_grant(self) -> bool:
+        record, owner = await self._directory.record(), self._tenure.owner
+        if record.holder != self._place.name or self._session.has_ended(owner) or not self._session.confirms(owner):
+            return False
+        self._place.token, self._place.record = record.token, record
+        return True
+
+    async def _confirm(self, session: int) -> bool:
+        """Returns true if work may start in `session`. Otherwise, waits briefly for a heartbeat."""
+        if self._session.confirms(session):
+            return True
+        self._tenure.obstacle = "the session is not confirmed yet"
+        await self._tenure.runtime.beaten.wait(RETRY_S)
+        return self._session.confirms(session)
+
+    async def _wait_behind(self, ahead: list[Child]) -> bool:
         """Waits for a change of the nearest contender. Returns false if there is none."""
+        wake = self._tenure.wake
         for child in reversed(ahead):
             try:
-                _, stat = self._wait(self._get(f"{self._path}/{child.name}", watch=True))
+                _, stat = await self._directory.read_child(child.name, wake)
             except exceptions.NoNodeError:
                 return True
-            if child.is_known or stat.ephemeralOwner:
-                self._tenure.obstacle = "another contender holds it"
-                if self._is_try:
-                    raise NotAcquired(f"cannot acquire {self._path}: {self._tenure.obstacle}")
-                # A stopped client fires no watches.
-                while not self._tenure.wake.wait(1) and not self._session.has_ended(self._tenure.owner):
-                    pass
+            if child.is_known or is_ephemeral(stat):
+                self._refuse_if_late()
+                self._line.blocked.add(wake)
+                try:
+                    await self._wait_for_turn()
+                finally:
+                    self._line.blocked.discard(wake)
+                self._refuse_if_late()
                 return True
         return False
 
-    def _hold(self) -> None:
-        tenure = self._tenure
-        if tenure.ended.wait(_BRIEF_S):
-            return
-        threading.Thread(target=tenure.supervise, name="quorate-lease", daemon=True).start()
+    async def _wait_for_turn(self) -> None:
+        line, wake, started_at = self._line, self._tenure.wake, now()
+        # On a busy lock, a successor has usually queued by half-time. Finding it now shortens the handover.
+        if line.last_wait_s < 1 and not await wake.wait(line.last_wait_s / 2) and not self._place.find_successor():
+            await self._list()
+        # A stopped client fires no watches.
+        while not await wake.wait(1) and not self._session.has_ended(self._tenure.owner):
+            pass
+        line.last_wait_s = now() - started_at
+
+    async def _list(self, wake: Signal | None = None) -> None:
+        names, _ = await self._directory.children(wake)
+        await self._directory.queue(names)
+        self._place.find_successor()
+
+    async def _hold(self) -> None:
+        tenure, place, directory = self._tenure, self._place, self._directory
+        tenure.wake.clear()
+        if not tenure.has_ended:
+            await tenure.wake.wait(_BRIEF_S)
         is_recorded = False
-        while True:
+        while not (tenure.has_ended or tenure.loss):
             tenure.wake.clear()
-            if tenure.ended.is_set() or tenure.loss:
-                return
             try:
-                data, _ = self._wait(self._get(self._node, watch=True))
+                data, _ = await directory.read_child(place.name, tenure.wake)
                 reason = _layout.revocation((data or b"").decode(errors="replace"))
-                if self._target.recipe == _layout.ELECTION:
-                    self._record = self._parse(self._get(self._path, watch=True))
-                    reason = reason or _layout.revocation(self._record.request)
+                if tenure.target.recipe == _layout.ELECTION:
+                    place.record = await directory.record(directory.read(tenure.wake))
+                    reason = reason or _layout.revocation(place.record.request)
                 if reason:
                     tenure.stop("requested", reason)
-                is_recorded = is_recorded or self._record_grant()
-                tenure.wake.wait()
+                if not (is_recorded or tenure.has_ended):
+                    await self._record_grant()
+                    is_recorded = True
+                    self._loop.spawn(self._survey())
+                await tenure.wake.wait()
             except exceptions.BadVersionError:
                 pass
             except exceptions.NoNodeError:
                 tenure.check()
                 tenure.lose("the holder's znode was deleted")
-            except _TRANSIENT:
+            except TRANSIENT:
                 tenure.check()
-                time.sleep(RETRY_S)
+                await self._loop.sleep(RETRY_S)
 
-    def _record_grant(self) -> bool:
+    async def _record_grant(self) -> None:
+        place = self._place
         try:
-            record = self._take_record()
-            self._record = record if record.holder == self._name else self._write(self._granted(record, self._token))
-        except (exceptions.BadVersionError, exceptions.NoNodeError, *_TRANSIENT):
+            record = await place.take_record()
+            if record.holder != place.name:
+                record = await self._directory.write(place.name, place.granted(record, place.token))
+            place.record = record
+        except (exceptions.BadVersionError, exceptions.NoNodeError, *TRANSIENT):
             raise
         except (exceptions.KazooException, IncompatiblePath) as error:
             log.warning("cannot record the holder of %s: %r", self._path, error)
-        return True
 
-    def _leave(self) -> None:
-        """Deletes the znode, however long a connection takes. A lost holder's record stays, for the lock delay."""
-        tenure = self._tenure
-        may_record, pause_s = bool(self._token) and not tenure.loss, RETRY_S
-        while self._name or self._is_unsure:
-            try:
-                if self._session.is_closed:
-                    return tenure.lose("the client was stopped before the release") if tenure.token else None
-                if not self._session.connected_id:
-                    time.sleep(RETRY_S)
+    async def _survey(self) -> None:
+        """Follows the children during the work, to warn of a contender that does not wait, and to find a successor."""
+        changed = Signal(self._loop)
+        changed.set()
+        with contextlib.suppress(exceptions.KazooException, IncompatiblePath):
+            while not self._tenure.has_ended:
+                if not changed.is_set:
+                    await changed.wait(_SURVEY_S)
                     continue
-                self._find()
-                return self._delete(may_record) if self._name else None
-            except exceptions.BadVersionError:
-                pass
-            except _TRANSIENT:
-                time.sleep(RETRY_S)
-            except Exception as error:  # noqa: BLE001 - a znode that stays blocks the lock
-                if may_record:
-                    may_record = False
-                    continue
-                log.warning("cannot delete a contender of %s: %r", self._path, error)
-                if isinstance(error, exceptions.NoAuthError):
-                    return None
-                time.sleep(pause_s := min(2 * pause_s, 10))
-
-    def _delete(self, may_record: bool) -> None:
-        tenure = self._tenure
-        try:
-            if not may_record:
-                self._wait(self._client.delete_async(self._node))
-                return
-            record = self._take_record()
-            record = record if record.holder == self._name else self._granted(record, self._token)
-            self._write(record.released(self._token, tenure.cause, tenure.reason), is_release=True)
-        except exceptions.NoNodeError:
-            # Only the record can tell whether an earlier attempt, whose response was lost, has deleted the znode.
-            if tenure.token and not self._has_released():
-                tenure.lose("the holder's znode is gone, and no release is recorded")
-
-    def _has_released(self) -> bool:
-        try:
-            return self._parse(self._get(self._path)).has_release(self._token)
-        except (exceptions.NoNodeError, exceptions.NoAuthError, IncompatiblePath):
-            return False
-
-    def _granted(self, record: Record, token: int | None) -> Record:
-        return record.granted(self._name, self._target.identity, self._session.timeout_s, token)
-
-    def _take_record(self) -> Record:
-        """Returns the last known record only once, so that a failed write is followed by a read."""
-        record, self._record = self._record, None
-        return record or self._parse(self._get(self._path))
-
-    def _write(self, record: Record, is_release: bool = False) -> Record:
-        transaction = self._client.transaction()
-        (transaction.delete if is_release else transaction.check)(self._node, -1)
-        transaction.set_data(self._path, record.encode(), record.version)
-        results = self._wait(transaction.commit_async())
-        for result in results:
-            if isinstance(result, Exception) and not isinstance(result, exceptions.RolledBackError):
-                raise result
-        return Record(record.recipe, record.fields, results[1].version, results[1].mzxid)
-
-    def _get(self, path: str, watch: bool = False) -> Any:
-        return self._client.get_async(path, self._session.watch(path, self._tenure.wake) if watch else None)
-
-    def _parse(self, reading: Any) -> Record:
-        data, stat = self._wait(reading)
-        return Record.parse(self._path, self._target.recipe, data, stat.version, stat.mzxid)
+                changed.clear()
+                try:
+                    await self._list(changed)
+                except TRANSIENT:
+                    changed.set()
+                await self._loop.sleep(_SURVEY_S)

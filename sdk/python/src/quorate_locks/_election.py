@@ -3,17 +3,22 @@
 import contextlib
 import threading
 from collections.abc import Awaitable, Callable, Iterator
+from typing import Literal
 
 from kazoo.client import KazooClient
 
 from . import _layout
 from ._errors import Stopped
-from ._lock import AsyncLease, Hold, Lease
-from ._tenure import SHUT_DOWN, Target, Tenure, log
+from ._hold import Hold
+from ._leader import Leader, Query
+from ._lease import AsyncLease, Lease
+from ._loop import log
+from ._target import Target, choose_naming
+from ._tenure import Tenure
 
 
 class Election:
-    """One candidate in a leader election. The arguments are those of `Lock`."""
+    """One candidate in a leader election. The arguments are those of `Lock`, with other choices for `naming`."""
 
     def __init__(
         self,
@@ -23,11 +28,14 @@ class Election:
         identity: str | None = None,
         kazoo_names: bool = False,
         exit_on_overrun: bool = False,
+        naming: Literal["latch", "selector", "kazoo"] | None = None,
+        leave_silent_server: bool = True,
     ) -> None:
-        self._target = Target(client, path, _layout.ELECTION, identity, kazoo_names, exit_on_overrun)
+        names = choose_naming(_layout.ELECTION, naming, kazoo_names)
+        self._target = Target(client, path, _layout.ELECTION, names, identity, exit_on_overrun, leave_silent_server)
         self._tenure: Tenure | None = None
         self._running = threading.Lock()
-        self._is_shut_down = self._has_failed = False
+        self._has_failed = False
 
     def run(self, work: Callable[[Lease], object]) -> None:
         """Calls `work` once for each term, until `shutdown`, or until it returns or raises without a stop signal."""
@@ -48,16 +56,25 @@ class Election:
 
     def shutdown(self) -> None:
         """Signals the work to stop, and makes `run` return once it has resigned. A signal handler may call this."""
-        self._is_shut_down = True
-        if tenure := self._tenure:
-            # A signal handler may have interrupted its thread inside the event that has to be set.
-            threading.Thread(target=tenure.stop, args=(SHUT_DOWN, "the process is shutting down")).start()
+        self._target.is_shut_down = True
+
+    def leader(self) -> Leader | None:
+        """Returns the current leader, if any. It can change at any time, so use it only for display or routing."""
+        query = Query(self._target)
+        query.done.wait(query.limit_s)
+        return query.result()
+
+    async def leader_async(self) -> Leader | None:
+        """Like `leader`, without blocking the event loop."""
+        query = Query(self._target)
+        await query.done.wait_async(query.limit_s)
+        return query.result()
 
     @property
     def is_live(self) -> bool:
         """The liveness probe: false while work outlives its lease, and after `run` has raised an error."""
         tenure = self._tenure
-        return not self._has_failed and not (tenure and tenure.is_overdue and not tenure.ended.is_set())
+        return not self._has_failed and not (tenure and tenure.is_overdue and not tenure.has_ended)
 
     @contextlib.contextmanager
     def _campaign(self) -> Iterator[None]:
@@ -75,8 +92,10 @@ class Election:
     def _next_term(self) -> Tenure | None:
         if self._tenure and not (self._tenure.is_signalled or self._tenure.loss):
             return None
+        if self._tenure and self._tenure.stopped_by and not self._target.is_shut_down:
+            raise self._tenure.stop_error()
         self._tenure = Tenure(self._target)
-        return None if self._is_shut_down else self._tenure
+        return None if self._target.is_shut_down else self._tenure
 
     @contextlib.contextmanager
     def _term(self, tenure: Tenure) -> Iterator[None]:
@@ -84,7 +103,9 @@ class Election:
             yield
         except Exception as error:
             is_stop = isinstance(error, Stopped)
-            if not (tenure.is_signalled or tenure.loss) or (self._is_shut_down and not is_stop):
+            if not (tenure.is_signalled or tenure.loss) or (self._target.is_shut_down and not is_stop):
                 raise
-            if not self._is_shut_down:
+            if self._target.is_shut_down and tenure.loss and tenure.has_begun:
+                raise
+            if not self._target.is_shut_down:
                 log.warning("the term at %s has ended: %r", self._target.path, error, exc_info=not is_stop)

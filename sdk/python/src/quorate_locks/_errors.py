@@ -19,3 +19,11 @@ class Stopped(LockError):
 
 class LockLost(Stopped):
     """The lock may have passed to another holder before the work ended."""
+
+
+class Deadlock(LockError):
+    """The call would wait for its own caller for ever."""
+
+
+class UnusableClient(LockError):
+    """The client was inherited through a fork, has an unsupported handler, or has a chroot that does not exist."""

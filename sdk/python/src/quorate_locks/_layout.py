@@ -1,47 +1,96 @@
 """Version 1 of the znode layout (docs/reference/lock-layout.md): contenders' names and the record. No I/O."""
 
+import functools
+import itertools
 import json
 import math
 import re
-from dataclasses import dataclass, replace
+import shlex
+from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any, Self, TypeVar
+from typing import Any, NamedTuple, Self, TypeVar
 
 from ._errors import IncompatiblePath
 
 LOCK, ELECTION = "lock", "election"
 REQUEST = re.compile(r"__(REVOKE|TRANSFER|TAKE_OVER)__(?: |\Z)(.*)", re.DOTALL)
+MARKED = re.compile(r"_c_[0-9a-f]{32}-")
+# The text between the mark and the sequence number. Each recipe's first naming is its default.
+NAMINGS = {
+    LOCK: {"curator": "lock-", "kazoo": "__lock__", "java-recipe": "x-{session}-"},
+    ELECTION: {"latch": "latch-", "selector": "lock-", "kazoo": "__lock__"},
+}
 
 _NUMBERED = re.compile(r"(?:(?:^|[^A-Za-z])(lock|latch|lease)-|__(lock|rlock|READ|WRIT)__)?-?([0-9]{9,10})\Z")
-_SEMAPHORE = re.compile(r"leases|lease_holder|[0-9a-fA-F]{32}")
-_MARKED = re.compile(r"_c_[0-9a-f]{32}-")
+_HASH = re.compile(r"[0-9a-fA-F]{32}")
+_EXCLUSIVE = re.compile(MARKED.pattern + r"(?:lock-|__lock__|x--?[0-9]+-)[0-9]{10}")
+# Other libraries' contenders, and the namings that they wait for. The first match counts.
+_FOREIGN = [
+    (re.compile(MARKED.pattern + r"lock-[0-9]{10}$"), ("curator", "selector", "kazoo")),  # go-zookeeper, or Quorate
+    (MARKED, ()),
+    (re.compile(r".*__lock__[0-9]{10}$"), ("kazoo",)),
+    (re.compile(r"(.*-)?lock-[0-9]{10}$"), ("curator", "selector")),
+    (re.compile(r"(.*-)?latch-[0-9]{10}$"), ("latch",)),
+    (re.compile(r"x--?[0-9a-f]+-[0-9]{10}$"), ("curator", "selector", "java-recipe")),
+]
 _RECIPES = {"lock": None, "latch": ELECTION, "lease": "semaphore"}
 _RELEASES_MAX = 8
 _T = TypeVar("_T")
 
 
-@dataclass(frozen=True, order=True)
-class Child:
+class Child(NamedTuple):
     number: int
     name: str
     # A child of an unknown library is a contender only if it is ephemeral.
     is_known: bool
+    # The only recipe that has such children, if there is one.
+    recipe: str | None
+    # The namings that this contender waits for, if it is known to ignore others.
+    sees: tuple[str, ...]
+
+
+def is_hash(name: str) -> bool:
+    """Returns true for the name of a kazoo semaphore's holder. Unless it is ephemeral, the child is a nested lock."""
+    return len(name) == 32 and bool(_HASH.fullmatch(name))
+
+
+@functools.lru_cache(maxsize=4096)
+def _child(name: str) -> Child | None:
+    # The longest match has 20 characters.
+    if not (match := _NUMBERED.search(name, max(0, len(name) - 20))):
+        return None
+    word = match[1] or match[2]
+    sees = next((namings for pattern, namings in _FOREIGN if pattern.match(name)), ())
+    return Child(int(match[3]), name, word is not None, _RECIPES.get(word, "read-write-lock") if word else None, sees)
 
 
 def queue(path: str, names: list[str], record: "Record") -> list[Child]:
     """Returns the numbered children in order. Raises if a child belongs to another recipe."""
     children = []
     for name in names:
-        if _SEMAPHORE.fullmatch(name):
+        if name in ("leases", "lease_holder") or is_hash(name):
             raise IncompatiblePath(f"{path} is used by a semaphore or lease (its child {name}): choose another path")
-        if match := _NUMBERED.search(name):
-            word = match[1] or match[2]
-            recipe = _RECIPES.get(word, "read-write-lock") if word else None
+        if child := _child(name):
+            recipe = child.recipe
             # A misplaced Quorate contender withdraws when it finds the record, so it is only waited for.
-            if recipe not in (None, record.recipe) and not (record.exists and _MARKED.match(name)):
+            if recipe not in (None, record.recipe) and not (record.exists and MARKED.match(name)):
                 raise IncompatiblePath(f"{path} is used by the recipe {recipe} (its child {name}): choose another path")
-            children.append(Child(int(match[3]), name, word is not None))
+            children.append(child)
     return sorted(children)
+
+
+def successor(children: list[Child], name: str) -> str | None:
+    """Returns the child directly behind `name`, if a release may grant it the lock."""
+    behind = next((second.name for first, second in itertools.pairwise(children) if first.name == name), "")
+    return behind if _EXCLUSIVE.fullmatch(behind) else None
+
+
+def mismatch(children: list[Child], recipe: str, naming: str) -> tuple[str, str] | None:
+    """Returns a contender that may not wait for `naming`, and the naming that it would wait for."""
+    for child in children:
+        if child.sees and naming not in child.sees:
+            return child.name, next(it for it in child.sees if it in NAMINGS[recipe])
+    return None
 
 
 def revocation(request: object) -> str | None:
@@ -67,7 +116,9 @@ class Record:
             fields = json.loads(data)
             found = fields["recipe"]
         except (ValueError, TypeError, KeyError, RecursionError):
-            raise IncompatiblePath(f"{path} holds data that is not a lock's record: choose another path") from None
+            problem = f"{path} holds data that is not a lock's record, such as the IP address that Curator writes"
+            advice = f"if no program needs it, clear it with `quorate set {shlex.quote(path)} ''`"
+            raise IncompatiblePath(f"{problem}: {advice}") from None
         if found != recipe:
             raise IncompatiblePath(f"{path} is used by the recipe {found}, not {recipe}: choose another path")
         return cls(recipe, fields, version, mzxid)
@@ -86,6 +137,14 @@ class Record:
         return "" if self.fields.get("released") else self._get("node", "")
 
     @property
+    def identity(self) -> str:
+        return self._get("holderIdentity", "")
+
+    @property
+    def has_lock_delay(self) -> bool:
+        return bool(self.fields.get("hasLockDelay"))
+
+    @property
     def token(self) -> int:
         return self._get("token", self.mzxid)
 
@@ -96,7 +155,7 @@ class Record:
 
     def admits(self, czxid: int) -> bool:
         """Returns true if a contender created at `czxid` may start work before it is recorded."""
-        is_free = self.exists and not self.holder and not self.fields.get("hasLockDelay")
+        is_free = self.exists and not self.holder and not self.has_lock_delay
         return self.recipe == LOCK and is_free and self.mzxid < czxid
 
     def has_release(self, token: int) -> bool:
@@ -114,13 +173,13 @@ class Record:
             fields["token"] = token
         if self.recipe == ELECTION:
             fields["tenure"] = {"node": node}
-        return replace(self, fields=fields)
+        return type(self)(self.recipe, fields, self.version, self.mzxid)
 
     def released(self, token: int, cause: str, reason: str) -> Self:
         tokens = [*self._get("releasedTokens", list[object]()), token][-_RELEASES_MAX:]
         fields = {**self.fields, "released": True, "token": token, "reason": reason, "releasedTokens": tokens}
         fields.update(tenure={"node": self.holder, "cause": cause}, renewTime=_wall_time())
-        return replace(self, fields=fields)
+        return type(self)(self.recipe, fields, self.version, self.mzxid)
 
     def _get(self, key: str, default: _T) -> _T:
         value = self.fields.get(key)

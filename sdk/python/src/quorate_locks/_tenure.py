@@ -1,79 +1,90 @@
 """The state of one acquisition, shared by the work and its contender: the stop signal, the loss and the result."""
 
-import contextlib
-import logging
+import asyncio
 import os
-import re
-import socket
 import threading
-from collections.abc import Callable
-from concurrent.futures import Future, InvalidStateError
+from collections.abc import Callable, Iterator
+from types import FrameType
 
-from kazoo.client import KazooClient
-
-from . import _layout
+from ._callback import StopCallback
 from ._errors import LockLost, Stopped
-from ._session import END, STOP, Session, now
+from ._loop import Latch, Signal, log, now, start_thread
+from ._runtime import Runtime
+from ._session import END, STOP
+from ._target import Target
 
-log = logging.getLogger("quorate_locks")
-
-UNCONFIRMED, SHUT_DOWN = "unconfirmed", "shut_down"
+RELEASED, UNCONFIRMED, SHUT_DOWN = "released", "unconfirmed", "shut_down"
+GAVE_UP = "the contender gave up before its work started"
+# A server that has sent nothing for this long no longer delays a caller whose time limit has passed.
+SILENT_S = 1.0
+# How long a cancelled caller waits for its release, which then continues in the background.
+_PROMPT_S = 0.25
 # The code with which `quorate lock` reports a lost lock.
 _EXIT_CODE = 123
 
 
-class Target:
-    """A lock or election, and the options with which this process contends for it."""
-
-    def __init__(
-        self, client: KazooClient, path: str, recipe: str, identity: str | None, kazoo_names: bool, must_exit: bool
-    ) -> None:
-        if not re.fullmatch(r"(/[^/]+)+", path):
-            raise ValueError(f"{path!r} is not a valid lock path: use an absolute path such as /locks/report")
-        if identity and _layout.REQUEST.match(identity):
-            raise ValueError(f"the identity {identity!r} is reserved for requests to holders: choose another")
-        self.client, self.path, self.recipe, self.must_exit = client, path, recipe, must_exit
-        self.identity = identity or f"{socket.gethostname()}:{os.getpid()}"
-        self.pattern = "__lock__" if kazoo_names else "lock-" if recipe == _layout.LOCK else "latch-"
-        # The path is known to exist and to belong to this recipe.
-        self.is_checked = False
-        # Starts the heartbeat early, because the first confirmation takes time on ZooKeeper.
-        Session.of(client)
-
-
-class Latch(Future[None]):
-    """An event that both threads and asyncio can wait for, and that neither can cancel."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.set_running_or_notify_cancel()
-
-    def open(self) -> None:
-        with contextlib.suppress(InvalidStateError):
-            self.set_result(None)
-
-    def wait(self, timeout_s: float | None) -> None:
-        with contextlib.suppress(TimeoutError):
-            self.result(timeout_s)
-
-
 class Tenure:
-    def __init__(self, target: Target) -> None:
-        self.target, self.session = target, Session.of(target.client)
+    def __init__(self, target: Target, cancel: threading.Event | None = None) -> None:
+        self.target, self.runtime, self._cancel = target, Runtime.of(target.client, target.path), cancel
+        self.session = self.runtime.session
         # The contender sets these before it opens `decided`.
         self.token = self.owner = 0
         self.error: Exception | None = None
-        self.obstacle = "no server has responded"
+        self.obstacle = "the servers are responding too slowly"
         # The lock is granted or the attempt is over; the contender's znode is deleted.
         self.decided, self.left = Latch(), Latch()
-        self.stopping, self.ended = threading.Event(), threading.Event()
+        self.stopping = threading.Event()
+        # The time limit has passed, so the contender must not wait for another one.
+        self.is_late = False
+        self.has_begun = self.has_ended = False
         # Wakes the contender.
-        self.wake = threading.Event()
-        self.on_stop: Callable[[], None] = lambda: None
+        self.wake = Signal(self.runtime.loop)
+        self.on_stop: Callable[[], None] | None = None
+        self.callbacks: set[StopCallback] = set()
+        # Where the block runs.
+        self.event_loop: asyncio.AbstractEventLoop | None = None
+        self.frame: FrameType | None = None
+        # The enclosing block; one that has stopped this block; this or an enclosing one whose lease is ending.
+        self.outer: Tenure | None = None
+        self.stopped_by: Tenure | None = None
+        self._endangered: Tenure | None = None
+        self._follows_outer = False
         self.cause = self.reason = self.loss = ""
         self.is_signalled = self.is_overdue = False
         self._lost_at = 0.0
         self._mutex = threading.RLock()
+
+    def nest(self, outer: "Tenure") -> None:
+        """Makes the loss of `outer` stop this block. So does its stop signal, unless this block is the clean-up."""
+        outer.check()
+        self.outer = outer
+        # Between asyncio blocks, cancellation carries the signal, and the program decides which tasks it reaches.
+        self._follows_outer = not outer.stopping.is_set() and not (self.event_loop and outer.event_loop)
+
+    def outers(self) -> Iterator["Tenure"]:
+        """Yields the enclosing blocks that are still running, from the innermost."""
+        outer = self.outer
+        while outer:
+            if not outer.has_ended:
+                yield outer
+            outer = outer.outer
+
+    def add_callback(self, function: Callable[[], object]) -> StopCallback:
+        with self._mutex:
+            callback = StopCallback(function, self.target.path, self.callbacks, self._mutex)
+            if self.stopping.is_set() and not self.has_ended:
+                callback._fire()
+            return callback
+
+    def remove_callbacks(self) -> list[Latch]:
+        """Returns latches that open when the running callbacks have returned."""
+        return [callback._remove() for callback in self.callbacks.copy()]
+
+    def signal(self) -> None:
+        with self._mutex:
+            self.stopping.set()
+            for callback in self.callbacks.copy():
+                callback._fire()
 
     def stop(self, cause: str, reason: str) -> None:
         """Sends the stop signal, or ends the wait for the lock. The first reason counts."""
@@ -81,8 +92,9 @@ class Tenure:
             if self.cause:
                 return
             self.cause, self.reason, self.is_signalled = cause, reason, True
-            self.stopping.set()
-            self.on_stop()
+            self.signal()
+            if self.on_stop:
+                self.on_stop()
         self.decided.open()
 
     def lose(self, reason: str, ago_s: float = 0.0) -> None:
@@ -92,27 +104,53 @@ class Tenure:
             self.stop(UNCONFIRMED, reason)
 
     def check(self) -> None:
-        """Applies the lease's deadlines."""
+        """Sends the stop signal if it is due, here and in the enclosing blocks."""
+        for tenure in reversed([self, *self.outers()]):
+            tenure._update()
+
+    def _update(self) -> None:
         with self._mutex:
-            if self.ended.is_set() or not self.token:
+            if self.has_ended:
                 return
-            age = self.session.age(self.owner)
-            if self.session.has_ended(self.owner):
-                self.lose("the session has ended")
-            elif age >= END:
-                self.lose("the session was not confirmed within its timeout", (age - END) * self.session.timeout_s)
-            elif age >= STOP:
-                self.stop(UNCONFIRMED, "the session was not confirmed within two thirds of its timeout")
+            self._endangered = self if self.token and self._apply_deadlines() else None
+            if self.target.is_shut_down:
+                self.stop(SHUT_DOWN, "the process is shutting down")
+            elif self._cancel and not self.has_begun and self._cancel.is_set():
+                self.stop(SHUT_DOWN, "the wait was cancelled")
+            if self.outer:
+                self._follow_outer()
+
+    def _apply_deadlines(self) -> bool:
+        """Returns true if the lease has ended or is about to."""
+        age = self.session.age(self.owner)
+        if self.session.has_ended(self.owner):
+            self.lose("the session has ended")
+        elif age >= END:
+            self.lose("the session was not confirmed within its timeout", (age - END) * self.session.timeout_s)
+        elif age >= STOP:
+            self.stop(UNCONFIRMED, "the session was not confirmed within two thirds of its timeout")
+        return bool(self.loss) or age >= STOP
+
+    def _follow_outer(self) -> None:
+        self.outer = outer = next(self.outers(), None)
+        if not outer:
+            return
+        self._endangered = self._endangered or outer._endangered
+        is_told = self._follows_outer and outer.stopping.is_set() and not outer.has_ended
+        if not self.cause and (source := outer._endangered or (outer if is_told else None)):
+            self.stopped_by = source
+            self.stop("requested", f"the enclosing work under {source.target.path} is stopping")
 
     def supervise(self) -> None:
-        """Applies the deadlines until the work ends, and reports an overrun. It never waits for the network."""
-        while not self.is_overdue:
-            if self.ended.wait(min(self.session.timeout_s / 100, 0.1)):
-                return
+        """Sends the stop signal if it is due, and reports an overrun. It never blocks."""
+        self._update()
+        if self.loss and not self.is_overdue:
             with self._mutex:
-                self.check()
-                is_late = bool(self.loss) and now() - self._lost_at >= self.session.timeout_s / 24
-                self.is_overdue = is_late and not self.ended.is_set()
+                self.is_overdue = not self.has_ended and now() - self._lost_at >= self.session.timeout_s / 24
+            if self.is_overdue:
+                self._report_overrun()
+
+    def _report_overrun(self) -> None:
         message = f"the work under {self.target.path} is still running after its lease has ended: {self.loss}"
         if self.target.must_exit:
             try:
@@ -122,38 +160,52 @@ class Tenure:
                 report.join(self.session.timeout_s / 100)
             finally:
                 os._exit(_EXIT_CODE)
-        log.error("%s", message)
+        start_thread("log", log.error, "%s", message)
 
     def stop_error(self) -> Stopped:
         if self.loss:
             return LockLost(f"lost {self.target.path}: {self.loss}")
+        if self.stopped_by and self.stopped_by.loss:
+            return self.stopped_by.stop_error()
         return Stopped(f"stopped the work under {self.target.path}: {self.reason or 'its block has ended'}")
 
     def end(self, error: BaseException | None) -> float:
         """Records that the work has ended, which starts the release. Returns how many seconds to wait for that."""
+        if self.runtime.pid != os.getpid():
+            # A forked child is leaving its parent's block.
+            self.left.open()
+            return 0.0
         with self._mutex:
             self.check()
             if not self.cause:
-                if error is None:
-                    self.cause, self.reason = "released", "released by the holder"
+                if not self.has_begun:
+                    self.cause, self.reason = RELEASED, GAVE_UP
+                elif error is None:
+                    self.cause, self.reason = RELEASED, "released by the holder"
                 elif isinstance(error, Exception):
                     self.cause, self.reason = "failed", f"the work raised {type(error).__name__}"
                 else:
                     self.cause, self.reason = SHUT_DOWN, f"the work was ended by {type(error).__name__}"
-            self.ended.set()
-        self.wake.set()
+            self.has_ended, self.frame, self.on_stop = True, None, None
+        self.stopping.set()
+        self.runtime.loop.post(self.wake.set)
         if self.loss or (error and self.cause == UNCONFIRMED):
             return 0.0
-        if not self.token:
-            return 1.0 if self.session.connected_id else 0.0
+        if isinstance(error, asyncio.CancelledError | TimeoutError):
+            return max(0.0, _PROMPT_S - self.runtime.silence_s)
+        if not self.has_begun:
+            return max(0.0, SILENT_S - self.runtime.silence_s)
         return max(0.0, END - self.session.age(self.owner)) * self.session.timeout_s
 
     def conclude(self, error: BaseException | None) -> None:
         """Decides the result of every entry point: raises if the lock may have been lost before the work ended."""
-        if not self.left.done() and error is None and not self.loss:
+        if not self.left.is_open and error is None and not self.loss:
             if self.session.has_ended(self.owner) and self.session.age(self.owner) < 1:
                 self.lose("the session was ended before the release")
             else:
                 log.warning("cannot reach a server to release %s; retrying in the background", self.target.path)
         if self.loss and (error is None or isinstance(error, Exception)):
             raise self.stop_error() from error
+        if self.loss:
+            # A cancellation or an exit must propagate.
+            log.error("%s", self.stop_error())

@@ -1,0 +1,212 @@
+"""All use of kazoo's private state: the negotiated timeout, raw requests, and the choice of a server.
+
+Responses and watches bypass kazoo's callback threads, so a callback that blocks, or takes a lock, delays no lock.
+"""
+
+import contextlib
+import socket
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, InvalidStateError
+from functools import partial
+from typing import Any, NamedTuple
+
+from kazoo import exceptions
+from kazoo.client import KazooClient
+from kazoo.protocol.connection import STOP_CONNECTING
+from kazoo.protocol.states import KeeperState
+
+from ._errors import UnusableClient
+from ._loop import now, start_thread
+
+_TLS_SETTINGS = ("use_ssl", "keyfile", "certfile", "ca", "keyfile_password", "verify_certs")
+
+
+class Server(NamedTuple):
+    host: str
+    ip: str
+    port: int
+
+
+class Watcher:
+    """A watch that runs on kazoo's connection thread, so `action` must not block."""
+
+    def __init__(self, action: Callable[[], object]) -> None:
+        self.action = action
+
+    def __call__(self, _event: object) -> None:
+        self.action()
+
+
+class Call:
+    """A request, with the methods by which kazoo completes it. `on_done` must not block."""
+
+    def __init__(self, request: object, on_done: Callable[[], object]) -> None:
+        self.request = request
+        self._on_done = [on_done]
+        self._outcome: Any = None
+        self.sent_at = now()
+        self.queue: object = None
+
+    def set(self, outcome: object) -> None:
+        """Only the first outcome counts."""
+        try:
+            on_done = self._on_done.pop()
+        except IndexError:
+            return
+        self._outcome = outcome
+        on_done()
+
+    set_exception = set
+
+    def get(self) -> Any:
+        if isinstance(self._outcome, Exception):
+            raise self._outcome
+        return self._outcome
+
+
+def defect(client: KazooClient) -> str:
+    """Returns the reason why this process cannot use `client`, or an empty string."""
+    name = getattr(client.handler, "name", "")
+    if "gevent" in name or "eventlet" in name:
+        return f"kazoo's {name} is not supported: create the client with the default handler"
+    thread = client._connection._connection_routine
+    if isinstance(thread, threading.Thread) and not thread.is_alive() and not _is_closed(client):
+        return "the client was started before a fork, which ended its threads: start a new client in this process"
+    return ""
+
+
+def _is_closed(client: KazooClient) -> bool:
+    return client.client_state in (KeeperState.CLOSED, KeeperState.AUTH_FAILED)
+
+
+class _Handler:
+    """A client's handler with some methods replaced. Other clients may share the original."""
+
+    def __init__(self, handler: object, **methods: object) -> None:
+        vars(self).update(methods, _handler=handler)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._handler, name)
+
+
+def _dispatch(dispatch: Callable[[Any], None], callback: Any) -> None:
+    if isinstance(callback.func, Watcher):
+        callback.func.action()
+    else:
+        dispatch(callback)
+
+
+class Connection:
+    def __init__(self, client: KazooClient) -> None:
+        self._client, self._inner = client, client._connection
+        self.negotiated_s = self.received_at = 0.0
+        self._dial: tuple[Future[socket.socket], tuple[str, int]] | None = None
+        self._preferred: Server | None = None
+        inner, handler = self._inner, client.handler
+        if not all(hasattr(inner, it) for it in ("_read_socket", "_connect_attempt", "_expand_client_hosts")):
+            raise UnusableClient("cannot observe the connection of this kazoo: use version 2.10 or 2.11")
+        self._read, self._attempt = inner._read_socket, inner._connect_attempt
+        inner._read_socket, inner._connect_attempt = self._read_socket, self._connect_attempt
+        inner.handler = _Handler(handler, select=self._select, create_connection=self._create_connection)
+        if getattr(handler.dispatch_callback, "func", None) is not _dispatch:
+            handler.dispatch_callback = partial(_dispatch, handler.dispatch_callback)
+
+    @property
+    def is_closed(self) -> bool:
+        return _is_closed(self._client)
+
+    @property
+    def is_own_thread(self) -> bool:
+        """True in a state listener, which runs on the thread that reads the responses."""
+        return self._inner._connection_routine is threading.current_thread()
+
+    def send(self, call: Call) -> None:
+        call.sent_at, call.queue = now(), self._client._queue
+        if self._client.connected:
+            self._client._call(call.request, call)
+        else:
+            call.set(exceptions.ConnectionLoss())
+
+    def fail_if_dropped(self, call: Call) -> None:
+        """kazoo replaces its queue when a session ends, and forgets a request that arrives at that moment."""
+        if call.queue is not self._client._queue or self.is_closed:
+            call.set(exceptions.ConnectionLoss())
+
+    def current(self) -> tuple[object, tuple[str, int]] | None:
+        """Returns the socket, or the attempt to open one, and the server's address."""
+        if dial := self._dial:
+            return dial
+        link = self._inner._socket
+        try:
+            return (link, link.getpeername()[:2]) if link else None
+        except OSError:
+            return None
+
+    def servers(self) -> set[Server]:
+        """Resolves the connect string, which can block."""
+        return {Server(*it) for it in self._inner._expand_client_hosts()}
+
+    def open(self, server: Server, timeout_s: float) -> socket.socket:
+        """Opens a separate connection with the client's TLS settings."""
+        client = self._client
+        settings = {name: getattr(client, name) for name in _TLS_SETTINGS}
+        if hasattr(client, "check_hostname"):  # since kazoo 2.11
+            settings.update(hostname=server.host, check_hostname=client.check_hostname)
+        link: socket.socket = client.handler.create_connection(address=server[1:], timeout=timeout_s, **settings)
+        return link
+
+    def move(self, link: object, server: Server) -> None:
+        """Drops a result of `current`, and makes the client try `server` next."""
+        self._preferred = server
+        with contextlib.suppress(OSError, InvalidStateError):
+            if isinstance(link, Future):
+                link.set_exception(TimeoutError(0, "the server is silent"))
+            elif isinstance(link, socket.socket):
+                # SSLSocket.shutdown would discard the TLS state while kazoo's thread uses it.
+                socket.socket.shutdown(link, socket.SHUT_RDWR)
+
+    def _read_socket(self, read_timeout: float) -> Any:
+        # kazoo does not store the negotiated timeout. It only passes two thirds of it to this method.
+        self.negotiated_s = round(read_timeout * 1.5, 3)
+        return self._read(read_timeout)
+
+    def _select(self, *arguments: object) -> Any:
+        ready = self._client.handler.select(*arguments)
+        if self._inner._socket in ready[0]:
+            self.received_at = now()
+        return ready
+
+    def _connect_attempt(self, host: str, ip: str, port: int, retry: object) -> object:
+        """Returns when the connection has ended, with a true value if kazoo must stop connecting."""
+        return self._steer(retry) or self._attempt(host, ip, port, retry) or self._steer(retry)
+
+    def _steer(self, retry: object) -> object:
+        while (server := self._preferred) and not self._client._stopped.is_set():
+            self._preferred = None
+            if status := self._attempt(*server, retry):
+                return status
+        return self._client._stopped.is_set() and STOP_CONNECTING
+
+    def _create_connection(self, address: tuple[str, int], **settings: object) -> socket.socket:
+        """Connects on another thread, because `move` cannot interrupt a TCP or TLS handshake."""
+        dial: Future[socket.socket] = Future()
+
+        def connect() -> None:
+            try:
+                dial.set_result(link := self._client.handler.create_connection(address=address, **settings))
+            except InvalidStateError:
+                link.close()
+            except Exception as error:  # noqa: BLE001 - kazoo's thread raises it
+                with contextlib.suppress(InvalidStateError):
+                    dial.set_exception(error)
+
+        try:
+            start_thread("connect", connect)
+        except RuntimeError:  # The process is exiting, or has reached its thread limit.
+            connect()
+        self._dial = dial, address
+        try:
+            return dial.result()
+        finally:
+            self._dial = None

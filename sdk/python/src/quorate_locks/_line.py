@@ -1,0 +1,61 @@
+"""What one client's contenders for a path share. Only the loop's thread uses this.
+
+A few waiters have znodes, and the rest queue here in order, so the cost of a handover does not depend on their number.
+"""
+
+import math
+from collections import OrderedDict
+from weakref import WeakValueDictionary
+
+from ._layout import Child
+from ._loop import Signal
+
+_SEATS = 8
+# Idle lines beyond this number are forgotten, which costs their next contender one round trip.
+_IDLE_MAX = 1024
+
+
+class Line:
+    """A waiter is represented by the signal that wakes it, and needs a seat to create its znode."""
+
+    def __init__(self) -> None:
+        self.seated: set[Signal] = set()
+        # The seated waiters that have found another contender ahead.
+        self.blocked: set[Signal] = set()
+        self._standing: OrderedDict[Signal, None] = OrderedDict()
+        # The path is known to exist and to belong to this recipe.
+        self.is_checked = False
+        self.has_warned = False
+        # The latest list of contenders, and the children that were found to be nested locks.
+        self.queue: list[Child] = []
+        self.nested: set[str] = set()
+        self.handed_over_at = -math.inf
+        self.last_wait_s = math.inf
+
+    def join(self, waiter: Signal) -> None:
+        if len(self.seated) < _SEATS:
+            self.seated.add(waiter)
+        else:
+            self._standing[waiter] = None
+
+    def leave(self, waiter: Signal) -> None:
+        self._standing.pop(waiter, None)
+        self.seated.discard(waiter)
+        if self._standing and len(self.seated) < _SEATS:
+            first, _ = self._standing.popitem(last=False)
+            self.seated.add(first)
+            first.set()
+
+
+class Lines:
+    def __init__(self) -> None:
+        self._all: WeakValueDictionary[tuple[str, str], Line] = WeakValueDictionary()
+        self._recent: OrderedDict[Line, None] = OrderedDict()
+
+    def get(self, path: str, recipe: str) -> Line:
+        line = self._all.get((path, recipe)) or self._all.setdefault((path, recipe), Line())
+        self._recent[line] = None
+        self._recent.move_to_end(line)
+        if len(self._recent) > _IDLE_MAX:
+            self._recent.popitem(last=False)
+        return line

@@ -1,0 +1,153 @@
+"""A contender's znode: its creation, and its deletion with the release. Both survive a lost response."""
+
+import contextlib
+import os
+from typing import Any
+
+from kazoo import exceptions
+
+from . import _layout
+from ._directory import Directory
+from ._errors import IncompatiblePath
+from ._layout import Record
+from ._loop import log, now
+from ._requests import TRANSIENT, Response
+from ._session import RETRY_S
+from ._tenure import GAVE_UP, RELEASED, Tenure
+
+
+class Place:
+    def __init__(self, tenure: Tenure, directory: Directory) -> None:
+        self._tenure, self._directory = tenure, directory
+        self._target, self._session, self._identity = tenure.target, tenure.session, tenure.target.identity
+        self.prefix = self.name = ""
+        self.stat: Any = None
+        # A create was sent, and its outcome is unknown.
+        self._is_unsure = False
+        self.token = 0
+        self.record: Record | None = None
+        # The next contender's name, and the read of its identity.
+        self._successor: tuple[str, Response] | None = None
+
+    def create(self) -> Response:
+        pattern = _layout.NAMINGS[self._target.recipe][self._target.naming]
+        self.prefix = f"_c_{os.urandom(16).hex()}-{pattern.format(session=self._session.connected_id)}"
+        self._is_unsure, self.stat, self.token, self._successor = True, None, 0, None
+        return self._directory.create_child(self.prefix, self._identity)
+
+    async def created(self, creation: Response) -> None:
+        try:
+            node, self.stat = await creation
+        except (exceptions.NoNodeError, exceptions.NoAuthError):
+            self._is_unsure = False
+            raise
+        self.name, self._is_unsure = node.rpartition("/")[2], False
+
+    async def find(self) -> None:
+        """Looks for the znode of a create whose response was lost. The sync is answered after that create."""
+        if self._is_unsure:
+            await self._directory.sync()
+            try:
+                names, _ = await self._directory.children()
+            except exceptions.NoNodeError:
+                names = []
+            self.name = next((name for name in names if name.startswith(self.prefix)), "")
+            self._is_unsure = False
+
+    def find_successor(self) -> bool:
+        """Prepares the handover from the latest list. New contenders join behind it, so any list with ours will do."""
+        if self._target.recipe == _layout.LOCK:
+            name = _layout.successor(self._directory.line.queue, self.name)
+            if name and not (self._successor and self._successor[0] == name):
+                self._successor = name, self._directory.read_child(name)
+        return self._successor is not None
+
+    def granted(self, record: Record, token: int | None) -> Record:
+        return record.granted(self.name, self._identity, self._session.timeout_s, token)
+
+    async def take_record(self) -> Record:
+        """Returns the last known record only once, so that a failed write is followed by a read."""
+        record, self.record = self.record, None
+        return record or await self._directory.record()
+
+    async def withdraw(self) -> None:
+        """Gives up waiting. A grant that has arrived meanwhile is released, or it would look like a lost holder's."""
+        # Only the first delete is conditional, because a busy lock's record can change during every round trip.
+        for is_first in (True, False):
+            with contextlib.suppress(exceptions.BadVersionError):
+                record = await self._directory.record()
+                if record.holder == self.name:
+                    await self._directory.release(self.name, record.released(record.token, RELEASED, GAVE_UP))
+                else:
+                    await self._directory.delete(self.name, record if is_first else None)
+                self.name = ""
+                return
+
+    async def leave(self) -> None:
+        """Deletes the znode, however long a connection takes. A lost holder's record stays, for the lock delay."""
+        tenure, sleep = self._tenure, self._tenure.runtime.loop.sleep
+        may_record, pause_s = not tenure.loss, RETRY_S
+        while self.name or self._is_unsure:
+            try:
+                if self._session.is_closed:
+                    return tenure.lose("the client was stopped before the release") if tenure.token else None
+                await self.find()
+                if self.name:
+                    await self._delete(may_record)
+            except exceptions.BadVersionError:
+                pass
+            except TRANSIENT:
+                await sleep(RETRY_S)
+            except Exception as error:  # noqa: BLE001 - a znode that stays blocks the lock
+                if may_record:
+                    may_record = False
+                    continue
+                log.warning("cannot delete a contender of %s: %r", self._target.path, error)
+                if isinstance(error, exceptions.NoAuthError):
+                    return None
+                await sleep(pause_s := min(2 * pause_s, 10))
+
+    async def _delete(self, may_record: bool) -> None:
+        try:
+            if not may_record:
+                await self._directory.delete(self.name)
+            elif self.token:
+                await self._release()
+            else:
+                return await self.withdraw()
+        except exceptions.NoNodeError:
+            # Only the record can tell whether an earlier attempt, whose response was lost, has deleted the znode.
+            if self._tenure.token and not await self._has_released():
+                self._tenure.lose("the holder's znode is gone, and no release is recorded")
+        self.name = ""
+
+    async def _release(self) -> None:
+        record = await self.take_record()
+        record = record if record.holder == self.name else self.granted(record, self.token)
+        record = record.released(self.token, self._tenure.cause, self._tenure.reason)
+        # A grant erases the cause, which the history needs. And a successor of an earlier release that is giving up
+        # would look like a lost holder, and start a lock delay.
+        if not (self._tenure.cause == RELEASED and not record.has_lock_delay and await self._hand_over(record)):
+            await self._directory.release(self.name, record)
+
+    async def _hand_over(self, record: Record) -> bool:
+        """Releases the lock and grants it to the successor in one write. Returns false if there is no successor."""
+        if not self._successor:
+            return False
+        (name, reading), self._successor = self._successor, None
+        try:
+            identity = ((await reading)[0] or b"").decode()
+            # go-zookeeper's contenders have names like ours, but no data.
+            if not identity or _layout.REQUEST.match(identity):
+                return False
+            await self._directory.release(self.name, record.granted(name, identity, self._session.timeout_s, None))
+        except (exceptions.NoNodeError, exceptions.NoAuthError, UnicodeDecodeError):
+            return False
+        self._directory.line.handed_over_at = now()
+        return True
+
+    async def _has_released(self) -> bool:
+        try:
+            return (await self._directory.record()).has_release(self.token)
+        except (exceptions.NoNodeError, exceptions.NoAuthError, IncompatiblePath):
+            return False

@@ -1,0 +1,167 @@
+"""Paths that other libraries use, and the clients that real programs pass."""
+
+import asyncio
+import re
+import socket
+import subprocess
+import sys
+
+import pytest
+from kazoo.client import KazooClient
+from kazoo.exceptions import NoAuthError
+from kazoo.security import make_acl
+from quorate_locks import Election, IncompatiblePath, Leader, Lock, UnusableClient
+from quorate_locks.testing import find_binary
+from support import LIMIT_S, logged, occupy, take, wait_for_children, wait_until
+
+HASH = "d41d8cd98f00b204e98009" + "0" * 10
+CURATOR = "_c_08fab4cc-d29a-44d7-968b-8433dc3bd4fc-"
+
+
+@pytest.mark.parametrize(
+    ("kind", "naming", "pattern", "other", "advice"),
+    [
+        (Lock, None, "lock-", f"{CURATOR}lock-", None),
+        (Lock, None, "lock-", f"{HASH}__lock__", "kazoo"),
+        (Lock, "kazoo", "__lock__", f"_c_{HASH}-lock-", None),
+        (Lock, "kazoo", "__lock__", f"{CURATOR}lock-", "curator"),
+        (Lock, "java-recipe", "x--?[0-9]+-", "x-7-", None),
+        (Election, None, "latch-", f"{CURATOR}latch-", None),
+        (Election, None, "latch-", f"{CURATOR}lock-", "selector"),
+        (Election, None, "latch-", f"_c_{HASH}-lock-", "selector"),
+        (Election, "selector", "lock-", f"{CURATOR}lock-", None),
+        (Election, "kazoo", "__lock__", f"{CURATOR}latch-", "latch"),
+    ],
+)
+def test_only_a_naming_that_a_contender_ignores_is_warned_of(
+    client, spawn, caplog, kind, naming, pattern, other, advice
+):
+    path = client.create("/naming", sequence=True)
+    gate, recipe = occupy(client, path, other), kind(client, path, naming=naming)
+    work = spawn(take, recipe) if kind is Lock else spawn(recipe.run, id)
+    wait_for_children(client, path, 2)
+    assert any(re.fullmatch(f"_c_[0-9a-f]{{32}}-{pattern}0000000001", it) for it in client.get_children(path))
+    client.delete(gate)
+    work.result(LIMIT_S)
+    assert [f"naming={advice!r}" in it for it in logged(caplog, path)] == [True] * bool(advice)
+
+
+def test_a_holder_warns_when_plain_kazoo_enters(client, path, caplog):
+    with Lock(client, path).hold(), client.Lock(path):
+        wait_until(lambda: logged(caplog, "naming='kazoo'"))
+    with Lock(client, path, naming="kazoo").hold():
+        assert not client.Lock(path).acquire(blocking=False)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"naming": "latch"}, {"naming": "curator", "kazoo_names": True}, {"naming": "kazoo", "delete_when_idle": True}],
+)
+def test_conflicting_options_are_rejected(client, options):
+    with pytest.raises(ValueError):
+        Lock(client, "/a", **options)
+
+
+def test_unknown_data_stays_until_it_is_cleared(client, path):
+    client.create(path, b"10.0.0.7")
+    before = client.get(path)
+    with pytest.raises(IncompatiblePath, match=f"quorate set {path} ''"):
+        take(Lock(client, path))
+    assert client.get(path) == before
+    client.set(path, b"")
+    assert take(Lock(client, path))
+
+
+@pytest.mark.parametrize("is_container", [False, True])
+def test_a_hash_is_a_semaphores_holder_only_if_it_is_ephemeral(client, path, is_container):
+    with Lock(client, f"{path}/{HASH}", delete_when_idle=is_container).hold():
+        assert take(Lock(client, path), 0)
+    client.create(f"{path}/{'a' * 32}", ephemeral=True)
+    with pytest.raises(IncompatiblePath):
+        take(Lock(client, path))
+
+
+@pytest.fixture
+def eager_server(tmp_path):
+    """A server that deletes empty containers without the usual minute's delay."""
+    with socket.socket() as reserved:
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reserved.bind(("127.0.0.1", 0))
+        port, config = reserved.getsockname()[1], tmp_path / "zoo.cfg"
+        config.write_text(
+            f"dataDir={tmp_path}/data\nclientPort={port}\nclientPortAddress=127.0.0.1\n"
+            "admin.enableServer=false\nznode.container.checkIntervalMs=100\n"
+        )
+        with subprocess.Popen([find_binary(), "serve", config]) as server:
+            yield f"127.0.0.1:{port}"
+            server.kill()
+
+
+def test_an_idle_lock_is_deleted_on_request_and_its_token_keeps_increasing(eager_server, connect, path):
+    client = connect(eager_server)
+    take(Lock(client, f"{path}/kept"))
+    lock = Lock(client, f"{path}/order", delete_when_idle=True)
+    token = take(lock)
+    wait_until(lambda: client.get_children(path) == ["kept"])
+    assert take(lock) > token
+
+
+def test_any_client_can_ask_who_leads(client, connect, path):
+    observer = Election(connect(), path)
+    assert observer.leader() is None and not client.exists(path)
+
+    def lead(term):
+        assert observer.leader() == asyncio.run(observer.leader_async()) == Leader("me", term.token)
+
+    Election(client, path, identity="me").run(lead)
+    assert observer.leader() is None
+    occupy(client, path, f"{CURATOR}latch-")
+    assert observer.leader() == Leader("other", None)
+
+
+@pytest.mark.filterwarnings("ignore:No chroot")
+def test_a_missing_chroot_is_an_error_unless_kazoo_would_create_it(ensemble, connect, path):
+    with pytest.raises(UnusableClient, match=f"{path}/app"):
+        take(Lock(connect(f"{ensemble.connect}{path}/app"), "/locks/a"), LIMIT_S)
+    assert take(Lock(connect(ensemble.connect + path), "/locks/a"))
+
+
+@pytest.mark.parametrize("child", ["a", "a/b"])
+def test_a_parent_that_forbids_the_lock_is_an_error(client, child):
+    parent = client.create("/read-only", acl=[make_acl("world", "anyone", read=True)], sequence=True)
+    with pytest.raises(NoAuthError):
+        take(Lock(client, f"{parent}/{child}"), LIMIT_S)
+
+
+def test_gevents_handler_is_rejected(ensemble, path):
+    client = KazooClient(ensemble.connect)
+    client.handler.name = "sequential_gevent_handler"
+    with pytest.raises(UnusableClient, match="gevent"):
+        take(Lock(client, path))
+
+
+FORK = """
+import os, signal, sys
+from kazoo.client import KazooClient
+from quorate_locks import Lock, UnusableClient, _runtime
+
+started, unstarted = KazooClient(sys.argv[1], timeout=40), KazooClient(sys.argv[1], timeout=40)
+started.start(60)
+inherited, early = Lock(started, "/fork/parent"), Lock(unstarted, "/fork/child")
+with inherited.hold(), _runtime._mutexes[os.getpid()]:
+    if os.fork():
+        os._exit(os.wait()[1] != 0)
+    signal.alarm(50)
+    unstarted.start(60)
+    with early.hold():
+        pass
+try:
+    inherited.hold().__enter__()
+except UnusableClient:
+    os._exit(0)
+os._exit(1)
+"""
+
+
+def test_a_forked_child_can_use_only_a_client_that_it_has_started(ensemble):
+    subprocess.run([sys.executable, "-c", FORK, ensemble.connect], check=True, timeout=2 * LIMIT_S)

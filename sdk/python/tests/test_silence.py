@@ -1,0 +1,123 @@
+"""Leaving a silent server, and the situations in which the client must stay."""
+
+import contextlib
+import socket
+import threading
+
+import pytest
+from quorate_locks import Lock, NotAcquired
+from quorate_locks._connection import Server
+from quorate_locks._runtime import Runtime
+from quorate_locks._silence import Round, Silence
+from support import LIMIT_S, logged, take, wait_until
+
+OTHER = Server("other", "127.0.0.1", 1)
+NEVER = 1000
+
+
+def leaves_at(current=NEVER, other=0, wait=lambda _: "same", ticks=range(400), is_handshake=False, silence=None):
+    """Simulates a timeout of 160 ticks. `current` and `other` are the times from which the servers answer."""
+    silence, probes = silence or Silence(), None
+    for at in ticks:
+        action = silence.observe(wait(at), is_handshake, at, 160)
+        if action == OTHER:
+            return at
+        if probes := action or probes:
+            probes.is_current_alive = at >= current
+            probes.other = probes.other or ((OTHER, at) if at >= other else None)
+    return None
+
+
+def test_a_silent_server_is_left_after_a_quarter_and_a_handshake_after_an_eighth():
+    assert (leaves_at(), leaves_at(is_handshake=True), leaves_at(other=50)) == (40, 20, 60)
+
+
+def test_moves_without_a_confirmation_back_off():
+    silence = Silence()
+    assert [leaves_at(silence=silence) for _ in range(5)] == [40, 80, 160, 320, 320]
+
+
+STAYS = {
+    "long election": {"current": 0},
+    "partition": {"other": NEVER},
+    "all servers paused": {"other": 48, "current": 55},
+    "bytes arrive": {"wait": lambda at: at // 30},
+    "idle": {"wait": lambda _: None},
+    "process paused": {"ticks": [*range(22), *range(90, 200)], "current": 25},
+}
+
+
+@pytest.mark.parametrize("situation", STAYS)
+def test_the_client_stays(situation):
+    assert leaves_at(**STAYS[situation]) is None
+
+
+@pytest.mark.parametrize(
+    ("reply", "is_alive", "is_usable"),
+    [(b"Mode: follower", True, True), (b"", True, False), (b"It is not currently serving requests", False, False)],
+)
+def test_a_probes_reply_is_classified(client, spawn, reply, is_alive, is_usable):
+    probes, failover = Round(0), Runtime.of(client, "/")._failover
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        for is_current in (True, False):
+            probe = spawn(failover._probe, probes, Server("", *listener.getsockname()), is_current, LIMIT_S)
+            with listener.accept()[0] as link:
+                link.recv(4)
+                link.sendall(reply)
+            probe.result(LIMIT_S)
+    assert (probes.is_current_alive, bool(probes.other)) == (is_alive, is_usable)
+
+
+def test_a_holder_moves_to_the_server_that_answers_unless_that_is_disabled(ensemble, connect, path, caplog):
+    frozen, also_frozen = ensemble.link(), ensemble.link()
+    hosts = f"{frozen.connect},{also_frozen.connect},{ensemble.connect}"
+    # The shorter timeouts would make these two clients leave first.
+    idle, disabled, client = (connect(hosts, timeout, randomize_hosts=False) for timeout in (12, 12, 20))
+    states = []
+    client.add_listener(states.append)
+    take(Lock(idle, path))
+    with Lock(client, path).hold() as lease:
+        frozen.freeze()
+        also_frozen.freeze()
+        with pytest.raises(NotAcquired):
+            take(Lock(disabled, f"{path}-other", leave_silent_server=False), 0.01)
+        take(Lock(client, f"{path}-free"), 0)
+        lease.check()
+    frozen.cut()
+    also_frozen.cut()
+    assert states == ["SUSPENDED", "CONNECTED"]
+    assert len(logged(caplog, frozen.connect)) == 1 and not logged(caplog, also_frozen.connect)
+
+
+def test_a_connection_attempt_that_hangs_is_abandoned(ensemble, connect, path):
+    link, finished = ensemble.link(), threading.Event()
+    client = connect(f"{link.connect},127.0.0.1:1,{ensemble.connect}", 12, randomize_hosts=False)
+    dial = client.handler.create_connection
+
+    def drop_packets(address, **settings):
+        if address[1] == 1:
+            finished.wait(LIMIT_S)
+            raise TimeoutError
+        return dial(address, **settings)
+
+    client.handler.create_connection = drop_packets
+    with Lock(client, path).hold() as lease:
+        link.cut()
+        take(Lock(client, f"{path}-free"), 0)
+        lease.check()
+    finished.set()
+
+
+def test_new_acquisitions_do_not_suppress_kazoos_ping(ensemble, connect, path):
+    link = ensemble.link()
+    client, numbers = connect(link.connect, 6), iter(range(LIMIT_S))
+    take(Lock(client, path))
+    link.freeze()
+
+    def has_disconnected():
+        with contextlib.suppress(NotAcquired):
+            take(Lock(client, f"{path}/{next(numbers)}"), 0.01)
+        return not client.connected
+
+    wait_until(has_disconnected)
+    link.cut()

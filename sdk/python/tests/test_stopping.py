@@ -1,0 +1,96 @@
+"""Stop callbacks, shutdown and cancellation."""
+
+import asyncio
+import threading
+
+import anyio
+import pytest
+from quorate_locks import Election, Lock, LockLost, Stopped
+from support import LIMIT_S, record, revoke, take, wait_for_children
+
+
+def test_a_blocked_callback_delays_only_the_release(client, path, spawn):
+    started, may_return, calls = threading.Event(), threading.Event(), []
+
+    def hold():
+        with Lock(client, path).hold() as lease:
+            with lease.on_stop(lambda: calls.append("removed")):
+                pass
+            lease.on_stop(lambda: may_return.wait(LIMIT_S))
+            lease.on_stop(lambda: 1 / 0)
+            revoke(client, path)
+            lease.stopping.wait(LIMIT_S)
+            lease.on_stop(started.set)
+
+    holder = spawn(hold)
+    assert started.wait(LIMIT_S)
+    with Lock(client, f"{path}-other").hold() as lease:
+        lease.on_stop(lambda: calls.append("finished"))
+    assert client.get_children(path) and not holder.done()
+    may_return.set()
+    holder.result(LIMIT_S)
+    assert not calls
+
+
+def test_shutdown_stops_the_holder_and_the_waiters_of_one_object(client, path, spawn):
+    lock = Lock(client, path)
+    with lock.hold() as lease:
+        waiter = spawn(take, lock)
+        wait_for_children(client, path, 2)
+        lock.shutdown()
+        assert lease.stopping.is_set() and type(waiter.exception(LIMIT_S)) is Stopped
+    assert record(client, path)["tenure"]["cause"] == "shut_down"
+    with pytest.raises(Stopped):
+        take(lock)
+    assert take(Lock(client, path))
+
+
+def test_cancelling_a_wait_does_not_stop_work_that_has_started(client, path):
+    cancel = threading.Event()
+    with Lock(client, path).hold(cancel=cancel) as lease:
+        cancel.set()
+        lease.check()
+
+
+def test_an_election_reports_a_loss_during_its_shutdown(client, path):
+    election = Election(client, path)
+    with pytest.raises(LockLost):
+        election.run(lambda _: (election.shutdown(), client.stop()))
+
+
+def test_a_deadline_does_not_wait_for_the_release(ensemble, connect, client, path):
+    link = ensemble.link()
+    partitioned = connect(link.connect)
+
+    async def main():
+        async with asyncio.timeout(None) as deadline, Lock(partitioned, path).hold():
+            link.freeze()
+            deadline.reschedule(0)
+            await asyncio.sleep(LIMIT_S)
+
+    with pytest.raises(TimeoutError):
+        asyncio.run(main())
+    assert partitioned.connected
+    link.heal()
+    wait_for_children(client, path, 0)
+    assert record(client, path)["released"]
+
+
+def test_anyios_cancellation_reaches_a_thread_and_is_not_repeated(client, path):
+    async def main():
+        loop, task, aborted, counts = asyncio.get_running_loop(), asyncio.current_task(), threading.Event(), []
+
+        def blocking():
+            with lease.on_stop(aborted.set):
+                loop.call_soon_threadsafe(scope.cancel)
+                assert aborted.wait(LIMIT_S)
+            for _ in range(20):
+                asyncio.run_coroutine_threadsafe(asyncio.sleep(0), loop).result(LIMIT_S)
+            counts.append(task.cancelling())
+
+        with anyio.CancelScope() as scope:
+            async with Lock(client, path).hold() as lease:
+                await lease.to_thread(blocking)
+        assert scope.cancelled_caught and counts[0] < 5
+
+    asyncio.run(main())
