@@ -1,12 +1,16 @@
 package io.quorate.locks;
 
 import java.time.Duration;
+import java.util.Objects;
+import java.util.Optional;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicReference;
 import org.apache.curator.framework.CuratorFramework;
 
 /** A lock that stops its work before it can pass to another holder. Threads can share it. It is not reentrant. */
-public final class DistributedLock {
+public final class DistributedLock implements AutoCloseable {
     private final Target target;
+    private final Calls calls = new Calls();
 
     /** Uses the lock at {@code path} in the client's namespace, which is created when it is first used. */
     public DistributedLock(CuratorFramework client, String path) {
@@ -22,19 +26,45 @@ public final class DistributedLock {
      * Waits for the lock, runs {@code work} on this thread, and releases the lock once the work and its tasks have ended.
      *
      * @throws LockException.Lost if the lock may have been lost before the work ended
-     * @throws LockException.Stopped if the stop signal's interrupt ended the work
+     * @throws LockException.Stopped if the stop signal ended the work, or if the lock is closed
+     * @throws IllegalStateException if the call would wait for itself: in this lock's own work, or on the client's event thread
      * @throws Exception whatever else the work throws
      */
     public void run(Work work) throws Exception {
-        new Tenure(target).run(Long.MAX_VALUE, work);
+        calls.run(new Acquisition(target, Wait.FOREVER), work);
     }
 
     /**
-     * Like {@link #run}, but waits at most {@code limit} for the lock. {@link Duration#ZERO} tries once.
+     * Like {@link #run}, but waits at most {@code limit} for other holders. {@link Duration#ZERO} tries once.
+     * Reaching a server can take up to one session timeout, whatever the limit. If that fails, a single try throws
+     * {@code ConnectionLossException}, and a timed wait logs the reason and returns false.
      *
      * @return false if the lock was not acquired, so that the work did not start
      */
     public boolean tryRun(Duration limit, Work work) throws Exception {
-        return new Tenure(target).run(Math.max(0, TimeUnit.NANOSECONDS.convert(limit)), work);
+        return calls.run(new Acquisition(target, Math.max(0, TimeUnit.NANOSECONDS.convert(limit))), work);
+    }
+
+    /** Like {@link #run}, and returns the work's value. */
+    public <T> T call(Computation<T> work) throws Exception {
+        AtomicReference<T> value = new AtomicReference<>();
+        run(held -> value.set(work.call(held)));
+        return value.get();
+    }
+
+    /** Like {@link #tryRun}, and returns the work's value, which must not be null. Empty means that the work did not start. */
+    public <T> Optional<T> tryCall(Duration limit, Computation<T> work) throws Exception {
+        AtomicReference<T> value = new AtomicReference<>();
+        tryRun(limit, held -> value.set(Objects.requireNonNull(work.call(held), "the work has returned null: use tryRun")));
+        return Optional.ofNullable(value.get());
+    }
+
+    /**
+     * Signals this object's work to stop, and waits for its release, unless the work itself closes or exits.
+     * Waiting and later calls throw {@link LockException.Stopped}. An idle lock has no resources, and need not be closed.
+     */
+    @Override
+    public void close() {
+        calls.close();
     }
 }

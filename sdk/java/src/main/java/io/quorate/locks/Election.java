@@ -1,15 +1,15 @@
 package io.quorate.locks;
 
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.TimeUnit;
 import org.apache.curator.framework.CuratorFramework;
 
 /** One candidate in a leader election. */
 public final class Election implements AutoCloseable {
     private final Target target;
-    private CompletableFuture<Void> returned = CompletableFuture.completedFuture(null);
+    private final Calls calls = new Calls();
+    private volatile CompletableFuture<Void> returned = CompletableFuture.completedFuture(null);
     private volatile Tenure term;
-    private volatile boolean isClosed;
     private volatile boolean hasFailed;
 
     /** Uses the election at {@code path} in the client's namespace, which is created when it is first used. */
@@ -22,7 +22,11 @@ public final class Election implements AutoCloseable {
         target = new Target(client, path, Layout.ELECTION, options);
     }
 
-    /** Runs {@code work} on this thread for each term, until {@link #close}, or until it ends without a stop signal. */
+    /**
+     * Runs {@code work} on this thread for each term, until {@link #close}, or until it ends without a stop signal.
+     *
+     * @throws LockException.Lost if the last term may have overlapped with another leader's. An earlier loss is logged.
+     */
     public void run(Work work) throws Exception {
         CompletableFuture<Void> own = new CompletableFuture<>();
         synchronized (this) {
@@ -34,7 +38,7 @@ public final class Election implements AutoCloseable {
         hasFailed = false;
         try {
             boolean isAgain = true;
-            while (isAgain && !isClosed) {
+            while (isAgain && !calls.isClosed()) {
                 isAgain = serve(work);
             }
         } catch (Exception | Error error) {
@@ -47,19 +51,31 @@ public final class Election implements AutoCloseable {
 
     /** Returns true if a stop signal has ended the term. */
     private boolean serve(Work work) throws Exception {
-        Tenure tenure = new Tenure(target);
+        Acquisition acquisition = new Acquisition(target, Wait.FOREVER);
+        Tenure tenure = acquisition.tenure;
         term = tenure;
         try {
-            return !isClosed && tenure.run(Long.MAX_VALUE, work) && tenure.wasStopped();
+            return calls.run(acquisition, work) && tenure.wasStopped();
         } catch (Exception error) {
-            if (!tenure.wasStopped() || isClosed && !(error instanceof LockException.Stopped)) {
+            boolean isClosed = calls.isClosed();
+            boolean mayOverlap = error instanceof LockException.Lost && tenure.hasStarted();
+            if (mayOverlap) {
+                // Also logged if it is thrown, because the JVM may exit as soon as close returns.
+                Tenure.LOG.error("the work at {} may have overlapped with another holder's", target.path, error);
+            }
+            if (!tenure.wasStopped() || isClosed && (mayOverlap || !(error instanceof LockException.Stopped))) {
                 throw error;
             }
-            if (!isClosed) {
+            if (!isClosed && !mayOverlap) {
                 Tenure.LOG.warn("the term at {} has ended", target.path, error);
             }
             return true;
         }
+    }
+
+    /** Returns the current leader without campaigning. Use it for routing or display: it may be out of date. */
+    public Optional<Leader> leader() throws Exception {
+        return Leader.read(target);
     }
 
     /** The liveness probe: false while work outlives its lease, and after {@link #run} has thrown. */
@@ -71,17 +87,7 @@ public final class Election implements AutoCloseable {
     /** Signals the work to stop, and waits until {@link #run} has resigned, unless the work itself closes or exits. */
     @Override
     public void close() {
-        CompletableFuture<Void> running;
-        synchronized (this) {
-            isClosed = true;
-            running = returned;
-        }
-        Tenure tenure = term;
-        if (tenure != null) {
-            tenure.stop(Tenure.SHUT_DOWN, "the process is shutting down");
-        }
-        while (!running.isDone() && (tenure == null || !tenure.isWorker() && !tenure.isExiting())) {
-            running.copy().completeOnTimeout(null, Session.RETRY_NS, TimeUnit.NANOSECONDS).join();
-        }
+        calls.close();
+        Calls.await(term, returned);
     }
 }

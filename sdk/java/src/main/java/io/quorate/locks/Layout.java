@@ -1,10 +1,13 @@
 package io.quorate.locks;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import io.quorate.locks.LockException.IncompatiblePath;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
+import java.util.UUID;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
@@ -13,26 +16,101 @@ final class Layout {
     static final String LOCK = "lock";
     static final String ELECTION = "election";
     static final Pattern REQUEST = Pattern.compile("__(REVOKE|TRANSFER|TAKE_OVER)__(?: (.*))?", Pattern.DOTALL);
+    /** The length of {@code _c_MARK-}. */
+    static final int MARK_LENGTH = 36;
 
-    private static final Pattern NUMBERED =
-            Pattern.compile("(?:(?:^|[^A-Za-z])(lock|latch|lease)-|__(lock|rlock|READ|WRIT)__)?-?([0-9]{9,10})\\z");
-    private static final Pattern SEMAPHORE = Pattern.compile("leases|lease_holder|[0-9a-fA-F]{32}");
-    private static final Pattern MARKED = Pattern.compile("_c_[0-9a-f]{32}-");
-    private static final Map<String, String> RECIPES = Map.of("latch", ELECTION, "lease", "semaphore");
+    private static final int TAG_DIGITS = 12;
+    private static final Pattern BARE_MARK = Pattern.compile("[0-9a-fA-F]{32}");
+    private static final Map<String, String> RECIPES = Map.of("latch-", ELECTION, "lease-", "semaphore",
+            "__rlock__", "read-write-lock", "__READ__", "read-write-lock", "__WRIT__", "read-write-lock");
 
     private Layout() { }
 
     static final class Child {
         final long number;
         final String name;
+        /** Null for a name that this library never uses. */
+        final Naming naming;
+        /** The only recipe that uses such names, or null. */
+        final String recipe;
         /** A child of an unknown library is a contender only if it is ephemeral. */
         final boolean isKnown;
+        /** The name starts like those of Quorate's libraries and go-zookeeper. */
+        final boolean isMarked;
 
-        Child(long number, String name, boolean isKnown) {
-            this.number = number;
+        private Child(String name, int numberAt) {
             this.name = name;
-            this.isKnown = isKnown;
+            number = Long.parseLong(name, numberAt, name.length(), 10);
+            boolean isNegative = name.startsWith("--", numberAt - 2) || name.startsWith("_-", numberAt - 2);
+            String head = name.substring(0, isNegative ? numberAt - 1 : numberAt);
+            naming = Naming.of(head);
+            boolean isLock = naming == Naming.LOCK || naming == Naming.KAZOO;
+            recipe = isLock ? null
+                    : RECIPES.keySet().stream().filter(word -> endsWithWord(head, word)).findAny().map(RECIPES::get).orElse(null);
+            isKnown = isLock || recipe != null;
+            isMarked = hasMark(name);
         }
+
+        /** Returns true for a mutex's contender that reads a grant from the record, provided that it has an identity. */
+        boolean acceptsGrant() {
+            return isMarked && naming != null && recipe == null;
+        }
+    }
+
+    /** Returns true if {@code head} ends with the whole word: {@code block-} does not end with {@code lock-}. */
+    static boolean endsWithWord(String head, String word) {
+        int at = head.length() - word.length();
+        return head.endsWith(word) && (at == 0 || word.startsWith("_") || !Character.isLetter(head.charAt(at - 1)));
+    }
+
+    private static boolean hasMark(String name) {
+        boolean isMarked = name.startsWith("_c_") && name.startsWith("-", MARK_LENGTH - 1);
+        for (int at = 3; isMarked && at < MARK_LENGTH - 1; at++) {
+            isMarked = isDigit(name.charAt(at)) || name.charAt(at) >= 'a' && name.charAt(at) <= 'f';
+        }
+        return isMarked;
+    }
+
+    private static boolean isDigit(char character) {
+        return character >= '0' && character <= '9';
+    }
+
+    /**
+     * Returns the start of a contender's name. Its first digits are a hash of the identity, so that a predecessor that has
+     * seen the identity before can write the grant without reading the znode. The others are random.
+     */
+    static String mark(String identityTag, UUID random) {
+        String digits = random.toString();
+        return "_c_" + identityTag + digits.substring(0, 8) + digits.substring(24) + "-";
+    }
+
+    static String tagOfIdentity(String identity) {
+        String digits = UUID.nameUUIDFromBytes(identity.getBytes(UTF_8)).toString();
+        return digits.substring(digits.length() - TAG_DIGITS);
+    }
+
+    static String tagOfName(String markedName) {
+        return markedName.substring(3, 3 + TAG_DIGITS);
+    }
+
+    /** Returns the identity in a contender's data, or an empty string if a request has replaced it. */
+    static String identity(byte[] data) {
+        String text = data == null ? "" : new String(data, UTF_8);
+        return REQUEST.matcher(text).matches() ? "" : text;
+    }
+
+    /** Such a child is a holder of kazoo's semaphore if it is ephemeral, and otherwise a nested lock. */
+    static boolean isBareMark(String name) {
+        return name.length() == 32 && BARE_MARK.matcher(name).matches();
+    }
+
+    /** Returns true if a znode's {@code ephemeralOwner} is a session, and not the marker of a container. */
+    static boolean isSession(long owner) {
+        return owner != 0 && owner != Long.MIN_VALUE;
+    }
+
+    static IncompatiblePath usedBySemaphore(String path, String child) {
+        return incompatible(path, "is used by a semaphore or lease (its child " + child + ")");
     }
 
     static IncompatiblePath incompatible(String path, String why) {
@@ -43,20 +121,22 @@ final class Layout {
     static List<Child> queue(String path, List<String> names, LockRecord record) throws IncompatiblePath {
         List<Child> queue = new ArrayList<>();
         for (String name : names) {
-            if (SEMAPHORE.matcher(name).matches()) {
-                throw incompatible(path, "is used by a semaphore or lease (its child " + name + ")");
+            if (name.equals("leases") || name.equals("lease_holder")) {
+                throw usedBySemaphore(path, name);
             }
-            Matcher match = NUMBERED.matcher(name);
-            if (!match.find()) {
+            int digits = 0;
+            while (digits < Math.min(10, name.length()) && isDigit(name.charAt(name.length() - digits - 1))) {
+                digits++;
+            }
+            if (digits < 9 || isBareMark(name)) {
                 continue;
             }
-            String word = match.group(1) != null ? match.group(1) : match.group(2);
-            String recipe = word == null || word.equals("lock") ? record.recipe : RECIPES.getOrDefault(word, "read-write-lock");
+            Child child = new Child(name, name.length() - digits);
             // A misplaced Quorate contender withdraws when it finds the record, so it is only waited for.
-            if (!recipe.equals(record.recipe) && !(record.exists() && MARKED.matcher(name).lookingAt())) {
-                throw incompatible(path, "is used by the recipe " + recipe + " (its child " + name + ")");
+            if (child.recipe != null && !child.recipe.equals(record.recipe) && !(record.exists() && child.isMarked)) {
+                throw incompatible(path, "is used by the recipe " + child.recipe + " (its child " + name + ")");
             }
-            queue.add(new Child(Long.parseLong(match.group(3)), name, word != null));
+            queue.add(child);
         }
         queue.sort(Comparator.<Child>comparingLong(child -> child.number).thenComparing(child -> child.name));
         return queue;

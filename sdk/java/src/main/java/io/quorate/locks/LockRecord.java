@@ -37,7 +37,8 @@ final class LockRecord {
                 found = fields.getAsJsonPrimitive("recipe").getAsString();
             }
         } catch (RuntimeException error) {
-            throw Layout.incompatible(path, "holds data that is not a lock's record");
+            throw new IncompatiblePath(path + " holds data that is not a lock's record, such as the address that Curator stores "
+                    + "by default: if no program needs it, clear it with `quorate set " + path + " ''`");
         }
         if (!found.equals(recipe)) {
             throw Layout.incompatible(path, "is used by the recipe " + found + ", not " + recipe);
@@ -66,6 +67,14 @@ final class LockRecord {
         return isSet("released") ? "" : text(fields, "node");
     }
 
+    String identity() {
+        return text(fields, "holderIdentity");
+    }
+
+    boolean hasLockDelay() {
+        return isSet("hasLockDelay");
+    }
+
     long token() {
         return number(fields.get("token"), mzxid);
     }
@@ -78,7 +87,7 @@ final class LockRecord {
 
     /** Returns true if a contender created at {@code czxid} may start work before it is recorded. */
     boolean admits(long czxid) {
-        boolean isFree = exists() && holder().isEmpty() && !isSet("hasLockDelay");
+        boolean isFree = exists() && holder().isEmpty() && !hasLockDelay();
         return recipe.equals(Layout.LOCK) && isFree && mzxid < czxid;
     }
 
@@ -103,7 +112,7 @@ final class LockRecord {
         changed.addProperty("released", false);
         changed.addProperty("leaseDurationSeconds", (long) Math.ceil(timeoutNs / 1e9));
         changed.addProperty("acquireTime", wallTime());
-        changed.addProperty("renewTime", wallTime());
+        changed.add("renewTime", changed.get("acquireTime"));
         if (token != 0) {
             changed.addProperty("token", token);
         }
@@ -115,18 +124,29 @@ final class LockRecord {
 
     LockRecord released(long token, String cause, String reason) {
         JsonObject changed = fields.deepCopy();
-        JsonArray tokens = releasedTokens().deepCopy();
-        tokens.add(token);
-        while (tokens.size() > RELEASES_MAX) {
-            tokens.remove(0);
-        }
-        changed.add("releasedTokens", tokens);
+        changed.add("releasedTokens", releasedTokensWith(token));
         changed.addProperty("released", true);
         changed.addProperty("token", token);
         changed.addProperty("reason", reason);
         changed.addProperty("renewTime", wallTime());
         addTenure(changed, holder()).addProperty("cause", cause);
         return new LockRecord(recipe, changed, version, mzxid);
+    }
+
+    /** Releases {@code token}, and names the next holder, whose token is the zxid of the write. */
+    LockRecord handedOver(long token, String node, String identity, long timeoutNs) {
+        LockRecord next = granted(node, identity, timeoutNs, 0);
+        next.fields.add("releasedTokens", releasedTokensWith(token));
+        return next;
+    }
+
+    private JsonArray releasedTokensWith(long token) {
+        JsonArray tokens = releasedTokens().deepCopy();
+        tokens.add(token);
+        while (tokens.size() > RELEASES_MAX) {
+            tokens.remove(0);
+        }
+        return tokens;
     }
 
     private JsonArray releasedTokens() {

@@ -3,16 +3,25 @@ package io.quorate.locks;
 /** The options of a lock or an election. Instances are immutable. */
 public final class Options {
     /** The default options. */
-    public static final Options DEFAULT = new Options("", false, false);
+    public static final Options DEFAULT = new Options("", null, false, false, true);
 
     final String identity;
-    final boolean hasKazooNames;
+    /** Null for the recipe's default. */
+    final Naming naming;
     final boolean mustExit;
+    final boolean deletesWhenIdle;
+    final boolean leavesSilentServer;
 
-    private Options(String identity, boolean hasKazooNames, boolean mustExit) {
+    private Options(String identity, Naming naming, boolean mustExit, boolean deletesWhenIdle, boolean leavesSilentServer) {
+        if (deletesWhenIdle && naming == Naming.KAZOO) {
+            throw new IllegalArgumentException("withDeleteWhenIdle conflicts with withKazooNames, because kazoo creates "
+                    + "a lock's znode only once: omit one of them");
+        }
         this.identity = identity;
-        this.hasKazooNames = hasKazooNames;
+        this.naming = naming;
         this.mustExit = mustExit;
+        this.deletesWhenIdle = deletesWhenIdle;
+        this.leavesSilentServer = leavesSilentServer;
     }
 
     /** Names the holder in {@code quorate who}. The default is the host name and process ID. */
@@ -20,16 +29,44 @@ public final class Options {
         if (Layout.REQUEST.matcher(name).matches()) {
             throw new IllegalArgumentException("the identity " + name + " is reserved for requests to holders: choose another");
         }
-        return new Options(name, hasKazooNames, mustExit);
+        return new Options(name, naming, mustExit, deletesWhenIdle, leavesSilentServer);
     }
 
     /** Makes the lock exclude kazoo's own {@code Lock} instead of Curator's. */
     public Options withKazooNames() {
-        return new Options(identity, true, mustExit);
+        return with(Naming.KAZOO);
+    }
+
+    /** Makes an election share its path with Curator's {@code LeaderSelector} and go-zookeeper's {@code Lock}. */
+    public Options withLeaderSelectorNames() {
+        return with(Naming.LOCK);
+    }
+
+    /** Uses the names of {@code WriteLock} in ZooKeeper's own recipes, which Curator, kazoo and go-zookeeper cannot share. */
+    public Options withJavaRecipeNames() {
+        return with(Naming.JAVA_RECIPE);
     }
 
     /** Halts the JVM with exit code 123 if work is still running when its lease has ended. */
     public Options withExitOnOverrun() {
-        return new Options(identity, hasKazooNames, true);
+        return new Options(identity, naming, true, deletesWhenIdle, leavesSilentServer);
+    }
+
+    /**
+     * Creates a missing lock as a container, which the servers delete when it is idle. Tokens keep increasing.
+     * Do not use this if a contender has a lock delay, if the znode's ACL is changed later, or if kazoo shares the lock.
+     * An election rejects it.
+     */
+    public Options withDeleteWhenIdle() {
+        return new Options(identity, naming, mustExit, true, leavesSilentServer);
+    }
+
+    /** Sets whether the client moves from a silent server to a responsive one while this lock is in use. The default is true. */
+    public Options withLeaveSilentServer(boolean isEnabled) {
+        return new Options(identity, naming, mustExit, deletesWhenIdle, isEnabled);
+    }
+
+    private Options with(Naming names) {
+        return new Options(identity, names, mustExit, deletesWhenIdle, leavesSilentServer);
     }
 }

@@ -2,9 +2,11 @@ package io.quorate.locks;
 
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
+import java.util.Collections;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.CompletableFuture;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
@@ -35,7 +37,20 @@ final class Session {
     });
 
     private static final Map<CuratorZookeeperClient, Session> SESSIONS = new ConcurrentHashMap<>();
+    private static final int CACHED_MAX = 1024;
+    private static final int WARNINGS_MAX = 64;
 
+    final Monitor monitor = new Monitor(this);
+    final Failover failover = new Failover(this);
+    final LocalQueues queues = new LocalQueues();
+    /** The marks of the znodes that this client is deleting. */
+    final Set<String> leaving = ConcurrentHashMap.newKeySet();
+    /** Paths that belong to their recipe, each with its nested locks that are named like a semaphore's holders. */
+    final Map<String, Set<String>> checkedPaths = cache();
+    /** Other contenders' identities, by the tag in their names. */
+    final Map<String, String> identities = cache();
+
+    private final Set<String> warnedPaths = ConcurrentHashMap.newKeySet();
     private final CuratorFramework client;
     private final Evidence evidence = new Evidence(Clock.processStart());
     private final Semaphore hurry = new Semaphore(0);
@@ -43,6 +58,8 @@ final class Session {
     private ZooKeeper confirmed;
     /** Heartbeats that were answered since the last failure. */
     private volatile long streak;
+    private volatile boolean isHeartbeatPending;
+    private volatile ZooKeeper lastHandle;
 
     private Session(CuratorFramework client) {
         this.client = client;
@@ -55,6 +72,7 @@ final class Session {
         return SESSIONS.computeIfAbsent(client.getZookeeperClient(), key -> {
             Session session = new Session(client);
             THREADS.execute(session::beat);
+            THREADS.execute(session.monitor);
             return session;
         });
     }
@@ -64,12 +82,45 @@ final class Session {
         try {
             ZooKeeper handle = client.getZookeeperClient().getZooKeeper();
             if (handle != null) {
+                lastHandle = handle;
                 return handle;
             }
         } catch (Exception error) {
             Tenure.LOG.debug("Curator has no connection", error);
         }
         throw new KeeperException.ConnectionLossException();
+    }
+
+    /** Returns the last result of {@link #handle}, which can block while Curator replaces a session. */
+    ZooKeeper lastHandle() {
+        return lastHandle;
+    }
+
+    String servers() {
+        String servers = client.getZookeeperClient().getCurrentConnectionString();
+        return servers != null ? servers : "";
+    }
+
+    boolean hasSameServers(Session other) {
+        return this == other || !servers().isEmpty() && servers().equals(other.servers());
+    }
+
+    boolean isLeaving(String name) {
+        return name.length() > Layout.MARK_LENGTH && leaving.contains(name.substring(0, Layout.MARK_LENGTH));
+    }
+
+    /** Returns true once per path, and for a limited number of paths. */
+    boolean shouldWarn(String path) {
+        return warnedPaths.size() < WARNINGS_MAX && warnedPaths.add(path);
+    }
+
+    /** Returns true from the sending of a heartbeat until one succeeds. */
+    boolean isHeartbeatPending() {
+        return isHeartbeatPending;
+    }
+
+    void wakeHeartbeat() {
+        hurry.release();
     }
 
     boolean isClosed() {
@@ -114,20 +165,22 @@ final class Session {
         return age(id) < (isSteady() ? STEADY_START : START);
     }
 
-    /** Completes a future from a callback of ZooKeeper's client. */
-    static <T> void complete(CompletableFuture<T> response, int code, String path, T value) {
-        if (code == 0) {
-            response.complete(value);
-        } else {
-            KeeperException.Code known = KeeperException.Code.get(code);
-            response.completeExceptionally(KeeperException.create(known == null ? KeeperException.Code.APIERROR : known, path));
-        }
+    /** Returns a map that evicts its least recently used entry. */
+    private static <V> Map<String, V> cache() {
+        return Collections.synchronizedMap(new LinkedHashMap<>(16, 0.75f, true) {
+            private static final long serialVersionUID = 1;
+
+            @Override
+            protected boolean removeEldestEntry(Map.Entry<String, V> eldest) {
+                return size() > CACHED_MAX;
+            }
+        });
     }
 
-    /** Returns a response. A handle that is being closed can drop a request, so the wait has a limit. */
-    <T> T await(CompletableFuture<T> response) throws KeeperException, InterruptedException {
+    /** A handle that is being closed can drop a request, so the wait has a limit. */
+    private void sync(ZooKeeper handle) throws KeeperException, InterruptedException {
         try {
-            return response.get(timeoutNs(), NANOSECONDS);
+            Requests.sync(handle).get(timeoutNs(), NANOSECONDS);
         } catch (ExecutionException error) {
             throw (KeeperException) error.getCause();
         } catch (TimeoutException error) {
@@ -135,18 +188,14 @@ final class Session {
         }
     }
 
-    void sync(ZooKeeper handle) throws KeeperException, InterruptedException {
-        CompletableFuture<Void> response = new CompletableFuture<>();
-        handle.sync("/", (code, path, context) -> complete(response, code, path, null), null);
-        await(response);
-    }
-
     private void beat() {
         while (!isClosed()) {
             try {
                 long pauseNs = RETRY_NS;
                 try {
+                    isHeartbeatPending = true;
                     pauseNs = sendHeartbeat();
+                    isHeartbeatPending = false;
                 } catch (KeeperException | RuntimeException error) {
                     streak = 0;
                     Tenure.LOG.debug("a heartbeat has failed: {}", error.toString());

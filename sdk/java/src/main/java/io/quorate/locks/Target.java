@@ -1,5 +1,7 @@
 package io.quorate.locks;
 
+import io.quorate.locks.LockException.IncompatiblePath;
+import io.quorate.locks.Requests.Reply;
 import java.net.InetAddress;
 import java.net.UnknownHostException;
 import java.util.List;
@@ -16,27 +18,41 @@ final class Target {
     /** Includes the client's namespace. */
     final String path;
     final String recipe;
-    final String pattern;
+    /** Identifies the recipe and path in the session's caches. */
+    final String key;
+    final Naming naming;
     final String identity;
-    final boolean mustExit;
-    /** The path is known to exist and to belong to this recipe. */
-    volatile boolean isChecked;
+    final String identityTag;
+    final Options options;
 
     Target(CuratorFramework client, String path, String recipe, Options options) {
         if (PathUtils.validatePath(path).equals("/")) {
             throw new IllegalArgumentException("/ is not a valid lock path: use a path such as /locks/report");
         }
+        if (options.deletesWhenIdle && recipe.equals(Layout.ELECTION)) {
+            throw new IllegalArgumentException("withDeleteWhenIdle applies only to locks: omit it for the election " + path);
+        }
         String namespace = client.getNamespace();
         this.client = client;
         this.path = namespace.isEmpty() ? path : ZKPaths.makePath(namespace, path);
         this.recipe = recipe;
-        pattern = options.hasKazooNames ? "__lock__" : recipe.equals(Layout.LOCK) ? "lock-" : "latch-";
+        this.options = options;
+        key = recipe + this.path;
+        naming = options.naming != null ? options.naming : recipe.equals(Layout.LOCK) ? Naming.LOCK : Naming.LATCH;
         identity = options.identity.isEmpty() ? Host.IDENTITY : options.identity;
-        mustExit = options.mustExit;
+        identityTag = Layout.tagOfIdentity(identity);
         if (client.getState() == CuratorFrameworkState.STARTED) {
             // Starts the heartbeat early, because the first confirmation takes time on ZooKeeper.
             Session.of(client);
         }
+    }
+
+    String child(String name) {
+        return path + "/" + name;
+    }
+
+    LockRecord parse(Reply<byte[]> read) throws IncompatiblePath {
+        return LockRecord.parse(path, recipe, read.value, read.stat.getVersion(), read.stat.getMzxid());
     }
 
     /** Returns what the client's ACL provider gives a znode. Curator exposes that only in an operation, which is not sent. */

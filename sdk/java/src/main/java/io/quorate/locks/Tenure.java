@@ -6,20 +6,20 @@ import java.io.InterruptedIOException;
 import java.nio.channels.ClosedByInterruptException;
 import java.util.Arrays;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.Phaser;
-import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/** The state of one acquisition, shared by the work and its contender: the stop signal, the loss and the result. */
+/** The state of one acquisition that the work sees: the stop signal, the loss and the result. It sends no requests. */
 final class Tenure implements Lease {
     static final Logger LOG = LoggerFactory.getLogger("io.quorate.locks");
+    static final String RELEASED = "released";
     static final String UNCONFIRMED = "unconfirmed";
     static final String SHUT_DOWN = "shut_down";
 
@@ -30,101 +30,94 @@ final class Tenure implements Lease {
     /** Nested locks interrupt their thread only once, because a second interrupt would abort its clean-up. */
     private static final ThreadLocal<AtomicBoolean> IS_TOLD = ThreadLocal.withInitial(AtomicBoolean::new);
 
-    final Target target;
-    final Session session;
-    final CountDownLatch ended = new CountDownLatch(1);
-    /** Wakes the contender. */
-    final Semaphore wake = new Semaphore(0);
-    /** The contender's znode is deleted. */
-    final CompletableFuture<Void> left = new CompletableFuture<>();
     volatile String cause;
     volatile String reason;
     volatile String loss;
 
-    /** The lock is granted, or the attempt is over. */
-    private final CountDownLatch decided = new CountDownLatch(1);
-    private final Map<Thread, AtomicBoolean> workers = new HashMap<>();
-    /** Terminates when the work and its tasks have ended. */
-    private final Phaser parts = new Phaser(1);
+    private final Target target;
+    private final Session session;
+    private final Runnable cancelWait;
     private final Tenure enclosing = CURRENT.get();
+    /** Guards the mutable state. Nested tenures share it, because signals travel inwards and checks travel outwards. */
+    private final Object guard = enclosing == null ? new Object() : enclosing.guard;
+    private final Set<Tenure> nested = new HashSet<>();
+    private final Map<Thread, AtomicBoolean> workers = new HashMap<>();
+    private final Map<Object, StopAction> actions = new HashMap<>();
+    /** The work, tasks and stop actions that are running. */
+    private int parts;
     private volatile long token;
+    private volatile boolean hasStarted;
+    private volatile boolean isEnded;
     private volatile boolean isSignalled;
     private volatile boolean isOverdue;
+    /** An enclosing lock was stopped during this acquisition. An earlier stop does not count: this is then its clean-up. */
+    private boolean isEnclosingStopped;
+    private boolean hasRunAction;
     private long owner;
     private long lostAt;
     private Throwable failure;
     private boolean hasSignalledFailure;
 
-    Tenure(Target target) {
+    Tenure(Target target, Session session, Runnable cancelWait) {
         this.target = target;
-        session = Session.of(target.client);
+        this.session = session;
+        this.cancelWait = cancelWait;
     }
 
-    /** The body of every entry point. Returns false if the lock was not acquired within the limit. */
-    boolean run(long limitNs, Work work) throws Exception {
-        boolean isGranted = false;
-        Session.THREADS.execute(new Contender(this, limitNs == 0));
-        try {
-            // A try waits for no other contender, but it needs the servers' responses.
-            isGranted = decided.await(limitNs == 0 ? 2 * session.timeoutNs() : limitNs, NANOSECONDS) && begin();
-        } finally {
-            if (!isGranted) {
-                awaitRelease(end());
+    /** Subscribes to the signals of the enclosing lock, until {@link #end}. */
+    void enter() throws InterruptedException, LockException {
+        synchronized (guard) {
+            if (enclosing != null) {
+                enclosing.nested.add(this);
+            }
+            refuseIfStopped();
+        }
+    }
+
+    /** Throws if the work must not start. */
+    void refuseIfStopped() throws InterruptedException, LockException {
+        synchronized (guard) {
+            applyDeadlines();
+            Tenure lost = firstLost();
+            isEnclosingStopped |= enclosing != null && enclosing.firstLost() != null;
+            if (Thread.interrupted() || isEnclosingStopped && lost == null) {
+                throw new InterruptedException("interrupted while waiting for " + target.path);
+            }
+            if (isSignalled || lost != null) {
+                throw stopError(null);
             }
         }
-        if (!isGranted) {
-            return false;
+    }
+
+    /** Runs the work, and waits for its tasks. Throws only if the work has not started. */
+    void run(long grantedToken, long grantedOwner, Work work) throws InterruptedException, LockException {
+        synchronized (guard) {
+            token = grantedToken;
+            owner = grantedOwner;
+            refuseIfStopped();
+            hasStarted = true;
+            parts = 1;
+            enlist();
         }
         perform(work);
-        awaitTasks();
-        awaitRelease(end());
-        boolean isUnwinding = false;
-        try {
-            conclude();
-        } catch (InterruptedException error) {
-            isUnwinding = true;
-            throw error;
-        } finally {
-            // The interrupt that this work has used up may also have been that of an enclosing lock.
-            if (!isUnwinding && isEnclosingStopping()) {
-                Thread.currentThread().interrupt();
-            }
-        }
-        return true;
+        awaitParts();
     }
 
-    private boolean isEnclosingStopping() {
-        return enclosing != null && enclosing.isWorker() && (enclosing.isStopping() || enclosing.isEnclosingStopping());
-    }
-
-    private synchronized boolean begin() throws Exception {
-        rethrow(failure);
-        check();
-        if (isSignalled) {
-            throw stopError(null);
-        }
-        return token != 0;
-    }
-
-    /** Called by the contender, with a token, an error, or neither if a try has found the lock taken. */
-    synchronized void decide(long grantedToken, long grantedOwner, Throwable error) {
-        token = grantedToken;
-        owner = grantedOwner;
-        failure = error;
-        decided.countDown();
-    }
-
-    /** Runs one part of the work on this thread. */
-    private void perform(Work work) {
-        Tenure outer = CURRENT.get();
-        CURRENT.set(this);
-        synchronized (this) {
+    /** Makes this thread receive the interrupt. */
+    private void enlist() {
+        synchronized (guard) {
             IS_TOLD.get().set(isSignalled);
             workers.put(Thread.currentThread(), IS_TOLD.get());
             if (isSignalled) {
                 Thread.currentThread().interrupt();
             }
         }
+    }
+
+    /** Runs one part of the work on this thread. */
+    private void perform(Work work) {
+        Tenure outer = CURRENT.get();
+        CURRENT.set(this);
         Throwable error = null;
         try {
             work.run(this);
@@ -132,53 +125,124 @@ final class Tenure implements Lease {
             error = thrown;
         }
         CURRENT.set(outer);
-        finish(error);
-        parts.arriveAndDeregister();
+        synchronized (guard) {
+            workers.remove(Thread.currentThread());
+            parts--;
+            guard.notifyAll();
+            applyDeadlines();
+            if (isSignalled) {
+                Thread.interrupted();
+            }
+            IS_TOLD.get().set(outer != null && outer.isSignalled);
+            if (error != null) {
+                noteFailure(error);
+            }
+        }
     }
 
-    private synchronized void finish(Throwable error) {
-        workers.remove(Thread.currentThread());
-        if (isSignalled) {
-            Thread.interrupted();
+    /** Keeps the first failure, unless a later one reports a possible overlap. */
+    private void noteFailure(Throwable error) {
+        if (failure == null) {
+            failure = classify(error);
+            hasSignalledFailure = !isSignalled;
+            stop(isInterrupt(error) ? SHUT_DOWN : "failed", "the work threw " + error.getClass().getSimpleName());
+        } else if (isLoss(error) && !isLoss(failure) && !(failure instanceof Error)) {
+            error.addSuppressed(failure);
+            failure = error;
         }
-        boolean isForEnclosing = isEnclosingStopping();
-        IS_TOLD.get().set(isForEnclosing);
-        if (error == null || failure != null) {
-            return;
+    }
+
+    /** Reports an exception that the stop signal has caused as a stop. */
+    private Throwable classify(Throwable error) {
+        boolean isStop = isInterrupt(error) || causes(error).anyMatch(LockException.Stopped.class::isInstance)
+                || hasRunAction && error instanceof Exception;
+        if (!isSignalled || !isStop || isLoss(error)) {
+            return error;
         }
-        check();
-        failure = isSignalled && isInterrupt(error) && !isForEnclosing ? stopError(error) : error;
-        hasSignalledFailure = !isSignalled;
-        stop(isInterrupt(error) ? SHUT_DOWN : "failed", "the work threw " + error.getClass().getSimpleName());
+        if (isEnclosingStopped) {
+            // The enclosing work may catch this lock's Stopped and continue, so it gets its own interrupt instead.
+            return isInterrupt(error) ? error : new InterruptedException(reason).initCause(error);
+        }
+        return stopError(error);
+    }
+
+    private static Stream<Throwable> causes(Throwable error) {
+        return Stream.iterate(error, Objects::nonNull, Throwable::getCause).limit(16);
     }
 
     private static boolean isInterrupt(Throwable error) {
-        return Stream.iterate(error, Objects::nonNull, Throwable::getCause).limit(16)
-                .anyMatch(it -> it instanceof InterruptedException || it instanceof ClosedByInterruptException
-                        || it.getClass() == InterruptedIOException.class);
+        return causes(error).anyMatch(it -> it instanceof InterruptedException || it instanceof ClosedByInterruptException
+                || it.getClass() == InterruptedIOException.class);
     }
 
-    private void awaitTasks() {
-        try {
-            parts.awaitAdvanceInterruptibly(0);
-        } catch (InterruptedException error) {
-            stop(SHUT_DOWN, "the holder's thread was interrupted");
-            parts.awaitAdvance(0);
+    private static boolean isLoss(Throwable error) {
+        return causes(error).anyMatch(LockException.Lost.class::isInstance);
+    }
+
+    private void awaitParts() {
+        boolean isInterrupted = false;
+        synchronized (guard) {
+            while (parts > 0) {
+                try {
+                    guard.wait();
+                } catch (InterruptedException error) {
+                    isInterrupted = true;
+                    stop(SHUT_DOWN, "the holder's thread was interrupted");
+                }
+            }
+        }
+        if (isInterrupted) {
             Thread.currentThread().interrupt();
         }
     }
 
     @Override
     public void fork(Work task) {
-        if (parts.register() < 0) {
-            throw new IllegalStateException("cannot fork a task: the work under " + target.path + " has ended");
+        synchronized (guard) {
+            if (parts == 0) {
+                throw new IllegalStateException("cannot fork a task: the work under " + target.path + " has ended");
+            }
+            new Thread(() -> {
+                enlist();
+                perform(task);
+            }, "quorate-task").start();
+            parts++;
         }
-        try {
-            new Thread(() -> perform(task), "quorate-task").start();
-        } catch (RuntimeException | Error error) {
-            parts.arriveAndDeregister();
-            throw error;
+    }
+
+    @Override
+    public Registration onStop(StopAction action) {
+        Object key = new Object();
+        synchronized (guard) {
+            if (parts == 0) {
+                throw new IllegalStateException("cannot add a stop action: the work under " + target.path + " has ended");
+            }
+            actions.put(key, Objects.requireNonNull(action));
+            if (isSignalled) {
+                startActions();
+            }
         }
+        return () -> {
+            synchronized (guard) {
+                actions.remove(key);
+            }
+        };
+    }
+
+    /** Each action gets a thread, so that one that blocks delays no other. */
+    private void startActions() {
+        for (StopAction action : actions.values()) {
+            Session.THREADS.execute(() -> perform(held -> {
+                try {
+                    action.run();
+                } catch (Exception error) {
+                    LOG.warn("a stop action of {} has failed", target.path, error);
+                }
+            }));
+            parts++;
+            hasRunAction = true;
+        }
+        actions.clear();
     }
 
     @Override
@@ -188,36 +252,83 @@ final class Tenure implements Lease {
 
     @Override
     public boolean isStopping() {
-        check();
+        applyDeadlines();
         return cause != null;
     }
 
-    boolean isEnded() {
-        return ended.getCount() == 0;
+    @Override
+    public void check() throws LockException.Stopped {
+        synchronized (guard) {
+            if (isStopping()) {
+                if (workers.containsKey(Thread.currentThread())) {
+                    Thread.interrupted();
+                }
+                throw stopError(null);
+            }
+        }
+    }
+
+    boolean hasStarted() {
+        return hasStarted;
+    }
+
+    boolean isHeld() {
+        return !isEnded && loss == null;
     }
 
     boolean isOverdue() {
-        return isOverdue && !isEnded();
+        return isOverdue && !isEnded;
     }
 
-    synchronized boolean isWorker() {
-        return workers.containsKey(Thread.currentThread());
+    /** Returns true if an enclosing call holds the same lock, so that this one cannot be granted. */
+    boolean isReentrant() {
+        for (Tenure outer = enclosing; outer != null; outer = outer.enclosing) {
+            if (outer.target.path.equals(target.path) && outer.session.hasSameServers(session)) {
+                return true;
+            }
+        }
+        return false;
+    }
+
+    /** Returns true if this acquisition cannot finish while the calling thread waits for it. */
+    boolean dependsOnCaller() {
+        for (Tenure own = CURRENT.get(); own != null; own = own.enclosing) {
+            if (own == this) {
+                return true;
+            }
+        }
+        return isEnded ? Transport.isEventThread(session) : isExiting();
     }
 
     /** Returns true if the work has called {@code System.exit}, which waits for the shutdown hooks and never returns. */
-    synchronized boolean isExiting() {
-        return workers.keySet().stream().flatMap(worker -> Arrays.stream(worker.getStackTrace()))
-                .anyMatch(frame -> frame.getClassName().equals("java.lang.Runtime") && frame.getMethodName().equals("exit"));
+    private boolean isExiting() {
+        synchronized (guard) {
+            return nested.stream().anyMatch(Tenure::isExiting)
+                    || workers.keySet().stream().flatMap(worker -> Arrays.stream(worker.getStackTrace()))
+                            .anyMatch(it -> it.getClassName().equals("java.lang.Runtime") && it.getMethodName().equals("exit"));
+        }
     }
 
-    /** Returns true if something other than the work's own failure has sent the stop signal. */
-    synchronized boolean wasStopped() {
-        return isSignalled && !hasSignalledFailure || loss != null;
+    /** Returns true if the stop signal came neither from the work's own failure nor from an enclosing lock. */
+    boolean wasStopped() {
+        synchronized (guard) {
+            return !isEnclosingStopped && (isSignalled && !hasSignalledFailure || loss != null);
+        }
+    }
+
+    /** Returns true if the program's own interrupt has ended the work. */
+    boolean wasInterrupted() {
+        synchronized (guard) {
+            return hasSignalledFailure && isInterrupt(failure);
+        }
     }
 
     /** Sends the stop signal, or ends the wait for the lock. The first reason counts. */
-    synchronized void stop(String newCause, String newReason) {
-        if (cause == null) {
+    void stop(String newCause, String newReason) {
+        synchronized (guard) {
+            if (cause != null) {
+                return;
+            }
             reason = newReason;
             cause = newCause;
             isSignalled = true;
@@ -226,51 +337,69 @@ final class Tenure implements Lease {
                     worker.interrupt();
                 }
             });
-            decided.countDown();
+            cancelWait.run();
+            stopNested(newCause, target.path + ": " + newReason);
+            if (parts > 0) {
+                startActions();
+            }
         }
     }
 
-    synchronized void lose(String why) {
-        if (loss == null) {
-            loss = why;
-            lostAt = Clock.now();
-        }
-        stop(UNCONFIRMED, why);
-    }
-
-    /** Applies the lease's deadlines. */
-    synchronized void check() {
-        if (isEnded() || token == 0) {
-            return;
-        }
-        double age = session.age(owner);
-        if (session.hasEnded(owner)) {
-            lose("the session has ended");
-        } else if (age >= Session.END) {
-            lose("the session was not confirmed within its timeout");
-            lostAt = Math.min(lostAt, Clock.now() - (long) ((Math.min(age, 2) - Session.END) * session.timeoutNs()));
-        } else if (age >= Session.STOP) {
-            stop(UNCONFIRMED, "the session was not confirmed within two thirds of its timeout");
+    private void stopNested(String outerCause, String outerReason) {
+        for (Tenure inner : nested) {
+            inner.isEnclosingStopped = true;
+            inner.stop(outerCause, "the enclosing lock " + outerReason);
+            if (outerCause.equals(UNCONFIRMED)) {
+                inner.stopNested(outerCause, outerReason);
+            }
         }
     }
 
-    /** Applies the deadlines until the work ends, and reports an overrun. It never waits for the network. */
+    /** Records a loss, unless the work has ended. From then on, the release decides. */
+    void lose(String why) {
+        synchronized (guard) {
+            if (isHeld()) {
+                loss = why;
+                lostAt = Clock.now();
+                stop(UNCONFIRMED, why);
+                // Unlike a stop, a loss also applies to locks that the clean-up has taken.
+                stopNested(UNCONFIRMED, target.path + ": " + why);
+            }
+        }
+    }
+
+    /** Applies the deadlines of this lease and the enclosing ones. */
+    void applyDeadlines() {
+        synchronized (guard) {
+            if (enclosing != null) {
+                enclosing.applyDeadlines();
+            }
+            if (isEnded || token == 0) {
+                return;
+            }
+            double age = session.age(owner);
+            if (session.hasEnded(owner)) {
+                lose(session.isClosed() ? "the Curator client was closed before the work ended" : "the session has ended");
+            } else if (age >= Session.END) {
+                lose("the session was not confirmed within its timeout");
+                lostAt = Math.min(lostAt, Clock.now() - (long) ((Math.min(age, 2) - Session.END) * session.timeoutNs()));
+            } else if (age >= Session.STOP) {
+                stop(UNCONFIRMED, "the session was not confirmed within two thirds of its timeout");
+            }
+        }
+    }
+
+    /** Applies the deadlines, and reports an overrun once. */
     void supervise() {
-        while (!isOverdue) {
-            try {
-                if (ended.await(Math.min(session.timeoutNs() / 100, 100_000_000), NANOSECONDS)) {
-                    return;
-                }
-            } catch (InterruptedException error) {
-                LOG.debug("the supervisor of {} was interrupted, and continues", target.path);
+        synchronized (guard) {
+            applyDeadlines();
+            if (isOverdue || isEnded || !hasStarted || loss == null || Clock.now() - lostAt < session.timeoutNs() / 24) {
+                return;
             }
-            synchronized (this) {
-                check();
-                isOverdue = loss != null && Clock.now() - lostAt >= session.timeoutNs() / 24 && !isEnded();
-            }
+            isOverdue = true;
         }
         String message = "the work under " + target.path + " is still running after its lease has ended: " + loss;
-        if (target.mustExit) {
+        if (target.options.mustExit) {
             try {
                 // Standard error may be a full pipe.
                 CompletableFuture.runAsync(() -> System.err.println(message.concat("; exiting")), Session.THREADS)
@@ -279,56 +408,66 @@ final class Tenure implements Lease {
                 Runtime.getRuntime().halt(EXIT_CODE);
             }
         }
-        LOG.error(message);
+        Session.THREADS.execute(() -> LOG.error(message));
     }
 
-    private LockException stopError(Throwable error) {
-        return loss != null
-                ? new LockException.Lost("lost " + target.path + ": " + loss, error)
+    /** Returns the innermost lost lock among this one and the enclosing ones, or null. */
+    private Tenure firstLost() {
+        return loss != null ? this : enclosing == null ? null : enclosing.firstLost();
+    }
+
+    private LockException.Stopped stopError(Throwable error) {
+        Tenure lost = firstLost();
+        return lost != null
+                ? new LockException.Lost("lost " + lost.target.path + ": " + lost.loss, error)
                 : new LockException.Stopped("stopped the work under " + target.path + ": " + reason, error);
     }
 
-    /** Records that the work has ended, which starts the release. Returns how long to wait for that. */
-    private synchronized long end() {
-        check();
-        if (cause == null) {
-            reason = "released by the holder";
-            cause = "released";
+    /** Records that the work or the wait has ended. */
+    void end() {
+        synchronized (guard) {
+            applyDeadlines();
+            if (cause == null) {
+                reason = "released by the holder";
+                cause = RELEASED;
+            }
+            isEnded = true;
+            if (enclosing != null) {
+                enclosing.nested.remove(this);
+            }
         }
-        ended.countDown();
-        wake.release();
+    }
+
+    /** Returns how long the result may wait for the release. */
+    long releaseLimitNs() {
         if (loss != null || failure != null && cause.equals(UNCONFIRMED)) {
             return 0;
-        }
-        if (token == 0) {
-            return session.isConnected() ? 1_000_000_000 : 0;
         }
         return (long) (Math.max(0, Session.END - session.age(owner)) * session.timeoutNs());
     }
 
-    /** An interrupt does not end this wait, and stays set. */
-    private void awaitRelease(long limitNs) {
-        if (limitNs > 0) {
-            left.copy().completeOnTimeout(null, limitNs, NANOSECONDS).join();
+    /** Adopts a loss that only the release has revealed. */
+    void noteRelease(boolean isDone, String revealedLoss) {
+        loss = loss != null ? loss : revealedLoss;
+        if (!isDone && failure == null && loss == null) {
+            if (session.hasEnded(owner) && session.age(owner) < 1) {
+                loss = "the session was ended before the release";
+            } else {
+                LOG.warn("no server has confirmed the release of {}; continuing in the background", target.path);
+            }
         }
     }
 
     /** Decides the result: throws if the work has failed, or if the lock may have been lost before the work ended. */
-    private synchronized void conclude() throws Exception {
-        if (!left.isDone() && failure == null && loss == null) {
-            if (session.hasEnded(owner) && session.age(owner) < 1) {
-                lose("the session was ended before the release");
-            } else {
-                LOG.warn("cannot reach a server to release {}; retrying in the background", target.path);
-            }
+    void conclude() throws Exception {
+        Throwable error = failure;
+        if (loss != null && !(error instanceof Error || error instanceof LockException.Lost)) {
+            error = stopError(error);
         }
-        if (loss != null && !(failure instanceof Error || failure instanceof LockException.Lost)) {
-            throw stopError(failure);
+        // The interrupt that this work has used up was also that of the enclosing lock.
+        if (isEnclosingStopped && !(error instanceof InterruptedException)) {
+            Thread.currentThread().interrupt();
         }
-        rethrow(failure);
-    }
-
-    private static void rethrow(Throwable error) throws Exception {
         if (error instanceof Error) {
             throw (Error) error;
         }

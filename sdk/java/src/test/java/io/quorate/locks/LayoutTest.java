@@ -3,6 +3,7 @@ package io.quorate.locks;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.google.gson.JsonElement;
@@ -29,7 +30,8 @@ class LayoutTest {
     void childrenAreClassified() throws Exception {
         for (JsonElement element : samples("children").getAsJsonArray()) {
             JsonObject sample = element.getAsJsonObject();
-            String found = "ignored";
+            // The samples stand for ephemeral znodes.
+            String found = Layout.isBareMark(sample.get("name").getAsString()) ? "refused" : "ignored";
             try {
                 List<String> names = List.of(sample.get("name").getAsString());
                 for (Layout.Child child : Layout.queue("/lock", names, parse("{\"recipe\":\"lock\"}"))) {
@@ -80,5 +82,22 @@ class LayoutTest {
                     beat.get("answered").getAsLong(), beat.get("quorate").getAsBoolean());
             assertEquals(beat.get("confirms").getAsLong(), evidence.at, beat.toString());
         }
+    }
+
+    @Test
+    void onlyAContenderThatMayNotWaitCausesAdvice() throws Exception {
+        String curator = "_c_08fab4cc-d29a-44d7-968b-8433dc3bd4fc-";
+        String marked = "_c_" + "a".repeat(32) + "-";
+        assertTrue(advice(Naming.LATCH, curator + "lock-").contains("withLeaderSelectorNames"));
+        assertTrue(advice(Naming.LATCH, marked + "lock-").contains("withLeaderSelectorNames"));
+        assertTrue(advice(Naming.LOCK, "a".repeat(32) + "__lock__").contains("withKazooNames"));
+        assertTrue(advice(Naming.KAZOO, "x-72566192268746882-").contains("withJavaRecipeNames"));
+        assertNull(advice(Naming.LOCK, curator + "lock-"));
+        assertNull(advice(Naming.LOCK, marked + "__lock__"));
+        assertNull(advice(Naming.KAZOO, marked + "lock-"));
+    }
+
+    private static String advice(Naming own, String other) throws Exception {
+        return own.adviceBeside(Layout.queue("/lock", List.of(other + "0000000001"), parse("")).get(0));
     }
 }

@@ -1,0 +1,76 @@
+package io.quorate.locks;
+
+import java.io.IOException;
+import java.net.InetSocketAddress;
+import java.util.concurrent.atomic.AtomicInteger;
+import org.apache.zookeeper.ZooKeeper;
+
+/** Carries out the decisions of {@link Silence} for one client, on the monitor's thread. */
+final class Failover {
+    private final Session session;
+    private final Silence silence = new Silence();
+    /** The locks that are held, awaited or being released, and that allow a move. */
+    private final AtomicInteger armed = new AtomicInteger();
+    private Transport transport;
+    private Object lastSocket;
+    private long lastReceived;
+    private Probe probe;
+    private boolean isUnsupported;
+
+    Failover(Session session) {
+        this.session = session;
+    }
+
+    void arm(Options options, int change) {
+        if (options.leavesSilentServer) {
+            armed.addAndGet(change);
+        }
+    }
+
+    void poll() {
+        ZooKeeper handle = session.lastHandle();
+        if (isUnsupported || handle == null) {
+            return;
+        }
+        try {
+            if (transport == null || transport.handle != handle) {
+                transport = new Transport(handle);
+            }
+            step();
+        } catch (IOException error) {
+            Tenure.LOG.trace("the client has already closed its socket", error);
+        } catch (ReflectiveOperationException | LinkageError error) {
+            isUnsupported = true;
+            Session.THREADS.execute(() -> Tenure.LOG.warn("cannot access the ZooKeeper client's socket, so a silent server "
+                    + "will stop this client's holders: use ZooKeeper's client 3.9 ({})", error.toString()));
+        }
+    }
+
+    private void step() throws IOException, ReflectiveOperationException {
+        Object socket = transport.socket();
+        long received = transport.received();
+        boolean isWaiting = session.isHeartbeatPending();
+        boolean isQuiet = isWaiting && socket != null && socket == lastSocket && received == lastReceived;
+        lastSocket = socket;
+        lastReceived = received;
+        if (!isWaiting) {
+            silence.confirm();
+        }
+        Probe last = probe;
+        Silence.Step step = silence.next(Clock.now(), session.timeoutNs(), isQuiet, armed.get() > 0,
+                last == null ? Silence.Answers.NONE : last.answers());
+        if (step != Silence.Step.WAIT && last != null) {
+            last.close();
+            probe = null;
+        }
+        InetSocketAddress current = step == Silence.Step.PROBE ? transport.address(socket) : null;
+        if (current != null) {
+            probe = new Probe(current, transport.handle.getClientConfig(), session.timeoutNs());
+            probe.start(session.servers());
+        } else if (step == Silence.Step.LEAVE) {
+            transport.move(socket, last.other());
+            Session.THREADS.execute(() -> Tenure.LOG.warn("the server {} is silent; moving the session to {}, which responds",
+                    last.current, last.other()));
+        }
+    }
+}

@@ -1,0 +1,94 @@
+package io.quorate.locks;
+
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.BooleanSupplier;
+import org.apache.zookeeper.KeeperException;
+
+/**
+ * All waits of one acquisition, on the caller's thread. An interrupt or a cancellation ends each of them immediately.
+ *
+ * <p>The limit applies while another contender is known to be ahead. Otherwise, the servers get at least one session timeout.
+ */
+final class Wait {
+    static final long FOREVER = Long.MAX_VALUE;
+    /** A closed handle can drop a response or a watch without any event. */
+    static final long POLL_NS = 1_000_000_000;
+
+    final long limitNs;
+    /** Another contender is known to be ahead. */
+    boolean isBlocked;
+
+    private final Session session;
+    private final Thread caller = Thread.currentThread();
+    private final long start = System.nanoTime();
+    private volatile boolean isCancelled;
+
+    /** The time is up, or the acquisition was cancelled. */
+    static final class Over extends Exception {
+        private static final long serialVersionUID = 1;
+
+        Over() {
+            super(null, null, false, false);
+        }
+    }
+
+    Wait(Session session, long limitNs) {
+        this.session = session;
+        this.limitNs = limitNs;
+    }
+
+    void wake() {
+        LockSupport.unpark(caller);
+    }
+
+    void cancel() {
+        isCancelled = true;
+        wake();
+    }
+
+    /** Returns the remaining time, or throws if there is none. */
+    long check() throws InterruptedException, Over {
+        if (Thread.interrupted()) {
+            throw new InterruptedException();
+        }
+        long remainingNs = (isBlocked ? limitNs : Math.max(limitNs, session.timeoutNs())) - (System.nanoTime() - start);
+        if (isCancelled || remainingNs <= 0) {
+            throw new Over();
+        }
+        return remainingNs;
+    }
+
+    /** Returns false if the condition is still false after {@code atMostNs}. Call {@link #wake} after making it true. */
+    boolean until(BooleanSupplier condition, long atMostNs) throws InterruptedException, Over {
+        long begun = System.nanoTime();
+        while (!condition.getAsBoolean()) {
+            long parkNs = Math.min(check(), atMostNs - (System.nanoTime() - begun));
+            if (parkNs <= 0) {
+                return false;
+            }
+            LockSupport.parkNanos(this, parkNs);
+        }
+        return true;
+    }
+
+    /** Waits for a response, and therefore for all earlier ones, without checking its outcome. */
+    void settle(CompletableFuture<?> response) throws Exception {
+        if (!response.isDone()) {
+            response.whenComplete((value, error) -> wake());
+            if (!until(response::isDone, session.timeoutNs())) {
+                throw new KeeperException.OperationTimeoutException();
+            }
+        }
+    }
+
+    <T> T get(CompletableFuture<T> response) throws Exception {
+        settle(response);
+        try {
+            return response.join();
+        } catch (CompletionException error) {
+            throw error.getCause() instanceof Exception ? (Exception) error.getCause() : error;
+        }
+    }
+}

@@ -1,0 +1,78 @@
+package io.quorate.locks;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.concurrent.TimeUnit.SECONDS;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.fail;
+
+import io.quorate.locks.testing.QuorateExtension;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicBoolean;
+import org.apache.curator.framework.CuratorFramework;
+import org.apache.curator.framework.state.ConnectionState;
+import org.apache.zookeeper.KeeperException;
+import org.apache.zookeeper.client.ZKClientConfig;
+import org.junit.jupiter.api.Test;
+
+/** Silent servers, with real sockets. Two links to one server stand for two servers. */
+class FailoverTest extends ServerTestBase {
+    private static final int TIMEOUT_MS = 18_000;
+
+    /** The cases run concurrently, because each takes a large part of a session timeout. */
+    @Test
+    void aHolderLeavesASilentServerUnlessThatIsDisabled() {
+        CompletableFuture<Boolean> nio = spawn(() -> survives("/nio", "NIO", Options.DEFAULT));
+        CompletableFuture<Boolean> netty = spawn(() -> survives("/netty", "Netty", Options.DEFAULT));
+        CompletableFuture<Boolean> disabled = spawn(() -> survives("/off", "NIO", Options.DEFAULT.withLeaveSilentServer(false)));
+        QuorateExtension.Link cut = quorate.link();
+        cut.cut();
+        DistributedLock unreachable = new DistributedLock(start(builder(cut.connect())), "/lock");
+        CompletableFuture<Boolean> timed = spawn(() -> unreachable.tryRun(Duration.ofMillis(1), held -> fail()));
+        assertThrows(KeeperException.ConnectionLossException.class, () -> unreachable.tryRun(Duration.ZERO, held -> fail()));
+        assertEquals(List.of(true, true, false, false), List.of(nio.join(), netty.join(), disabled.join(), timed.join()));
+    }
+
+    private boolean survives(String path, String socket, Options options) throws Exception {
+        QuorateExtension.Link first = quorate.link();
+        QuorateExtension.Link second = quorate.link();
+        second.cut();
+        ZKClientConfig config = new ZKClientConfig();
+        config.setProperty(ZKClientConfig.ZOOKEEPER_CLIENT_CNXN_SOCKET, "org.apache.zookeeper.ClientCnxnSocket" + socket);
+        CuratorFramework own = start(builder(first.connect() + "," + second.connect()).sessionTimeoutMs(TIMEOUT_MS)
+                .zkClientConfig(config));
+        return new DistributedLock(own, path, options).call(held -> {
+            AtomicBoolean hasMoved = new AtomicBoolean();
+            own.getConnectionStateListenable().addListener((same, state) -> hasMoved.set(state == ConnectionState.RECONNECTED));
+            second.heal();
+            first.freeze();
+            await(() -> hasMoved.get() || held.isStopping());
+            first.heal();
+            return !held.isStopping();
+        });
+    }
+
+    @Test
+    void aServerThatAnswersOrClosesAProbeIsNotSilent() throws Exception {
+        for (String reply : List.of("", "srvr is not executed because it is not in the whitelist.")) {
+            try (ServerSocket current = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
+                Probe probe = new Probe((InetSocketAddress) current.getLocalSocketAddress(), new ZKClientConfig(),
+                        SECONDS.toNanos(600));
+                probe.start(quorate.connect());
+                try (Socket accepted = current.accept()) {
+                    accepted.getInputStream().readNBytes(4);
+                    await(() -> probe.answers() == Silence.Answers.ONLY_OTHER);
+                    accepted.getOutputStream().write(reply.getBytes(UTF_8));
+                }
+                await(() -> probe.answers() == Silence.Answers.CURRENT);
+                probe.close();
+            }
+        }
+    }
+}

@@ -1,0 +1,177 @@
+package io.quorate.locks;
+
+import static java.util.concurrent.TimeUnit.SECONDS;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertSame;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertThrowsExactly;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assertions.fail;
+
+import java.io.IOException;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
+import org.apache.curator.framework.CuratorFramework;
+import org.junit.jupiter.api.Test;
+
+/** The stop signal in blocking calls, at shutdown and in nested locks. */
+class StopTest extends ServerTestBase {
+    @Test
+    void checkThrowsInsteadOfTheInterrupt() {
+        assertThrowsExactly(LockException.Stopped.class, () -> lock.run(held -> {
+            held.check();
+            revoke("/lock");
+            await(held::isStopping);
+            try {
+                held.check();
+            } finally {
+                assertFalse(Thread.interrupted());
+            }
+        }));
+    }
+
+    @Test
+    void stopActionsRunConcurrentlyAndUnderTheLock() {
+        IOException cancelled = new IOException();
+        AtomicInteger contenders = new AtomicInteger();
+        AtomicBoolean hasRemovedActionRun = new AtomicBoolean();
+        assertSame(cancelled, assertThrowsExactly(LockException.Stopped.class, () -> lock.run(held -> {
+            CompletableFuture<Void> late = new CompletableFuture<>();
+            held.onStop(() -> hasRemovedActionRun.set(true)).close();
+            held.onStop(() -> {
+                late.get(60, SECONDS);
+                new DistributedLock(client, "/other").run(other -> { });
+                contenders.set(client.getChildren().forPath("/lock").size());
+            });
+            revoke("/lock");
+            sleepUntilInterrupted();
+            held.onStop(() -> late.complete(null));
+            throw cancelled;
+        })).getCause());
+        assertEquals(1, contenders.get());
+        assertFalse(hasRemovedActionRun.get());
+    }
+
+    @Test
+    void closingALockWaitsForTheCleanUpAndRefusesOtherCalls() throws Exception {
+        CountDownLatch started = new CountDownLatch(1);
+        CompletableFuture<Integer> holder = spawn(() -> lock.call(held -> {
+            started.countDown();
+            sleepUntilInterrupted();
+            lock.close();
+            awaitChildren("/lock", 1);
+            return 7;
+        }));
+        started.await();
+        CompletableFuture<Long> waiter = spawn(() -> lock.call(Lease::token));
+        awaitChildren("/lock", 2);
+        lock.close();
+        assertEquals(List.of(), client.getChildren().forPath("/lock"));
+        assertEquals(7, holder.join());
+        assertInstanceOf(LockException.Stopped.class, failureOf(waiter));
+        assertThrows(LockException.Stopped.class, () -> lock.tryRun(Duration.ZERO, held -> fail()));
+    }
+
+    @Test
+    void aClosedElectionReportsALoss() {
+        Election nesting = new Election(client, "/nesting");
+        assertThrows(LockException.Lost.class, () -> nesting.run(term -> lock.run(held -> {
+            nesting.close();
+            deleteHolder("/lock");
+            Thread.sleep(Long.MAX_VALUE);
+        })));
+        Election election = new Election(client, "/election");
+        assertThrows(LockException.Lost.class, () -> election.run(term -> {
+            election.close();
+            sleepUntilInterrupted();
+            client.close();
+        }));
+    }
+
+    @Test
+    void noInnerWorkStartsAfterTheOuterLockIsLost() throws Exception {
+        occupy("/taken");
+        assertThrows(LockException.Lost.class, () -> lock.run(outer -> {
+            revoke("/lock");
+            sleepUntilInterrupted();
+            spawn(() -> {
+                awaitChildren("/taken", 2);
+                deleteHolder("/lock");
+                return null;
+            });
+            for (String path : List.of("/taken", "/free")) {
+                assertThrows(LockException.Lost.class, () -> new DistributedLock(client, path).run(inner -> fail()));
+            }
+        }));
+    }
+
+    @Test
+    void aCleanUpCanTakeALockAndIsNotInterruptedAgain() throws Exception {
+        lock.run(outer -> {
+            revoke("/lock");
+            sleepUntilInterrupted();
+            new DistributedLock(client, "/inner").run(Lease::check);
+            assertFalse(Thread.interrupted());
+        });
+    }
+
+    @Test
+    void anOuterStopReachesInnerActionsAndEndsAnInnerElection() {
+        assertThrowsExactly(LockException.Stopped.class, () -> lock.run(outer -> new Election(client, "/inner").run(term -> {
+            AtomicBoolean isCancelled = new AtomicBoolean();
+            term.onStop(() -> isCancelled.set(true));
+            revoke("/lock");
+            await(isCancelled::get);
+            term.check();
+            fail();
+        })));
+    }
+
+    @Test
+    void aLeaderThatWaitsForALockCanBeClosed() throws Exception {
+        occupy("/lock");
+        Election election = new Election(client, "/election");
+        spawn(() -> {
+            awaitChildren("/lock", 2);
+            election.close();
+            return null;
+        });
+        election.run(term -> lock.run(held -> fail()));
+        awaitChildren("/lock", 1);
+    }
+
+    @Test
+    void onlyAnEndlessReentrantWaitThrows() throws Exception {
+        DistributedLock same = new DistributedLock(start(builder(quorate.connect())), "/lock");
+        DistributedLock unrelated = new DistributedLock(client.usingNamespace("other"), "/lock");
+        lock.run(held -> {
+            assertThrows(IllegalStateException.class, () -> lock.run(inner -> fail()));
+            held.fork(task -> assertThrows(IllegalStateException.class, () -> same.run(inner -> fail())));
+            assertFalse(lock.tryRun(Duration.ZERO, inner -> fail()));
+            assertFalse(lock.tryRun(Duration.ofMillis(5), inner -> fail()));
+            unrelated.run(Lease::check);
+        });
+    }
+
+    @Test
+    void onlyTheClientsOwnEventThreadIsRefused() throws Exception {
+        assertInstanceOf(IllegalStateException.class,
+                assertThrows(ExecutionException.class, () -> onEventThread(client, () -> lock.call(Lease::token))).getCause());
+        assertTrue(onEventThread(start(builder(quorate.connect())), () -> lock.call(Lease::token)) > 0);
+    }
+
+    private static long onEventThread(CuratorFramework owner, Callable<Long> call) throws Exception {
+        FutureTask<Long> task = new FutureTask<>(call);
+        owner.checkExists().inBackground((same, event) -> task.run()).forPath("/");
+        return task.get();
+    }
+}
