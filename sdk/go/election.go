@@ -1,10 +1,10 @@
 package quorate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"sync/atomic"
 
 	"github.com/go-zookeeper/zk"
@@ -19,13 +19,14 @@ type Election struct {
 
 // NewElection returns a candidate for the election at path, which is created when it is first used.
 func NewElection(conn *zk.Conn, path string, options ...Option) *Election {
-	return &Election{target: newTarget(conn, path, recipeElection, "latch-", options)}
+	return &Election{target: newTarget(conn, path, recipeElection, patternLatch, options)}
 }
 
 // Run calls work once for each term, and campaigns again after a stop signal.
 //
 // Cancel ctx to shut down: Run then returns nil once the work has returned and the candidate has resigned, unless the work
-// has an error of its own. Work that returns without a stop signal ends the election, with its result.
+// has an error of its own or may have overlapped with another leader (ErrLost).
+// Work that returns without a stop signal ends the election, with its result.
 func (e *Election) Run(ctx context.Context, work Work) error {
 	if e.isRunning.Swap(true) {
 		return fmt.Errorf("this candidate is already running for %s: create another Election", e.target.path)
@@ -39,8 +40,15 @@ func (e *Election) Run(ctx context.Context, work Work) error {
 	for {
 		term := newTenure(ctx, e.target)
 		e.tenure.Store(term)
-		err := term.run(noLimit, work)
-		if ctx.Err() != nil && (errors.Is(err, ErrStopped) || isOfContext(ctx, err)) {
+		var hasStarted bool
+		var workErr error
+		err := term.run(noLimit, func(ctx context.Context, token int64) error {
+			hasStarted = true
+			workErr = work(ctx, token)
+			return workErr
+		})
+		own, mayOverlap := cmp.Or(workErr, err), hasStarted && errors.Is(err, ErrLost)
+		if ctx.Err() != nil && !mayOverlap && (errors.Is(own, ErrStopped) || isOfContext(ctx, own) || isOfContext(term.ctx, own)) {
 			err = nil
 		}
 		if ctx.Err() != nil || !term.wasStopped() {
@@ -48,7 +56,7 @@ func (e *Election) Run(ctx context.Context, work Work) error {
 			return err
 		}
 		if err != nil {
-			slog.Warn("the term has ended", "path", e.target.path, "error", err)
+			e.target.log().Warn("the term has ended", "path", e.target.path, "error", err)
 		}
 	}
 }

@@ -1,6 +1,6 @@
 package quorate
 
-// Version 1 of the znode layout (docs/reference/lock-layout.md): contenders' names and the record. No I/O.
+// Version 1 of the znode layout (docs/reference/lock-layout.md): the record and requests. No I/O.
 
 import (
 	"cmp"
@@ -10,7 +10,6 @@ import (
 	"math"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -21,49 +20,10 @@ const (
 	releasesMax    = 8
 )
 
-var (
-	requestPattern   = regexp.MustCompile(`(?s)^__(REVOKE|TRANSFER|TAKE_OVER)__(?: (.*))?$`)
-	numberedPattern  = regexp.MustCompile(`(?:(?:^|[^A-Za-z])(lock|latch|lease)-|__(lock|rlock|READ|WRIT)__)?-?([0-9]{9,10})$`)
-	semaphorePattern = regexp.MustCompile(`^(leases|lease_holder|[0-9a-fA-F]{32})$`)
-	markedPattern    = regexp.MustCompile(`^_c_[0-9a-f]{32}-`)
-	recipeOfWord     = map[string]string{
-		"latch": recipeElection, "lease": "semaphore",
-		"rlock": "read-write-lock", "READ": "read-write-lock", "WRIT": "read-write-lock",
-	}
-)
-
-type child struct {
-	number int64
-	name   string
-	// A child of an unknown library is a contender only if it is ephemeral.
-	isKnown bool
-}
+var requestPattern = regexp.MustCompile(`(?s)^__(REVOKE|TRANSFER|TAKE_OVER)__(?: (.*))?$`)
 
 func incompatible(path, why string) error {
 	return fmt.Errorf("%w: %s %s: choose another path", ErrIncompatiblePath, path, why)
-}
-
-// queueOf returns the numbered children in order. It fails if a child belongs to another recipe.
-func queueOf(path string, names []string, r *record) ([]child, error) {
-	var queue []child
-	for _, name := range names {
-		if semaphorePattern.MatchString(name) {
-			return nil, incompatible(path, "is used by a semaphore or lease (its child "+name+")")
-		}
-		match := numberedPattern.FindStringSubmatch(name)
-		if match == nil {
-			continue
-		}
-		word := match[1] + match[2]
-		// A misplaced Quorate contender withdraws when it finds the record, so it is only waited for.
-		if recipe := recipeOfWord[word]; recipe != "" && recipe != r.recipe && !(r.exists() && markedPattern.MatchString(name)) {
-			return nil, incompatible(path, "is used by the recipe "+recipe+" (its child "+name+")")
-		}
-		number, _ := strconv.ParseInt(match[3], 10, 64)
-		queue = append(queue, child{number, name, word != ""})
-	}
-	slices.SortFunc(queue, func(a, b child) int { return cmp.Or(cmp.Compare(a.number, b.number), cmp.Compare(a.name, b.name)) })
-	return queue, nil
 }
 
 // revocation returns the reason to stop if request asks the holder to release, or else an empty string.
@@ -94,7 +54,8 @@ func parseRecord(path, recipe string, data []byte, version int32, mzxid int64) (
 		return r, nil
 	}
 	if json.Unmarshal(data, &r.fields) != nil || r.fields["recipe"] == nil {
-		return nil, incompatible(path, "holds data that is not a lock's record")
+		return nil, fmt.Errorf("%w: %s holds data that is not a lock's record, such as the address that Curator stores: "+
+			"if nothing needs that data, clear it with `quorate set %s ''`", ErrIncompatiblePath, path, path)
 	}
 	if found := field[string](r, "recipe"); found != recipe {
 		return nil, incompatible(path, "is used by the recipe "+found+", not "+recipe)
@@ -104,14 +65,16 @@ func parseRecord(path, recipe string, data []byte, version int32, mzxid int64) (
 
 // field returns the zero value for a field that is missing or has another type.
 func field[T any](r *record, key string) (value T) {
-	_ = json.Unmarshal(r.fields[key], &value)
+	if data := r.fields[key]; data != nil {
+		_ = json.Unmarshal(data, &value)
+	}
 	return value
 }
 
 // with returns a copy with these changes. A nil value removes its field.
 func (r *record) with(changes map[string]any) *record {
 	changed := *r
-	changed.fields = map[string]json.RawMessage{}
+	changed.fields = make(map[string]json.RawMessage, len(r.fields)+len(changes))
 	maps.Copy(changed.fields, r.fields)
 	for key, value := range changes {
 		if changed.fields[key], _ = json.Marshal(value); value == nil {

@@ -48,7 +48,7 @@ func TestChildrenAreClassified(t *testing.T) {
 		if queue, err := queueOf("/lock", []string{sample.Name}, marked); err != nil {
 			found = "refused"
 		} else if len(queue) == 1 {
-			found, number = map[bool]string{true: "contender", false: "unknown"}[queue[0].isKnown], queue[0].number
+			found, number = map[bool]string{true: "contender", false: "unknown"}[queue[0].pattern != ""], queue[0].number
 		}
 		if found != sample.Is || number != sample.Number {
 			t.Errorf("%v: got %s %d", sample, found, number)

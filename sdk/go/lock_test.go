@@ -5,6 +5,9 @@ package quorate
 import (
 	"context"
 	"errors"
+	"io"
+	"log/slog"
+	"os/exec"
 	"slices"
 	"testing"
 	"time"
@@ -43,6 +46,42 @@ func awaitChildren(conn *zk.Conn, count int) []string {
 	}
 }
 
+func nothing(context.Context, int64) error { return nil }
+
+func create(t *testing.T, conn *zk.Conn, node, data string, flags int32) string {
+	t.Helper()
+	node, err := conn.Create(node, []byte(data), flags, zk.WorldACL(zk.PermAll))
+	check(t, err, nil)
+	return node
+}
+
+func spawn(call func() error) <-chan error {
+	result := make(chan error, 1)
+	go func() { result <- call() }()
+	return result
+}
+
+func eventually(condition func() bool) {
+	for !condition() {
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// logLines receives what a lock logs.
+type logLines chan string
+
+func (l logLines) Write(line []byte) (int, error) { l <- string(line); return len(line), nil }
+
+func captureLog() (logLines, Option) {
+	lines := make(logLines, 100)
+	return lines, WithLogger(slog.New(slog.NewTextHandler(lines, nil)))
+}
+
+func revoke(t *testing.T, conn *zk.Conn) {
+	_, err := conn.Set("/lock/"+awaitChildren(conn, 1)[0], []byte("__REVOKE__"), -1)
+	check(t, err, nil)
+}
+
 func untilStopped(ctx context.Context) error {
 	<-ctx.Done()
 	return ctx.Err()
@@ -51,8 +90,7 @@ func untilStopped(ctx context.Context) error {
 func TestTheStopSignalIsTheCauseAndTheResult(t *testing.T) {
 	conn := start(t)
 	err := NewLock(conn, "/lock").Run(background, func(ctx context.Context, _ int64) error {
-		_, err := conn.Set("/lock/"+awaitChildren(conn, 1)[0], []byte("__REVOKE__"), -1)
-		check(t, err, nil)
+		revoke(t, conn)
 		<-ctx.Done()
 		check(t, context.Cause(ctx), ErrStopped)
 		return ctx.Err()
@@ -138,4 +176,69 @@ func TestTheFixtureInjectsFaults(t *testing.T) {
 		ensemble.Expire(conn.SessionID())
 		return untilStopped(ctx)
 	}), ErrLost)
+}
+
+func TestAKilledCommandIsErrStopped(t *testing.T) {
+	conn := start(t)
+	err := NewLock(conn, "/lock").Run(background, func(ctx context.Context, _ int64) error {
+		command := exec.CommandContext(ctx, "sleep", "300")
+		check(t, command.Start(), nil)
+		revoke(t, conn)
+		return command.Wait()
+	})
+	check(t, err, ErrStopped)
+	if !errors.As(err, new(*exec.ExitError)) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestAShutdownHidesNeitherALossNorTheWorksError(t *testing.T) {
+	conn := start(t)
+	shutDownAfter := func(stop func(), result error) error {
+		ctx, cancel := context.WithCancel(background)
+		defer cancel()
+		return NewElection(conn, "/lock").Run(ctx, func(ctx context.Context, _ int64) error {
+			stop()
+			<-ctx.Done()
+			cancel()
+			return result
+		})
+	}
+	check(t, shutDownAfter(func() { revoke(t, conn) }, context.Canceled), nil)
+	check(t, shutDownAfter(func() { revoke(t, conn) }, io.EOF), io.EOF)
+	check(t, shutDownAfter(conn.Close, nil), ErrLost)
+}
+
+func TestACancelledCallReturnsBeforeAPartitionEnds(t *testing.T) {
+	t.Parallel()
+	link := quoratetest.Config{Servers: 1}.Start(t).Link()
+	conn := connect(t, link.Servers)
+	lock := NewLock(conn, "/lock")
+	ctx, cancel := context.WithCancel(background)
+	defer cancel()
+	check(t, lock.Run(ctx, func(ctx context.Context, _ int64) error {
+		link.Freeze()
+		cancel()
+		return ctx.Err()
+	}), context.Canceled)
+	ctx, cancel = context.WithTimeout(background, 10*time.Millisecond)
+	defer cancel()
+	check(t, lock.TryRun(ctx, 0, nil), context.DeadlineExceeded)
+	if lock.target.session.age(conn.SessionID()) >= ageStop {
+		t.Error("a call waited for the lease to end")
+	}
+	link.Heal()
+	check(t, lock.Run(background, nothing), nil)
+}
+
+func TestClosingTheConnectionEndsTheHeartbeatsPause(t *testing.T) {
+	conn := start(t)
+	s := NewLock(conn, "/lock").target.session
+	go conn.Close()
+	s.await(nil, noLimit)
+	eventually(func() bool {
+		registry.Lock()
+		defer registry.Unlock()
+		return sessions[conn] == nil
+	})
 }

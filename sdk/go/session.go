@@ -64,12 +64,17 @@ type session struct {
 	// streak counts the heartbeats that were answered since the last failure.
 	streak atomic.Int64
 	// watches has a channel for each znode that a waiter watches.
-	watches sync.Map
+	watches     sync.Map
+	lines       lines
+	failover    failover
+	hasCallback bool
 
 	mutex    sync.Mutex
 	evidence evidence
 	// beaten is closed and replaced after each answered heartbeat.
 	beaten chan struct{}
+	// identities has the identities of earlier successors, by their digest.
+	identities map[string]string
 }
 
 func sessionOf(conn *zk.Conn) (*session, error) {
@@ -86,7 +91,13 @@ func sessionOf(conn *zk.Conn) (*session, error) {
 	s := &session{conn: conn, negotiatedMs: negotiatedMs, closed: *closed, hurry: make(chan struct{}, 1), beaten: make(chan struct{})}
 	// Until a server has reported the timeout, this one only limits waits.
 	s.evidence = evidence{timeout: 10 * time.Second, processStart: processStart()}
+	s.identities = map[string]string{}
+	s.lines = lines{used: map[lineKey]*line{}, idle: map[lineKey]*line{}}
+	s.failover = failover{session: s, armed: make(chan struct{}, 1)}
+	callback := private[zk.EventCallback](conn, "eventCallback")
+	s.hasCallback = callback != nil && *callback != nil
 	sessions[conn] = s
+	go s.failover.run()
 	go s.beat()
 	return s, nil
 }
@@ -116,6 +127,25 @@ func (s *session) timeout() time.Duration {
 	return s.evidence.timeout
 }
 
+func (s *session) confirmedAt() time.Duration {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	return s.evidence.at
+}
+
+// await returns true if the event comes within limit, and before the connection is closed.
+func (s *session) await(event <-chan struct{}, limit time.Duration) bool {
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	select {
+	case <-event:
+		return true
+	case <-s.closed:
+	case <-timer.C:
+	}
+	return false
+}
+
 func (s *session) isConnected() bool { return s.conn.State() == zk.StateHasSession }
 
 func (s *session) isSteady() bool { return s.streak.Load() > 3 }
@@ -142,29 +172,30 @@ func (s *session) confirm(id int64) bool {
 		if isNew {
 			notify(s.hurry)
 		}
-		await(beaten, retryPause)
+		s.await(beaten, retryPause)
 	}
 	return mayStart()
 }
 
 // watch returns a channel that is closed when node changes. go-zookeeper cannot remove a watch, so waiters that give up
 // must share it.
-func (s *session) watch(node string) (*zk.Stat, <-chan struct{}, error) {
+func (s *session) watch(node string) (<-chan zk.Event, error) {
 	if changed, isWatched := s.watches.Load(node); isWatched {
-		_, stat, err := s.conn.Get(node)
-		return stat, changed.(chan struct{}), err
+		_, _, err := s.conn.Get(node)
+		return changed.(<-chan zk.Event), err
 	}
-	_, stat, event, err := s.conn.GetW(node)
-	changed := make(chan struct{})
+	_, _, changed, err := s.conn.GetW(node)
 	if err == nil {
 		s.watches.Store(node, changed)
 		go func() {
-			<-event
+			select {
+			case <-changed:
+			case <-s.closed:
+			}
 			s.watches.Delete(node)
-			close(changed)
 		}()
 	}
-	return stat, changed, err
+	return changed, err
 }
 
 func (s *session) beat() {
@@ -178,7 +209,7 @@ func (s *session) beat() {
 		case <-s.hurry:
 		default:
 		}
-		await(s.hurry, pause)
+		s.await(s.hurry, pause)
 	}
 	registry.Lock()
 	defer registry.Unlock()

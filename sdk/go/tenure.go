@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"math"
 	"os"
 	"sync"
@@ -20,6 +19,8 @@ const (
 	noLimit          = time.Duration(math.MaxInt64)
 	// exitCode is the code with which `quorate lock` reports a lost lock.
 	exitCode = 123
+	// How long a call still waits for its release after the caller's deadline, and after a cancellation such as a shutdown.
+	deadlineGrace, cancelGrace = 100 * time.Millisecond, time.Second
 )
 
 var errPanicked = errors.New("the work panicked")
@@ -29,74 +30,100 @@ type grant struct{ token, owner int64 }
 
 type tenure struct {
 	*target
-	ctx    context.Context
-	cancel context.CancelCauseFunc
+	// The caller's context, the work's, and one that is done when the lock is lost.
+	caller, ctx, lost context.Context
+	cancel, markLost  context.CancelCauseFunc
+	// outer is the work that is running on the caller's goroutine, and source the work whose context the caller has passed.
+	outer, source *tenure
 	// decided receives nil for a grant, or the reason why there is none.
 	decided chan error
 	// The work has ended; the contender's znode is deleted.
 	ended, left chan struct{}
-	obstacle    atomic.Value
 	isOverdue   atomic.Bool
 
-	mutex               sync.Mutex
-	grant               grant
-	cause, reason, loss string
-	isSignalled         bool
-	lostAt              time.Duration
+	mutex                   sync.Mutex
+	grant                   grant
+	cause, reason, loss     string
+	isSignalled, hasStarted bool
+	lostAt                  time.Duration
 }
 
 func newTenure(ctx context.Context, target *target) *tenure {
 	t := &tenure{target: target, decided: make(chan error, 1), ended: make(chan struct{}), left: make(chan struct{})}
-	t.ctx, t.cancel = context.WithCancelCause(ctx)
-	t.obstacle.Store("no server has responded")
+	t.caller = ctx
+	t.source, _ = ctx.Value(tenureKey{}).(*tenure)
+	t.ctx, t.cancel = context.WithCancelCause(context.WithValue(ctx, tenureKey{}, t))
+	t.lost, t.markLost = context.WithCancelCause(context.Background())
 	return t
 }
 
 // run is the body of every entry point.
 func (t *tenure) run(limit time.Duration, work Work) (err error) {
 	defer t.cancel(nil)
-	if err := cmp.Or(t.err, t.ctx.Err()); err != nil {
+	goroutine := goroutineID()
+	t.outer = workOn(goroutine)
+	if err := cmp.Or(t.err, t.checkOuter(), t.ctx.Err()); err != nil {
 		return err
 	}
-	go newContender(t, limit == 0).run()
-	token, err := t.begin(limit)
+	if err := t.checkDeadlock(limit); err != nil {
+		return err
+	}
+	for outer := t.outer; outer != nil; outer = outer.outer {
+		defer context.AfterFunc(outer.lost, func() { t.cancel(context.Cause(outer.lost)) })()
+	}
+	var token int64
+	if err = newContender(t, limit).wait(); err == nil {
+		token, err = t.begin()
+	}
 	if err != nil {
-		await(t.left, t.end(err))
+		t.awaitRelease(t.end(err))
 		return err
 	}
 	err = errPanicked
+	setWorkOn(goroutine, t)
 	defer func() {
-		if errors.Is(err, context.Canceled) && errors.Is(context.Cause(t.ctx), ErrStopped) {
-			err = errors.Join(context.Cause(t.ctx), err)
+		setWorkOn(goroutine, t.outer)
+		hasPanicked := err == errPanicked
+		// A killed command or an aborted transaction does not report that its context was the reason.
+		if cause := context.Cause(t.ctx); err != nil && !hasPanicked && errors.Is(cause, ErrStopped) && !errors.Is(err, cause) {
+			err = errors.Join(cause, err)
 		}
-		await(t.left, t.end(err))
-		err = t.conclude(err)
+		t.awaitRelease(t.end(err))
+		if err = t.conclude(err); hasPanicked && errors.Is(err, ErrLost) {
+			t.log().Error("the lock was lost before the work panicked", "path", t.path, "error", err)
+		}
 	}()
 	return work(t.ctx, token)
 }
 
-func (t *tenure) begin(limit time.Duration) (int64, error) {
-	if limit == 0 {
-		// A try waits for no other contender, but it needs the servers' responses.
-		limit = 2 * t.session.timeout()
-	}
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return 0, fmt.Errorf("%w: %s within %v: %s", ErrNotAcquired, t.path, limit, t.obstacle.Load())
-	case <-t.ctx.Done():
-	case err := <-t.decided:
-		if err != nil {
-			return 0, err
-		}
+// begin returns the token if the work may start.
+func (t *tenure) begin() (int64, error) {
+	if err := t.checkOuter(); err != nil {
+		return 0, err
 	}
 	t.mutex.Lock()
 	defer t.mutex.Unlock()
 	if t.check(); t.isSignalled {
 		return 0, t.stopError()
 	}
-	return t.grant.token, t.ctx.Err()
+	err := t.ctx.Err()
+	t.hasStarted = err == nil
+	return t.grant.token, err
+}
+
+func (t *tenure) awaitRelease(limit time.Duration) {
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	select {
+	case <-t.left:
+	case <-timer.C:
+	case <-t.caller.Done():
+		if t.caller.Err() == context.DeadlineExceeded {
+			await(t.left, min(limit, deadlineGrace))
+		} else {
+			await(t.left, min(limit, cancelGrace))
+		}
+	}
 }
 
 // locked calls change with the mutex, which stop, lose, check and stopError need.
@@ -117,6 +144,7 @@ func (t *tenure) stop(cause, reason string) {
 func (t *tenure) lose(reason string) {
 	if t.loss == "" {
 		t.loss, t.lostAt = reason, now()
+		t.markLost(t.stopError())
 	}
 	t.stop(causeUnconfirmed, reason)
 }
@@ -150,10 +178,15 @@ func (t *tenure) wasStopped() bool {
 
 // supervise applies the deadlines until the work ends, and reports an overrun. It never waits for the network.
 func (t *tenure) supervise() {
+	// Closing the connection releases the lock, so that signal must not wait for the next check.
+	pause := t.session.await
 	var loss string
 	for !t.isOverdue.Load() {
-		if await(t.ended, min(t.session.timeout()/100, 100*time.Millisecond)) {
+		if pause(t.ended, min(t.session.timeout()/100, 100*time.Millisecond)) {
 			return
+		}
+		if isClosed(t.session.closed) {
+			pause = await
 		}
 		t.locked(func() {
 			t.check()
@@ -167,7 +200,7 @@ func (t *tenure) supervise() {
 		fmt.Fprintf(os.Stderr, "the work under %s is still running after its lease has ended: %s; exiting\n", t.path, loss)
 		os.Exit(exitCode)
 	}
-	slog.Error("the work is still running after its lease has ended", "path", t.path, "reason", loss)
+	t.log().Error("the work is still running after its lease has ended", "path", t.path, "reason", loss)
 }
 
 // end records that the work has ended, which starts the release. It returns how long to wait for that.
@@ -180,7 +213,7 @@ func (t *tenure) end(err error) time.Duration {
 		t.cause, t.reason = "panicked", err.Error()
 	case t.ctx.Err() == context.Canceled && (err == nil || isOfContext(t.ctx, err)):
 		t.cause, t.reason = "shut_down", "the caller's context was cancelled"
-	case err != nil:
+	case err != nil && t.hasStarted:
 		t.cause, t.reason = "failed", "the work returned an error"
 	default:
 		t.cause, t.reason = "released", "released by the holder"
@@ -208,7 +241,7 @@ func (t *tenure) conclude(err error) error {
 		if t.session.hasEnded(t.grant.owner) && t.session.age(t.grant.owner) < 1 {
 			t.lose("the session was ended before the release")
 		} else {
-			slog.Warn("cannot reach a server to release the lock; retrying in the background", "path", t.path)
+			t.log().Warn("cannot reach a server to release the lock; retrying in the background", "path", t.path)
 		}
 	}
 	if t.loss != "" && !errors.Is(err, ErrLost) {

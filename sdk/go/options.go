@@ -1,0 +1,93 @@
+package quorate
+
+// The options of locks and elections.
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"os"
+	"regexp"
+	"sync/atomic"
+
+	"github.com/go-zookeeper/zk"
+)
+
+// An Option configures a Lock or an Election.
+type Option func(*target)
+
+// WithIdentity names the holder in `quorate who`. The default is the host name and process ID.
+func WithIdentity(identity string) Option { return func(t *target) { t.identity = identity } }
+
+// WithACL sets the ACL of the znodes that are created. The default is open to all.
+func WithACL(acl []zk.ACL) Option { return func(t *target) { t.acl = acl } }
+
+// WithKazooNames makes the lock exclude kazoo's own Lock instead of Curator's.
+func WithKazooNames() Option { return func(t *target) { t.pattern = patternKazoo } }
+
+// WithSelectorNames makes an election share its path with go-zookeeper's Lock and Curator's LeaderSelector, instead of
+// Curator's LeaderLatch. A Lock has these names by default.
+func WithSelectorNames() Option { return func(t *target) { t.pattern = patternLock } }
+
+// WithJavaRecipeNames uses the names of WriteLock in ZooKeeper's own recipes. Curator, kazoo and go-zookeeper cannot share the path.
+func WithJavaRecipeNames() Option { return func(t *target) { t.pattern = patternJavaRecipe } }
+
+// WithDeleteWhenIdle lets the servers delete a Lock's znode while it is idle, for paths such as one for each order.
+// Tokens keep increasing. Parents stay, and so does a znode that was created without this option.
+//
+// Do not use it if any contender has a lock delay, if the znode gets an ACL or a quota later, or if kazoo shares the lock.
+func WithDeleteWhenIdle() Option { return func(t *target) { t.deletesWhenIdle = true } }
+
+// WithLeaveSilentServer sets whether the connection moves to another server if its own has been silent for a quarter of the
+// session timeout, while this lock is held or awaited. A move fails the requests in flight. The default is true.
+func WithLeaveSilentServer(isEnabled bool) Option {
+	return func(t *target) { t.leavesSilentServer = isEnabled }
+}
+
+// WithLogger sets the logger for warnings and overruns. The default is slog.Default().
+func WithLogger(logger *slog.Logger) Option { return func(t *target) { t.logger = logger } }
+
+// WithExitOnOverrun makes the process exit with code 123 if work is still running when its lease has ended.
+func WithExitOnOverrun() Option { return func(t *target) { t.mustExit = true } }
+
+// target is a lock or election, and the options with which this process contends for it.
+type target struct {
+	session                         *session
+	path, recipe, pattern, identity string
+	acl                             []zk.ACL
+	mustExit, deletesWhenIdle       bool
+	leavesSilentServer              bool
+	logger                          *slog.Logger
+	hasWarnedOfReentry              atomic.Bool
+	// err is a mistake in the arguments, which every run returns.
+	err error
+}
+
+func (t *target) log() *slog.Logger { return cmp.Or(t.logger, slog.Default()) }
+
+var validPath = regexp.MustCompile(`^(/[^/]+)+$`)
+
+func newTarget(conn *zk.Conn, path, recipe, pattern string, options []Option) *target {
+	t := &target{path: path, recipe: recipe, pattern: pattern, acl: zk.WorldACL(zk.PermAll), leavesSilentServer: true}
+	for _, option := range options {
+		option(t)
+	}
+	if t.identity == "" {
+		host, _ := os.Hostname()
+		t.identity = fmt.Sprintf("%s:%d", host, os.Getpid())
+	}
+	switch {
+	case !validPath.MatchString(path):
+		t.err = fmt.Errorf("%w %q: use an absolute path such as /locks/report", zk.ErrInvalidPath, path)
+	case requestPattern.MatchString(t.identity):
+		t.err = fmt.Errorf("the identity %q is reserved for requests to holders: choose another", t.identity)
+	case t.deletesWhenIdle && recipe == recipeElection:
+		t.err = fmt.Errorf("the election %s cannot use WithDeleteWhenIdle, because its record must outlive its leaders: omit the option", path)
+	case t.deletesWhenIdle && t.pattern == patternKazoo:
+		t.err = fmt.Errorf("%s cannot use both WithDeleteWhenIdle and WithKazooNames, because kazoo fails on a deleted lock: omit one", path)
+	default:
+		// This starts the heartbeat early, because the first confirmation takes time on ZooKeeper.
+		t.session, t.err = sessionOf(conn)
+	}
+	return t
+}

@@ -1,0 +1,79 @@
+package quorate
+
+// The caller's wait for a grant, and the reasons for a refusal.
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+)
+
+var (
+	errTaken       = errors.New("another contender holds it or is next")
+	errUnconfirmed = errors.New("the session is not confirmed yet")
+	errNoResponse  = fmt.Errorf("no server has responded: %w", zk.ErrNoServer)
+)
+
+// wait enters the line. It returns nil once the lock is granted or the context is done.
+//
+// An active contender applies the wait limit itself, and only while it is behind another.
+func (c *contender) wait() error {
+	var overdue, expired <-chan time.Time
+	var busy <-chan struct{}
+	if c.limit != noLimit {
+		timer := time.NewTimer(max(c.limit, c.session.timeout()))
+		defer timer.Stop()
+		overdue = timer.C
+	}
+	if c.session.lines.enter(c) {
+		go c.run()
+	} else if c.limit != noLimit {
+		timer := time.NewTimer(c.limit)
+		defer timer.Stop()
+		expired = timer.C
+	}
+	defer c.leaveLine()
+	for {
+		select {
+		case err := <-c.decided:
+			return err
+		case <-c.ctx.Done():
+			return nil
+		case <-expired:
+			busy = c.line.whenBusy()
+		case <-busy:
+			if busy = nil; c.leaveLine() {
+				return c.refusal(errTaken)
+			}
+		case <-overdue:
+			if c.leaveLine() && isClosed(c.line.whenBusy()) {
+				return c.refusal(errTaken)
+			}
+			return c.refusal(*c.obstacle.Load())
+		}
+	}
+}
+
+// leaveLine returns true if the contender was not active yet, so that nothing remains to be released.
+func (c *contender) leaveLine() bool {
+	isRemoved := c.line.remove(c)
+	if isRemoved {
+		close(c.left)
+	}
+	return isRemoved
+}
+
+func (c *contender) remaining() time.Duration { return c.limit - time.Since(c.begun) }
+
+func (c *contender) refusal(obstacle error) error {
+	if c.limit == 0 && isTransient(obstacle) {
+		// Programs take ErrNotAcquired from a single try to mean that another instance does the work.
+		return fmt.Errorf("cannot acquire %s: %w", c.path, obstacle)
+	}
+	if !c.session.isConnected() {
+		obstacle = errNoResponse
+	}
+	return fmt.Errorf("%w: %s after %v: %w", ErrNotAcquired, c.path, time.Since(c.begun).Round(time.Millisecond), obstacle)
+}
