@@ -116,9 +116,10 @@ def cut_link_with_a_shortened_timeout(cell):
     stops_before_the_successor(cell, holder, holder.link.cut)
 
 
-@cell_for(["python", "go", "java"])
+@cell_for(["python", "go", "java", "rust", "cli"])
 def server_without_a_quorum(cell):
     """Rule 1: like a deposed ZooKeeper leader, the link answers everything until a request needs a quorum."""
+    cell.admin.ensure_path(cell.path)
     holder = cell.hold("chroot", timeout_s=SHORT_S)
     wait_until(lambda: cell.record().get("node"), "the record")
     # Quorate's sync needs a quorum. Only Java does not recognize Quorate through a chroot.

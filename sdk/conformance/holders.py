@@ -15,34 +15,44 @@ from proxy import Link
 from servers import LIMIT_S, wait_until
 
 HERE = Path(__file__).resolve().parent
-BUILD = HERE.parents[1] / "target" / "sdk"
+ROOT = HERE.parents[1]
+BUILD = ROOT / "target" / "sdk"
 LIBRARIES = ["python", "asyncio", "go", "java"]
 IMPLEMENTATIONS = [*LIBRARIES, "rust", "cli"]
 _CLI_RESULTS = {0: "ok", 1: "failed", 123: "lost", 124: "busy", 125: "refused"}
 # Starting a process takes most of a cell's CPU time, and must not starve the holders that are already working.
-_starting = threading.Semaphore(len(os.sched_getaffinity(0)))
+starting = threading.Semaphore(len(os.sched_getaffinity(0)))
 
 
 class Overlap(AssertionError):
     pass
 
 
-def command(implementation, connect, path, identity, timeout_ms, witness, rounds, options):
+def command(implementation, connect, path, identity, timeout_ms, witness, rounds, options, root=ROOT, binary=None):
+    """`root` is the checkout whose libraries the driver uses, and `binary` is the CLI."""
+    build = root / "target" / "sdk"
     options = [*options, implementation]
     arguments = [connect, path, identity, str(timeout_ms), str(witness), str(rounds), ",".join(options)]
-    python = [sys.executable, str(HERE / "drivers" / "driver.py"), *arguments]
+    python = [
+        "env",
+        f"PYTHONPATH={root}/sdk/python/src",
+        sys.executable,
+        str(HERE / "drivers" / "driver.py"),
+        *arguments,
+    ]
     if implementation == "cli":
         # --wait also limits connecting, to one second for a try, which a loaded machine can exceed.
         flags = {"try": "--wait=10s", "wait": "--wait=10s", "kazoo": "--naming=kazoo", "delay": "--lock-delay=5m"}
-        verb = [os.environ["QUORATE_BIN"], "elect" if "elect" in options else "lock", path, "--server", connect]
+        binary = binary or os.environ["QUORATE_BIN"]
+        verb = [binary, "elect" if "elect" in options else "lock", path, "--server", connect]
         verb += ["--id", identity, f"--session-timeout={timeout_ms}ms", "--grace=5m", f"--timeout={LIMIT_S}s"]
         return [*verb, *(flags[it] for it in options if it in flags), "--", *python]
     if implementation == "java":
-        quick = [] if "measure" in options else ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx64m"]
-        return ["java", f"@{BUILD / 'java-options'}", *quick, "Driver", *arguments]
+        quick = [] if "measure" in options else ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m", "-Xms16m"]
+        return ["java", f"@{build / 'java-options'}", *quick, "Driver", *arguments]
     if implementation == "rust":
-        return [str(HERE.parents[1] / "target" / "debug" / "examples" / "conformance_driver"), *arguments]
-    return [str(BUILD / "go-driver"), *arguments] if implementation == "go" else python
+        return [str(root / "target" / "debug" / "examples" / "conformance_driver"), *arguments]
+    return [str(build / "go-driver"), *arguments] if implementation == "go" else python
 
 
 class Holder:
@@ -55,7 +65,7 @@ class Holder:
         chroot = "/conformance" if "chroot" in options and implementation != "go" else ""
         connect, path = link.connect + chroot, cell.path.removeprefix(chroot)
         arguments = (connect, path, self.identity, timeout_s * 1000, cell.witness, rounds, options)
-        with _starting, open(self.log, "w") as log:
+        with starting, open(self.log, "w") as log:
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log}
             self.process = subprocess.Popen(command(implementation, *arguments), text=True, **pipes)
             cell.holders.append(self)

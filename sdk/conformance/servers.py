@@ -9,6 +9,10 @@ import time
 from quorate_locks.testing import Ensemble
 
 LIMIT_S = 90
+ZOOKEEPER = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dzookeeper.preAllocSize=1024"]
+ZOOKEEPER += ["-cp", "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar"]
+ZOOKEEPER += ["org.apache.zookeeper.server.quorum.QuorumPeerMain"]
+ZOOKEEPER_SETTINGS = ["tickTime=2000", "initLimit=30", "syncLimit=5", "maxClientCnxns=0", "admin.enableServer=false"]
 
 
 def wait_until(condition, what):
@@ -48,17 +52,14 @@ class ZooKeeper:
             ports = [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(9)]
         self.addresses = [f"127.0.0.1:{port}" for port in ports[:3]]
         members = [f"server.{n}=127.0.0.1:{ports[3 + n]}:{ports[6 + n]};{self.addresses[n]}" for n in range(3)]
-        settings = ["tickTime=2000", "initLimit=30", "syncLimit=5", "maxClientCnxns=0", "admin.enableServer=false"]
-        java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
-        java += ["-cp", "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar"]
         self._processes = []
         for number in range(3):
             home = directory / f"zookeeper-{number}"
             home.mkdir()
             (home / "myid").write_text(str(number))
-            (home / "zoo.cfg").write_text("\n".join([*settings, *members, f"dataDir={home}", "preAllocSize=1024", ""]))
+            (home / "zoo.cfg").write_text("\n".join([*ZOOKEEPER_SETTINGS, *members, f"dataDir={home}", ""]))
             with open(home / "log", "w") as log:
-                command = [*java, "org.apache.zookeeper.server.quorum.QuorumPeerMain", home / "zoo.cfg"]
+                command = [*ZOOKEEPER, home / "zoo.cfg"]
                 self._processes.append(subprocess.Popen(command, stdout=log, stderr=log))
         try:
             wait_until(lambda: all(mode(it) for it in self.addresses), "ZooKeeper")

@@ -11,6 +11,7 @@ use std::time::Duration;
 use quorate_client::{Client, OnExpiry};
 use quorate_recipes::{CancellationToken, Cause, Election, Error, Lease, Mutex, Naming, Overrun};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
 
 const POLL: Duration = Duration::from_millis(20);
 
@@ -77,6 +78,32 @@ async fn lead(election: Election, work: &Work) -> io::Result<&'static str> {
     Ok(led.await.map_or("failed", |_| "ok"))
 }
 
+async fn take(lock: Mutex, wait_ms: i64) -> Result<(), Error> {
+    let request = match u64::try_from(wait_ms) {
+        Ok(0) => lock.acquire().try_now(),
+        Ok(wait_ms) => lock.acquire().wait_at_most(Duration::from_millis(wait_ms)),
+        Err(_) => lock.acquire(),
+    };
+    request.run(|_| async {}).await
+}
+
+async fn run_job(client: Client, line: String) {
+    let words: Vec<_> = line.split(' ').collect();
+    let (job, path) = (words[0], words[1]);
+    let number = words[2].parse().expect("a job ends with a number");
+    let (count, wait_ms) = match job {
+        "take" => (1, number),
+        "crowd" => (number, -1),
+        _ => return println!("job {job} failed unknown job"),
+    };
+    let waiters = (0..count).map(|_| take(Mutex::new(&client, path), wait_ms));
+    let results = waiters.collect::<JoinSet<_>>().join_all().await;
+    match results.into_iter().find_map(Result::err) {
+        None => println!("job {job} ok"),
+        Some(error) => println!("job {job} failed {error}"),
+    }
+}
+
 #[tokio::main(worker_threads = 2)]
 async fn main() -> Result<(), Box<dyn StdError>> {
     tracing_subscriber::fmt().with_writer(io::stderr).init();
@@ -95,10 +122,6 @@ async fn main() -> Result<(), Box<dyn StdError>> {
     };
     let has = |option| options.split(',').any(|it| it == option);
     let (sender, commands) = mpsc::channel();
-    let input = std::thread::spawn(move || {
-        let mut lines = io::stdin().lines().map_while(Result::ok);
-        lines.try_for_each(|line| sender.send(line)).ok();
-    });
     let work = Work {
         witness: witness.clone(),
         is_election: has("elect"),
@@ -109,6 +132,16 @@ async fn main() -> Result<(), Box<dyn StdError>> {
         .on_expiry(OnExpiry::NewSession)
         .connect()
         .await?;
+    let (shared, runtime) = (client.clone(), tokio::runtime::Handle::current());
+    let input = std::thread::spawn(move || {
+        for line in io::stdin().lines().map_while(Result::ok) {
+            if line.contains(' ') {
+                runtime.spawn(run_job(shared.clone(), line));
+            } else {
+                sender.send(line).ok();
+            }
+        }
+    });
     println!("ready");
     let overrun = match has("exit") {
         true => Overrun::Abort,
