@@ -143,12 +143,7 @@ class Printer:
         raise Unnameable
 
     def path(self, path: Json, constraints: tuple[str, ...] = ()) -> str:
-        name, arguments = self.name(path["id"]), self.arguments(path["args"], constraints)
-        if name == "openraft::EntryPayload" and arguments.count(", ") == 2:
-            # Release 0.3.0 was built with a version of openraft that spelled this type `EntryPayload<D, NodeId, Node>`.
-            data, node = arguments.split(", ", 1)
-            arguments = f"{data}, openraft::Membership<{node}>"
-        return name + arguments
+        return self.name(path["id"]) + self.arguments(path["args"], constraints)
 
     def lifetime(self, name: str | None) -> str:
         return self.elided if name in (None, "'_") else name
