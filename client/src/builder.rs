@@ -134,6 +134,7 @@ pub struct ClientBuilder {
     create_chroot: bool,
     on_expiry: OnExpiry,
     keep_lease: bool,
+    leave_silent_server: bool,
     limits: Limits,
     frame_bytes_max: usize,
     reply_bytes_max: Option<usize>,
@@ -176,6 +177,7 @@ impl ClientBuilder {
             create_chroot: false,
             on_expiry: OnExpiry::default(),
             keep_lease: false,
+            leave_silent_server: true,
             limits: Limits::default(),
             frame_bytes_max: MAX_FRAME_BYTES_DEFAULT,
             reply_bytes_max: None,
@@ -251,6 +253,16 @@ impl ClientBuilder {
     /// alive: there, the client sends a `sync` to check that the leader is reachable.
     pub fn keep_lease(mut self, keep: bool) -> Self {
         self.keep_lease = keep;
+        self
+    }
+
+    /// Sets whether the client leaves a silent server early while a recipe holds or awaits a lock. Default: true.
+    ///
+    /// The client moves when a ping has waited a quarter of the session timeout, nothing has arrived meanwhile, and another
+    /// listed server answers `srvr` while the current one does not. Otherwise it leaves after two thirds of the timeout, which is
+    /// too late to keep a lock.
+    pub fn leave_silent_server(mut self, leave: bool) -> Self {
+        self.leave_silent_server = leave;
         self
     }
 
@@ -475,6 +487,7 @@ impl ClientBuilder {
             attempt_timeout: self.attempt_timeout,
             random,
             close_by: None,
+            leaves_silent_server: self.leave_silent_server,
         };
         spawn(&shared.process, task, self.session_timeout);
         Ok(Client::new(shared, chroot, self.frame_bytes_max))

@@ -19,6 +19,7 @@ use crate::operation::{
 use crate::read_many::ReadMany;
 use crate::session::keeper::{Dependent, SessionKeeper};
 use crate::session::lease::LeaseInstant;
+use crate::session::lock_use::LockUse;
 use crate::session::request_queue::{Closing, RequestQueue, Work};
 use crate::session::state::{SessionState, SessionStates};
 use crate::session::task::Failure;
@@ -251,6 +252,9 @@ impl Client {
     /// timeout. With Apache ZooKeeper, it advances only while [`Client::keep_lease`] is in effect
     /// or when `sync` is called. The deadline moves back if a server grants a shorter session
     /// timeout on reconnect.
+    ///
+    /// A deposed ZooKeeper leader still answers `sync` for a few seconds. While a recipe holds or
+    /// awaits a lock, the client therefore confirms the deadline with empty transactions instead.
     pub fn lease_deadline(&self) -> Option<LeaseInstant> {
         self.shared().lease.get().map(|(_, deadline)| deadline)
     }
@@ -271,6 +275,13 @@ impl Client {
         let queue = Arc::clone(&self.shared().queue);
         queue.keep_lease();
         LeaseKeeper(queue)
+    }
+
+    /// Marks the lock at `path` as held or awaited. Not a stable API.
+    #[doc(hidden)]
+    pub fn use_lock(&self, path: &str, slots: usize) -> LockUse {
+        let path = self.chroot.absolute(path).into_owned();
+        LockUse::new(&self.shared().queue, path, slots)
     }
 
     /// Returns the client's clock.

@@ -7,6 +7,7 @@
 //! when, and handles the answer.
 
 mod error;
+mod failover;
 pub(crate) mod hosts;
 #[cfg(feature = "kerberos")]
 mod kerberos;
@@ -67,6 +68,10 @@ pub(crate) struct Dialer {
     /// Which address of a name has the first turn: the next one at each attempt. The resolver
     /// often gives all clients the same order, which would bring them all to the same server.
     turn: AtomicUsize,
+    /// The target of the newest attempt to open or resume a session.
+    dialled: Mutex<Option<(Host, SocketAddr)>>,
+    /// An address that has just answered a probe. The next attempt begins with it.
+    preferred: Mutex<Option<SocketAddr>>,
     names: Names,
     /// Instead of TCP.
     connector: Option<Arc<dyn Connector>>,
@@ -108,6 +113,8 @@ impl Dialer {
         Self {
             hosts,
             turn: AtomicUsize::new(usize::from(rng.random::<u16>())),
+            dialled: Mutex::default(),
+            preferred: Mutex::default(),
             names: Names::default(),
             connector: None,
             login: None,
@@ -171,9 +178,11 @@ impl Dialer {
             is_lasting: false,
         })?;
         let frame = &frame;
+        *self.dialled.lock() = None;
         self.names.refresh(&self.hosts, self.connector.as_ref());
         let is_resuming = request.session_id.is_some();
         self.each_address(host, limit, is_resuming, |address, is_remembered, progress| async move {
+            *self.dialled.lock() = Some((host.clone(), address));
             let opened = self.open(host, address, &progress).await;
             let mut stream = match opened {
                 // Later on it is more likely that a server stops.
@@ -256,6 +265,8 @@ impl Dialer {
         let without_tls = Self {
             hosts: Vec::new(),
             turn: AtomicUsize::new(0),
+            dialled: Mutex::default(),
+            preferred: Mutex::default(),
             names: Names::default(),
             connector: self.connector.clone(),
             login: None,
@@ -341,7 +352,9 @@ impl Dialer {
     /// Lets another address begin than at the last attempt.
     fn take_turns(&self, addresses: &mut [SocketAddr]) {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        let first = turn % addresses.len().max(1);
+        let preferred = self.preferred.lock().take();
+        let preferred = addresses.iter().position(|it| Some(*it) == preferred);
+        let first = preferred.unwrap_or(turn % addresses.len().max(1));
         addresses.rotate_left(first);
     }
 

@@ -180,4 +180,5 @@ pub use transaction::{Committed, Done, Transaction};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::session::keeper::{Dependent, poll_siblings};
+    pub use crate::session::lock_use::LockUse;
 }

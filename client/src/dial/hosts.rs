@@ -46,6 +46,12 @@ impl<R: Rng> Hosts<R> {
         }
     }
 
+    /// Begins a new round with `host`, which has just answered a probe.
+    pub(crate) fn prefer(&mut self, host: usize) {
+        self.tried = 0;
+        self.order.sort_by_key(|index| *index != host);
+    }
+
     fn begin_round(&mut self) {
         let previous = self.order.last().copied();
         self.order.shuffle(&mut self.rng);

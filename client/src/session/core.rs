@@ -18,6 +18,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use quorate_protocol::frame::{FrameCodec, FrameError};
 use quorate_protocol::handshake::{ConnectRequest, ConnectResponse};
+use quorate_protocol::multi::MultiOp;
+use quorate_protocol::request::{Check, PathOnly};
 use quorate_protocol::{OpCode, Password, Request, SessionId, Xid, Zxid, jute};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -102,6 +104,8 @@ struct ConnectionState {
     proves_pings: bool,
     /// Whether it has answered one. If that was a proof, it is Quorate.
     has_ponged: bool,
+    /// The handshake has not extended the lease, so the first heartbeat is due immediately.
+    has_resumed_unconfirmed: bool,
     next_xid: i32,
     /// Requests sent on this connection.
     requests: u64,
@@ -111,6 +115,10 @@ struct ConnectionState {
 }
 
 impl ConnectionState {
+    fn is_zookeeper(&self) -> bool {
+        self.has_ponged && !self.proves_pings
+    }
+
     fn take_xid(&mut self) -> Xid {
         let xid = Xid(self.next_xid);
         // Negative numbers mean other things.
@@ -128,7 +136,6 @@ impl ConnectionState {
         InFlight {
             xid,
             number: self.requests,
-            proves: call.op == OpCode::Sync,
             call,
             at: now,
             sent,
@@ -139,6 +146,8 @@ impl ConnectionState {
 /// A ping that was sent.
 #[derive(Clone, Copy, Debug)]
 struct Ping {
+    at: Instant,
+    /// The same on the lease clock.
     sent: LeaseInstant,
     /// How many requests were sent before it.
     behind: u64,
@@ -154,8 +163,6 @@ struct InFlight {
     at: Instant,
     /// The same on the lease clock.
     sent: LeaseInstant,
-    /// Whether its answer proves that the leader could be reached.
-    proves: bool,
 }
 
 /// See the module.
@@ -271,6 +278,7 @@ impl Core {
         }
         let timeout = Duration::from_millis(timeout);
         let resumed = asked_for == Some(id);
+        let is_unconfirmed = resumed && self.queue.locks.any();
         // No other server knows a session of a read-only server.
         if !read_only {
             self.session = Some(Granted {
@@ -278,7 +286,10 @@ impl Core {
                 password: response.password,
                 timeout,
             });
-            self.lease.attached(timeout, asked);
+            match is_unconfirmed {
+                true => self.lease.resumed_unconfirmed(timeout, asked),
+                false => self.lease.attached(timeout, asked),
+            }
         }
         self.close_xid = None;
         self.up = Some(ConnectionState {
@@ -290,6 +301,7 @@ impl Core {
             last_ping: now,
             proves_pings: false,
             has_ponged: false,
+            has_resumed_unconfirmed: is_unconfirmed,
             next_xid: 1,
             requests: 0,
             last_lasting: 0,
@@ -341,6 +353,7 @@ impl Core {
         }
         // Whether answers to pings prove anything is known from the first on.
         up.pings.push_back(Ping {
+            at: up.last_ping,
             sent: now,
             behind: 0,
         });
@@ -495,14 +508,36 @@ impl Core {
         }
     }
 
-    /// A third of the timeout, as ZooKeeper's clients: one may get lost. A sixth, where a lease hangs
-    /// on it.
+    /// If a ping is unanswered, returns since when nothing has arrived, and how long a lock holder should tolerate that.
+    ///
+    /// A ping is sent at most a sixth of the timeout after the last confirmation, and work is stopped at two thirds. Waiting a
+    /// quarter leaves another quarter for the move. A new connection gets twice as long, so that failed moves back off.
+    pub(crate) fn silence(&self) -> Option<(Instant, Duration)> {
+        let up = self.up.as_ref()?;
+        let since = up.pings.front()?.at.max(up.last_heard);
+        Some((since, up.timeout / if up.has_ponged { 4 } else { 2 }))
+    }
+
+    /// Returns true if only writes confirm the lease, because a deposed ZooKeeper leader still answers a `sync`.
+    fn confirms_by_writes(&self) -> bool {
+        self.up.as_ref().is_some_and(ConnectionState::is_zookeeper) && self.queue.locks.any()
+    }
+
+    /// A third of the timeout, as ZooKeeper's clients: one may get lost. A sixth while a lease depends on it, and a twelfth
+    /// if its confirmations need a write.
     fn ping_interval(&self, up: &ConnectionState) -> Duration {
+        if up.has_resumed_unconfirmed && up.is_zookeeper() {
+            return Duration::ZERO;
+        }
         up.timeout / self.pings_per_timeout()
     }
 
     fn pings_per_timeout(&self) -> u32 {
-        if self.queue.is_lease_kept() { 6 } else { 3 }
+        match self.queue.is_lease_kept() {
+            true if self.confirms_by_writes() => 12,
+            true => 6,
+            false => 3,
+        }
     }
 
     /// Fires the timers that are due.
@@ -532,8 +567,13 @@ impl Core {
                 ));
             }
             up.last_ping = now;
+            up.has_resumed_unconfirmed &= !up.has_ponged;
             let behind = up.requests;
-            up.pings.push_back(Ping { sent, behind });
+            up.pings.push_back(Ping {
+                at: now,
+                sent,
+                behind,
+            });
             // It has no field that could be too long.
             write_ping(out).ok();
             self.lease.sent(sent);
@@ -544,22 +584,25 @@ impl Core {
         Ok(())
     }
 
-    /// A `sync`, to prove what a ping does not. It waits for nothing: it must not be late because there is much to do.
+    /// A `sync` or an empty transaction, to prove what a ping does not. It bypasses the queue, so that load cannot delay it.
     fn heartbeat(&mut self, now: Instant, sent: LeaseInstant, out: &mut BytesMut) {
+        let path = "/".to_owned();
+        let request = match self.confirms_by_writes() {
+            // A transaction needs a quorum even if its check fails.
+            true => Request::Multi(vec![MultiOp::Check(Check { path, version: -1 })]),
+            false => Request::Sync(PathOnly { path }),
+        };
         // Nothing is answered behind the end of the session.
         let is_needed = |up: &&mut ConnectionState| !up.proves_pings && self.close_xid.is_none();
         let Some(up) = self.up.as_mut().filter(is_needed) else {
             return;
         };
-        let request = Request::Sync(quorate_protocol::request::PathOnly {
-            path: "/".to_owned(),
-        });
         let mut body = BytesMut::new();
         if request.encode(&mut body).is_err() {
             return;
         }
         let target = Target::read("heartbeat", "/");
-        let call = Call::in_background(target, OpCode::Sync, body.freeze());
+        let call = Call::in_background(target, request.op(), body.freeze());
         self.queue.count(&call);
         let xid = up.take_xid();
         put_request(out, xid, call.op, &call.body);

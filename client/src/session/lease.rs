@@ -9,6 +9,8 @@
 //!   ping, every half tick. The answer to a `sync` shows that the leader could be reached after it
 //!   was sent, so what was sent half a tick or more before that has been told. A timeout is two ticks
 //!   or more, so a quarter of it is enough: what counts is the last request sent that much earlier.
+//! - A deposed ZooKeeper leader still answers a `sync` and resumes sessions. While a lock is in use, only a write
+//!   shows that the leader could be reached, and a resumption counts only once a later response has shown that.
 //!
 //! Moments are on a clock that goes on while the machine sleeps: a laptop's lid must not make a lease
 //! longer. That is `CLOCK_BOOTTIME` on Linux, and the monotonic clock on macOS and Windows, by what their
@@ -121,14 +123,35 @@ pub(crate) struct Lease {
     /// When requests were sent, in order.
     sent: VecDeque<LeaseInstant>,
     proven: Option<LeaseInstant>,
+    /// The timeout and the sending of a handshake that awaits its confirmation.
+    resumed: Option<(Duration, LeaseInstant)>,
 }
 
 impl Lease {
     /// A session was granted or resumed: the leader took part in it, after the request was sent.
     pub(crate) fn attached(&mut self, timeout: Duration, sent: LeaseInstant) {
         self.timeout = timeout;
+        self.resumed = None;
         self.sent.clear();
         self.proven = Some(self.proven.map_or(sent, |proven| proven.max(sent)));
+    }
+
+    /// A session was resumed, possibly by a deposed leader. The next proof on this connection also covers the handshake.
+    pub(crate) fn resumed_unconfirmed(&mut self, timeout: Duration, sent: LeaseInstant) {
+        // A session from a ticket has no lease yet, and its first lock needs a write on this connection or a later one.
+        if self.proven.is_none() {
+            return self.attached(timeout, sent);
+        }
+        self.timeout = self.timeout.min(timeout);
+        self.sent.clear();
+        self.resumed = Some((timeout, sent));
+    }
+
+    fn confirm_resumption(&mut self) {
+        if let Some((timeout, sent)) = self.resumed.take() {
+            self.timeout = timeout;
+            self.prove(sent);
+        }
     }
 
     pub(crate) fn end(&mut self) {
@@ -150,6 +173,7 @@ impl Lease {
 
     /// The leader has counted what was sent then. What comes after the session's end proves nothing.
     pub(crate) fn prove(&mut self, sent: LeaseInstant) {
+        self.confirm_resumption();
         if let Some(proven) = &mut self.proven {
             *proven = sent.max(*proven);
         }
@@ -157,6 +181,7 @@ impl Lease {
 
     /// The leader could be reached after this was sent: see the module.
     pub(crate) fn prove_reached(&mut self, sent: LeaseInstant) {
+        self.confirm_resumption();
         let told = sent.before(self.timeout / 4);
         let counted = self.sent.iter().rev().find(|&&sent| sent <= told).copied();
         if let Some(counted) = counted {

@@ -3,6 +3,7 @@
 pub(crate) mod core;
 pub(crate) mod keeper;
 pub(crate) mod lease;
+pub(crate) mod lock_use;
 pub(crate) mod request_queue;
 pub(crate) mod state;
 pub(crate) mod task;

@@ -16,6 +16,7 @@ use quorate_protocol::{OpCode, Zxid};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use super::lock_use::LocksInUse;
 use crate::error::{Error, Target};
 use crate::sasl::LoginFault;
 use crate::watch::registry::{Interest, WatcherId};
@@ -170,6 +171,7 @@ pub(crate) struct RequestQueue {
     work: Notify,
     /// The number of callers that want the lease kept as far ahead as can be.
     lease_keepers: AtomicUsize,
+    pub(crate) locks: LocksInUse,
 }
 
 #[derive(Debug, Default)]
@@ -198,6 +200,7 @@ impl RequestQueue {
             state: Mutex::default(),
             work: Notify::new(),
             lease_keepers: AtomicUsize::new(0),
+            locks: LocksInUse::default(),
         }
     }
 

@@ -55,6 +55,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// to a read-only one. As ZooKeeper's clients.
 const PROBE_PAUSE_MIN: Duration = Duration::from_millis(100);
 const PROBE_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The longest that a handshake waits for a silent server while another one is serving, if a lock depends on it.
+const SILENT_HANDSHAKE_MAX: Duration = Duration::from_secs(2);
 
 /// What a client does when its session expires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -119,6 +121,7 @@ pub(crate) struct Task {
     pub(crate) random: SmallRng,
     /// The time at which a requested end of the session is given up.
     pub(crate) close_by: Option<Instant>,
+    pub(crate) leaves_silent_server: bool,
 }
 
 /// The reason why a connection ended.
@@ -313,11 +316,25 @@ impl Task {
             let request = self.core.connect_request();
             let dialer = Arc::clone(&self.dialer);
             let limit = self.attempt_timeout();
-            let attempt = {
-                let host = host.clone();
-                Box::pin(async move { dialer.dial(&host, &request, limit).await })
+            let wait = (self.core.timeout() / 8).min(SILENT_HANDSHAKE_MAX);
+            let replacement = self.replacement(Some((Instant::now(), wait)));
+            let attempt = Box::pin(async {
+                tokio::select! {
+                    biased;
+                    dialled = dialer.dial(&host, &request, limit) => Ok(dialled),
+                    other = replacement => Err(other),
+                }
+            });
+            let dialled = match self.meanwhile(attempt).await? {
+                Ok(dialled) => dialled,
+                Err(other) => {
+                    tracing::info!(%host, "no response to the handshake; trying a server that responds");
+                    self.hosts.leave(index);
+                    self.hosts.prefer(other);
+                    continue;
+                }
             };
-            match self.meanwhile(attempt).await? {
+            match dialled {
                 Ok(dialled) => {
                     let response = &dialled.response;
                     match self.core.attached(Instant::now(), asked, response) {
@@ -346,6 +363,24 @@ impl Task {
             if self.hosts.round_is_over() {
                 self.back_off(pause).await?;
             }
+        }
+    }
+
+    /// Resolves with a host that should replace the current one, given when its `silence` began and how long it may last.
+    fn replacement(
+        &self,
+        silence: Option<(Instant, Duration)>,
+    ) -> impl Future<Output = usize> + use<> {
+        let silence = silence.filter(|_| self.leaves_silent_server);
+        let (dialer, queue) = (Arc::clone(&self.dialer), Arc::clone(&self.shared.queue));
+        // A program that connects in order to take a lock cannot be waiting for it yet.
+        let is_first = self.core.session().is_none() && queue.is_lease_kept();
+        async move {
+            let Some((since, wait)) = silence else {
+                return std::future::pending().await;
+            };
+            let is_needed = || is_first || queue.locks.any();
+            dialer.replacement(since, wait, is_needed).await
         }
     }
 
@@ -455,7 +490,13 @@ impl Task {
         let mut close_sent = false;
         let mut tick = self.core.next_tick(Instant::now());
         let mut timer = std::pin::pin!(sleep_until(tick));
+        let mut silence = None;
+        let mut replacement = std::pin::pin!(self.replacement(silence));
         loop {
+            if silence != self.core.silence() {
+                silence = self.core.silence();
+                replacement.set(self.replacement(silence));
+            }
             self.core.accept(&mut out);
             let now = Instant::now();
             self.core.write(now, clock.lease_now(), &mut out);
@@ -520,6 +561,10 @@ impl Task {
                     }
                 }
                 () = &mut better => return Ended::Better,
+                other = &mut replacement => {
+                    self.hosts.prefer(other);
+                    return Ended::Lost("the server is silent, and another one responds".to_owned());
+                }
             }
         }
     }

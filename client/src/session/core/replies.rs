@@ -74,7 +74,12 @@ impl Core {
             flight.call.answer_over(Over::Expired);
             return Err(Broken::Over(Over::Expired));
         }
-        if flight.proves && header.err == 0 {
+        let proves = match flight.call.op {
+            OpCode::Sync => !self.confirms_by_writes(),
+            OpCode::Multi | OpCode::Create2 => self.confirms_by_writes(),
+            _ => false,
+        };
+        if proves && header.err == 0 {
             self.lease.prove_reached(flight.sent);
         }
         let mut call = flight.call;

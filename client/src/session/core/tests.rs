@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::{Attached, Broken, Core, Settings};
 use crate::error::{Error, Outcome, Reason, Target};
 use crate::session::lease::LeaseInstant;
+use crate::session::lock_use::LockUse;
 use crate::session::request_queue::{Answer, Call, Closing, Limits, Over, RequestQueue, Work};
 use crate::watch::registry::{Interest, Kind, Sink, WatcherId};
 
@@ -543,4 +544,79 @@ fn a_resume_requests_no_less_than_was_granted_or_configured() {
         bench.attach(7, granted_ms, false);
         assert_eq!(bench.core.connect_request().timeout_ms, requested_ms);
     }
+}
+
+impl Bench {
+    fn use_lock(&self) -> LockUse {
+        LockUse::new(&self.queue, "/lock".to_owned(), 1)
+    }
+
+    /// Fires the next timer, with the lease clock `ahead` of real time. Returns the heartbeat behind the ping, which is answered.
+    fn beat(&mut self, ahead: Duration) -> (i32, i32) {
+        self.now = self.core.next_tick(self.now);
+        let sent = LeaseInstant::now().after(ahead);
+        self.core
+            .tick(self.now, sent, &mut self.out)
+            .expect("in time");
+        self.reply(Xid::PING.0, 0, b"").expect("a ping was sent");
+        self.send_ops()[1]
+    }
+}
+
+#[test]
+fn on_zookeeper_only_a_write_extends_the_lease_of_a_lock() {
+    let mut bench = Bench::connected();
+    bench.reply(Xid::PING.0, 0, b"").expect("the first ping");
+    bench.queue.keep_lease();
+    let (xid, _) = bench.beat(TIMEOUT / 3);
+    bench.reply(xid, 0, b"").expect("in flight");
+    let (sync, op) = bench.beat(TIMEOUT * 2 / 3);
+    assert_eq!(op, OpCode::Sync.code());
+
+    let (lock, before) = (bench.use_lock(), bench.core.lease.deadline());
+    bench.reply(sync, 0, b"").expect("in flight");
+    assert_eq!(bench.core.lease.deadline(), before);
+    let (write, op) = bench.beat(TIMEOUT);
+    assert_eq!(op, OpCode::Multi.code());
+    bench.reply(write, 0, b"").expect("in flight");
+    assert!(bench.core.lease.deadline() > before);
+
+    drop(lock);
+    assert_eq!(bench.beat(TIMEOUT).1, OpCode::Sync.code());
+}
+
+#[test]
+fn on_zookeeper_a_resumption_extends_the_lease_of_a_lock_only_after_a_write() {
+    let mut bench = Bench::connected();
+    let (_lock, before) = (bench.use_lock(), bench.core.lease.deadline());
+    bench.core.lost(bench.now);
+    assert_eq!(bench.connect(7), Attached::Resumed);
+    bench.reply(Xid::PING.0, 0, b"").expect("the first ping");
+    assert_eq!(bench.core.next_tick(bench.now), bench.now);
+    let (write, _) = bench.beat(Duration::ZERO);
+    assert_eq!(bench.core.lease.deadline(), before);
+    bench.reply(write, 0, b"").expect("in flight");
+    assert!(bench.core.lease.deadline() > before);
+    assert!(bench.core.next_tick(bench.now) > bench.now);
+}
+
+#[test]
+fn any_byte_restarts_the_silence_and_the_response_to_the_ping_ends_it() {
+    let mut bench = Bench::connected();
+    let _reply = bench.read();
+    bench.reply(Xid::PING.0, 0, b"").expect("the first ping");
+    let xid = bench.send()[0];
+    assert_eq!(bench.core.silence(), None);
+    bench.now = bench.core.next_tick(bench.now);
+    let sent = LeaseInstant::now();
+    bench
+        .core
+        .tick(bench.now, sent, &mut bench.out)
+        .expect("in time");
+    assert_eq!(bench.core.silence(), Some((bench.now, TIMEOUT / 4)));
+    bench.now += TIMEOUT / 5;
+    bench.reply(xid, 0, b"").expect("in flight");
+    assert_eq!(bench.core.silence(), Some((bench.now, TIMEOUT / 4)));
+    bench.reply(Xid::PING.0, 0, b"").expect("in flight");
+    assert_eq!(bench.core.silence(), None);
 }
