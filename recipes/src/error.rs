@@ -7,7 +7,7 @@ use quorate_client::{Outcome, Reason, SessionId};
 use crate::lock::held_here;
 use crate::lock::lease::StopReason;
 use crate::lock::timing::TimingError;
-use crate::shared::directory::Kind;
+use crate::shared::directory::{Kind, RECORD_OR_EMPTY};
 
 /// Why a recipe failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -28,7 +28,10 @@ pub enum Error {
     },
     /// The znode has data or children that this recipe did not write. Choose another path, or
     /// delete the znode.
-    #[error("{path} holds {found} where {wanted} was expected")]
+    #[error(
+        "{path} holds {found} where {wanted} was expected{}",
+        advice(path, wanted)
+    )]
     Foreign {
         /// The path of the znode.
         path: String,
@@ -63,6 +66,20 @@ pub enum Error {
         holder: String,
         /// How long the caller waited.
         waited: Duration,
+    },
+    /// The lock is free, but its last holder was lost and the lock delay has not passed. See
+    /// [`Acquire::report_lock_delay`](crate::Acquire::report_lock_delay).
+    #[error(
+        "{path} is in its lock delay for another {remaining:.1?}, because its last holder did not release it"
+    )]
+    #[non_exhaustive]
+    LockDelay {
+        /// The recipe's path.
+        path: String,
+        /// The lost holder's identity; empty if it is unknown.
+        lost_holder: String,
+        /// The time until a request can succeed.
+        remaining: Duration,
     },
     /// Other clients use this semaphore with a different number of permits. Use the same number, or
     /// change it with [`Semaphore::set_limit`](crate::Semaphore::set_limit).
@@ -195,6 +212,16 @@ pub enum Error {
     /// An argument or option is invalid.
     #[error("{0}")]
     InvalidArgument(String),
+}
+
+/// Curator stores its host's address in a znode that it creates without data. Another path would not exclude its clients.
+fn advice(path: &str, wanted: &str) -> String {
+    match wanted {
+        RECORD_OR_EMPTY => {
+            format!(": if no program needs that data, clear it with `quorate set {path} ''`")
+        }
+        _ => String::new(),
+    }
 }
 
 fn holder_text(path: &str, holder: &str, unknown: &str) -> String {

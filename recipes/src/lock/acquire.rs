@@ -1,9 +1,11 @@
 //! Acquiring: from a request to a guard, for all locks, permits and elections.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::convert::Infallible;
+use std::future::pending;
 use std::time::Duration;
 
 use quorate_client::SessionId;
+use quorate_client::internal::LockUse;
 use tokio::task::block_in_place;
 use tokio::time::Instant;
 
@@ -20,12 +22,16 @@ use crate::lock::semaphore::Permits;
 use crate::lock::successor::Next;
 use crate::lock::timing::{Phase, Schedule};
 use crate::lock::view::Holder;
+use crate::lock::wait_limit::{ATTEMPT_MIN, Obstacle, WaitLimit, Waiting};
 use crate::shared::directory::{Kind, Lifetime};
-use crate::shared::waiting::while_connected;
-use crate::{Error, Lease};
+use crate::shared::waiting::{FAR, while_connected};
+use crate::{Error, Lease, OnSessionLoss};
 
 /// The time to read who holds it, for the error of a request that was refused.
 const HOLDER_LIMIT: Duration = Duration::from_secs(1);
+/// How many of a client's waiters for one lock have a znode. The others queue in the client, so that the list which each waiter
+/// reads stays short.
+pub(crate) const WAITERS_WITH_ZNODES: usize = 8;
 
 /// A pending request for a lock or permit. Awaiting it returns a [`Guard`].
 ///
@@ -37,6 +43,7 @@ const HOLDER_LIMIT: Duration = Duration::from_secs(1);
 ///   holds the lock.
 /// - [`Error::TimedOut`] if the wait limit passed but no holder was found, for example because the
 ///   servers were slow; [`quorate_client::Error::Disconnected`] if there was no connection.
+/// - [`Error::LockDelay`], after [`Acquire::report_lock_delay`].
 /// - [`Error::OtherRecipe`] or [`Error::Foreign`] if the path does not belong to this recipe.
 /// - [`Error::Displaced`] or a session error if the place in the queue is lost, and either the
 ///   policy is [`OnSessionLoss::Fail`](crate::OnSessionLoss::Fail) or no new session will follow.
@@ -59,13 +66,7 @@ pub struct Acquire {
     pub(crate) permits: Option<Permits>,
     /// The candidate queues with the lowest rank, which leaders of release 0.2.0 understand too.
     pub(crate) is_penalized: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WaitLimit {
-    Forever,
-    DoNotWait,
-    AtMost(Duration),
+    reports_lock_delay: bool,
 }
 
 impl Acquire {
@@ -77,10 +78,28 @@ impl Acquire {
             value: None,
             permits: None,
             is_penalized: false,
+            reports_lock_delay: false,
         }
     }
 
     wait_limits!();
+
+    /// Waits at most `limit` for other holders. Unlike [`try_now`](Self::try_now) and [`wait_at_most`](Self::wait_at_most), it
+    /// takes a free lock during a server's restart or failure, because reconnecting may take up to a session timeout.
+    ///
+    /// With a zero `limit`, it tries once, and waits out a lock delay if it is first in the queue. With any other, it fails with
+    /// [`Error::LockDelay`] if the delay outlasts the limit.
+    pub fn wait_for_holder(mut self, limit: Duration) -> Self {
+        self.wait_limit = WaitLimit::ForHolder(limit);
+        self
+    }
+
+    /// Fails with [`Error::LockDelay`] if only a lock delay prevents the grant. By default, [`try_now`](Self::try_now) then returns
+    /// [`Error::WouldBlock`] with the lost holder, and [`wait_at_most`](Self::wait_at_most) returns [`Error::TimedOut`].
+    pub fn report_lock_delay(mut self) -> Self {
+        self.reports_lock_delay = true;
+        self
+    }
 
     /// Acquires the lock, runs `work` and releases the lock. See [`Guard::run`].
     ///
@@ -113,17 +132,38 @@ impl Acquire {
     async fn acquire(self) -> Result<Guard, Error> {
         let schedule = self.options.schedule()?;
         self.check()?;
-        match self.wait_limit {
-            WaitLimit::Forever => self.wait().await,
+        let (client, path) = (self.options.client(), &self.options.line.path);
+        let slots = self.permits.as_ref().map_or(0, Permits::ahead) + WAITERS_WITH_ZNODES;
+        let (in_use, waiting) = (client.use_lock(path, slots), Waiting::new());
+        let (limit, attempt) = match self.wait_limit {
+            WaitLimit::Forever => return self.wait(&in_use, &waiting).await,
             WaitLimit::DoNotWait => {
-                let (client, path) = (self.options.client(), &self.options.line.path);
-                while_connected(client, path, self.try_at_once()).await
+                return while_connected(client, path, self.try_at_once(&waiting)).await;
             }
-            WaitLimit::AtMost(limit) => match tokio::time::timeout(limit, self.wait()).await {
-                Ok(acquired) => acquired,
-                Err(_) => Err(self.late(limit, schedule).await),
-            },
+            WaitLimit::AtMost(limit) => (limit, ATTEMPT_MIN),
+            WaitLimit::ForHolder(limit) => {
+                let attempt = schedule.session_timeout.saturating_sub(limit);
+                (limit, attempt.max(ATTEMPT_MIN))
+            }
+        };
+        let obstacle = tokio::select! {
+            biased;
+            acquired = self.wait(&in_use, &waiting) => return acquired,
+            obstacle = waiting.expired(limit, attempt, self.wait_limit.is_try()) => obstacle,
+            error = self.disconnected_after(limit) => return Err(error),
+        };
+        Err(self.late(limit, obstacle, schedule).await)
+    }
+
+    /// Resolves if `limit` also bounds the wait for a connection, has passed, and there is no connection.
+    async fn disconnected_after(&self, limit: Duration) -> Error {
+        if !matches!(self.wait_limit, WaitLimit::AtMost(_)) {
+            return pending().await;
         }
+        tokio::time::sleep(limit).await;
+        let (client, path) = (self.options.client(), &self.options.line.path);
+        let Err(error) = while_connected::<Infallible>(client, path, pending()).await;
+        error
     }
 
     fn check(&self) -> Result<(), Error> {
@@ -152,12 +192,19 @@ impl Acquire {
     }
 
     /// Why it was not obtained within `waited`.
-    async fn late(&self, waited: Duration, schedule: Schedule) -> Error {
+    async fn late(&self, waited: Duration, obstacle: Obstacle, schedule: Schedule) -> Error {
         let (client, path) = (self.options.client(), &self.options.line.path);
         if !client.state().is_connected()
             && let Err(error) = client.exists(path).fail_fast().await
         {
             return error.into();
+        }
+        match obstacle {
+            Obstacle::Contender => {}
+            Obstacle::Servers => return Error::TimedOut { waited },
+            Obstacle::LockDelay { lost_holder, until } => {
+                return self.delayed(lost_holder, until.duration_since(Instant::now()));
+            }
         }
         let limit = HOLDER_LIMIT.min(schedule.session_timeout);
         match tokio::time::timeout(limit, self.in_the_way()).await {
@@ -167,6 +214,23 @@ impl Acquire {
                 waited,
             },
             _ => Error::TimedOut { waited },
+        }
+    }
+
+    /// Returns the error of a request that only a lock delay prevents.
+    fn delayed(&self, lost_holder: String, remaining: Duration) -> Error {
+        let path = self.options.line.path.clone();
+        match (self.wait_limit, self.reports_lock_delay) {
+            (WaitLimit::DoNotWait, false) => Error::WouldBlock {
+                path,
+                holder: lost_holder,
+            },
+            (WaitLimit::AtMost(waited), false) => Error::TimedOut { waited },
+            _ => Error::LockDelay {
+                path,
+                lost_holder,
+                remaining,
+            },
         }
     }
 
@@ -201,11 +265,22 @@ impl Acquire {
         }
     }
 
-    async fn wait(&self) -> Result<Guard, Error> {
-        let (line, since) = (self.line(), Instant::now());
+    async fn wait(&self, in_use: &LockUse, waiting: &Waiting) -> Result<Guard, Error> {
+        let line = self.line();
+        let session = line.client.session();
+        // Readers are granted together, and the leader of an election must see all candidates.
+        let is_exempt = self.role == Role::Shared || line.kind == Kind::Election;
+        let _slot = match is_exempt || self.wait_limit.is_try() {
+            true => None,
+            false => in_use.slot(|| waiting.set(Obstacle::Contender)).await,
+        };
+        let has_new_session = session.is_some() && session != line.client.session();
+        if has_new_session && self.options.on_session_loss == OnSessionLoss::Fail {
+            return Err(line.displaced());
+        }
         loop {
             let session = line.client.session();
-            match self.attempt(since).await {
+            match self.attempt(waiting).await {
                 Ok(guard) => return Ok(guard),
                 Err(error) => {
                     let policy = self.options.on_session_loss;
@@ -216,14 +291,19 @@ impl Acquire {
         }
     }
 
-    async fn attempt(&self, since: Instant) -> Result<Guard, Error> {
+    async fn attempt(&self, waiting: &Waiting) -> Result<Guard, Error> {
+        if self.wait_limit.is_try() {
+            return self.try_at_once(waiting).await;
+        }
         loop {
             let (mut place, look) = self.join().await?;
             let line = self.line();
-            let next = line.wait_until_first(&mut place, self.rule(), look).await?;
+            let next = line
+                .wait_until_first(&mut place, self.rule(), look, waiting)
+                .await?;
             match self.options.rank {
                 Some(rank) if line.make_way(&place, rank).await? => {}
-                _ => return self.take(place, next, since).await,
+                _ => return self.take(place, next, waiting).await,
             }
         }
     }
@@ -243,13 +323,18 @@ impl Acquire {
             role => role,
         };
         let identity = self.options.identity.as_deref();
+        let has_delay = self.has_fast_path() && !self.options.lock_delay.is_zero();
+        let before = has_delay.then(|| self.options.client().exists(&self.line().path).send());
         if self.has_fast_path()
-            && let Some(joined) = self
+            && let Some((mut place, look)) = self
                 .line()
                 .join_and_look(self.options.naming, role, identity)
                 .await?
         {
-            return Ok(joined);
+            if let Some(before) = before {
+                place.before_joining = before.await.ok().flatten();
+            }
+            return Ok((place, look));
         }
         let shown = |rank| {
             if self.is_penalized {
@@ -262,31 +347,23 @@ impl Acquire {
         Ok((self.line().join(naming, role, identity).await?, None))
     }
 
-    async fn try_at_once(&self) -> Result<Guard, Error> {
-        let since = Instant::now();
-        // A program that polls a taken lock should not write each time.
-        let was_taken = &self.line().was_taken;
-        let looks_first = !self.has_fast_path() || was_taken.load(Relaxed);
-        if looks_first && (!self.has_permit().await? || !self.is_free(None).await?) {
+    async fn try_at_once(&self, waiting: &Waiting) -> Result<Guard, Error> {
+        // The znodes of failed tries would make further tries fail, so a try reads first. The sync is pipelined with that read,
+        // and keeps a lagging server from showing a holder that has released.
+        let _synced = self.options.client().sync(&self.options.line.path).send();
+        if !self.has_permit().await? || !self.is_free(None).await? {
             return Err(self.would_block().await);
         }
-        let (mut place, look) = match self.join().await {
-            // A quota or an ACL does not matter to a request that would have been refused anyway.
-            Err(error) if !looks_first && is_refusal(&error) && !self.is_free(None).await? => {
-                return Err(self.would_block().await);
-            }
-            joined => joined?,
-        };
+        let (mut place, look) = self.join().await?;
         let is_first = match look {
             Some(look) => place.accept(&look, self.rule()),
             None => self.is_free(Some(&place)).await?,
         };
-        was_taken.store(!is_first, Relaxed);
         if !is_first {
             drop(place);
             return Err(self.would_block().await);
         }
-        self.take(place, None, since).await
+        self.take(place, None, waiting).await
     }
 
     /// Whether a semaphore has a permit left.
@@ -319,11 +396,12 @@ impl Acquire {
         &self,
         mut place: Place,
         next: Option<Next>,
-        since: Instant,
+        waiting: &Waiting,
     ) -> Result<Guard, Error> {
         let line = &self.options.line;
+        waiting.set(Obstacle::Servers);
         if let Some(permits) = &self.permits {
-            return self.take_permit(permits, place, since).await;
+            return self.take_permit(permits, place, waiting).await;
         }
         let schedule = self.options.schedule()?;
         if self.options.lock_delay.is_zero()
@@ -337,13 +415,19 @@ impl Acquire {
                 ),
                 None => Grant::of(place.created),
             };
-            return Guard::new(&self.options, place, grant, schedule, since.elapsed());
+            return Guard::new(
+                &self.options,
+                place,
+                grant,
+                schedule,
+                waiting.since.elapsed(),
+            );
         }
         if !self.options.lock_delay.is_zero() {
             if self.has_fast_path() {
                 line.mark_lock_delay(&mut place).await?;
             }
-            self.wait_out_lock_delay(&place).await?;
+            self.wait_out_lock_delay(&place, waiting).await?;
         }
         let schedule = self.prove_session(&place).await?;
         let grant = match self.role {
@@ -354,22 +438,29 @@ impl Acquire {
                 Grant::recorded(grant.await?, next)
             }
         };
-        Guard::new(&self.options, place, grant, schedule, since.elapsed())
+        Guard::new(
+            &self.options,
+            place,
+            grant,
+            schedule,
+            waiting.since.elapsed(),
+        )
     }
 
     async fn take_permit(
         &self,
         permits: &Permits,
         first: Place,
-        since: Instant,
+        waiting: &Waiting,
     ) -> Result<Guard, Error> {
         let identity = self.options.identity.as_deref();
         let leases = &permits.leases;
         let place = leases
             .join((self.options.naming, None), Role::Permit, identity)
             .await?;
-        if self.wait_limit != WaitLimit::DoNotWait {
-            permits.wait_for(&place).await?;
+        if !self.wait_limit.is_try() {
+            permits.wait_for(&place, waiting).await?;
+            waiting.set(Obstacle::Servers);
         } else if !permits.has(&place).await? {
             drop((place, first));
             return Err(self.would_block().await);
@@ -378,12 +469,18 @@ impl Acquire {
         // Another in line may now look for a permit.
         drop(first);
         let grant = Grant::of(place.created);
-        Guard::new(&self.options, place, grant, schedule, since.elapsed())
+        Guard::new(
+            &self.options,
+            place,
+            grant,
+            schedule,
+            waiting.since.elapsed(),
+        )
     }
 
     /// Waits until the session is proven well before its renew deadline, so that a holder is not told to
     /// stop as soon as it begins. After a while of silence, against Apache ZooKeeper, this takes up to a
-    /// quarter of the session's timeout: only what was sent that long before a `sync` is proven by it.
+    /// quarter of the session's timeout: only what was sent that long before a heartbeat is proven by it.
     async fn prove_session(&self, place: &Place) -> Result<Schedule, Error> {
         let line = &self.options.line;
         // The session that there is now may be another than when this was begun.
@@ -407,7 +504,7 @@ impl Acquire {
 
     /// Waits for the lock delay if the last holder was lost and did not give it back: requests that
     /// it had sent may still arrive somewhere.
-    async fn wait_out_lock_delay(&self, place: &Place) -> Result<(), Error> {
+    async fn wait_out_lock_delay(&self, place: &Place, waiting: &Waiting) -> Result<(), Error> {
         let (line, delay) = (&self.options.line, self.options.lock_delay);
         let Some(seen) = line.read_record().await? else {
             return Ok(());
@@ -426,14 +523,19 @@ impl Acquire {
             _ => delay.saturating_sub(line.lost_for(place, &seen).await?),
         };
         if self.wait_limit == WaitLimit::DoNotWait && !delay.is_zero() {
-            return Err(Error::WouldBlock {
-                path: line.path.clone(),
-                holder: last.holder_identity.clone(),
-            });
+            return Err(self.delayed(last.holder_identity.clone(), delay));
         }
         tracing::info!(path = %line.path, ?delay, holder = %last.holder_identity,
             "the previous holder did not release the lock; waiting for the lock delay");
-        tokio::time::sleep(delay).await;
+        if !delay.is_zero() {
+            let (lost_holder, until) = (
+                last.holder_identity.clone(),
+                Instant::now() + delay.min(FAR),
+            );
+            waiting.set(Obstacle::LockDelay { lost_holder, until });
+            tokio::time::sleep_until(until).await;
+            waiting.set(Obstacle::Servers);
+        }
         if self.role == Role::Shared {
             line.note_loss(place, &last.node).await?;
         }
@@ -467,8 +569,4 @@ impl IntoFuture for Acquire {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(self.acquire())
     }
-}
-
-fn is_refusal(error: &Error) -> bool {
-    matches!(error, Error::Client(quorate_client::Error::Refused { .. }))
 }

@@ -9,7 +9,6 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use quorate_client::operation::{Create, Created};
@@ -24,6 +23,7 @@ use crate::lock::lease::FencingToken;
 use crate::lock::naming::{self, Child, Naming, Parsed, Role};
 use crate::lock::revocation;
 use crate::lock::successor::Next;
+use crate::lock::wait_limit::{Obstacle, Waiting};
 use crate::shared::directory::{self, Kind, Lifetime};
 use crate::shared::sequence::Number;
 use crate::{Error, OnSessionLoss};
@@ -136,8 +136,6 @@ pub(crate) struct Contenders {
     strangers: Arc<Mutex<HashMap<String, bool>>>,
     /// The directory is known to be ours.
     claimed: Arc<Mutex<bool>>,
-    /// The last request that must not wait has found the lock taken.
-    pub(crate) was_taken: Arc<AtomicBool>,
 }
 
 /// A place in the line. Dropping it gives the place up: the znode is deleted in the background, for
@@ -160,6 +158,8 @@ pub(crate) struct Place {
     pub(crate) record: Option<StoredRecord>,
     /// The lock's stat, if the list that was requested together with the create has shown this place as first.
     pub(crate) listed: Option<Stat>,
+    /// The lock's stat just before the create. Only a contender with a lock delay reads it.
+    pub(crate) before_joining: Option<Stat>,
     /// A watch of its znode, which held no request when it was read.
     pub(crate) requests: Option<Watcher>,
     runtime: tokio::runtime::Handle,
@@ -182,6 +182,7 @@ impl Place {
             moving_to: None,
             record: None,
             listed: None,
+            before_joining: None,
             requests: None,
             runtime: tokio::runtime::Handle::current(),
             is_kept: false,
@@ -259,7 +260,6 @@ impl Contenders {
             lifetime: Lifetime::Persistent,
             strangers: Arc::default(),
             claimed: Arc::default(),
-            was_taken: Arc::default(),
         }
     }
 
@@ -377,7 +377,7 @@ impl Contenders {
     /// Those of any read.
     pub(crate) async fn candidates(&self, names: &[String]) -> Result<Vec<Candidate>, Error> {
         let mut candidates = Vec::with_capacity(names.len());
-        let (mut numbered, mut strangers) = (Vec::new(), Vec::new());
+        let (mut numbered, mut strangers, mut hexadecimal) = (Vec::new(), Vec::new(), Vec::new());
         for name in names {
             let parsed = match Child::of(name) {
                 Child::Contender(parsed) => parsed,
@@ -386,6 +386,10 @@ impl Contenders {
                     continue;
                 }
                 Child::Other(found) => return Err(self.foreign(found)),
+                Child::Hexadecimal => {
+                    hexadecimal.push(name);
+                    continue;
+                }
                 Child::Leases if self.has_leases(names).await? => {
                     return Err(self.foreign(
                         "the leases of a Curator InterProcessSemaphoreMutex (use a Semaphore with \
@@ -409,8 +413,9 @@ impl Contenders {
             let name = name.clone();
             candidates.push(Candidate { name, parsed });
         }
-        if !numbered.is_empty() || !strangers.is_empty() {
+        if !numbered.is_empty() || !strangers.is_empty() || !hexadecimal.is_empty() {
             self.forget_strangers_but(names);
+            self.refuse_kazoo_semaphore(hexadecimal).await?;
             for name in strangers {
                 self.note_stranger(name, false);
             }
@@ -439,6 +444,11 @@ impl Contenders {
             Err(error) if error.is(Reason::NoNode) => return Ok(()),
             children => children?,
         };
+        let hexadecimal = names
+            .iter()
+            .filter(|name| Child::of(name) == Child::Hexadecimal);
+        self.refuse_kazoo_semaphore(Vec::from_iter(hexadecimal))
+            .await?;
         let mut others = names.iter().filter_map(|name| match Child::of(name) {
             Child::Other(found) => Some(found),
             _ => None,
@@ -446,6 +456,25 @@ impl Contenders {
         others
             .next()
             .map_or(Ok(()), |found| Err(self.foreign(found)))
+    }
+
+    /// Fails if one of these children is ephemeral. Any other is a nested lock, and is read only once.
+    async fn refuse_kazoo_semaphore(&self, mut names: Vec<&String>) -> Result<(), Error> {
+        names.retain(|name| !self.strangers.lock().contains_key(*name));
+        for batch in names.chunks(PIPELINED) {
+            let mut reads = Vec::with_capacity(batch.len());
+            for name in batch {
+                reads.push(self.client.exists(&self.child(name)).send());
+            }
+            for (name, read) in batch.iter().zip(reads) {
+                let Some(stat) = read.await? else { continue };
+                if SessionId::new(stat.ephemeral_owner).is_some() {
+                    return Err(self.foreign("a holder of kazoo's Semaphore"));
+                }
+                self.strangers.lock().insert((*name).clone(), false);
+            }
+        }
+        Ok(())
     }
 
     fn foreign(&self, found: &str) -> Error {
@@ -561,6 +590,7 @@ impl Contenders {
         place: &mut Place,
         rule: Rule,
         mut first_look: Option<FirstLook>,
+        waiting: &Waiting,
     ) -> Result<Option<Next>, Error> {
         let mut is_told = false;
         let mut requests = RequestWatch::default();
@@ -596,6 +626,7 @@ impl Contenders {
                 Position::After(ahead) => ahead,
             };
             drop(record);
+            waiting.set(Obstacle::Contender);
             if !is_told {
                 let own = candidates.iter().find(|own| own.name == place.name());
                 let before = own.map(|own| in_the_way(&candidates, own, rule));

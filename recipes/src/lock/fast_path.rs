@@ -181,11 +181,19 @@ impl Contenders {
             return Ok(());
         }
         let present = self.read().await?;
+        // `listed` has shown this place as first, so every earlier holder had left by then.
+        let is_settled = place
+            .before_joining
+            .zip(place.listed)
+            .is_some_and(|(before, now)| none_left_unrecorded(&before, &now));
         let is_done = |record: &Record| record.has_lock_delay;
         let change = |record: &mut Record| {
             let was_admitting =
                 seen.stat.data_length > 0 && !record.has_lock_delay && !record.is_taken();
-            if was_admitting && has_one_left_between(&record.node, place.name(), &present) {
+            if was_admitting
+                && !is_settled
+                && has_one_left_between(&record.node, place.name(), &present)
+            {
                 record.grant(UNRECORDED, "", None, wall_time(&self.client));
             }
             record.has_lock_delay = true;
@@ -198,6 +206,15 @@ impl Contenders {
         }
         Ok(())
     }
+}
+
+/// Returns true if, by two stats of a lock, no child was deleted after the last write of its record. Contenders that left before
+/// that write, such as failed tries, cannot have been the last holder.
+fn none_left_unrecorded(before: &Stat, now: &Stat) -> bool {
+    let changes = now.cversion.wrapping_sub(before.cversion);
+    before.pzxid <= before.mzxid
+        && before.czxid == now.czxid
+        && changes == now.num_children.wrapping_sub(before.num_children)
 }
 
 /// Returns true if a child that is not `present` was created between the znode `last`, or the lock itself if that is empty, and `own`.

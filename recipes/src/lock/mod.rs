@@ -29,5 +29,6 @@ pub(crate) mod successor;
 pub(crate) mod timing;
 pub(crate) mod tracker;
 pub(crate) mod view;
+pub(crate) mod wait_limit;
 pub(crate) mod watchdog;
 pub(crate) mod work;

@@ -9,9 +9,10 @@ use quorate_client::{LeaseInstant, Transaction};
 use tokio::task::block_in_place;
 use tracing::Instrument;
 
-use crate::lock::acquire::{Acquire, WaitLimit};
+use crate::lock::acquire::Acquire;
 use crate::lock::methods::{lease_methods, wait_limits};
 use crate::lock::release::conclude;
+use crate::lock::wait_limit::WaitLimit;
 use crate::lock::work;
 use crate::{Error, FencingToken, Guard, HeldBy, Lease, Mutex, OnSessionLoss, StopReason};
 
@@ -129,7 +130,7 @@ impl AcquireAll {
                 let client = &asked[0].options.line.client;
                 Some((client.clock().lease_now().after(limit), limit))
             }
-            WaitLimit::Forever | WaitLimit::DoNotWait => None,
+            _ => None,
         };
         loop {
             match all_of(&asked, self.wait_limit, until).await? {

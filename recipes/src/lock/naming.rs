@@ -85,6 +85,8 @@ pub(crate) enum Child {
     Leases,
     /// A holder without a place in a line, described.
     Other(&'static str),
+    /// 32 hexadecimal digits: a holder of kazoo's `Semaphore` if it is ephemeral, or else a nested lock named after a hash.
+    Hexadecimal,
     /// No contender.
     Stranger,
 }
@@ -97,7 +99,7 @@ impl Child {
         match name {
             "leases" => return Self::Leases,
             "lease_holder" => return Self::Other("the lease of kazoo's NonBlockingLease"),
-            _ if is_hexadecimal(name, 32) => return Self::Other("a holder of kazoo's Semaphore"),
+            _ if is_hexadecimal(name, 32) => return Self::Hexadecimal,
             _ => {}
         }
         // The end of an id may look like a number.
@@ -268,7 +270,7 @@ mod tests {
                 },
                 Child::Numbered(_) => "numbered",
                 Child::Leases => "leases",
-                Child::Other(_) => "other",
+                Child::Other(_) | Child::Hexadecimal => "other",
                 Child::Stranger => "stranger",
             };
             assert_eq!(seen, expected, "{name}");

@@ -30,6 +30,7 @@ use crate::lock::methods::run_methods;
 use crate::lock::naming::Role;
 use crate::lock::options::{Options, options};
 use crate::lock::view::{Contender, Holder};
+use crate::lock::wait_limit::{Obstacle, Waiting};
 use crate::shared::directory::{self, Kind, refuse_strangers};
 
 /// How often the record may change under a write before it is given up.
@@ -388,7 +389,7 @@ impl Permits {
     }
 
     /// Waits until the permit is one of the first. Cancel safe.
-    pub(crate) async fn wait_for(&self, place: &Place) -> Result<(), Error> {
+    pub(crate) async fn wait_for(&self, place: &Place, waiting: &Waiting) -> Result<(), Error> {
         let leases = &self.leases;
         let mut is_told = false;
         let mut resized: Option<Watcher> = None;
@@ -405,6 +406,7 @@ impl Permits {
             match is_among(&held, place.name(), limit) {
                 Some(true) => return Ok(()),
                 Some(false) => {
+                    waiting.set(Obstacle::Contender);
                     let is_own =
                         |permit: &Candidate| held_here::is_held(&leases.child(&permit.name));
                     if !is_told && held.iter().take(limit).all(is_own) {

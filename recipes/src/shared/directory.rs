@@ -74,6 +74,9 @@ impl fmt::Display for Kind {
     }
 }
 
+/// The data that a recipe accepts in its znode, for error messages.
+pub(crate) const RECORD_OR_EMPTY: &str = "a recipe record or empty data";
+
 /// The mark alone, whatever else the object has.
 #[derive(serde::Deserialize)]
 struct Mark {
@@ -110,7 +113,7 @@ pub(crate) fn refuse_strangers(path: &str, data: &[u8], wanted: Kind) -> Result<
         return Err(Error::Foreign {
             path: path.to_owned(),
             found: format!("{} bytes of unrecognized data", data.len()),
-            wanted: "a recipe record or empty data",
+            wanted: RECORD_OR_EMPTY,
         });
     }
     Ok(())

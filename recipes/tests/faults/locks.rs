@@ -261,18 +261,15 @@ async fn patience_that_ends_at_any_step_leaves_no_place_in_the_line() {
         let patience = Duration::from_millis(ms);
         let mut all_in_time = true;
         for acquire in [lock.acquire(), semaphore.acquire()] {
-            match soon("an answer", acquire.wait_at_most(patience)).await {
+            match tokio::time::timeout(patience, acquire).await {
                 Ok(guard) => {
                     in_time += 1;
-                    guard.release().await.unwrap();
+                    guard.unwrap().release().await.unwrap();
                 }
-                // Nobody else wants it.
-                Err(Error::TimedOut { waited }) => {
-                    assert_eq!(waited, patience);
+                Err(_) => {
                     late += 1;
                     all_in_time = false;
                 }
-                Err(error) => panic!("{ms} ms: {error}"),
             }
         }
         children(&other, "/mutex", 0).await;
@@ -465,9 +462,10 @@ async fn requests_per_hand_over(contenders: usize) -> f64 {
     let holder = Mutex::new(&admin, "/lock").acquire().await.unwrap();
     let (told, mut order) = tokio::sync::mpsc::unbounded_channel();
     let mut waiting = tokio::task::JoinSet::new();
-    for _ in 0..10 {
+    // Only eight waiters of a client have znodes.
+    for _ in 0..contenders / 8 {
         let lock = Mutex::new(&connect().await, "/lock");
-        for _ in 0..contenders / 10 {
+        for _ in 0..8 {
             let (lock, told) = (lock.clone(), told.clone());
             waiting.spawn(async move {
                 let guard = lock.acquire().await.unwrap();

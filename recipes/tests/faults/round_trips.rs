@@ -101,7 +101,9 @@ async fn a_free_lock_is_taken_in_one_round_trip_and_released_in_another() {
         for lock in ["new", "used"] {
             let (guard, round_trips) = counted.measure(request(&counted.client, &path)).await;
             let guard = guard.unwrap();
-            assert_eq!(round_trips, 1, "request {number}, {lock} lock");
+            // A try reads first.
+            let expected = 1 + usize::from(matches!(number, 1 | 5));
+            assert_eq!(round_trips, expected, "request {number}, {lock} lock");
             assert!(last.replace(guard.token()) < Some(guard.token()));
             let holders = match number {
                 0..3 => Vec::from_iter(Mutex::new(&observer, &path).holder().await.unwrap()),
@@ -122,14 +124,14 @@ async fn a_free_lock_is_taken_in_one_round_trip_and_released_in_another() {
 async fn a_program_that_polls_a_taken_lock_only_reads() {
     let (server, holder) = start().await;
     let _guard = Mutex::new(&holder, "/lock").acquire().await.unwrap();
-    let lock = Mutex::new(&connect(&server).await, "/lock");
+    let poller = connect(&server).await;
     let mut versions = Vec::new();
     for _ in 0..3 {
-        let refused = lock.acquire().try_now().await;
+        let refused = Mutex::new(&poller, "/lock").acquire().try_now().await;
         assert!(matches!(refused, Err(Error::WouldBlock { .. })));
         versions.push(holder.children("/lock").await.unwrap().1.cversion);
     }
-    assert_eq!(versions, [versions[0]; 3]);
+    assert_eq!(versions, [1; 3]);
 }
 
 #[tokio::test]
@@ -171,7 +173,7 @@ async fn a_token_exceeds_that_of_a_holder_that_came_and_went_while_a_response_wa
         })
         .await;
         // So that the next create is the contender's, and not that of the lock's znode.
-        drop(last.write().try_now().await);
+        drop(last.write().wait_for_holder(Duration::from_millis(1)).await);
         let lost = server.cut_after_commit(OpCode::Create2);
         let (last, between) = tokio::join!(last.write().into_future(), async {
             server.refuse_connections(true).await;

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
 use quorate_client::blocking::Client;
-use quorate_tests::process::{Finished, Signal, run};
+use quorate_tests::process::{Signal, run};
 use quorate_tests::server::quorate_binary;
 use quorate_tests::subjects::{Server, each_product_shared};
 use quorate_tests::this_test::{assert_begins, assert_has, assert_names, until};
@@ -12,17 +12,9 @@ use rustix::process::{Pid, test_kill_process};
 
 use crate::cli::run::{LIMIT, Running, Words, program, quorate, quorate_fed, refused, said};
 
-/// With a short `--wait` a session has only a second to be opened: again, if the machine was too busy for that.
-fn impatient(server: &Server, line: &str) -> Finished {
-    until(|| match quorate(server, line) {
-        done if done.stderr.contains("check that a server is running") => Err(done.stderr),
-        done => Ok(done),
-    })
-}
-
 /// The complaint of one that has given up.
 fn not_obtained(server: &Server, line: &str) -> String {
-    let done = impatient(server, line);
+    let done = quorate(server, line);
     assert_eq!((done.code, &*done.stdout), (Some(124), ""), "{done:?}");
     done.stderr
 }
@@ -115,7 +107,7 @@ fn who_waits_is_seen_and_gives_its_place_up_when_told() {
         assert_eq!(waiting.end(), (Some(143), String::new()));
         wait_for_queue(&server, path, &["one"]);
         terminate(holder);
-        let free = impatient(&server, "lock /lock/wait --wait 0 -- echo free");
+        let free = quorate(&server, "lock /lock/wait --wait 0 -- echo free");
         assert_eq!(
             (free.code, &*free.stdout, &*free.stderr),
             (Some(0), "free\n", "")

@@ -124,8 +124,7 @@ async fn term(
     let ask = |left: Option<Duration>| async move {
         match left {
             None => election.campaign(value).await,
-            Some(Duration::ZERO) => election.try_campaign(value).await,
-            Some(left) => election.campaign_at_most(left, value).await,
+            Some(left) => election.campaign_for_holder(left, value).await,
         }
     };
     let leader = async { Some(election.leader().await.ok()??.identity) };

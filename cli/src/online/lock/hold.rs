@@ -106,8 +106,7 @@ pub(super) async fn within(
 ) -> Result<Guard, quorate_recipes::Error> {
     match left {
         None => acquire.await,
-        Some(Duration::ZERO) => acquire.try_now().await,
-        Some(left) => acquire.wait_at_most(left).await,
+        Some(left) => acquire.wait_for_holder(left).await,
     }
 }
 

@@ -54,7 +54,7 @@ pub(crate) struct Options {
     /// Identity shown to other clients [default: host name and process ID]
     #[arg(long, value_name = "NAME")]
     id: Option<String>,
-    /// Give up after TIME, such as 30s; 0 tries once [default: wait indefinitely]
+    /// Wait at most TIME for another holder, such as 30s; 0 tries once, and waits out --lock-delay [default: wait indefinitely]
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time)]
     pub(super) wait: Option<Duration>,
     /// Maximum time between SIGTERM and SIGKILL; shortened if the session would expire first
@@ -70,6 +70,9 @@ pub(crate) struct Options {
     /// Session timeout, which bounds failover if this machine dies; the servers may negotiate another value
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "10s")]
     session_timeout: Duration,
+    /// Do not move to another server early when the current one stops responding; the command is then stopped
+    #[arg(long)]
+    stay_on_silent_server: bool,
     #[command(flatten)]
     pub(super) health: Check,
     /// Keep the session's ticket in FILE, for 'quorate sessions close' to use if all of quorate's processes are killed
@@ -77,8 +80,8 @@ pub(crate) struct Options {
     pub(super) ticket_file: Option<PathBuf>,
 }
 
-/// What a server that is there, but far away or busy, may take to open a session.
-const ONE_TRY: Duration = Duration::from_secs(1);
+/// The time for connecting if `--wait` is shorter. It covers a silent server and an election.
+const CONNECT_MIN: Duration = Duration::from_secs(10);
 
 impl Options {
     /// Refuses a command that cannot be run before anybody waits for the lock.
@@ -109,14 +112,16 @@ impl Options {
 
     /// A session for this lock alone.
     pub(super) async fn connect(&self, cli: &Cli) -> Result<Client, Failure> {
-        // Time to wait is over where no server answers, too; each of them is tried at least once.
-        let patience = self.wait.map_or(Duration::MAX, |wait| wait.max(ONE_TRY));
+        let patience = self
+            .wait
+            .map_or(Duration::MAX, |wait| wait.max(CONNECT_MIN));
         let connected = cli.options.connect(|builder| {
             builder
                 .connect_timeout(cli.options.timeout.min(patience))
                 .session_timeout(self.session_timeout)
                 .on_expiry(OnExpiry::NewSession)
                 .keep_lease(true)
+                .leave_silent_server(!self.stay_on_silent_server)
         });
         connected
             .await

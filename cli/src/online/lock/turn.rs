@@ -195,6 +195,8 @@ impl Turns {
                     }
                 }
                 let left = until.map(|until| until.saturating_duration_since(Instant::now()));
+                // Zero would wait out a lock delay, which only `--wait 0` asks for.
+                let left = left.max(limit.min(Some(Duration::from_nanos(1))));
                 let answered = tokio::select! {
                     biased;
                     answered = ask(left) => answered,
@@ -202,7 +204,8 @@ impl Turns {
                 };
                 match answered {
                     Err(Error::Client(error))
-                        if error.is_retryable() && left != Some(Duration::ZERO) =>
+                        if error.is_retryable()
+                            && until.is_none_or(|until| Instant::now() < until) =>
                     {
                         tracing::info!(%error, "retrying the acquisition");
                         sleep(PAUSE).await;
@@ -247,6 +250,11 @@ impl Turns {
                 late(&format!(
                     "could not acquire {path} within {limit}: {holder} holds it"
                 ))
+            }
+            Error::LockDelay { .. } => late(&format!("{error}: use a longer --wait, or --wait 0, which waits out the delay")),
+            Error::TimedOut { .. } => {
+                let why = format!("could not acquire {path}: no holder was found, but the servers did not grant it in time");
+                self.options.before_it_ran(Failure::new(Exit::Late, escaped(&why)))
             }
             error => self.options.before_it_ran(failure(error)),
         })

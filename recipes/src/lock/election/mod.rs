@@ -26,13 +26,14 @@ pub use self::term::{Leadership, Term};
 pub(crate) use self::transfer::RequestWatch;
 
 use crate::Error;
-use crate::lock::acquire::{Acquire, WaitLimit};
+use crate::lock::acquire::Acquire;
 use crate::lock::methods::lock_delay;
 use crate::lock::naming::{Naming, Role};
 use crate::lock::options::{Options, options};
 use crate::lock::record::Record;
 use crate::lock::revocation;
 use crate::lock::view::Contender;
+use crate::lock::wait_limit::WaitLimit;
 use crate::shared::directory::Kind;
 
 /// Attempts to write a preference while the directory is deleted each time.
@@ -228,6 +229,17 @@ impl Election {
             .await
     }
 
+    /// Campaigns with the limits of [`Acquire::wait_for_holder`]. Not a stable API.
+    #[doc(hidden)]
+    pub async fn campaign_for_holder(
+        &self,
+        limit: Duration,
+        value: &str,
+    ) -> Result<Leadership, Error> {
+        self.stand(Some(value.into()), WaitLimit::ForHolder(limit))
+            .await
+    }
+
     async fn stand(
         &self,
         value: Option<String>,
@@ -248,10 +260,13 @@ impl Election {
                 () = self.penalty_ends() => {}
             }
         }
-        if let WaitLimit::AtMost(limit) = &mut acquire.wait_limit
+        if let WaitLimit::AtMost(limit) | WaitLimit::ForHolder(limit) = &mut acquire.wait_limit
+            && !limit.is_zero()
             && self.options.rank.is_some()
         {
-            *limit = limit.saturating_sub(began.elapsed());
+            *limit = limit
+                .saturating_sub(began.elapsed())
+                .max(Duration::from_nanos(1));
         }
         let guard = match guard {
             Some(guard) => guard,
@@ -276,8 +291,8 @@ impl Election {
         let (line, client) = (&self.options.line, self.options.client());
         let limit = match wait_limit {
             _ if self.options.rank.is_none() => return false,
-            WaitLimit::DoNotWait => return false,
-            WaitLimit::AtMost(limit) => limit / 2,
+            WaitLimit::DoNotWait | WaitLimit::ForHolder(Duration::ZERO) => return false,
+            WaitLimit::AtMost(limit) | WaitLimit::ForHolder(limit) => limit / 2,
             WaitLimit::Forever => client.session_timeout(),
         };
         let read = tokio::time::timeout(limit, line.read_record()).await;

@@ -7,10 +7,10 @@ use tokio::task::block_in_place;
 
 use super::{Election, Health, Leadership, RunError, Term};
 use crate::Error;
-use crate::lock::acquire::WaitLimit;
 use crate::lock::cause::Cause;
 use crate::lock::lease::{Lease, StopReason};
 use crate::lock::release::conclude;
+use crate::lock::wait_limit::WaitLimit;
 use crate::shared::retry::Retry;
 
 /// How the work of one term has ended.

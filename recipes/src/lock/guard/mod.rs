@@ -28,6 +28,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_client::Unfinished;
+use quorate_client::internal::LockUse;
 use quorate_client::watch::Watcher;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -35,6 +36,7 @@ use tokio::time::Instant;
 use tracing::Instrument;
 
 use crate::Error;
+use crate::lock::acquire::WAITERS_WITH_ZNODES;
 use crate::lock::cause::Cause;
 use crate::lock::contenders::{Contenders, Place};
 use crate::lock::grant::StoredRecord;
@@ -153,6 +155,7 @@ impl Guard {
             since: Instant::now(),
             record: grant.record,
             is_told: AtomicBool::new(false),
+            _in_use: client.use_lock(&options.line.path, WAITERS_WITH_ZNODES),
         };
         tell!(
             info,
@@ -311,6 +314,7 @@ struct Watch {
     record: Option<StoredRecord>,
     /// The work was told to stop, and so were the metrics.
     is_told: AtomicBool,
+    _in_use: LockUse,
 }
 
 impl Watch {

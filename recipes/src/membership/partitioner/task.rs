@@ -168,6 +168,7 @@ impl Task {
 
     pub(super) async fn run(mut self) {
         let (client, shared) = (self.client.clone(), Arc::clone(&self.shared));
+        let _in_use = client.use_lock(&self.path, 1);
         let end = tokio::select! {
             end = self.take_part() => end,
             never = vouch(&client, &shared) => match never {},
@@ -582,7 +583,6 @@ impl Task {
 /// Reports all partitions as lost when the session is over, or may be. A connection proves nothing: its server may be
 /// cut off from the others.
 async fn vouch(client: &Client, shared: &Shared) -> std::convert::Infallible {
-    let _keeper = client.keep_lease();
     let mut states = client.states();
     let mut session = client.session();
     loop {

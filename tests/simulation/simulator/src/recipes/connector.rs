@@ -9,7 +9,7 @@ use quorate_server::network::Network;
 
 /// A network, seen from one of its nodes.
 #[derive(Debug)]
-pub(super) struct Through(pub(super) Arc<dyn Network>);
+pub struct Through(pub Arc<dyn Network>);
 
 impl Connector for Through {
     fn resolve<'a>(&'a self, host: &'a Host) -> Pending<'a, Vec<SocketAddr>> {

@@ -11,7 +11,7 @@
 //! follower has the tree that the servers have, everybody can lock again, and after all have gone
 //! nothing of theirs is left. Grants and guarded writes go into the history, whose judge looks at tokens.
 
-mod connector;
+pub mod connector;
 mod jobs;
 mod ledger;
 mod trouble;

@@ -12,4 +12,5 @@ mod leader_gone;
 mod operators;
 mod short;
 mod silent_leader;
+mod silent_server;
 mod slow;
