@@ -90,8 +90,8 @@ def test_the_block_waits_for_its_threads_and_raises_their_errors(client, path):
         asyncio.run(main())
 
 
-def test_waiters_that_give_up_share_one_watch(client, path):
-    with Lock(client, path).hold():
+def test_waiters_that_give_up_share_one_watch(client, connect, path):
+    with Lock(connect(), path).hold():
         for _ in range(5):
             with pytest.raises(NotAcquired), Lock(client, path).hold(timeout=0.1):
                 pass

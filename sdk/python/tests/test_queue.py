@@ -1,12 +1,13 @@
 """Crowds, handovers and tries."""
 
 import asyncio
+import contextvars
 import json
 import threading
 
 import pytest
 from kazoo.exceptions import ConnectionLoss
-from quorate_locks import Lock, NotAcquired, Stopped
+from quorate_locks import Lock, LockLost, NotAcquired, Stopped
 from support import LIMIT_S, occupy, record, take, until, wait_for_children, wait_until
 
 
@@ -79,6 +80,22 @@ def test_a_waiter_that_gives_up_releases_a_grant_that_it_has_not_seen(client, pa
     assert type(waiter.exception(LIMIT_S)) is Stopped
     wait_for_children(client, path, 1)
     assert record(client, path)["released"] and record(client, path)["token"] == stat.mzxid
+
+
+@pytest.mark.parametrize("fault", ["deleted znodes", "expired session"])
+def test_waiters_behind_a_lost_holder_of_their_own_client_get_the_lock(ensemble, client, path, spawn, fault):
+    lock, tokens = Lock(client, path), set()
+    with pytest.raises(LockLost), lock.hold() as lease:
+        waiters = [spawn(contextvars.Context().run, take, lock) for _ in range(12)]
+        wait_for_children(client, path, 9)
+        if fault == "expired session":
+            ensemble.expire(client.client_id[0])
+        else:
+            names = sorted(client.get_children(path), key=lambda it: it[-10:])
+            for place in (4, 1, 0):
+                client.delete(f"{path}/{names[place]}")
+        tokens = {it.result(LIMIT_S) for it in waiters}
+    assert len(tokens) == 12 and min(tokens) > lease.token
 
 
 def test_a_short_limit_takes_a_free_lock(client, path, monkeypatch):

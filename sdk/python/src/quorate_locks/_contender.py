@@ -64,9 +64,11 @@ class _Contender:
                 self._line.is_checked &= isinstance(error, NotAcquired)
         tenure.decided.open()
         while not tenure.has_ended:
+            self._line.forget(self._place.name)
             tenure.wake.clear()
             await tenure.wake.wait()
         await self._place.leave()
+        self._place.forget()
         self._line.leave(tenure.wake)
 
     async def _acquire(self) -> bool:
@@ -86,7 +88,8 @@ class _Contender:
                 pass
             except exceptions.NoNodeError:
                 # The lock's znode or ours was deleted.
-                self._place.name, self._line.is_checked = "", False
+                self._place.forget()
+                self._line.is_checked = False
             except exceptions.NoAuthError:
                 advice = "log in with the READ, WRITE, CREATE and DELETE permissions on it"
                 raise exceptions.NoAuthError(f"cannot acquire {self._path}: {advice}") from None
@@ -170,8 +173,7 @@ class _Contender:
             raise IncompatiblePath(f"the sequence numbers of {self._path} have overflowed: delete it while it is idle")
         queue = await directory.queue(names, record)
         if await self._wait_behind(queue[: [child.name for child in queue].index(place.name)]):
-            # With a known successor, a grant by the predecessor needs no further list.
-            return not self._tenure.has_ended and place.find_successor() and await self._accept_grant()
+            return not self._tenure.has_ended and await self._accept_grant()
         record = record or await directory.record()
         if not await self._confirm(owner):
             # If even steady heartbeats are too slow, keeping the place would block all other contenders.
@@ -192,7 +194,13 @@ class _Contender:
         return await self._confirm(owner)
 
     async def _accept_grant(self) -> bool:
-        record, owner = await self._directory.record(), self._tenure.owner
+        """Returns true if the predecessor has granted us the lock, which takes no further list."""
+        own = self._line.neighbours.get(self._place.name)
+        grant = own.grant if own else None
+        if not self._place.find_successor():
+            # The next step lists the children for a successor, and reads the record in the same round trip.
+            return False
+        record, owner = grant or await self._directory.record(), self._tenure.owner
         if record.holder != self._place.name or self._session.has_ended(owner) or not self._session.confirms(owner):
             return False
         self._place.token, self._place.record = record.token, record
@@ -210,19 +218,23 @@ class _Contender:
         """Waits for a change of the nearest contender. Returns false if there is none."""
         wake = self._tenure.wake
         for child in reversed(ahead):
-            try:
-                _, stat = await self._directory.read_child(child.name, wake)
-            except exceptions.NoNodeError:
-                return True
-            if child.is_known or is_ephemeral(stat):
-                self._refuse_if_late()
-                self._line.blocked.add(wake)
+            if neighbour := self._line.neighbours.get(child.name):
+                neighbour.followers.add(wake)
+            else:
                 try:
-                    await self._wait_for_turn()
-                finally:
-                    self._line.blocked.discard(wake)
-                self._refuse_if_late()
-                return True
+                    _, stat = await self._directory.read_child(child.name, wake)
+                except exceptions.NoNodeError:
+                    return True
+                if not (child.is_known or is_ephemeral(stat)):
+                    continue
+            self._refuse_if_late()
+            self._line.blocked.add(wake)
+            try:
+                await self._wait_for_turn()
+            finally:
+                self._line.blocked.discard(wake)
+            self._refuse_if_late()
+            return True
         return False
 
     async def _wait_for_turn(self) -> None:

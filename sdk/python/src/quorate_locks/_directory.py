@@ -99,13 +99,12 @@ class Directory:
 
     async def write(self, name: str, record: Record) -> Record:
         """Replaces the record, if it is unchanged and the child `name` exists."""
-        stat = (await self._commit(wire.CheckVersion(f"{self._path}/{name}", -1), self._set(record)))[1]
-        return Record(record.recipe, record.fields, stat.version, stat.mzxid)
+        return await self._replace(wire.CheckVersion(f"{self._path}/{name}", -1), record)
 
-    async def release(self, name: str, record: Record) -> None:
+    async def release(self, name: str, record: Record) -> Record:
         """Deletes a child and replaces the record, if that is unchanged and any holder that it names exists."""
         checks = [wire.CheckVersion(f"{self._path}/{record.holder}", -1)] if record.holder else []
-        await self._commit(wire.Delete(f"{self._path}/{name}", -1), self._set(record), *checks)
+        return await self._replace(wire.Delete(f"{self._path}/{name}", -1), record, *checks)
 
     async def delete(self, name: str, unchanged: Record | None = None) -> None:
         request = wire.Delete(f"{self._path}/{name}", -1)
@@ -117,8 +116,9 @@ class Directory:
     def _stat(self, name: str) -> Response:
         return self._requests.read(wire.Exists, f"{self._path}/{name}")
 
-    def _set(self, record: Record) -> object:
-        return wire.SetData(self._path, record.encode(), record.version)
+    async def _replace(self, before: object, record: Record, *after: object) -> Record:
+        stat = (await self._commit(before, wire.SetData(self._path, record.encode(), record.version), *after))[1]
+        return Record(record.recipe, record.fields, stat.version, stat.mzxid)
 
     async def _commit(self, *operations: object) -> Any:
         results = await self._requests.send(wire.Transaction(operations))

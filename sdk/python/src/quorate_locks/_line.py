@@ -5,14 +5,25 @@ A few waiters have znodes, and the rest queue here in order, so the cost of a ha
 
 import math
 from collections import OrderedDict
-from weakref import WeakValueDictionary
+from dataclasses import dataclass, field
+from weakref import WeakSet, WeakValueDictionary
 
-from ._layout import Child
+from ._layout import Child, Record
 from ._loop import Signal
 
 _SEATS = 8
 # Idle lines beyond this number are forgotten, which costs their next contender one round trip.
 _IDLE_MAX = 1024
+
+
+@dataclass
+class Neighbour:
+    """A znode of this client. The client's other contenders need no request to watch it or to hand over to it."""
+
+    identity: str
+    followers: WeakSet[Signal] = field(default_factory=WeakSet)
+    # The record by which its predecessor has granted it the lock.
+    grant: Record | None = None
 
 
 class Line:
@@ -29,8 +40,15 @@ class Line:
         # The latest list of contenders, and the children that were found to be nested locks.
         self.queue: list[Child] = []
         self.nested: set[str] = set()
+        self.neighbours: dict[str, Neighbour] = {}
         self.handed_over_at = -math.inf
         self.last_wait_s = math.inf
+
+    def forget(self, name: str) -> None:
+        """Makes the followers of a znode query the server, because it is gone or its owner no longer watches it."""
+        if neighbour := self.neighbours.pop(name, None):
+            for follower in neighbour.followers:
+                follower.set()
 
     def join(self, waiter: Signal) -> None:
         if len(self.seated) < _SEATS:

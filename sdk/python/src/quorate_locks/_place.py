@@ -10,6 +10,7 @@ from . import _layout
 from ._directory import Directory
 from ._errors import IncompatiblePath
 from ._layout import Record
+from ._line import Neighbour
 from ._loop import log, now
 from ._requests import TRANSIENT, Response
 from ._session import RETRY_S
@@ -18,7 +19,7 @@ from ._tenure import GAVE_UP, RELEASED, Tenure
 
 class Place:
     def __init__(self, tenure: Tenure, directory: Directory) -> None:
-        self._tenure, self._directory = tenure, directory
+        self._tenure, self._directory, self._line = tenure, directory, directory.line
         self._target, self._session, self._identity = tenure.target, tenure.session, tenure.target.identity
         self.prefix = self.name = ""
         self.stat: Any = None
@@ -26,8 +27,8 @@ class Place:
         self._is_unsure = False
         self.token = 0
         self.record: Record | None = None
-        # The next contender's name, and the read of its identity.
-        self._successor: tuple[str, Response] | None = None
+        # The next contender's name, and the source of its identity.
+        self._successor: tuple[str, Neighbour | Response] | None = None
 
     def create(self) -> Response:
         pattern = _layout.NAMINGS[self._target.recipe][self._target.naming]
@@ -42,6 +43,11 @@ class Place:
             self._is_unsure = False
             raise
         self.name, self._is_unsure = node.rpartition("/")[2], False
+        self._line.neighbours[self.name] = Neighbour(self._identity)
+
+    def forget(self) -> None:
+        self._line.forget(self.name)
+        self.name = ""
 
     async def find(self) -> None:
         """Looks for the znode of a create whose response was lost. The sync is answered after that create."""
@@ -57,9 +63,9 @@ class Place:
     def find_successor(self) -> bool:
         """Prepares the handover from the latest list. New contenders join behind it, so any list with ours will do."""
         if self._target.recipe == _layout.LOCK:
-            name = _layout.successor(self._directory.line.queue, self.name)
+            name = _layout.successor(self._line.queue, self.name)
             if name and not (self._successor and self._successor[0] == name):
-                self._successor = name, self._directory.read_child(name)
+                self._successor = name, self._line.neighbours.get(name) or self._directory.read_child(name)
         return self._successor is not None
 
     def granted(self, record: Record, token: int | None) -> Record:
@@ -80,7 +86,7 @@ class Place:
                     await self._directory.release(self.name, record.released(record.token, RELEASED, GAVE_UP))
                 else:
                     await self._directory.delete(self.name, record if is_first else None)
-                self.name = ""
+                self.forget()
                 return
 
     async def leave(self) -> None:
@@ -119,7 +125,7 @@ class Place:
             # Only the record can tell whether an earlier attempt, whose response was lost, has deleted the znode.
             if self._tenure.token and not await self._has_released():
                 self._tenure.lose("the holder's znode is gone, and no release is recorded")
-        self.name = ""
+        self.forget()
 
     async def _release(self) -> None:
         record = await self.take_record()
@@ -134,16 +140,19 @@ class Place:
         """Releases the lock and grants it to the successor in one write. Returns false if there is no successor."""
         if not self._successor:
             return False
-        (name, reading), self._successor = self._successor, None
+        (name, source), self._successor = self._successor, None
         try:
-            identity = ((await reading)[0] or b"").decode()
+            identity = source.identity if isinstance(source, Neighbour) else ((await source)[0] or b"").decode()
             # go-zookeeper's contenders have names like ours, but no data.
             if not identity or _layout.REQUEST.match(identity):
                 return False
-            await self._directory.release(self.name, record.granted(name, identity, self._session.timeout_s, None))
+            grant = record.granted(name, identity, self._session.timeout_s, None)
+            grant = await self._directory.release(self.name, grant)
         except (exceptions.NoNodeError, exceptions.NoAuthError, UnicodeDecodeError):
             return False
-        self._directory.line.handed_over_at = now()
+        if isinstance(source, Neighbour):
+            source.grant = grant
+        self._line.handed_over_at = now()
         return True
 
     async def _has_released(self) -> bool:
