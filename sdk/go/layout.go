@@ -77,8 +77,10 @@ func (r *record) with(changes map[string]any) *record {
 	changed.fields = make(map[string]json.RawMessage, len(r.fields)+len(changes))
 	maps.Copy(changed.fields, r.fields)
 	for key, value := range changes {
-		if changed.fields[key], _ = json.Marshal(value); value == nil {
+		if value == nil {
 			delete(changed.fields, key)
+		} else {
+			changed.fields[key], _ = json.Marshal(value)
 		}
 	}
 	return &changed
@@ -86,11 +88,21 @@ func (r *record) with(changes map[string]any) *record {
 
 // encode writes the recipe first, by which the servers recognize a record.
 func (r *record) encode() []byte {
-	others, _ := json.Marshal(r.with(map[string]any{"recipe": nil}).fields)
-	if len(others) == len("{}") {
-		return fmt.Appendf(nil, `{"recipe":%q}`, r.recipe)
+	keys := make([]string, 0, len(r.fields))
+	for key := range r.fields {
+		if key != "recipe" {
+			keys = append(keys, key)
+		}
 	}
-	return fmt.Appendf(nil, `{"recipe":%q,%s`, r.recipe, others[1:])
+	slices.Sort(keys)
+	// json.Marshal would validate every value again, on each handover.
+	data := fmt.Appendf(make([]byte, 0, 512), `{"recipe":%q`, r.recipe)
+	for _, key := range keys {
+		quoted, _ := json.Marshal(key)
+		data = append(append(data, ','), quoted...)
+		data = append(append(data, ':'), r.fields[key]...)
+	}
+	return append(data, '}')
 }
 
 func (r *record) exists() bool { return len(r.fields) > 0 }
