@@ -7,8 +7,11 @@
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
 
+use quorate_state::{OpError, Reader};
+
 use super::Replica;
-use super::outbox::{Disconnect, Outbox};
+use super::outbox::{Disconnect, LocalRequest, Outbox};
+use super::responder::response_bytes;
 
 impl Replica {
     pub(super) fn overflow_bytes_max(&self) -> usize {
@@ -17,6 +20,34 @@ impl Replica {
 
     pub(crate) fn set_overflow_bytes_max(&self, bytes: usize) {
         self.overflow_bytes_max.store(bytes, Relaxed);
+    }
+
+    /// Makes a connection's next write wait for the reads before it, unless their responses are expected to fit its outbox.
+    /// The connection's task calls this before it adds the write to the pending replies.
+    pub(crate) fn plan_write(&self, outbox: &Outbox, request_bytes: usize) {
+        let mut inner = outbox.lock();
+        let Some(session) = inner.session().filter(|_| inner.pending.ends_with_local()) else {
+            // There is no read to estimate, so the write need not wait for the state's lock.
+            return inner.plan_write(request_bytes, |_| 0);
+        };
+        drop(inner);
+        let state = self.read_state();
+        outbox.lock().plan_write(request_bytes, |reply| {
+            let LocalRequest::Read { query, .. } = &reply.request else {
+                return 0;
+            };
+            let reader = Reader {
+                identities: &reply.identities,
+                session: session.id,
+                skip_acl: self.skip_acl,
+            };
+            match state.read_within(query, &reader, self.extensions.answer_bytes_max()) {
+                Ok(response) => response_bytes(&response),
+                // A write in flight may remove these obstacles.
+                Err(OpError::AnswerTooLarge | OpError::NoAuth) => usize::MAX,
+                Err(_) => 0,
+            }
+        });
     }
 
     /// If the total is beyond its limit, disconnects the clients with the most overflow. Their sessions stay open.

@@ -320,7 +320,7 @@ impl Responder<'_> {
 }
 
 /// Estimates the encoded size of the response to a read.
-fn response_bytes(response: &Response<'_>) -> usize {
+pub(super) fn response_bytes(response: &Response<'_>) -> usize {
     let of_result = |result: &MultiResult<'_>| match result {
         MultiResult::GetData { data, .. } => data.as_deref().map_or(0, <[u8]>::len),
         MultiResult::GetChildren { children } => children.iter().map(|it| 4 + it.len()).sum(),

@@ -387,6 +387,36 @@ fn reads_between_writes_in_flight_count_as_overflow() {
 }
 
 #[test]
+fn a_write_waits_only_for_reads_whose_responses_may_not_fit() {
+    let scene = Scene::new();
+    let (peer, budget) = (([127, 0, 0, 1], 1).into(), SendBudget::new(usize::MAX));
+    let outbox = Outbox::new(1, peer, 16 << 20, Arc::new(budget), 0);
+    outbox.lock().set_session(OpenSession {
+        id: scene.session,
+        timeout_ms: 10_000,
+    });
+    // Alternates up to 500 writes and reads, and returns the number of writes that need not wait.
+    let in_flight = |write_bytes: usize, query: fn(String) -> Query| {
+        while outbox.lock().pending.pop().is_some() {}
+        let is_proposed = |_: &usize| {
+            scene.replica.plan_write(&outbox, write_bytes);
+            let mut inner = outbox.lock();
+            inner.pending.push(pending_write());
+            let (query, watch) = (query("/p".to_owned()), false);
+            let read = local(LocalRequest::Read { query, watch });
+            inner.pending.push(PendingReply::Local(read));
+            !inner.pending.holds_writes()
+        };
+        (0..500).take_while(is_proposed).count()
+    };
+    // Each list takes 80 kB.
+    assert!((10..50).contains(&in_flight(100, |path| Query::GetChildren { path })));
+    assert!((2..5).contains(&in_flight(1_000_000, |path| Query::GetData { path })));
+    assert_eq!(in_flight(1_100, |path| Query::GetData { path }), 500);
+    assert_eq!(in_flight(1_000_000, |path| Query::Exists { path }), 500);
+}
+
+#[test]
 fn the_released_lock_metrics_show_the_index_of_the_replica() {
     let mut scene = Scene::new();
     for number in 0..2 {

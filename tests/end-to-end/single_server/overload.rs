@@ -133,6 +133,47 @@ fn a_burst_of_large_reads_is_answered_in_full_with_writes_in_between() {
 }
 
 #[test]
+fn large_reads_between_writes_slow_a_client_down_and_do_not_disconnect_it() {
+    for (is_linearizable, reads_per_write) in [("false", 1), ("false", 20), ("true", 20)] {
+        let node = Node::new().with("quorate.outboxBytesMax", "2097152");
+        let node = node.with("quorate.linearizableReads", is_linearizable);
+        let (_node, mut client) = node.connected();
+        client.ask(&create("/big", b"", 0));
+        // The znode is still empty when the first reads arrive.
+        let mut requests = vec![set_data("/big", &vec![7; 1_000_000], 0)];
+        for _ in 0..40 / reads_per_write {
+            requests.extend(vec![get_data("/big", false); reads_per_write]);
+            requests.push(create("/big/child-", b"", SEQUENTIAL));
+        }
+        let mut children = 0;
+        for (request, reply) in requests.iter().zip(client.ask_all(&requests)) {
+            assert_eq!(reply.code(), 0);
+            children += i32::from(matches!(request, Request::Create(_)));
+            if matches!(request, Request::GetData(_)) {
+                assert!(is_big(&reply));
+                assert_eq!(reply.stat().unwrap().num_children, children);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_client_that_stops_reading_behind_a_held_write_loses_its_session() {
+    let (node, mut neighbour) = node_with_big(Node::new());
+    let mut stalled = node.connect_for(2_000);
+    assert_eq!(stalled.ask(&create("/mine", b"", EPHEMERAL)).code(), 0);
+    let mut requests = vec![set_data("/mine", b"", -1)];
+    requests.extend(vec![get_data("/big", false); 200]);
+    requests.push(create("/held", b"", 0));
+    stalled.send_all(&requests).unwrap();
+    until(|| match neighbour.ask(&exists("/mine", false)).code() {
+        NO_NODE => Ok(()),
+        code => Err(format!("the session is open: {code}")),
+    });
+    assert_eq!(neighbour.ask(&exists("/held", false)).code(), NO_NODE);
+}
+
+#[test]
 fn five_thousand_requests_in_one_burst_are_answered_in_order() {
     let (node, mut neighbour) = Node::new().connected();
     let mut client = node.connect();

@@ -224,7 +224,13 @@ impl Connection {
             tokio::select! {
                 biased;
                 sent = writer.write_buf(&mut self.output), if !self.output.is_empty() => match sent {
-                    Ok(bytes) => self.on_sent(bytes),
+                    Ok(bytes) => {
+                        self.on_sent(bytes);
+                        // The client's pings are not read behind a held write, but it has drained a full socket.
+                        if self.held.is_some() {
+                            self.touch_session();
+                        }
+                    }
                     Err(_) => return Disconnect::Socket,
                 },
                 () = self.outbox.ready() => {}

@@ -9,8 +9,9 @@
 //! giving replies that can wait pause well before that ([`Inner::is_congested`]), so that a client
 //! which merely asks for more than it reads is slowed and not cut off. The rest is for what cannot
 //! wait: events, the replies to writes, and to reads that have a write under way behind them. These also count
-//! as overflow, which is limited for all connections together.
+//! as overflow, which is limited for all connections together. The last kind is limited before the write is proposed (`forecast`).
 
+mod forecast;
 mod pending;
 mod request;
 
@@ -44,6 +45,8 @@ pub(crate) const QUEUE_KEPT: usize = 16;
 
 /// Reading pauses while this share of the bound is waiting to be sent.
 const CONGESTED_SHARE: usize = 4;
+/// The share of the bound for the estimated responses to reads between writes in flight.
+const FORECAST_SHARE: usize = 8;
 
 /// An answer up to here is given however little room there is: it costs no more than the connection
 /// itself.
@@ -313,6 +316,20 @@ impl Inner {
     /// includes small replies: a pipeline of them would otherwise become overflow, and disconnect a client that does read.
     pub(super) fn holds_back_replies(&self) -> bool {
         self.is_congested() || self.frames.len() > SMALL_REPLY_BYTES && self.is_short()
+    }
+
+    /// See [`PendingReplies::plan_write`].
+    pub(super) fn plan_write(
+        &mut self,
+        request_bytes: usize,
+        current_bytes: impl Fn(&LocalReply) -> usize,
+    ) {
+        let bytes_max = match self.is_congested() {
+            true => 0,
+            false => self.bytes_max / FORECAST_SHARE,
+        };
+        self.pending
+            .plan_write(request_bytes, bytes_max, current_bytes);
     }
 
     /// Whether the first pending reply can be given now.

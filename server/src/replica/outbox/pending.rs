@@ -6,6 +6,7 @@ use std::sync::Arc;
 use quorate_protocol::{Id, OpCode, Xid};
 
 use super::LocalRequest;
+use super::forecast::Forecast;
 
 /// A reply that is yet to be given.
 #[derive(Debug)]
@@ -72,6 +73,7 @@ pub struct PendingReplies {
     ticket: u64,
     /// There was no room to send the first of them.
     was_put_back: bool,
+    forecast: Forecast,
 }
 
 impl PendingReplies {
@@ -96,6 +98,45 @@ impl PendingReplies {
         self.queue.push_back(reply);
     }
 
+    /// Returns true if the newest pending reply is one that this server gives without the log.
+    pub(crate) fn ends_with_local(&self) -> bool {
+        matches!(
+            self.queue.back(),
+            Some(PendingReply::Local(_) | PendingReply::Deferred { .. })
+        )
+    }
+
+    /// Adds the next write to the [`Forecast`]. The reads before it that would take the forecast beyond `bytes_max` become
+    /// heavy, so that the write waits for them.
+    pub(super) fn plan_write(
+        &mut self,
+        request_bytes: usize,
+        bytes_max: usize,
+        current_bytes: impl Fn(&LocalReply) -> usize,
+    ) {
+        let (mut capacity, mut response_bytes) = (None, 0);
+        for pending in self.queue.iter_mut().rev() {
+            let (reply, is_confirmed) = match pending {
+                PendingReply::Local(reply) => (reply, true),
+                PendingReply::Deferred { reply, .. } => (reply, false),
+                PendingReply::Write { .. } | PendingReply::Handshake { .. } => break,
+            };
+            if let LocalRequest::Read { query, .. } = &reply.request
+                && reply.request.may_be_large()
+                && !reply.is_heavy
+            {
+                let capacity = capacity.get_or_insert_with(|| self.forecast.capacity(bytes_max));
+                if let Some(bytes) = capacity.reserve(query, || current_bytes(reply)) {
+                    response_bytes += bytes;
+                } else {
+                    reply.is_heavy = true;
+                    self.heavy += usize::from(is_confirmed);
+                }
+            }
+        }
+        self.forecast.on_write(request_bytes, response_bytes);
+    }
+
     /// Takes the first reply.
     pub fn pop(&mut self) -> Option<PendingReply> {
         let reply = self.queue.pop_front()?;
@@ -103,6 +144,9 @@ impl PendingReplies {
         self.bytes -= bytes;
         self.heavy -= heavy;
         self.was_put_back = false;
+        if reply.is_write() {
+            self.forecast.on_applied();
+        }
         if self.queue.is_empty() && self.queue.capacity() > super::QUEUE_KEPT {
             self.queue = VecDeque::new();
         }

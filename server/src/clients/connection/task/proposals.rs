@@ -73,6 +73,9 @@ impl Connection {
         let proposal = proposal.map_err(|_| Disconnect::Malformed)?;
         self.sequence += 1;
         self.reads = 0;
+        if matches!(pending, PendingReply::Write { .. }) {
+            server.replica.plan_write(&self.outbox, payload_bytes);
+        }
         let mut since = None;
         {
             let mut inner = self.outbox.lock();
