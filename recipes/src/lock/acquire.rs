@@ -16,6 +16,7 @@ use crate::lock::guard::{Grant, Guard};
 use crate::lock::held_here;
 use crate::lock::methods::wait_limits;
 use crate::lock::naming::{Naming, Role};
+use crate::lock::nesting;
 use crate::lock::options::Options;
 use crate::lock::revocation::is_asked;
 use crate::lock::semaphore::Permits;
@@ -126,7 +127,12 @@ impl Acquire {
     /// Panics if called from asynchronous code.
     pub fn run_blocking<T>(self, work: impl FnOnce(Lease) -> T) -> Result<T, Error> {
         let runtime = self.options.client().runtime().clone();
-        runtime.block_on(self.run(async |lease| block_in_place(|| work(lease))))
+        runtime.block_on(async {
+            let guard = nesting::acquire(self).await?;
+            guard
+                .run(async |lease| block_in_place(|| work(lease)))
+                .await
+        })
     }
 
     async fn acquire(self) -> Result<Guard, Error> {

@@ -66,7 +66,8 @@ macro_rules! run_methods {
         ///
         /// # Errors
         ///
-        /// Same as [`run`](Self::run).
+        /// Same as [`run`](Self::run). Inside the work of another lock, it fails with [`Error::Lost`](crate::Error::Lost) if
+        /// that lock is lost before `work` starts.
         ///
         /// # Panics
         ///

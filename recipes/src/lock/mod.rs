@@ -18,6 +18,7 @@ pub(crate) mod metrics;
 pub(crate) mod multi_lock;
 pub(crate) mod mutex;
 pub(crate) mod naming;
+pub(crate) mod nesting;
 pub(crate) mod options;
 pub(crate) mod progress;
 pub(crate) mod read_write_lock;

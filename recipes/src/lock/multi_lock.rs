@@ -11,6 +11,7 @@ use tracing::Instrument;
 
 use crate::lock::acquire::Acquire;
 use crate::lock::methods::{lease_methods, wait_limits};
+use crate::lock::nesting;
 use crate::lock::release::conclude;
 use crate::lock::wait_limit::WaitLimit;
 use crate::lock::work;
@@ -85,7 +86,10 @@ impl MultiLock {
     /// Panics if called from asynchronous code.
     pub fn run_blocking<T>(&self, work: impl FnOnce(MultiLease) -> T) -> Result<T, Error> {
         let first = self.locks.first().ok_or_else(no_locks)?;
-        let run = self.run(async |all| block_in_place(|| work(all)));
+        let run = async {
+            let guard = nesting::acquire(self.acquire()).await?;
+            guard.run(async |all| block_in_place(|| work(all))).await
+        };
         first.client().runtime().block_on(run)
     }
 }

@@ -15,6 +15,7 @@ use tracing::Instrument;
 
 use crate::lock::lease::Lease;
 use crate::lock::multi_lock::first_of;
+use crate::lock::nesting;
 use crate::lock::options::Overrun;
 use crate::lock::tracker::{Ending, Kind, PartId, Poller, Running};
 
@@ -106,7 +107,7 @@ async fn drive<F: Future>(part: Part, work: F, end: impl Future) -> Option<F::Ou
             {
                 return Poll::Ready(None);
             }
-            let polled = work.as_mut().poll(context);
+            let polled = nesting::enclose(part.leases(), || work.as_mut().poll(context));
             part.leases().for_each(Lease::report_if_ended);
             if polled.is_pending() {
                 part.leave();
@@ -178,7 +179,7 @@ pub(crate) fn spawn_blocking<T: Send + 'static>(
     leases[0].client().runtime().spawn_blocking(move || {
         let (work, part) = { unstarted };
         let done = part.enter().then(|| {
-            let done = span.in_scope(work);
+            let done = nesting::enclose(part.leases(), || span.in_scope(work));
             part.leases().for_each(Lease::report_if_ended);
             done
         });

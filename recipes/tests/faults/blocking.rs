@@ -9,7 +9,7 @@ use quorate_client::{Client, TicketFile, TicketFileError};
 use quorate_recipes::{CancellationToken, Election, Error, MultiLock, Mutex, StopReason};
 use tokio::sync::oneshot;
 
-use crate::setup::{SOON, connect, connect_for_good, soon, start, until};
+use crate::setup::{SOON, connect, connect_for_good, names, soon, start, until};
 
 async fn is_taken(client: &Client, path: &str) -> bool {
     client.sync(path).await.unwrap();
@@ -300,4 +300,28 @@ async fn a_ticket_file_has_one_owner_follows_new_sessions_and_is_removed_only_af
     client.close().await;
     drop(file);
     assert!(!path.exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blocking_work_stops_waiting_for_an_inner_lock_when_the_outer_one_is_lost() {
+    let (server, client) = start().await;
+    let other = connect(&server).await;
+    let _taken = Mutex::new(&other, "/inner").acquire().await.unwrap();
+    let (outer, inner) = (Mutex::new(&client, "/outer"), Mutex::new(&client, "/inner"));
+    let (report, result) = oneshot::channel();
+    let thread = std::thread::spawn(move || {
+        outer.run_blocking(|_| report.send(inner.run_blocking(|_| ())).unwrap())
+    });
+    until("the inner request", async || {
+        names(&other, "/inner").await.len() == 2
+    })
+    .await;
+    let holder = names(&other, "/outer").await.remove(0);
+    other.delete(&format!("/outer/{holder}")).await.unwrap();
+    let result = soon("the inner result", result).await.unwrap();
+    assert!(
+        matches!(&result, Err(Error::Lost { path, .. }) if path == "/outer"),
+        "{result:?}"
+    );
+    assert!(matches!(thread.join().unwrap(), Err(Error::Lost { .. })));
 }

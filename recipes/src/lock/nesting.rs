@@ -1,0 +1,58 @@
+//! Keeps blocking work from starting under an inner lock after an outer one was lost.
+//!
+//! Asynchronous work needs no such rule: it is dropped with its lease, together with any inner request.
+
+use std::cell::RefCell;
+
+use crate::lock::multi_lock::first_of;
+use crate::{Error, Lease, StopReason};
+
+thread_local! {
+    /// The leases whose work this thread is executing, outermost first.
+    static ENCLOSING: RefCell<Vec<Lease>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Restores the stack to this depth, also after a panic.
+struct Restore(usize);
+
+impl Drop for Restore {
+    fn drop(&mut self) {
+        ENCLOSING.with_borrow_mut(|leases| leases.truncate(self.0));
+    }
+}
+
+/// Executes `work` as part of the work under `leases`.
+pub(crate) fn enclose<'a, T>(
+    leases: impl Iterator<Item = &'a Lease>,
+    work: impl FnOnce() -> T,
+) -> T {
+    let _restore = Restore(ENCLOSING.with_borrow(Vec::len));
+    ENCLOSING.with_borrow_mut(|stack| stack.extend(leases.cloned()));
+    work()
+}
+
+/// Awaits `request`, but fails once a lease that encloses the calling thread is lost.
+pub(crate) async fn acquire<G>(
+    request: impl IntoFuture<Output = Result<G, Error>>,
+) -> Result<G, Error> {
+    let outer = ENCLOSING.with_borrow(Vec::clone);
+    let guard = tokio::select! {
+        biased;
+        (_, error) = first_of(outer.iter().map(loss)) => return Err(error),
+        guard = request.into_future() => guard?,
+    };
+    // After a pause of the process, only the lease clock shows the loss.
+    for lease in outer.iter().filter(|lease| !lease.is_held()) {
+        if let Some(reason) = lease.over().filter(StopReason::is_loss) {
+            return Err(lease.lost_error(reason));
+        }
+    }
+    Ok(guard)
+}
+
+async fn loss(lease: &Lease) -> Error {
+    match lease.lost().await {
+        reason if reason.is_loss() => lease.lost_error(reason),
+        _ => std::future::pending().await,
+    }
+}
