@@ -26,8 +26,8 @@ pub enum Error {
         /// The kind of recipe that owns the znode.
         found: Kind,
     },
-    /// The znode has data or children that this recipe did not write. Choose another path, or
-    /// delete the znode.
+    /// The znode has data or children that this recipe did not write. If other clients lock this
+    /// path, clear its data: a lock on another path would not exclude them.
     #[error(
         "{path} holds {found} where {wanted} was expected{}",
         advice(path, wanted)

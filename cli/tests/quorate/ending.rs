@@ -78,7 +78,7 @@ fn whoever_is_told_to_end_does_so_soon_also_where_no_server_answers() {
 }
 
 #[test]
-fn a_lock_that_is_to_be_had_at_once_or_not_at_all_waits_for_no_server() {
+fn a_try_without_a_server_gives_up_before_a_long_connect_timeout() {
     let nobody = format!("127.0.0.1:{}", reserve_port());
     let lock = start(&nobody, &["lock", "/lock", "--wait", "0", "--", "true"]);
     let (code, words) = end(lock);

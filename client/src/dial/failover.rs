@@ -75,6 +75,13 @@ impl Dialer {
         since: Instant,
         wait: Duration,
     ) -> Option<(usize, SocketAddr)> {
+        if self.hosts.len() == 1 {
+            let resolved = self
+                .names
+                .resolve(host, self.connector.as_ref(), true)
+                .await;
+            resolved.ok()?.addresses.iter().find(|it| *it != address)?;
+        }
         let current_responds = async {
             while self.probe_serving(host, *address).await == Probed::Down {
                 sleep(wait / 8).await;

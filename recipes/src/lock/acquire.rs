@@ -126,6 +126,9 @@ impl Acquire {
     ///
     /// Panics if called from asynchronous code.
     pub fn run_blocking<T>(self, work: impl FnOnce(Lease) -> T) -> Result<T, Error> {
+        if self.wait_limit == WaitLimit::Forever && self.options.line.kind == Kind::Lock {
+            nesting::refuse_reentry(self.options.client(), &self.options.line.path)?;
+        }
         let runtime = self.options.client().runtime().clone();
         runtime.block_on(async {
             let guard = nesting::acquire(self).await?;
@@ -274,8 +277,8 @@ impl Acquire {
     async fn wait(&self, in_use: &LockUse, waiting: &Waiting) -> Result<Guard, Error> {
         let line = self.line();
         let session = line.client.session();
-        // Readers are granted together, and the leader of an election must see all candidates.
-        let is_exempt = self.role == Role::Shared || line.kind == Kind::Election;
+        // Readers are granted together and must not overtake writers. The leader of an election must see all candidates.
+        let is_exempt = matches!(line.kind, Kind::ReadWriteLock | Kind::Election);
         let _slot = match is_exempt || self.wait_limit.is_try() {
             true => None,
             false => in_use.slot(|| waiting.set(Obstacle::Contender)).await,

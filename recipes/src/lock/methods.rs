@@ -92,7 +92,7 @@ macro_rules! wait_limits {
         }
 
         /// Waits at most `limit` for other holders and for a connection. Completing an attempt on a free lock, or reading the
-        /// holder for the error, may take another second.
+        /// holder for the error, may take another second for each lock.
         pub fn wait_at_most(mut self, limit: std::time::Duration) -> Self {
             self.wait_limit = $crate::lock::wait_limit::WaitLimit::AtMost(limit);
             self

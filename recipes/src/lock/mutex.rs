@@ -12,7 +12,9 @@ use crate::shared::directory::Kind;
 
 /// A fair, exclusive distributed lock, granted in FIFO order. Cheap to clone.
 ///
-/// The lock is not re-entrant: a holder that acquires it again deadlocks.
+/// If more than eight tasks of one client wait, other clients can overtake the later ones.
+///
+/// The lock is not re-entrant: a holder that acquires it again deadlocks, except that `run_blocking` fails.
 ///
 /// ```no_run
 /// # use quorate_client::Client;

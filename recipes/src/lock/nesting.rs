@@ -4,6 +4,8 @@
 
 use std::cell::RefCell;
 
+use quorate_client::Client;
+
 use crate::lock::multi_lock::first_of;
 use crate::{Error, Lease, StopReason};
 
@@ -32,22 +34,36 @@ pub(crate) fn enclose<'a, T>(
 }
 
 /// Awaits `request`, but fails once a lease that encloses the calling thread is lost.
-pub(crate) async fn acquire<G>(
-    request: impl IntoFuture<Output = Result<G, Error>>,
-) -> Result<G, Error> {
+pub(crate) async fn acquire<G, E: From<Error>>(
+    request: impl IntoFuture<Output = Result<G, E>>,
+) -> Result<G, E> {
     let outer = ENCLOSING.with_borrow(Vec::clone);
     let guard = tokio::select! {
         biased;
-        (_, error) = first_of(outer.iter().map(loss)) => return Err(error),
+        (_, error) = first_of(outer.iter().map(loss)) => return Err(error.into()),
         guard = request.into_future() => guard?,
     };
     // After a pause of the process, only the lease clock shows the loss.
     for lease in outer.iter().filter(|lease| !lease.is_held()) {
         if let Some(reason) = lease.over().filter(StopReason::is_loss) {
-            return Err(lease.lost_error(reason));
+            return Err(lease.lost_error(reason).into());
         }
     }
     Ok(guard)
+}
+
+/// Fails if the calling thread is executing work under the lock at `path`, which is released only after that work.
+pub(crate) fn refuse_reentry(client: &Client, path: &str) -> Result<(), Error> {
+    let is_same = |lease: &Lease| {
+        (lease.path(), lease.client().chroot()) == (path, client.chroot())
+            && client.session() == Some(lease.session())
+    };
+    match ENCLOSING.with_borrow(|leases| leases.iter().any(is_same)) {
+        true => Err(Error::InvalidArgument(format!(
+            "cannot wait for {path} inside its own work, because locks are not re-entrant: pass the lease on instead"
+        ))),
+        false => Ok(()),
+    }
 }
 
 async fn loss(lease: &Lease) -> Error {

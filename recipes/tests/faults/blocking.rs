@@ -303,6 +303,28 @@ async fn a_ticket_file_has_one_owner_follows_new_sessions_and_is_removed_only_af
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blocking_work_cannot_wait_for_its_own_lock_but_can_try_it() {
+    let (_server, client) = start().await;
+    let lock = Mutex::new(&client, "/lock");
+    let thread = tokio::task::spawn_blocking(move || {
+        let again = |_| {
+            (
+                lock.run_blocking(|_| ()),
+                lock.acquire().try_now().run_blocking(|_| ()),
+            )
+        };
+        (lock.run_blocking(again).unwrap(), lock.run_blocking(|_| ()))
+    });
+    let ((waited, tried), afterwards) = soon("the results", thread).await.unwrap();
+    assert!(
+        matches!(waited, Err(Error::InvalidArgument(_))),
+        "{waited:?}"
+    );
+    assert!(matches!(tried, Err(Error::WouldBlock { .. })), "{tried:?}");
+    afterwards.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocking_work_stops_waiting_for_an_inner_lock_when_the_outer_one_is_lost() {
     let (server, client) = start().await;
     let other = connect(&server).await;

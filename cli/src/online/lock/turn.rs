@@ -253,7 +253,7 @@ impl Turns {
             }
             Error::LockDelay { .. } => late(&format!("{error}: use a longer --wait, or --wait 0, which waits out the delay")),
             Error::TimedOut { .. } => {
-                let why = format!("could not acquire {path}: no holder was found, but the servers did not grant it in time");
+                let why = format!("could not acquire {path}: the servers neither granted it nor named a holder in time");
                 self.options.before_it_ran(Failure::new(Exit::Late, escaped(&why)))
             }
             error => self.options.before_it_ran(failure(error)),

@@ -9,6 +9,7 @@ use super::{Election, Health, Leadership, RunError, Term};
 use crate::Error;
 use crate::lock::cause::Cause;
 use crate::lock::lease::{Lease, StopReason};
+use crate::lock::nesting;
 use crate::lock::release::conclude;
 use crate::lock::wait_limit::WaitLimit;
 use crate::shared::retry::Retry;
@@ -126,7 +127,10 @@ impl Election {
         mut work: impl FnMut(Term) -> Result<T, E>,
     ) -> Result<Option<T>, RunError<E>> {
         let run = self.run_mut(async |term| block_in_place(|| work(term)));
-        self.options.client().runtime().block_on(run)
+        self.options
+            .client()
+            .runtime()
+            .block_on(nesting::acquire(run))
     }
 
     /// Like [`Election::run`], but returns after one term, however that term ends.
