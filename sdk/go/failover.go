@@ -3,13 +3,12 @@ package quorate
 // Moves a connection off a silent server while a lock is held, awaited or being released. silence.go decides when.
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"io"
 	"net"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -112,11 +111,12 @@ func probe(ctx context.Context, dial zk.Dialer, server string, limit time.Durati
 	if _, err := socket.Write([]byte("srvr")); err != nil {
 		return false, err
 	}
-	line, err := bufio.NewReader(socket).ReadSlice('\n')
-	if len(line) == 0 {
+	reply, err := io.ReadAll(io.LimitReader(socket, 4096))
+	if len(reply) == 0 {
 		return false, err
 	}
-	return !bytes.Contains(line, []byte("not currently serving")), nil
+	signs := []string{"not currently serving", "Mode: read-only", "Leader: unknown"}
+	return !slices.ContainsFunc(signs, func(sign string) bool { return strings.Contains(string(reply), sign) }), nil
 }
 
 func isClosedByPeer(err error) bool {

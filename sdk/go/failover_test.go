@@ -57,6 +57,7 @@ func TestProbesAreClassified(t *testing.T) {
 		"Zookeeper version: 3\n":                                      true,
 		"srvr is not executed because it is not in the whitelist.\n":  true,
 		"This ZooKeeper instance is not currently serving requests\n": false,
+		"Zookeeper version: 3\nMode: follower\nLeader: unknown\n":     false,
 		"": false,
 	} {
 		client, server := net.Pipe()

@@ -31,7 +31,12 @@ enum Probed {
 impl Probed {
     fn of(response: &[u8]) -> Self {
         let text = String::from_utf8_lossy(response);
-        if text.contains("not currently serving") || text.contains("Mode: read-only") {
+        let signs = [
+            "not currently serving",
+            "Mode: read-only",
+            "Leader: unknown",
+        ];
+        if signs.iter().any(|sign| text.contains(sign)) {
             Self::Down
         } else if text.is_empty() {
             Self::Closed

@@ -11,6 +11,7 @@ use quorate_protocol::OpCode;
 use super::metrics::Number;
 use crate::config::Role as MemberRole;
 use crate::consensus::Role;
+use crate::raft::leadership::Leadership;
 use crate::replica::outbox::{Inner, Outbox};
 use crate::serving::node::Node;
 use crate::system::build;
@@ -206,7 +207,14 @@ fn ensemble_conf(server: &Node) -> String {
 }
 
 pub(super) fn srvr(server: &Node) -> String {
-    format!("{}\n{}", first_lines(server), server_lines(server))
+    // A server whose peers reject its connections keeps serving reads. This line lets lock holders move in time.
+    let leader = match server.readiness.leadership() {
+        Leadership::Unknown if server.is_ensemble() && !server.is_read_only() => {
+            "Leader: unknown\n"
+        }
+        _ => "",
+    };
+    format!("{}\n{}{leader}", first_lines(server), server_lines(server))
 }
 
 pub(super) fn dirs(server: &Node) -> String {

@@ -102,7 +102,7 @@ class Failover:
                 reply = link.recv(4096)
         except OSError:
             return
-        if b"not currently serving" in reply:
+        if any(sign in reply for sign in (b"not currently serving", b"Mode: read-only", b"Leader: unknown")):
             return
         if is_current:
             probes.is_current_alive = True

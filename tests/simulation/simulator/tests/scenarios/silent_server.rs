@@ -64,6 +64,7 @@ enum Failure {
     Frozen,
     DropsPackets,
     PartitionedFromPeers,
+    RejectedByPeers,
     DiskHangs,
 }
 
@@ -76,6 +77,12 @@ fn fail(ensemble: &mut Ensemble, id: u64, failure: Failure) {
             .network
             .block(&ways_between(node(id), peers.chain([CLIENTS]))),
         Failure::PartitionedFromPeers => ensemble.network.block(&ways_between(node(id), peers)),
+        Failure::RejectedByPeers => {
+            for peer in peers {
+                ensemble.network.refuse(node(id), peer);
+                ensemble.network.refuse(peer, node(id));
+            }
+        }
         Failure::DiskHangs => ensemble.disk(id).hang_until(Instant::now() + 3 * TIMEOUT),
     }
 }
@@ -88,6 +95,7 @@ fn holders_keep_working_and_free_locks_are_granted_whichever_server_fails() {
         Frozen,
         DropsPackets,
         PartitionedFromPeers,
+        RejectedByPeers,
         DiskHangs,
     ]) {
         for is_leader in [true, false] {

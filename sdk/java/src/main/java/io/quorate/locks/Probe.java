@@ -24,7 +24,7 @@ import org.apache.zookeeper.common.X509Exception;
 final class Probe {
     /** Each address takes a thread. A larger list is sampled. */
     private static final int OTHERS_MAX = 16;
-    private static final int REPLY_BYTES = 64;
+    private static final int REPLY_BYTES = 4096;
 
     final InetSocketAddress current;
 
@@ -111,7 +111,9 @@ final class Probe {
             if (reply.isEmpty()) {
                 return Outcome.CLOSED;
             }
-            return reply.contains("not currently serving") ? Outcome.UNAVAILABLE : Outcome.SERVING;
+            boolean hasNoQuorum = reply.contains("not currently serving") || reply.contains("Mode: read-only")
+                    || reply.contains("Leader: unknown");
+            return hasNoQuorum ? Outcome.UNAVAILABLE : Outcome.SERVING;
         } catch (IOException | X509Exception error) {
             Tenure.LOG.debug("the probe of {} has failed: {}", address, error.toString());
             return socket.isConnected() ? Outcome.CLOSED : Outcome.UNAVAILABLE;
