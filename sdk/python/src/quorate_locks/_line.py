@@ -12,6 +12,8 @@ from ._layout import Child, Record
 from ._loop import Signal
 
 _SEATS = 8
+# Seats are refilled together, so that the creates share a commit instead of each delaying a handover.
+_REFILL_AT = 2
 # Idle lines beyond this number are forgotten, which costs their next contender one round trip.
 _IDLE_MAX = 1024
 
@@ -51,7 +53,7 @@ class Line:
                 follower.set()
 
     def join(self, waiter: Signal) -> None:
-        if len(self.seated) < _SEATS:
+        if len(self.seated) < _SEATS and not self._standing:
             self.seated.add(waiter)
         else:
             self._standing[waiter] = None
@@ -59,7 +61,9 @@ class Line:
     def leave(self, waiter: Signal) -> None:
         self._standing.pop(waiter, None)
         self.seated.discard(waiter)
-        if self._standing and len(self.seated) < _SEATS:
+        if len(self.seated) > _REFILL_AT:
+            return
+        while self._standing and len(self.seated) < _SEATS:
             first, _ = self._standing.popitem(last=False)
             self.seated.add(first)
             first.set()
