@@ -7,7 +7,7 @@ import queue
 import time
 
 from holders import IMPLEMENTATIONS, LIBRARIES, Overlap
-from proxy import CREATE, LIST, MULTI, SYNC
+from proxy import CREATE, LIST, MULTI, PING, SYNC
 from servers import LIMIT_S, wait_until
 
 # For scenarios that wait for a deadline. All others use 40 s, and expect the signal before any deadline could send it.
@@ -122,9 +122,9 @@ def server_without_a_quorum(cell):
     cell.admin.ensure_path(cell.path)
     holder = cell.hold("chroot", timeout_s=SHORT_S)
     wait_until(lambda: cell.record().get("node"), "the record")
-    # Quorate's sync needs a quorum. Only Java does not recognize Quorate through a chroot.
-    is_recognized = cell.implementation != "java" and cell.servers.is_quorate
-    holder.link.before_response(SYNC if is_recognized else MULTI, holder.link.freeze)
+    # Quorate's sync and ping need a quorum. Only Java does not recognize Quorate through a chroot.
+    on_quorate = {"java": MULTI, "rust": PING, "cli": PING}.get(cell.implementation, SYNC)
+    holder.link.before_response(on_quorate if cell.servers.is_quorate else MULTI, holder.link.freeze)
     holder.expect("signal")
 
 

@@ -7,7 +7,7 @@ import struct
 import threading
 import time
 
-CREATE, LIST, MULTI, SYNC = {1, 15}, {8, 12}, {14}, {9}
+CREATE, LIST, MULTI, PING, SYNC = {1, 15}, {8, 12}, {14}, {11}, {9}
 _CLOSE_SESSION = -11
 
 

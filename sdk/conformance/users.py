@@ -24,7 +24,7 @@ class Cell(NamedTuple):
     implementation: str
     lock: Lock
     placement: str
-    # `hold` keeps one lock. `try` and `wait` take a free lock every second, with a wait limit of zero or none.
+    # `hold` keeps one lock. `try` and `wait` keep taking free locks, with a wait limit of zero or none.
     role: str
 
     def __str__(self) -> str:
@@ -56,7 +56,7 @@ class User:
             self.client.expect("start")
 
     def ask_until(self, done: threading.Event) -> None:
-        """Takes a new lock every second, until one is refused."""
+        """Takes ten new locks per session timeout, until one is refused."""
         while True:
             begun = time.monotonic()
             try:
@@ -65,7 +65,7 @@ class User:
                 self.failures.append(f"refused: after {time.monotonic() - begun:.1f} s, {failure}")
                 return
             self.waits_s.append(time.monotonic() - begun)
-            if done.wait(1):
+            if done.wait(self._timeout_s / 10):
                 return
 
     def _take(self, path: str, wait_ms: int) -> None:

@@ -80,8 +80,10 @@ async fn lead(election: Election, work: &Work) -> io::Result<&'static str> {
 
 async fn take(lock: Mutex, wait_ms: i64) -> Result<(), Error> {
     let request = match u64::try_from(wait_ms) {
-        Ok(0) => lock.acquire().try_now(),
-        Ok(wait_ms) => lock.acquire().wait_at_most(Duration::from_millis(wait_ms)),
+        // `try_now` and `wait_at_most` fail without a connection.
+        Ok(wait_ms) => lock
+            .acquire()
+            .wait_for_holder(Duration::from_millis(wait_ms)),
         Err(_) => lock.acquire(),
     };
     request.run(|_| async {}).await
