@@ -1,0 +1,89 @@
+"""A billing service: the leader charges all due orders, and any instance charges one on request."""
+
+import asyncio
+import logging
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any, Literal
+
+import psycopg
+from fastapi import FastAPI, HTTPException, Response
+from kazoo.client import KazooClient
+from psycopg_pool import AsyncConnectionPool
+from quorate_locks import Election, Lease, Lock, NotAcquired, Stopped
+
+# kazoo's own Lock and Election wait only for kazoo's names, and fail if an idle lock is deleted.
+SHARE_WITH_KAZOO = os.environ.get("SHARE_WITH_KAZOO") == "1"
+ELECTION_NAMING: Literal["kazoo", "selector"] = "kazoo" if SHARE_WITH_KAZOO else "selector"
+RETRYABLE = (NotAcquired, Stopped, psycopg.Error)
+
+log = logging.getLogger("billing")
+database = AsyncConnectionPool(os.environ["DATABASE_URL"], open=False, kwargs={"autocommit": True})
+
+
+async def query(lease: Lease, sql: str, *parameters: int) -> list[Any]:
+    """Returns the first column. The stop signal cancels the task, and psycopg then cancels the statement."""
+    async with database.connection() as connection:
+        lease.check()
+        return [row[0] async for row in await connection.execute(sql, parameters)]
+
+
+async def pay(order: int) -> bool:
+    """Charges an order if it is unpaid, and returns whether it was."""
+    path = f"/billing/orders/{order}"
+    lock = Lock(app.state.client, path, kazoo_names=SHARE_WITH_KAZOO, delete_when_idle=not SHARE_WITH_KAZOO)
+    async with lock.hold(timeout=20) as lease:
+        [is_unpaid] = await query(lease, "SELECT claim_order(%s, %s)", order, lease.token)
+        if is_unpaid:
+            await query(lease, "SELECT charge_order(%s, %s)", order, lease.token)
+    return bool(is_unpaid)
+
+
+async def lead(term: Lease) -> None:
+    while True:
+        try:
+            for order in await query(term, "SELECT due_orders(%s)", term.token):
+                await pay(order)
+        except RETRYABLE:
+            term.check()
+            log.exception("billing has failed, retrying")
+        await asyncio.sleep(1)
+
+
+@asynccontextmanager
+async def lifespan(app: FastAPI) -> AsyncIterator[None]:
+    # This runs in each worker, after gunicorn has forked.
+    client = app.state.client = KazooClient(os.environ["QUORATE_SERVERS"], timeout=10)
+    client.start()
+    election = app.state.election = Election(client, "/billing/leader", naming=ELECTION_NAMING)
+    try:
+        async with database, asyncio.TaskGroup() as tasks:
+            tasks.create_task(election.run_async(lead))
+            yield
+            election.shutdown()
+    finally:
+        client.stop()  # only after the requests and the leader's work have ended
+
+
+app = FastAPI(lifespan=lifespan)
+
+
+@app.post("/orders/{order}/pay")
+async def post_payment(order: int) -> dict[str, bool]:
+    try:
+        return {"charged": await pay(order)}
+    except RETRYABLE as error:
+        log.exception("cannot pay order %d", order)
+        raise HTTPException(503, "the payment is not confirmed: try again") from error
+
+
+@app.get("/leader")
+async def get_leader() -> Response:
+    leader = await app.state.election.leader_async()
+    return Response(leader.identity) if leader else Response(status_code=404)
+
+
+@app.get("/livez")
+async def get_liveness() -> Response:
+    return Response(status_code=200 if app.state.election.is_live else 503)
