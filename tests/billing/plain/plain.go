@@ -1,0 +1,51 @@
+// The service before the adoption, with go-zookeeper's Lock. A random negative number identifies each grant.
+package main
+
+import (
+	"database/sql"
+	"log"
+	"math/rand"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+	"github.com/lib/pq"
+)
+
+func must(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+func main() {
+	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
+	must(err)
+	conn, _, err := zk.Connect(strings.Split(os.Getenv("QUORATE_SERVERS"), ","), 10*time.Second)
+	must(err)
+	pay := func(order string) {
+		lock := zk.NewLock(conn, "/billing/orders/"+order, zk.WorldACL(zk.PermAll))
+		must(lock.Lock())
+		grant, unpaid := -rand.Int63(), false
+		must(db.QueryRow("SELECT claim_order($1, $2)", order, grant).Scan(&unpaid))
+		if unpaid {
+			_, err := db.Exec("SELECT charge_order($1, $2)", order, grant)
+			must(err)
+		}
+		must(lock.Unlock())
+	}
+	http.HandleFunc("/livez", func(http.ResponseWriter, *http.Request) {})
+	http.HandleFunc("/orders/", func(_ http.ResponseWriter, r *http.Request) { pay(strings.Split(r.URL.Path, "/")[2]) })
+	go func() { must(http.ListenAndServe(os.Getenv("LISTEN"), nil)) }()
+
+	must(zk.NewLock(conn, "/billing/leader", zk.WorldACL(zk.PermAll)).Lock())
+	for grant := -rand.Int63(); ; time.Sleep(time.Second) {
+		var orders pq.StringArray
+		must(db.QueryRow("SELECT ARRAY(SELECT due_orders($1))", grant).Scan(&orders))
+		for _, order := range orders {
+			pay(order)
+		}
+	}
+}
