@@ -3,6 +3,7 @@ package quorate
 // Moves a connection off a silent server while a lock is held, awaited or being released. silence.go decides when.
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -113,7 +114,7 @@ func probe(ctx context.Context, dial zk.Dialer, server string, limit time.Durati
 	}
 	reply, err := io.ReadAll(io.LimitReader(socket, 4096))
 	if len(reply) == 0 {
-		return false, err
+		return false, cmp.Or(err, io.EOF)
 	}
 	signs := []string{"not currently serving", "Mode: read-only", "Leader: unknown"}
 	return !slices.ContainsFunc(signs, func(sign string) bool { return strings.Contains(string(reply), sign) }), nil
