@@ -40,8 +40,8 @@ func NewLock(conn *zk.Conn, path string, options ...Option) *Lock {
 // Run waits for the lock, calls work, and releases the lock once work has returned.
 //
 // The work's context is done when ctx is, and on the stop signal. Run returns the work's error, or ErrLost if the lock may
-// have been lost before the work returned. An error that follows a stop signal also wraps ErrStopped.
-// Once ctx is done, Run waits only briefly for the release, which continues in the background.
+// have been lost before the work returned. After a stop signal, context.Canceled and the error of a killed command also wrap
+// ErrStopped. Run waits for the release even if ctx is cancelled. At its deadline, the release continues in the background.
 func (l *Lock) Run(ctx context.Context, work Work) error {
 	return newTenure(ctx, l.target).run(noLimit, work)
 }

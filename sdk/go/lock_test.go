@@ -209,19 +209,55 @@ func TestAShutdownHidesNeitherALossNorTheWorksError(t *testing.T) {
 	check(t, shutDownAfter(conn.Close, nil), ErrLost)
 }
 
-func TestACancelledCallReturnsBeforeAPartitionEnds(t *testing.T) {
+func TestTheWorksOwnErrorIsUnchangedAfterAStop(t *testing.T) {
+	conn := start(t)
+	for _, own := range []error{io.EOF, exec.Command("false").Run()} {
+		if err := NewLock(conn, "/lock").Run(background, func(ctx context.Context, _ int64) error {
+			revoke(t, conn)
+			<-ctx.Done()
+			return own
+		}); err != own {
+			t.Errorf("got %v, want %v", err, own)
+		}
+	}
+}
+
+func TestAShutdownWaitsForTheOutcomeOfItsRelease(t *testing.T) {
+	t.Parallel()
+	ensemble := quoratetest.Config{Servers: 1}.Start(t)
+	link := ensemble.Link()
+	conn := connect(t, link.Servers)
+	ctx, cancel := context.WithCancel(background)
+	started := make(chan struct{})
+	result := spawn(func() error {
+		return NewLock(conn, "/lock").Run(ctx, func(context.Context, int64) error { close(started); <-ctx.Done(); return nil })
+	})
+	<-started
+	link.Cut()
+	ensemble.Expire(conn.SessionID())
+	cancel()
+	for range 4 {
+		eventually(func() bool { _, err := conn.Sync("/"); return err == zk.ErrNoServer })
+	}
+	link.Heal()
+	check(t, <-result, ErrLost)
+}
+
+// A dueContext is at its deadline, but lets the work start however long that takes.
+type dueContext struct{ context.Context }
+
+func (dueContext) Deadline() (time.Time, bool) { return time.Now(), true }
+
+func TestADeadlineHoldsInAPartition(t *testing.T) {
 	t.Parallel()
 	link := quoratetest.Config{Servers: 1}.Start(t).Link()
 	conn := connect(t, link.Servers)
 	lock := NewLock(conn, "/lock")
-	ctx, cancel := context.WithCancel(background)
-	defer cancel()
-	check(t, lock.Run(ctx, func(ctx context.Context, _ int64) error {
+	check(t, lock.Run(dueContext{background}, func(context.Context, int64) error {
 		link.Freeze()
-		cancel()
-		return ctx.Err()
-	}), context.Canceled)
-	ctx, cancel = context.WithTimeout(background, 10*time.Millisecond)
+		return nil
+	}), nil)
+	ctx, cancel := context.WithTimeout(background, 10*time.Millisecond)
 	defer cancel()
 	check(t, lock.TryRun(ctx, 0, nil), context.DeadlineExceeded)
 	if lock.target.session.age(conn.SessionID()) >= ageStop {

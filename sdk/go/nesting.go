@@ -7,8 +7,8 @@ package quorate
 
 import (
 	"bytes"
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"runtime"
 	"runtime/debug"
@@ -51,14 +51,14 @@ func setWorkOn(goroutine string, t *tenure) {
 }
 
 // checkOuter applies the deadlines of the outer locks, whose supervisors may not have run since a pause of the process.
-// It returns ErrLost if one on this goroutine is lost.
+// If one on this goroutine is lost, it returns the error of the caller's context, or else ErrLost.
 func (t *tenure) checkOuter() error {
 	for source := t.source; source != nil; source = source.source {
 		source.locked(source.check)
 	}
 	for outer := t.outer; outer != nil; outer = outer.outer {
 		if outer.locked(outer.check); outer.lost.Err() != nil {
-			return errors.Join(context.Cause(outer.lost), t.caller.Err())
+			return cmp.Or(t.caller.Err(), context.Cause(outer.lost))
 		}
 	}
 	return nil

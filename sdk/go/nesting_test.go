@@ -48,6 +48,23 @@ func TestInnerWorkNeverStartsAfterTheOuterLockIsLost(t *testing.T) {
 	}), ErrLost)
 }
 
+func TestInnerCallsFollowTheContextThatTheyWereGiven(t *testing.T) {
+	conn := start(t)
+	inner := NewLock(conn, "/inner")
+	check(t, NewLock(conn, "/lock").Run(background, func(outer context.Context, _ int64) error {
+		check(t, inner.Run(context.WithoutCancel(outer), func(ctx context.Context, _ int64) error {
+			check(t, conn.Delete("/lock/"+awaitChildren(conn, 1)[0], -1), nil)
+			<-outer.Done()
+			_, err := conn.Sync("/")
+			return errors.Join(err, ctx.Err())
+		}), nil)
+		if err := inner.Run(outer, nil); err != context.Canceled {
+			t.Errorf("got %v", err)
+		}
+		return nil
+	}), ErrLost)
+}
+
 func TestCleanUpAfterAGracefulStopCanTakeALock(t *testing.T) {
 	conn := start(t)
 	check(t, NewLock(conn, "/lock").Run(background, func(ctx context.Context, _ int64) error {

@@ -82,6 +82,42 @@ func TestOneOfSimultaneousTriesWins(t *testing.T) {
 	check(t, <-results, nil)
 }
 
+func TestTriesInACrowdStateTheTrueReason(t *testing.T) {
+	t.Parallel()
+	const count, timeout = 10 * activeMax, 10 * time.Second
+	conn, _, err := zk.Connect(quoratetest.Config{Servers: 1}.Start(t).Servers, timeout, zk.WithLogInfo(false))
+	check(t, err, nil)
+	defer conn.Close()
+	block(t, conn, "lock-")
+	lock, results := NewLock(conn, "/lock"), make(chan error, count)
+	for range count {
+		go func() { results <- lock.TryRun(background, timeout, nil) }()
+	}
+	for range count {
+		check(t, <-results, errTaken)
+	}
+}
+
+func TestADisconnectedTryDoesNotReportAnotherHolder(t *testing.T) {
+	t.Parallel()
+	ensemble := quoratetest.Config{Servers: 1}.Start(t)
+	link := ensemble.Link()
+	block(t, connect(t, ensemble.Servers), "lock-")
+	conn, _, err := zk.Connect(link.Servers, 4*time.Second, zk.WithLogInfo(false))
+	check(t, err, nil)
+	defer conn.Close()
+	lock := NewLock(conn, "/lock")
+	for range activeMax {
+		spawn(func() error { return lock.Run(background, nothing) })
+	}
+	awaitChildren(conn, 1+activeMax)
+	link.Cut()
+	eventually(func() bool { return !lock.target.session.isConnected() })
+	if err := lock.TryRun(background, 0, nil); !errors.Is(err, zk.ErrNoServer) || errors.Is(err, ErrNotAcquired) {
+		t.Errorf("got %v", err)
+	}
+}
+
 func TestATryOutlastsAFailedConnection(t *testing.T) {
 	t.Parallel()
 	link := quoratetest.Config{Servers: 1}.Start(t).Link()

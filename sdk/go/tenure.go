@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"os/exec"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,8 +20,8 @@ const (
 	noLimit          = time.Duration(math.MaxInt64)
 	// exitCode is the code with which `quorate lock` reports a lost lock.
 	exitCode = 123
-	// How long a call still waits for its release after the caller's deadline, and after a cancellation such as a shutdown.
-	deadlineGrace, cancelGrace = 100 * time.Millisecond, time.Second
+	// deadlineGrace is how long a call waits for its release even if the caller's deadline has passed.
+	deadlineGrace = 100 * time.Millisecond
 )
 
 var errPanicked = errors.New("the work panicked")
@@ -68,13 +69,7 @@ func (t *tenure) run(limit time.Duration, work Work) (err error) {
 	if err := t.checkDeadlock(limit); err != nil {
 		return err
 	}
-	for outer := t.outer; outer != nil; outer = outer.outer {
-		defer context.AfterFunc(outer.lost, func() { t.cancel(context.Cause(outer.lost)) })()
-	}
-	var token int64
-	if err = newContender(t, limit).wait(); err == nil {
-		token, err = t.begin()
-	}
+	token, err := t.begin(limit)
 	if err != nil {
 		t.awaitRelease(t.end(err))
 		return err
@@ -84,8 +79,7 @@ func (t *tenure) run(limit time.Duration, work Work) (err error) {
 	defer func() {
 		setWorkOn(goroutine, t.outer)
 		hasPanicked := err == errPanicked
-		// A killed command or an aborted transaction does not report that its context was the reason.
-		if cause := context.Cause(t.ctx); err != nil && !hasPanicked && errors.Is(cause, ErrStopped) && !errors.Is(err, cause) {
+		if cause := context.Cause(t.ctx); errors.Is(cause, ErrStopped) && isInterruption(err) {
 			err = errors.Join(cause, err)
 		}
 		t.awaitRelease(t.end(err))
@@ -96,8 +90,22 @@ func (t *tenure) run(limit time.Duration, work Work) (err error) {
 	return work(t.ctx, token)
 }
 
-// begin returns the token if the work may start.
-func (t *tenure) begin() (int64, error) {
+// isInterruption returns true for the errors of a cancelled call and of a killed command.
+// Other errors are never wrapped after a graceful stop, because programs compare them with ==.
+func isInterruption(err error) bool {
+	var exit *exec.ExitError
+	return errors.Is(err, context.Canceled) || errors.As(err, &exit) && exit.ExitCode() < 0
+}
+
+// begin waits for the lock, and returns the token if the work may start.
+func (t *tenure) begin(limit time.Duration) (int64, error) {
+	// The loss of an outer lock ends the wait. It reaches work that has started only through the caller's context.
+	for outer := t.outer; outer != nil; outer = outer.outer {
+		defer context.AfterFunc(outer.lost, func() { t.cancel(context.Cause(outer.lost)) })()
+	}
+	if err := newContender(t, limit).wait(); err != nil {
+		return 0, err
+	}
 	if err := t.checkOuter(); err != nil {
 		return 0, err
 	}
@@ -111,19 +119,12 @@ func (t *tenure) begin() (int64, error) {
 	return t.grant.token, err
 }
 
+// awaitRelease ignores a cancellation, because a program that shuts down closes its connection next.
 func (t *tenure) awaitRelease(limit time.Duration) {
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
-	select {
-	case <-t.left:
-	case <-timer.C:
-	case <-t.caller.Done():
-		if t.caller.Err() == context.DeadlineExceeded {
-			await(t.left, min(limit, deadlineGrace))
-		} else {
-			await(t.left, min(limit, cancelGrace))
-		}
+	if deadline, hasDeadline := t.caller.Deadline(); hasDeadline {
+		limit = min(limit, max(time.Until(deadline), deadlineGrace))
 	}
+	await(t.left, limit)
 }
 
 // locked calls change with the mutex, which stop, lose, check and stopError need.

@@ -35,6 +35,7 @@ func (c *contender) wait() error {
 		expired = timer.C
 	}
 	defer c.leaveLine()
+	wasBusy := c.line.whenBusy()
 	for {
 		select {
 		case err := <-c.decided:
@@ -44,11 +45,15 @@ func (c *contender) wait() error {
 		case <-expired:
 			busy = c.line.whenBusy()
 		case <-busy:
-			if busy = nil; c.leaveLine() {
+			if busy = nil; c.limit == 0 && !c.session.isConnected() {
+				// The lock may have been released since the connection failed.
+				expired = time.After(retryPause)
+			} else if c.leaveLine() {
 				return c.refusal(errTaken)
 			}
 		case <-overdue:
-			if c.leaveLine() && isClosed(c.line.whenBusy()) {
+			// A request that is in flight when the limit passes is no evidence against the servers.
+			if isClosed(wasBusy) && c.session.isConnected() && c.session.age(c.conn.SessionID()) < ageStop {
 				return c.refusal(errTaken)
 			}
 			return c.refusal(*c.obstacle.Load())
@@ -68,11 +73,11 @@ func (c *contender) leaveLine() bool {
 func (c *contender) remaining() time.Duration { return c.limit - time.Since(c.begun) }
 
 func (c *contender) refusal(obstacle error) error {
-	if c.limit == 0 && isTransient(obstacle) {
+	if c.limit == 0 && (obstacle == errNoResponse || isTransient(obstacle)) {
 		// Programs take ErrNotAcquired from a single try to mean that another instance does the work.
 		return fmt.Errorf("cannot acquire %s: %w", c.path, obstacle)
 	}
-	if !c.session.isConnected() {
+	if c.limit > 0 && !c.session.isConnected() {
 		obstacle = errNoResponse
 	}
 	return fmt.Errorf("%w: %s after %v: %w", ErrNotAcquired, c.path, time.Since(c.begun).Round(time.Millisecond), obstacle)
