@@ -64,11 +64,14 @@ final class Transport {
         return (packets.get() << 32) + ((ByteBuffer) incoming.get(connection)).position();
     }
 
-    /** Returns null while Netty waits for TCP's handshake, which only the client's own connect timeout then bounds. */
-    InetSocketAddress address(Object current) throws IOException {
-        return (InetSocketAddress) (current instanceof SelectionKey
-                ? ((SocketChannel) ((SelectionKey) current).channel()).getRemoteAddress()
-                : ((Channel) current).remoteAddress());
+    /** Returns the server's address, also during TCP's handshake, or null. */
+    InetSocketAddress address(Object current) throws IOException, ReflectiveOperationException {
+        if (current instanceof SelectionKey) {
+            return (InetSocketAddress) ((SocketChannel) ((SelectionKey) current).channel()).getRemoteAddress();
+        }
+        Object connected = ((Channel) current).remoteAddress();
+        Field requested = find(current, "requestedRemoteAddress");
+        return (InetSocketAddress) (connected != null || requested == null ? connected : requested.get(current));
     }
 
     /** Makes the client drop the socket, and resume its session at {@code next}. */
@@ -89,7 +92,9 @@ final class Transport {
         if (channel.isConnected()) {
             channel.shutdownInput();
         } else {
-            field(connection, "lastSend").setLong(connection, (Long) read(connection, "now") - LONG_AGO_MS);
+            // Newer clients expire the session by lastHeard, and count the connect timeout from lastSend instead.
+            String since = find(read(handle, "cnxn"), "expirationTimeout") != null ? "lastSend" : "lastHeard";
+            field(connection, since).setLong(connection, (Long) read(connection, "now") - LONG_AGO_MS);
         }
         key.selector().wakeup();
     }
@@ -99,6 +104,14 @@ final class Transport {
     }
 
     private static Field field(Object owner, String name) throws NoSuchFieldException {
+        Field field = find(owner, name);
+        if (field == null) {
+            throw new NoSuchFieldException(owner.getClass().getName() + "." + name);
+        }
+        return field;
+    }
+
+    private static Field find(Object owner, String name) {
         for (Class<?> type = owner.getClass(); type != null; type = type.getSuperclass()) {
             for (Field field : type.getDeclaredFields()) {
                 if (field.getName().equals(name) && field.trySetAccessible()) {
@@ -106,6 +119,6 @@ final class Transport {
                 }
             }
         }
-        throw new NoSuchFieldException(owner.getClass().getName() + "." + name);
+        return null;
     }
 }

@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assertions.fail;
 
 import io.quorate.locks.testing.QuorateExtension;
@@ -18,6 +19,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.state.ConnectionState;
 import org.apache.zookeeper.KeeperException;
+import org.apache.zookeeper.ZooKeeper;
 import org.apache.zookeeper.client.ZKClientConfig;
 import org.junit.jupiter.api.Test;
 
@@ -31,12 +33,23 @@ class FailoverTest extends ServerTestBase {
         CompletableFuture<Boolean> nio = spawn(() -> survives("/nio", "NIO", Options.DEFAULT));
         CompletableFuture<Boolean> netty = spawn(() -> survives("/netty", "Netty", Options.DEFAULT));
         CompletableFuture<Boolean> disabled = spawn(() -> survives("/off", "NIO", Options.DEFAULT.withLeaveSilentServer(false)));
+        CompletableFuture<Long> handshake = spawn(this::acquireAfterASilentHandshake);
         QuorateExtension.Link cut = quorate.link();
         cut.cut();
         DistributedLock unreachable = new DistributedLock(start(builder(cut.connect())), "/lock");
         CompletableFuture<Boolean> timed = spawn(() -> unreachable.tryRun(Duration.ofMillis(1), held -> fail()));
         assertThrows(KeeperException.ConnectionLossException.class, () -> unreachable.tryRun(Duration.ZERO, held -> fail()));
         assertEquals(List.of(true, true, false, false), List.of(nio.join(), netty.join(), disabled.join(), timed.join()));
+        assertTrue(handshake.join() > 0);
+    }
+
+    /** The handle knows only the silent address, so it can reach the server only by being steered. */
+    private long acquireAfterASilentHandshake() throws Exception {
+        QuorateExtension.Link silent = quorate.link();
+        silent.freeze();
+        CuratorFramework own = start(builder(silent.connect() + "," + quorate.connect())
+                .zookeeperFactory((all, timeoutMs, watcher, isReadOnly) -> new ZooKeeper(silent.connect(), timeoutMs, watcher)));
+        return new DistributedLock(own, "/handshake").call(Lease::token);
     }
 
     private boolean survives(String path, String socket, Options options) throws Exception {
