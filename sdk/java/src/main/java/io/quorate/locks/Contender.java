@@ -28,6 +28,19 @@ final class Contender {
     private final Directory directory;
     private final LocalQueues.Ticket ticket;
     private Place place;
+    /** Reads that a watch has already sent, or null. */
+    private Reads sent;
+
+    /** The queue and the record, in one round trip. */
+    private static final class Reads {
+        final CompletableFuture<Reply<List<String>>> children;
+        final CompletableFuture<Reply<byte[]>> record;
+
+        Reads(ZooKeeper handle, String path) {
+            children = Requests.list(handle, path);
+            record = Requests.get(handle, path, null);
+        }
+    }
 
     /** The caller must call {@link #leave} in the end. */
     Contender(Target target, Session session, Wait wait) {
@@ -103,14 +116,14 @@ final class Contender {
                 return false;
             }
         }
-        CompletableFuture<Reply<List<String>>> listing = Requests.list(handle, path);
-        CompletableFuture<Reply<byte[]>> reading = Requests.get(handle, path, null);
-        wait.settle(reading);
+        Reads reads = sent != null ? sent : new Reads(handle, path);
+        sent = null;
+        wait.settle(reads.record);
         if (created != null) {
             accept(created);
         }
-        Reply<List<String>> listed = wait.get(listing);
-        LockRecord seen = target.parse(wait.get(reading));
+        Reply<List<String>> listed = wait.get(reads.children);
+        LockRecord seen = target.parse(wait.get(reads.record));
         place.record = seen;
         if (place.stat == null) {
             place.stat = wait.get(Requests.get(handle, place.node(), null)).stat;
@@ -234,9 +247,16 @@ final class Contender {
     }
 
     private void watch(ZooKeeper handle, String node) throws Exception {
+        // Reading from the event thread saves a thread switch in each handover.
         CompletableFuture<Void> changed = new CompletableFuture<>();
-        Watcher watcher = event -> changed.complete(null);
-        changed.whenComplete((none, error) -> wait.wake());
+        CompletableFuture<Reads> reads = changed.thenApply(none -> new Reads(handle, path));
+        reads.thenCompose(it -> it.record).whenComplete((read, error) -> wait.wake());
+        // The client restores a watch after a reconnection, so only the end of the session matters.
+        Watcher watcher = event -> {
+            if (event.getType() != Watcher.Event.EventType.None || !handle.getState().isAlive()) {
+                changed.complete(null);
+            }
+        };
         Requests.get(handle, node, watcher).whenComplete((read, error) -> {
             if (error instanceof NoNodeException) {
                 changed.complete(null);
@@ -246,15 +266,15 @@ final class Contender {
         });
         ticket.isBlocked = wait.isBlocked;
         try {
-            while (!wait.until(changed::isDone, Wait.POLL_NS)) {
+            while (!wait.until(reads::isDone, Wait.POLL_NS)) {
                 if (!handle.getState().isAlive()) {
                     return;
                 }
             }
-            wait.get(changed);
+            sent = wait.get(reads);
         } finally {
             ticket.isBlocked = false;
-            if (!changed.isDone() || !handle.getState().isConnected()) {
+            if (changed.cancel(false)) {
                 handle.removeWatches(node, watcher, Watcher.WatcherType.Data, true, (code, at, context) -> { }, null);
             }
         }

@@ -3,6 +3,9 @@ package io.quorate.locks;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import io.quorate.locks.LockException.IncompatiblePath;
+import java.nio.ByteBuffer;
+import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
@@ -19,7 +22,7 @@ final class Layout {
     /** The length of {@code _c_MARK-}. */
     static final int MARK_LENGTH = 36;
 
-    private static final int TAG_DIGITS = 12;
+    private static final int TAG_DIGITS = 16;
     private static final Pattern BARE_MARK = Pattern.compile("[0-9a-fA-F]{32}");
     private static final Map<String, String> RECIPES = Map.of("latch-", ELECTION, "lease-", "semaphore",
             "__rlock__", "read-write-lock", "__READ__", "read-write-lock", "__WRIT__", "read-write-lock");
@@ -80,13 +83,20 @@ final class Layout {
      * seen the identity before can write the grant without reading the znode. The others are random.
      */
     static String mark(String identityTag, UUID random) {
-        String digits = random.toString();
-        return "_c_" + identityTag + digits.substring(0, 8) + digits.substring(24) + "-";
+        return "_c_" + identityTag + hexadecimal(random.getMostSignificantBits() ^ random.getLeastSignificantBits()) + "-";
     }
 
     static String tagOfIdentity(String identity) {
-        String digits = UUID.nameUUIDFromBytes(identity.getBytes(UTF_8)).toString();
-        return digits.substring(digits.length() - TAG_DIGITS);
+        try {
+            return hexadecimal(ByteBuffer.wrap(MessageDigest.getInstance("SHA-256").digest(identity.getBytes(UTF_8))).getLong());
+        } catch (NoSuchAlgorithmException error) {
+            throw new AssertionError("every Java platform has SHA-256", error);
+        }
+    }
+
+    private static String hexadecimal(long value) {
+        String digits = Long.toHexString(value);
+        return "0".repeat(TAG_DIGITS - digits.length()) + digits;
     }
 
     static String tagOfName(String markedName) {
