@@ -1,0 +1,88 @@
+package io.quorate.locks.shedlock;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.time.Instant;
+import java.time.format.DateTimeFormatterBuilder;
+import java.time.format.DateTimeParseException;
+import java.util.Arrays;
+import net.javacrumbs.shedlock.core.ClockProvider;
+import net.javacrumbs.shedlock.support.LockException;
+import org.apache.curator.framework.CuratorFramework;
+import org.apache.zookeeper.KeeperException.BadVersionException;
+import org.apache.zookeeper.KeeperException.NoNodeException;
+import org.apache.zookeeper.KeeperException.NodeExistsException;
+import org.apache.zookeeper.data.Stat;
+
+/**
+ * The persistent time until which no other run of a job may start. It outlives sessions and processes.
+ * ShedLock's ZooKeeper provider uses the same znode and format, so the two exclude each other.
+ */
+final class Reservation {
+    private final CuratorFramework client;
+    private final String path;
+    private int version;
+
+    Reservation(CuratorFramework client, String path) {
+        this.client = client;
+        this.path = path;
+    }
+
+    /** Only reads, so that a skipped run writes nothing. */
+    boolean isInForce() throws Exception {
+        try {
+            // The read is answered after the sync, so it cannot miss an earlier unlock.
+            client.sync().forPath(path);
+            return decode(client.getData().forPath(path)).isAfter(ClockProvider.now());
+        } catch (NoNodeException missing) {
+            return false;
+        }
+    }
+
+    /** Returns false if an earlier reservation is still in force. */
+    boolean claim(Instant until) throws Exception {
+        Stat stat = new Stat();
+        byte[] data;
+        try {
+            data = client.getData().storingStatIn(stat).forPath(path);
+        } catch (NoNodeException missing) {
+            try {
+                client.create().creatingParentsIfNeeded().forPath(path, encode(Instant.EPOCH));
+            } catch (NodeExistsException error) {
+                Job.LOG.trace("{} was created concurrently", path);
+            }
+            return claim(until);
+        }
+        version = stat.getVersion();
+        return !decode(data).isAfter(ClockProvider.now()) && change(until);
+    }
+
+    /** Returns false if another run has replaced the reservation. */
+    boolean change(Instant until) throws Exception {
+        byte[] data = encode(until);
+        try {
+            client.setData().withVersion(version).forPath(path, data);
+        } catch (BadVersionException error) {
+            // Curator repeats a write whose response was lost.
+            Stat stat = new Stat();
+            if (!Arrays.equals(data, client.getData().storingStatIn(stat).forPath(path)) || stat.getVersion() != version + 1) {
+                return false;
+            }
+        }
+        version++;
+        return true;
+    }
+
+    /** ShedLock's provider writes three decimals, so nine tell our write from its write of the same time. */
+    private static byte[] encode(Instant time) {
+        return new DateTimeFormatterBuilder().appendInstant(9).toFormatter().format(time).getBytes(UTF_8);
+    }
+
+    private Instant decode(byte[] data) {
+        try {
+            return Instant.parse(data == null ? "" : new String(data, UTF_8));
+        } catch (DateTimeParseException error) {
+            throw new LockException(path + " does not hold a ShedLock time: delete it if no program needs it", error);
+        }
+    }
+}
