@@ -1,10 +1,12 @@
 """Paths that other libraries use, and the clients that real programs pass."""
 
 import asyncio
+import functools
 import re
 import socket
 import subprocess
 import sys
+import threading
 
 import pytest
 from kazoo.client import KazooClient
@@ -133,11 +135,14 @@ def test_a_parent_that_forbids_the_lock_is_an_error(client, child):
         take(Lock(client, f"{parent}/{child}"), LIMIT_S)
 
 
-def test_gevents_handler_is_rejected(ensemble, path):
-    client = KazooClient(ensemble.connect)
-    client.handler.name = "sequential_gevent_handler"
-    with pytest.raises(UnusableClient, match="gevent"):
+@pytest.mark.parametrize("library", ["gevent", "eventlet"])
+def test_a_green_handler_is_rejected_unless_threads_are_patched(client, path, monkeypatch, library):
+    client.handler.name = f"sequential_{library}_handler"
+    with pytest.raises(UnusableClient, match=library):
         take(Lock(client, path))
+    monkeypatch.setattr(threading, "get_ident", functools.partial(threading.get_ident))
+    monkeypatch.delattr("queue.SimpleQueue")  # It would block eventlet's hub.
+    assert take(Lock(client, path))
 
 
 FORK = """

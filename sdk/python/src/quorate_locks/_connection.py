@@ -17,7 +17,7 @@ from kazoo.protocol.connection import STOP_CONNECTING
 from kazoo.protocol.states import KeeperState
 
 from ._errors import UnusableClient
-from ._loop import now, start_thread
+from ._loop import has_green_threads, now, start_thread
 
 _TLS_SETTINGS = ("use_ssl", "keyfile", "certfile", "ca", "keyfile_password", "verify_certs")
 
@@ -68,8 +68,8 @@ class Call:
 def defect(client: KazooClient) -> str:
     """Returns the reason why this process cannot use `client`, or an empty string."""
     name = getattr(client.handler, "name", "")
-    if "gevent" in name or "eventlet" in name:
-        return f"kazoo's {name} is not supported: create the client with the default handler"
+    if ("gevent" in name or "eventlet" in name) and not has_green_threads():
+        return f"kazoo's {name} needs monkey-patched threads: patch them, or use the default handler"
     thread = client._connection._connection_routine
     if isinstance(thread, threading.Thread) and not thread.is_alive() and not _is_closed(client):
         return "the client was started before a fork, which ended its threads: start a new client in this process"

@@ -6,6 +6,7 @@ An asyncio loop would add several system calls to each response, and file descri
 import asyncio
 import contextlib
 import heapq
+import inspect
 import logging
 import queue
 import threading
@@ -23,6 +24,11 @@ _Task = Coroutine[Any, None, None]
 def now() -> float:
     """Returns monotonic seconds, which include system suspension on Linux."""
     return time.clock_gettime(time.CLOCK_BOOTTIME) if hasattr(time, "CLOCK_BOOTTIME") else time.monotonic()
+
+
+def has_green_threads() -> bool:
+    """Returns true if gevent or eventlet has replaced threads with greenlets."""
+    return not inspect.isbuiltin(threading.get_ident)
 
 
 def start_thread(name: str, function: Callable[..., object], *arguments: object) -> None:
@@ -72,7 +78,9 @@ class Loop:
     """Any thread may call `post` and `spawn`. The queue holds a few entries for each coroutine."""
 
     def __init__(self) -> None:
-        self._calls: queue.SimpleQueue[Callable[[], object]] = queue.SimpleQueue()
+        self._calls: queue.Queue[Callable[[], object]] | queue.SimpleQueue[Callable[[], object]]
+        # eventlet does not patch the faster SimpleQueue, whose wait would block all greenlets.
+        self._calls = queue.Queue() if has_green_threads() else queue.SimpleQueue()
         self._timers: list[_Wait] = []
         self.tasks: set[_Task] = set()
         self.post = self._calls.put
