@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import queue
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -41,6 +42,44 @@ def test_clean_up_takes_a_lock_after_a_graceful_stop_but_not_after_a_loss(client
             Election(client, f"{path}-election").run(steps.append)
         steps.append(take(inner))
     assert steps == [True, True] and take(inner)
+
+
+@pytest.mark.parametrize("fault", [revoke, lose])
+def test_work_that_has_only_inherited_the_context_is_not_stopped(client, path, spawn, fault):
+    leases, may_end = [], threading.Event()
+
+    async def work(lease):
+        leases.append(lease)
+        await until(may_end.is_set)
+
+    async def task():
+        async with Lock(client, f"{path}-task").hold() as lease:
+            await work(lease)
+
+    def thread():
+        with Lock(client, f"{path}-thread").hold() as lease:
+            asyncio.run(work(lease))
+
+    async def main():
+        gate, election = occupy(client, f"{path}-election"), Election(client, f"{path}-election")
+        with pytest.raises(Stopped):
+            async with Lock(client, path).hold():
+                detached = asyncio.gather(task(), asyncio.to_thread(thread), election.run_async(work))
+                await until(lambda: len(leases) == 2)
+                fault(client, path)
+                try:
+                    await asyncio.sleep(LIMIT_S)
+                finally:
+                    client.delete(gate)
+                    await until(lambda: len(leases) == 3 or detached.done())
+                    signals = [it.stopping.is_set() for it in leases]
+                    late = asyncio.create_task(asyncio.to_thread(take, Lock(client, f"{path}-late")))
+                    await asyncio.wait([late])
+        may_end.set()
+        await detached
+        assert signals == [False] * 3 and isinstance(late.exception(), LockLost) == (fault is lose)
+
+    spawn(asyncio.run, main()).result(LIMIT_S)
 
 
 def test_releasing_the_outer_lock_first_does_not_stop_the_inner_one(client, path):

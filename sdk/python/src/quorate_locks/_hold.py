@@ -115,8 +115,7 @@ class Hold:
         self._is_used = True
         tenure, failure = self._tenure, f"cannot acquire {self._tenure.target.path}"
         tenure.event_loop = loop
-        if outer := _nesting.enclosing():
-            tenure.nest(outer)
+        _nesting.nest(tenure)
         tenure.check()
         if tenure.is_signalled:
             raise tenure.stop_error()

@@ -1,4 +1,4 @@
-"""Finds the block that encloses an acquisition, and recognizes a wait that can never end."""
+"""Finds the blocks that enclose an acquisition, and recognizes a wait that can never end."""
 
 import asyncio
 import inspect
@@ -10,21 +10,36 @@ from contextvars import ContextVar
 from types import FrameType
 from typing import TypeVar
 
+from ._layout import LOCK
 from ._tenure import Tenure
 
 _T = TypeVar("_T")
 # Never reset, because a block can end in another context than it began in. Readers skip the tenures that have ended.
-_innermost: ContextVar[Tenure | None] = ContextVar("quorate_locks", default=None)
+_blocks: ContextVar[tuple[Tenure, ...]] = ContextVar("quorate_locks", default=())
 # The blocks that wait for this thread, which `to_thread` has started.
 _joined = threading.local()
 _WRAPPERS = {"__enter__", "__aenter__", "enter_context", "enter_async_context"}
 
 
-def enclosing() -> Tenure | None:
-    tenure = _innermost.get()
-    while tenure and tenure.has_ended:
-        tenure = tenure.outer
-    return tenure if tenure and tenure.runtime.pid == os.getpid() else None
+def nest(tenure: Tenure) -> None:
+    """Connects an acquisition to the blocks of its context.
+
+    A task or thread that has only inherited the context may be meant to outlive a block, so that never stops its work.
+    """
+    tenure.thread = threading.get_ident()
+    tenure.task = asyncio.current_task() if asyncio._get_running_loop() else None
+    is_cancellable = False
+    for block in _running():
+        block.check()
+        # Between asyncio blocks, cancellation carries the signal, and the program decides which tasks it reaches.
+        is_cancellable |= bool(tenure.event_loop and tenure.event_loop is block.event_loop)
+        if _encloses(block, tenure):
+            tenure.enclosing.append(block)
+            # After the stop signal, this acquisition is the clean-up.
+            if not (is_cancellable or block.stopping.is_set()):
+                tenure.followed.append(block)
+        elif tenure.target.recipe == LOCK:
+            tenure.inherited.append(block)
 
 
 def enter(tenure: Tenure, frame: FrameType) -> None:
@@ -32,12 +47,12 @@ def enter(tenure: Tenure, frame: FrameType) -> None:
     while frame.f_back and (frame.f_code.co_name in _WRAPPERS or _is_context_manager(frame)):
         frame = frame.f_back
     tenure.frame = frame
-    _innermost.set(tenure)
+    _blocks.set((tenure, *_running()))
 
 
 def joined(tenure: Tenure, function: Callable[[], _T]) -> Callable[[], _T]:
     """Wraps a function that another thread runs, and that the block of `tenure` waits for."""
-    tenures = [tenure, *(it for it in tenure.outers() if _is_caller(it))]
+    tenures = [tenure, *(it for it in tenure.enclosing if _is_caller(it))]
 
     def call() -> _T:
         _joined.tenures = tenures
@@ -51,7 +66,7 @@ def joined(tenure: Tenure, function: Callable[[], _T]) -> Callable[[], _T]:
 
 def deadlock(tenure: Tenure) -> str:
     """Returns the reason why an unlimited wait would certainly never end, or an empty string."""
-    for outer in tenure.outers():
+    for outer in _running():
         if outer.target.is_same(tenure.target) and (_is_caller(outer) or outer in getattr(_joined, "tenures", [])):
             return "the caller already holds it, and it is not reentrant: pass the lease to the inner code"
     if not tenure.event_loop and (loop := asyncio._get_running_loop()):
@@ -59,6 +74,17 @@ def deadlock(tenure: Tenure) -> str:
             if other.event_loop is loop and not other.has_ended and other.target.path == tenure.target.path:
                 return "`with` would block the event loop of a task that is ahead: use `async with`"
     return ""
+
+
+def _running() -> list[Tenure]:
+    """Returns the blocks of this context, from the innermost."""
+    return [it for it in _blocks.get() if not it.has_ended and it.runtime.pid == os.getpid()]
+
+
+def _encloses(block: Tenure, tenure: Tenure) -> bool:
+    if block.thread == tenure.thread and block.task in (None, tenure.task):
+        return True
+    return any(block is it or block in it.enclosing for it in getattr(_joined, "tenures", []))
 
 
 def _is_context_manager(frame: FrameType) -> bool:

@@ -3,7 +3,7 @@
 import asyncio
 import os
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from types import FrameType
 
 from ._callback import StopCallback
@@ -44,30 +44,18 @@ class Tenure:
         # Where the block runs.
         self.event_loop: asyncio.AbstractEventLoop | None = None
         self.frame: FrameType | None = None
-        # The enclosing block; one that has stopped this block; this or an enclosing one whose lease is ending.
-        self.outer: Tenure | None = None
+        self.thread = 0
+        self.task: object = None
+        # Blocks whose loss stops this one; those whose stop signal does too; those whose loss only prevents its start.
+        self.enclosing: list[Tenure] = []
+        self.followed: list[Tenure] = []
+        self.inherited: list[Tenure] = []
         self.stopped_by: Tenure | None = None
-        self._endangered: Tenure | None = None
-        self._follows_outer = False
+        self._is_endangered = False
         self.cause = self.reason = self.loss = ""
         self.is_signalled = self.is_overdue = False
         self._lost_at = 0.0
         self._mutex = threading.RLock()
-
-    def nest(self, outer: "Tenure") -> None:
-        """Makes the loss of `outer` stop this block. So does its stop signal, unless this block is the clean-up."""
-        outer.check()
-        self.outer = outer
-        # Between asyncio blocks, cancellation carries the signal, and the program decides which tasks it reaches.
-        self._follows_outer = not outer.stopping.is_set() and not (self.event_loop and outer.event_loop)
-
-    def outers(self) -> Iterator["Tenure"]:
-        """Yields the enclosing blocks that are still running, from the innermost."""
-        outer = self.outer
-        while outer:
-            if not outer.has_ended:
-                yield outer
-            outer = outer.outer
 
     def add_callback(self, function: Callable[[], object]) -> StopCallback:
         with self._mutex:
@@ -105,20 +93,23 @@ class Tenure:
 
     def check(self) -> None:
         """Sends the stop signal if it is due, here and in the enclosing blocks."""
-        for tenure in reversed([self, *self.outers()]):
+        for tenure in reversed([self, *self._outers()]):
             tenure._update()
+
+    def _outers(self) -> list["Tenure"]:
+        return self.enclosing if self.has_begun else self.enclosing + self.inherited
 
     def _update(self) -> None:
         with self._mutex:
             if self.has_ended:
                 return
-            self._endangered = self if self.token and self._apply_deadlines() else None
+            self._is_endangered = bool(self.token) and self._apply_deadlines()
             if self.target.is_shut_down:
                 self.stop(SHUT_DOWN, "the process is shutting down")
             elif self._cancel and not self.has_begun and self._cancel.is_set():
                 self.stop(SHUT_DOWN, "the wait was cancelled")
-            if self.outer:
-                self._follow_outer()
+            for outer in reversed(self._outers()):
+                self._follow(outer)
 
     def _apply_deadlines(self) -> bool:
         """Returns true if the lease has ended or is about to."""
@@ -131,15 +122,11 @@ class Tenure:
             self.stop(UNCONFIRMED, "the session was not confirmed within two thirds of its timeout")
         return bool(self.loss) or age >= STOP
 
-    def _follow_outer(self) -> None:
-        self.outer = outer = next(self.outers(), None)
-        if not outer:
-            return
-        self._endangered = self._endangered or outer._endangered
-        is_told = self._follows_outer and outer.stopping.is_set() and not outer.has_ended
-        if not self.cause and (source := outer._endangered or (outer if is_told else None)):
-            self.stopped_by = source
-            self.stop("requested", f"the enclosing work under {source.target.path} is stopping")
+    def _follow(self, outer: "Tenure") -> None:
+        is_due = outer._is_endangered or (outer in self.followed and outer.stopping.is_set())
+        if is_due and not (self.cause or outer.has_ended):
+            self.stopped_by = outer
+            self.stop("requested", f"the enclosing work under {outer.target.path} is stopping")
 
     def supervise(self) -> None:
         """Sends the stop signal if it is due, and reports an overrun. It never blocks."""
@@ -186,7 +173,8 @@ class Tenure:
                     self.cause, self.reason = "failed", f"the work raised {type(error).__name__}"
                 else:
                     self.cause, self.reason = SHUT_DOWN, f"the work was ended by {type(error).__name__}"
-            self.has_ended, self.frame, self.on_stop = True, None, None
+            self.has_ended, self.frame, self.task, self.on_stop = True, None, None, None
+            self.enclosing, self.followed, self.inherited = [], [], []
         self.stopping.set()
         self.runtime.loop.post(self.wake.set)
         if self.loss or (error and self.cause == UNCONFIRMED):
