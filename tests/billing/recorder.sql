@@ -18,7 +18,7 @@ CREATE VIEW grants AS
     FROM calls GROUP BY instance, order_id, token;
 
 CREATE VIEW overlapping AS
-    SELECT a.instance, order_id, a.token, b.instance AS successor, a.ended, b.began
+    SELECT a.instance, order_id, a.token, b.instance AS successor, a.ended::text, b.began::text
     FROM grants a JOIN grants b USING (order_id) WHERE a <> b AND b.began BETWEEN a.began AND a.ended;
 
 CREATE FUNCTION committed(statement text) RETURNS integer LANGUAGE plpgsql AS $$
