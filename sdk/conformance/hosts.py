@@ -41,7 +41,9 @@ class Host:
         stack.callback(self.kill)
 
     def start(self) -> None:
-        words = [*self._enter, "setpriv", "--pdeathsig=KILL", *self._program, self._home.with_suffix(".cfg")]
+        # A server on a real host does not compete with its clients for CPU. Linux shares CPU between sessions first.
+        words = [*self._enter, "setsid", "nice", "-n", "-10", "setpriv", "--pdeathsig=KILL"]
+        words += [*self._program, self._home.with_suffix(".cfg")]
         with open(self._home.with_suffix(".log"), "a") as log:
             self.process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
