@@ -9,7 +9,6 @@ import sys
 import threading
 
 import pytest
-from kazoo.client import KazooClient
 from kazoo.exceptions import NoAuthError
 from kazoo.security import make_acl
 from quorate_locks import Election, IncompatiblePath, Leader, Lock, UnusableClient

@@ -57,7 +57,7 @@ def test_the_client_stays(situation):
     [(b"Mode: follower", True, True), (b"", True, False), (b"It is not currently serving requests", False, False)],
 )
 def test_a_probes_reply_is_classified(client, spawn, reply, is_alive, is_usable):
-    probes, failover = Round(0), Runtime.of(client, "/")._failover
+    probes, failover = Round(0), Runtime.of(client, "/").failover
     with socket.create_server(("127.0.0.1", 0)) as listener:
         for is_current in (True, False):
             probe = spawn(failover._probe, probes, Server("", *listener.getsockname()), is_current, LIMIT_S)
@@ -87,6 +87,16 @@ def test_a_holder_moves_to_the_server_that_answers_unless_that_is_disabled(ensem
     also_frozen.cut()
     assert states == ["SUSPENDED", "CONNECTED"]
     assert len(logged(caplog, frozen.connect)) == 1 and not logged(caplog, also_frozen.connect)
+
+
+def test_a_short_limit_takes_a_free_lock_beside_a_silent_server(ensemble, connect, path, monkeypatch):
+    monkeypatch.setattr("quorate_locks._hold.SILENT_S", 3)  # The client moves after 4 s or more.
+    link = ensemble.link()
+    lock = Lock(connect(f"{link.connect},{ensemble.connect}", 16, randomize_hosts=False), path)
+    token = take(lock)
+    link.freeze()
+    assert take(lock, 0.005) > token
+    link.cut()
 
 
 def test_a_connection_attempt_that_hangs_is_abandoned(ensemble, connect, path):

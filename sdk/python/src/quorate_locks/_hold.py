@@ -15,6 +15,7 @@ from ._errors import Deadlock, NotAcquired
 from ._lease import AsyncLease, Lease
 from ._loop import now
 from ._session import RETRY_S
+from ._silence import LOOK_S
 from ._tenure import SILENT_S, Tenure
 
 # The `async with` blocks that each task is in, from the outermost.
@@ -135,10 +136,16 @@ class Hold:
             yield self._timeout
             tenure.is_late = True
             runtime.loop.post(tenure.wake.set)
-        # The attempt may finish. Only a try outlasts an outage, because a timeout is a thread's only deadline.
-        while (spent_s := now() - started_at) < tenure.session.timeout_s:
-            if not is_try and min(spent_s, runtime.silence_s) >= SILENT_S:
-                return
+        # The attempt may finish. Only a try outlasts an outage of all servers, because a timeout is a thread's only
+        # deadline. If another server answers, the client is about to move there.
+        late_at = now()
+        while now() - started_at < tenure.session.timeout_s:
+            silence_s = runtime.silence_s
+            if not is_try and silence_s >= LOOK_S and runtime.failover.other_answered_at < late_at:
+                if min(now() - late_at, silence_s) >= SILENT_S:
+                    return
+                if tenure.target.may_leave:
+                    runtime.failover.look_around(SILENT_S)
             yield RETRY_S
 
     def _begin(self) -> None:

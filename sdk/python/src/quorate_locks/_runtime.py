@@ -49,7 +49,7 @@ class Runtime:
         self.beaten = Signal(self.loop)
         # The acquisitions that have not left the queue, oldest first. Iterate over a copy.
         self.tenures: dict[Tenure, None] = {}
-        self._failover = Failover(self.connection, self._may_leave)
+        self.failover = Failover(self.connection, self._may_leave)
         self._steps = {"heartbeat": self.session.beat, "contenders": self.loop.step, "supervisor": self._supervise}
         self._running: set[str] = set()
         self._mutex = threading.Lock()
@@ -92,11 +92,11 @@ class Runtime:
             tenure.supervise()
         if now() - self.requests.oldest_at > 0.1:
             self.loop.post(self.requests.fail_dropped)
-        self._failover.tick(session.pending, bool(session.connected_id), session.timeout_s)
+        self.failover.tick(session.pending, bool(session.connected_id), session.timeout_s)
 
     def _may_leave(self) -> bool:
         return any(tenure.target.may_leave for tenure in self.tenures.copy())
 
     def _on_heartbeat(self) -> None:
-        self._failover.silence.moves = 0
+        self.failover.silence.moves = 0
         self.loop.post(self.beaten.notify)

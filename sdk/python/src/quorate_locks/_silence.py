@@ -16,6 +16,8 @@ from ._loop import log, now, start_thread
 # Parts of the session timeout: the silence before probing and before leaving, and the other server's minimum lead.
 PROBE, _LEAVE, _LEAD = 1 / 8, 1 / 4, 1 / 16
 _DOUBLINGS_MAX = 3
+# The silence before `Failover.look_around`, and the interval between its probes.
+LOOK_S = 0.25
 
 
 @dataclass
@@ -71,6 +73,14 @@ class Failover:
         self._connection, self._is_armed = connection, is_armed
         self._resolving = threading.Lock()
         self.silence = Silence()
+        # When a server other than the current one last answered a probe.
+        self.other_answered_at = self._looked_at = -math.inf
+
+    def look_around(self, limit_s: float) -> None:
+        """Probes the servers only to update `other_answered_at`."""
+        if now() - self._looked_at >= LOOK_S and not self._resolving.locked():
+            self._looked_at, current = now(), self._connection.current()
+            start_thread("probe", self._probe_all, Round(now()), current and current[1], limit_s)
 
     def tick(self, heartbeat: object, is_connected: bool, timeout_s: float) -> None:
         """`heartbeat` is the unanswered one, if any."""
@@ -84,13 +94,15 @@ class Failover:
             message = "leaving the silent server %s:%d for %s:%d; leave_silent_server=False disables this"
             start_thread("log", log.warning, message, *current[1], *action[1:])
 
-    def _probe_all(self, probes: Round, address: tuple[str, int], limit_s: float) -> None:
+    def _probe_all(self, probes: Round, address: tuple[str, int] | None, limit_s: float) -> None:
         with self._resolving:
             servers = self._connection.servers()
-        if others := [it for it in servers if it[1:] != address]:
+        others = [it for it in servers if it[1:] != address]
+        if others and address:
             current = next((it for it in servers if it[1:] == address), Server(address[0], *address))
-            for server in (current, *others):
-                start_thread("probe", self._probe, probes, server, server is current, limit_s)
+            start_thread("probe", self._probe, probes, current, True, limit_s)
+        for server in others:
+            start_thread("probe", self._probe, probes, server, False, limit_s)
 
     def _probe(self, probes: Round, server: Server, is_current: bool, limit_s: float) -> None:
         try:
@@ -107,4 +119,5 @@ class Failover:
         if is_current:
             probes.is_current_alive = True
         elif reply:
+            self.other_answered_at = now()
             probes.other = probes.other or (server, now())
