@@ -72,11 +72,6 @@ def run(fault: Fault, directory: Path, arguments: argparse.Namespace) -> list[Us
         place(users, hosts, ["latch"] if fault.has_latch else [])
         holders = [it for it in users if it.cell.role == "hold"]
         askers = [it for it in users if it not in holders]
-        # A first lock each, so that the fault meets programs that have finished starting.
-        with asking(askers):
-            pass
-        for asker in askers:
-            asker.waits_s.clear()
         if leader_first(hosts)[0] != hosts[0]:
             print(f"{directory.name}: the leader changed before the fault, so the placements differ from their names")
         with asking(askers):

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from clients import Client, Failure
 from holders import ROOT, command, starting
 from kazoo.client import KazooClient
+from servers import LIMIT_S
 
 
 class Lock(NamedTuple):
@@ -52,6 +53,9 @@ class User:
             self.client = Client(command(implementation, *arguments, options, lock.root, lock.binary), self._log)
             if implementation != "cli":
                 self.client.expect("ready")
+            if role != "hold":
+                # The fault should meet a program that has finished loading.
+                self.client.run("take", self.path, -1, LIMIT_S)
         if role == "hold":
             self.client.expect("start")
 
