@@ -12,8 +12,6 @@ import org.apache.zookeeper.KeeperException.Code;
 final class Acquisition {
     /** How long a waiter that gives up waits for the deletion of its znode, which then continues in the background. */
     private static final long WITHDRAWAL_NS = 1_000_000_000;
-    /** The corresponding limit after the program has interrupted the caller. */
-    private static final long INTERRUPTED_NS = 250_000_000;
 
     final Tenure tenure;
 
@@ -30,75 +28,67 @@ final class Acquisition {
 
     /** Returns false if the lock was not acquired within the limit. */
     boolean run(Work work) throws Exception {
-        refuseDeadlock();
-        Contender contender = new Contender(target, session, wait);
-        HolderWatch watch = null;
-        boolean isInterrupted = false;
-        try {
-            tenure.enter();
-            Place place = contender.acquire();
-            watch = new HolderWatch(place, tenure);
-            tenure.run(place.token, place.stat.getEphemeralOwner(), work);
-            isInterrupted = tenure.wasInterrupted();
-        } catch (Wait.Over over) {
-            tenure.refuseIfStopped();
-            reportUnavailable();
-            return false;
-        } catch (InterruptedException error) {
-            isInterrupted = true;
-            throw error;
-        } finally {
-            tenure.end();
-            if (watch != null) {
-                watch.close();
-            }
-            release(contender, isInterrupted);
-        }
-        tenure.conclude();
-        return true;
-    }
-
-    private void refuseDeadlock() {
         if (Transport.isEventThread(session)) {
-            throw new IllegalStateException("cannot acquire " + target.path + " on the client's event thread, which must "
-                    + "deliver the responses: run this listener or watcher on an executor");
+            refuse(Code.OPERATIONTIMEOUT, "this is the client's event thread, which must deliver the responses; "
+                    + "run this listener or watcher on an executor");
+            return false;
         }
         if (wait.limitNs == Wait.FOREVER && tenure.isReentrant()) {
             throw new IllegalStateException("cannot acquire " + target.path + " inside its own work, because the lock is not "
                     + "reentrant: pass the Lease to the inner code instead");
         }
+        Contender contender = new Contender(target, session, wait);
+        HolderWatch watch = null;
+        try {
+            tenure.enter();
+            Place place = contender.acquire();
+            watch = new HolderWatch(place, tenure);
+            tenure.run(place.token, place.stat.getEphemeralOwner(), work);
+        } catch (Wait.Over over) {
+            tenure.refuseIfStopped();
+            if (!wait.isBlocked) {
+                refuse(Code.CONNECTIONLOSS,
+                        "no server completed the attempt within the session timeout; check " + session.servers());
+            }
+            return false;
+        } finally {
+            tenure.end();
+            if (watch != null) {
+                watch.close();
+            }
+            release(contender);
+        }
+        tenure.conclude();
+        return true;
     }
 
-    /** Programs rely on a timed wait returning false during an outage, so only a single try throws. */
-    private void reportUnavailable() throws KeeperException {
-        if (wait.isBlocked) {
-            return;
+    /** Reports an obstacle other than a holder. A timed wait only logs it, because programs rely on its returning false. */
+    private void refuse(Code code, String reason) throws KeeperException {
+        String message = target.path + ": " + reason;
+        if (wait.limitNs == Wait.FOREVER) {
+            throw new IllegalStateException("cannot acquire " + message);
         }
-        String message = target.path + ": no server completed the attempt within the session timeout; check " + session.servers();
         if (wait.limitNs == 0) {
-            throw KeeperException.create(Code.CONNECTIONLOSS, message);
+            throw KeeperException.create(code, message);
         }
         Tenure.LOG.warn("cannot acquire {}", message);
     }
 
-    private void release(Contender contender, boolean isInterrupted) {
+    /** An interrupt does not end this wait: the response can reveal a loss, and an interrupted program may exit next. */
+    private void release(Contender contender) {
         CompletableFuture<String> left = contender.leave(tenure.cause, tenure.reason, tenure.loss != null);
         long limitNs = tenure.hasStarted() ? tenure.releaseLimitNs() : session.isConnected() ? WITHDRAWAL_NS : 0;
-        await(left, isInterrupted ? Math.min(limitNs, INTERRUPTED_NS) : limitNs);
-        if (tenure.hasStarted()) {
-            tenure.noteRelease(left.isDone(), left.getNow(null));
-        }
-    }
-
-    /** An interrupt shortens this wait, and stays set. */
-    private static void await(CompletableFuture<String> left, long limitNs) {
+        long deadline = System.nanoTime() + limitNs;
         try {
             left.get(limitNs, NANOSECONDS);
         } catch (InterruptedException error) {
-            left.copy().completeOnTimeout(null, Math.min(limitNs, INTERRUPTED_NS), NANOSECONDS).join();
+            left.copy().completeOnTimeout(null, deadline - System.nanoTime(), NANOSECONDS).join();
             Thread.currentThread().interrupt();
         } catch (ExecutionException | TimeoutException error) {
             Tenure.LOG.trace("the release continues in the background", error);
+        }
+        if (tenure.hasStarted()) {
+            tenure.noteRelease(left.isDone(), left.getNow(null));
         }
     }
 }

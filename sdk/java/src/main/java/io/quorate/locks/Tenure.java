@@ -159,7 +159,7 @@ final class Tenure implements Lease {
         if (!isSignalled || !isStop || isLoss(error)) {
             return error;
         }
-        if (isEnclosingStopped) {
+        if (isEnclosingStopped && enclosing.workers.containsKey(Thread.currentThread())) {
             // The enclosing work may catch this lock's Stopped and continue, so it gets its own interrupt instead.
             return isInterrupt(error) ? error : new InterruptedException(reason).initCause(error);
         }
@@ -313,13 +313,6 @@ final class Tenure implements Lease {
     boolean wasStopped() {
         synchronized (guard) {
             return !isEnclosingStopped && (isSignalled && !hasSignalledFailure || loss != null);
-        }
-    }
-
-    /** Returns true if the program's own interrupt has ended the work. */
-    boolean wasInterrupted() {
-        synchronized (guard) {
-            return hasSignalledFailure && isInterrupt(failure);
         }
     }
 

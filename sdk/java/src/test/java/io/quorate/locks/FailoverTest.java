@@ -34,6 +34,7 @@ class FailoverTest extends ServerTestBase {
         CompletableFuture<Boolean> netty = spawn(() -> survives("/netty", "Netty", Options.DEFAULT));
         CompletableFuture<Boolean> disabled = spawn(() -> survives("/off", "NIO", Options.DEFAULT.withLeaveSilentServer(false)));
         CompletableFuture<Long> handshake = spawn(this::acquireAfterASilentHandshake);
+        CompletableFuture<Boolean> crowded = spawn(this::tryBehindDisconnectedWaiters);
         QuorateExtension.Link cut = quorate.link();
         cut.cut();
         DistributedLock unreachable = new DistributedLock(start(builder(cut.connect())), "/lock");
@@ -41,6 +42,21 @@ class FailoverTest extends ServerTestBase {
         assertThrows(KeeperException.ConnectionLossException.class, () -> unreachable.tryRun(Duration.ZERO, held -> fail()));
         assertEquals(List.of(true, true, false, false), List.of(nio.join(), netty.join(), disabled.join(), timed.join()));
         assertTrue(handshake.join() > 0);
+        assertEquals(KeeperException.ConnectionLossException.class, failureOf(crowded).getClass());
+    }
+
+    private boolean tryBehindDisconnectedWaiters() throws Exception {
+        QuorateExtension.Link link = quorate.link();
+        CuratorFramework own = start(builder(link.connect()).sessionTimeoutMs(TIMEOUT_MS));
+        DistributedLock crowded = new DistributedLock(own, "/crowded");
+        occupy("/crowded");
+        for (int waiters = 1; waiters <= LocalQueues.ADMITTED_MAX; waiters++) {
+            spawn(() -> crowded.call(Lease::token));
+            awaitChildren("/crowded", 1 + waiters);
+        }
+        link.cut();
+        await(() -> !own.getZookeeperClient().isConnected());
+        return crowded.tryRun(Duration.ZERO, held -> fail());
     }
 
     /** The handle knows only the silent address, so it can reach the server only by being steered. */

@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertThrowsExactly;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assertions.fail;
 
+import io.quorate.locks.testing.QuorateExtension;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
@@ -21,6 +22,7 @@ import java.util.concurrent.FutureTask;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.apache.curator.framework.CuratorFramework;
+import org.apache.zookeeper.KeeperException;
 import org.junit.jupiter.api.Test;
 
 /** The stop signal in blocking calls, at shutdown and in nested locks. */
@@ -137,6 +139,31 @@ class StopTest extends ServerTestBase {
     }
 
     @Test
+    void anOuterStopIsReportedAsAStopByAnInnerTask() throws Exception {
+        DistributedLock nested = new DistributedLock(client, "/inner");
+        lock.run(outer -> {
+            assertThrowsExactly(LockException.Stopped.class, () -> nested.run(inner -> {
+                inner.fork(task -> Thread.sleep(Long.MAX_VALUE));
+                revoke("/lock");
+            }));
+            assertTrue(Thread.interrupted());
+        });
+    }
+
+    @Test
+    void anInterruptDoesNotHideALossThatASlowReleaseReveals() {
+        QuorateExtension.Link link = quorate.link();
+        DistributedLock slow = new DistributedLock(start(builder(link.connect())), "/lock");
+        assertThrows(LockException.Lost.class, () -> slow.run(held -> {
+            link.freeze();
+            deleteHolder("/lock");
+            CompletableFuture.delayedExecutor(1, SECONDS).execute(link::heal);
+            Thread.currentThread().interrupt();
+        }));
+        Thread.interrupted();
+    }
+
+    @Test
     void aLeaderThatWaitsForALockCanBeClosed() throws Exception {
         occupy("/lock");
         Election election = new Election(client, "/election");
@@ -166,11 +193,14 @@ class StopTest extends ServerTestBase {
     void onlyTheClientsOwnEventThreadIsRefused() throws Exception {
         assertInstanceOf(IllegalStateException.class,
                 assertThrows(ExecutionException.class, () -> onEventThread(client, () -> lock.call(Lease::token))).getCause());
+        assertFalse(onEventThread(client, () -> lock.tryRun(Duration.ofMillis(5), held -> fail())));
+        assertInstanceOf(KeeperException.OperationTimeoutException.class, assertThrows(ExecutionException.class,
+                () -> onEventThread(client, () -> lock.tryRun(Duration.ZERO, held -> fail()))).getCause());
         assertTrue(onEventThread(start(builder(quorate.connect())), () -> lock.call(Lease::token)) > 0);
     }
 
-    private static long onEventThread(CuratorFramework owner, Callable<Long> call) throws Exception {
-        FutureTask<Long> task = new FutureTask<>(call);
+    private static <T> T onEventThread(CuratorFramework owner, Callable<T> call) throws Exception {
+        FutureTask<T> task = new FutureTask<>(call);
         owner.checkExists().inBackground((same, event) -> task.run()).forPath("/");
         return task.get();
     }
