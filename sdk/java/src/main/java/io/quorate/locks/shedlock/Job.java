@@ -90,13 +90,18 @@ final class Job implements Lease {
         }
     }
 
-    /** Stops forwarding the signal, and clears it, because the thread will run other jobs. */
+    /** Stops forwarding the signal. */
     synchronized void end() {
         isRunning = false;
         stopAt = null;
-        if (isInterrupted && isOwnThread()) {
-            Thread.interrupted();
-        }
+    }
+
+    synchronized boolean wasInterrupted() {
+        return isInterrupted;
+    }
+
+    boolean hasInterruptedCaller() {
+        return isOwnThread() && wasInterrupted();
     }
 
     synchronized void release() {

@@ -59,6 +59,8 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
         this.path = path;
         this.options = options;
         this.allowsEarlyTakeover = allowsEarlyTakeover;
+        // Starts the heartbeat. On ZooKeeper, the first run would otherwise spend its lockAtMostFor waiting for that.
+        new DistributedLock(client, path + "-holders", options).close();
     }
 
     /**
@@ -86,7 +88,7 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
             if (isClosed || reservation.isInForce() || !job.acquire()) {
                 return Optional.empty();
             }
-            if (reservation.claim(reservedUntil(configuration))) {
+            if (reservation.change(reservedUntil(configuration))) {
                 if (!isClosed && !job.isStopping()) {
                     job.begin();
                     limit(job, configuration);
@@ -166,16 +168,20 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
             job.end();
             job.release();
             Throwable error = job.released.join();
-            boolean wasInterrupted = Thread.interrupted();
+            // The thread will run other jobs, so this job's signal is cleared, unless an enclosing job shares it.
+            boolean keepsInterrupt = Thread.interrupted()
+                    && (!job.hasInterruptedCaller() || RUNNING.stream().anyMatch(Job::hasInterruptedCaller));
+            // The signal may only have ended the job's wait for its executor. A shutdown does that with any provider.
+            boolean mayStillRun = job.wasInterrupted() && (!isClosed || error != null);
             try {
-                if (!allowsEarlyTakeover) {
+                if (!allowsEarlyTakeover && !mayStillRun) {
                     reservation.change(lockConfiguration.getLockAtLeastUntil());
                 }
             } catch (Exception unwritten) {
                 error = error != null ? error : unwritten;
             } finally {
                 jobs.remove(job).complete(null);
-                if (wasInterrupted) {
+                if (keepsInterrupt) {
                     Thread.currentThread().interrupt();
                 }
             }

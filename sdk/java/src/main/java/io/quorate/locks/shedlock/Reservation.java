@@ -28,36 +28,26 @@ final class Reservation {
         this.path = path;
     }
 
-    /** Only reads, so that a skipped run writes nothing. */
+    /** Reads the reservation that {@link #change} may replace. Apart from a job's first use, it writes nothing. */
     boolean isInForce() throws Exception {
+        Stat stat = new Stat();
         try {
             // The read is answered after the sync, so it cannot miss an earlier unlock.
             client.sync().forPath(path);
-            return decode(client.getData().forPath(path)).isAfter(ClockProvider.now());
-        } catch (NoNodeException missing) {
-            return false;
-        }
-    }
-
-    /** Returns false if an earlier reservation is still in force. */
-    boolean claim(Instant until) throws Exception {
-        Stat stat = new Stat();
-        byte[] data;
-        try {
-            data = client.getData().storingStatIn(stat).forPath(path);
+            Instant until = decode(client.getData().storingStatIn(stat).forPath(path));
+            version = stat.getVersion();
+            return until.isAfter(ClockProvider.now());
         } catch (NoNodeException missing) {
             try {
                 client.create().creatingParentsIfNeeded().forPath(path, encode(Instant.EPOCH));
             } catch (NodeExistsException error) {
                 Job.LOG.trace("{} was created concurrently", path);
             }
-            return claim(until);
+            return isInForce();
         }
-        version = stat.getVersion();
-        return !decode(data).isAfter(ClockProvider.now()) && change(until);
     }
 
-    /** Returns false if another run has replaced the reservation. */
+    /** Returns false if another run has replaced the reservation, even one that has ended since. */
     boolean change(Instant until) throws Exception {
         byte[] data = encode(until);
         try {

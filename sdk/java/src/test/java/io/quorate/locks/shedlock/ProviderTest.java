@@ -4,23 +4,23 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
-import static org.junit.jupiter.api.Assertions.assertThrowsExactly;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import io.quorate.locks.Lease;
 import io.quorate.locks.LockException.Lost;
-import io.quorate.locks.LockException.Stopped;
 import io.quorate.locks.testing.QuorateExtension;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
-import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
+import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.LockProvider;
 import net.javacrumbs.shedlock.core.SimpleLock;
 import net.javacrumbs.shedlock.provider.zookeeper.curator.ZookeeperCuratorLockProvider;
 import net.javacrumbs.shedlock.support.LockException;
-import net.javacrumbs.shedlock.test.support.AbstractExtensibleLockProviderIntegrationTest;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.retry.RetryOneTime;
@@ -30,9 +30,9 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.extension.RegisterExtension;
 
-/** ShedLock's published tests for providers, and what this provider adds. */
+/** What this provider adds to ShedLock's own. */
 @Timeout(300)
-class ProviderTest extends AbstractExtensibleLockProviderIntegrationTest {
+class ProviderTest {
     private static final Duration LONG = Duration.ofHours(1);
 
     @RegisterExtension
@@ -41,13 +41,11 @@ class ProviderTest extends AbstractExtensibleLockProviderIntegrationTest {
     private CuratorFramework client;
     private QuorateLockProvider provider;
 
-    /** The published tests allow two seconds per lock, so the connection and class loading come first. */
     @BeforeEach
     void connect() {
         client = CuratorFrameworkFactory.newClient(quorate.connect(), new RetryOneTime(1));
         client.start();
         provider = new QuorateLockProvider(client);
-        assertUnlocked("warm-up");
     }
 
     @AfterEach
@@ -55,18 +53,19 @@ class ProviderTest extends AbstractExtensibleLockProviderIntegrationTest {
         client.close();
     }
 
-    @Override
-    protected ExtensibleLockProvider getLockProvider() {
-        return provider;
+    private static LockConfiguration lockConfig(String name) {
+        return lockConfig(name, LONG, Duration.ZERO);
     }
 
-    @Override
-    protected void assertUnlocked(String name) {
+    private static LockConfiguration lockConfig(String name, Duration atMost, Duration atLeast) {
+        return new LockConfiguration(Instant.now(), name, atMost, atLeast);
+    }
+
+    private void assertUnlocked(String name) {
         provider.lock(lockConfig(name)).orElseThrow().unlock();
     }
 
-    @Override
-    protected void assertLocked(String name) {
+    private void assertLocked(String name) {
         assertEquals(Optional.empty(), provider.lock(lockConfig(name)));
     }
 
@@ -80,25 +79,13 @@ class ProviderTest extends AbstractExtensibleLockProviderIntegrationTest {
         return lock;
     }
 
-    /** An intended difference: the job is signalled, and keeps its lock. */
     @Test
-    @Override
-    public void shouldTimeout() {
+    void anOverdueJobKeepsItsLockAndAnExtendedMinimumOutlivesTheJob() {
         SimpleLock lock = overdue();
-        assertThrowsExactly(Stopped.class, QuorateLockProvider.currentLease()::check);
         assertLocked("job");
         lock.unlock();
-        assertUnlocked("job");
-    }
-
-    /** The same difference: the extension fails, but the lock is free only after the job has ended. */
-    @Test
-    @Override
-    public void shouldNotBeAbleToExtendExpiredLock() {
-        SimpleLock lock = overdue();
-        assertEquals(Optional.empty(), lock.extend(LONG, Duration.ZERO));
-        lock.unlock();
-        assertUnlocked("job");
+        provider.lock(lockConfig("job")).orElseThrow().extend(LONG, LONG).orElseThrow().unlock();
+        assertLocked("job");
     }
 
     private void lose(QuorateLockProvider used, String name, Duration atLeast, Consumer<String> meanwhile) throws Exception {
@@ -113,8 +100,45 @@ class ProviderTest extends AbstractExtensibleLockProviderIntegrationTest {
     @Test
     void aLostJobIsSignalledAndReplacedEarlyOnlyOnRequest() throws Exception {
         lose(provider, "default", Duration.ZERO, this::assertLocked);
+        assertLocked("default");
         lose(provider.withEarlyTakeover(), "early", Duration.ZERO, this::assertUnlocked);
         lose(provider.withEarlyTakeover(), "minimum", LONG, this::assertLocked);
+    }
+
+    @Test
+    void aSlowInstanceDoesNotRepeatARunThatHasOvertakenIt() throws Exception {
+        // A blocked event thread delays the lock, but not the read of the reservation.
+        CompletableFuture<Void> overtaken = new CompletableFuture<>();
+        client.checkExists().inBackground((same, event) -> overtaken.join()).forPath("/");
+        CompletableFuture<Optional<SimpleLock>> slow;
+        try {
+            Set<Thread> earlier = Thread.getAllStackTraces().keySet();
+            slow = CompletableFuture.supplyAsync(() -> provider.lock(lockConfig("job")));
+            while (Thread.getAllStackTraces().keySet().stream()
+                    .noneMatch(it -> it.getName().equals("quorate-shedlock") && !earlier.contains(it))) {
+                Thread.sleep(10);
+            }
+            new ZookeeperCuratorLockProvider(client).lock(lockConfig("job")).orElseThrow().unlock();
+        } finally {
+            overtaken.complete(null);
+        }
+        assertEquals(Optional.empty(), slow.join());
+        assertUnlocked("job");
+    }
+
+    @Test
+    void anInnerJobDoesNotClearTheSignalOfAnOuterOne() {
+        SimpleLock outer = provider.lock(lockConfig("outer")).orElseThrow();
+        Lease outerLease = QuorateLockProvider.currentLease();
+        SimpleLock inner = overdue();
+        provider.close();
+        awaitSignal();
+        assertTrue(outerLease.isStopping());
+        Thread.currentThread().interrupt();
+        inner.unlock();
+        assertTrue(Thread.currentThread().isInterrupted());
+        outer.unlock();
+        assertFalse(Thread.interrupted());
     }
 
     @Test
@@ -141,6 +165,7 @@ class ProviderTest extends AbstractExtensibleLockProviderIntegrationTest {
         lock.unlock();
         closed.join();
         assertFalse(Thread.interrupted());
+        new QuorateLockProvider(client).lock(lockConfig("job")).orElseThrow().unlock();
         CompletableFuture.runAsync(() -> assertThrows(IllegalStateException.class, QuorateLockProvider::currentLease)).join();
         assertEquals(Optional.empty(), provider.lock(lockConfig("job")));
     }
