@@ -40,21 +40,24 @@ DECLARE
     own integer := nextval('calls_id_seq');
     finish text := 'UPDATE calls SET ended = clock_timestamp(), outcome = %L WHERE id = %s RETURNING id';
 BEGIN
-    PERFORM committed(format(
-        'UPDATE gates SET call = %1$s WHERE step = %3$L AND call IS NULL; '
-        'INSERT INTO calls VALUES (%1$s, %2$L, %3$L, %4$s, %5$s) RETURNING id',
-        own, current_setting('application_name'), step, order_id, token));
-    WHILE EXISTS (SELECT FROM gates WHERE call = own) LOOP
-        PERFORM pg_sleep(0.05);
-    END LOOP;
-    RETURN QUERY EXECUTE format('SELECT example.%I(%s)::text', step, concat_ws(',', nullif(order_id, 0), token));
-    PERFORM committed(format(finish, 'ok', own));
-EXCEPTION WHEN query_canceled OR others THEN
-    -- A slow cancellation exposes a holder that releases its lock without waiting for the statement.
     BEGIN
+        PERFORM committed(format(
+            'UPDATE gates SET call = %1$s WHERE step = %3$L AND call IS NULL; '
+            'INSERT INTO calls VALUES (%1$s, %2$L, %3$L, %4$s, %5$s) RETURNING id',
+            own, current_setting('application_name'), step, order_id, token));
+        WHILE EXISTS (SELECT FROM gates WHERE call = own) LOOP
+            PERFORM pg_sleep(0.05);
+        END LOOP;
+        RETURN QUERY EXECUTE format('SELECT example.%I(%s)::text', step, concat_ws(',', nullif(order_id, 0), token));
+        PERFORM committed(format(finish, 'ok', own));
+    EXCEPTION WHEN query_canceled THEN
+        -- A slow cancellation exposes a holder that releases its lock without waiting for the statement.
         PERFORM pg_sleep(0.3);
-    EXCEPTION WHEN query_canceled THEN -- PostgreSQL can deliver one cancellation twice.
+        PERFORM committed(format(finish, SQLSTATE, own));
+        RAISE;
     END;
+-- PostgreSQL can deliver one cancellation twice, which aborts the inner handler.
+EXCEPTION WHEN query_canceled OR others THEN
     PERFORM committed(format(finish, SQLSTATE, own));
     RAISE;
 END $$;
