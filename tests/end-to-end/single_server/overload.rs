@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::process::Command;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorate_protocol::Request;
 use quorate_tests::client::{
@@ -154,6 +154,18 @@ fn large_reads_between_writes_slow_a_client_down_and_do_not_disconnect_it() {
                 assert_eq!(reply.stat().unwrap().num_children, children);
             }
         }
+    }
+}
+
+#[test]
+fn a_client_that_reads_a_backlog_for_longer_than_its_timeout_keeps_its_session() {
+    let (node, _) = node_with_big(Node::new());
+    let mut slow = node.connect_for(4_000);
+    slow.send_all(&vec![get_data("/big", false); 200]).unwrap();
+    for _ in 0..160 {
+        assert!(is_big(&slow.reply()));
+        // The pace of a slow link.
+        thread::sleep(Duration::from_millis(50));
     }
 }
 

@@ -226,8 +226,8 @@ impl Connection {
                 sent = writer.write_buf(&mut self.output), if !self.output.is_empty() => match sent {
                     Ok(bytes) => {
                         self.on_sent(bytes);
-                        // The client's pings are not read behind a held write, but it has drained a full socket.
-                        if self.held.is_some() {
+                        // The client's pings are not read during backpressure, but it has drained a full socket.
+                        if !may_take {
                             self.touch_session();
                         }
                     }
