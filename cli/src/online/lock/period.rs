@@ -79,6 +79,8 @@ pub(super) async fn attempt(
 ) -> Result<Exit, Failure> {
     let options = turns.options.clone();
     let failed = |error| options.before_it_ran(failure(error));
+    // A silent server must not delay the first read either.
+    let _in_use = client.use_lock(&turns.path, 1);
     let job = PeriodicJob::new(client, &turns.path)
         .identity(options.identity())
         .lock_delay(options.lock_delay);

@@ -53,7 +53,7 @@ pub(super) fn run(words: Vec<OsString>) -> Result<Exit, Failure> {
         .and_then(|at| at.parse().ok())
         .unwrap_or(0);
     if now() >= Duration::from_millis(too_late) {
-        return Ok(Exit::Command(125));
+        bail!((Exit::Command(125)): "the command was not run, because starting it took most of the lease: reduce this machine's load, or raise --session-timeout");
     }
     let error = Command::new(&program).args(words).exec();
     let code = match error.kind() {
