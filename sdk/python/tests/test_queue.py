@@ -82,6 +82,23 @@ def test_a_waiter_that_gives_up_releases_a_grant_that_it_has_not_seen(client, pa
     assert record(client, path)["released"] and record(client, path)["token"] == stat.mzxid
 
 
+def test_a_waiter_ignores_a_grant_whose_znode_has_been_deleted(client, path, spawn, monkeypatch):
+    # Only a waiter that knows its successor accepts a grant without a list.
+    monkeypatch.setattr("quorate_locks._place.Place.find_successor", lambda _: True)
+    gate = occupy(client, path)
+    waiter = spawn(take, Lock(client, path))
+    wait_until(lambda: client._data_watchers.get(gate))
+    name, plain = min(client.get_children(path)), occupy(client, path)
+    with client.transaction() as transaction:
+        transaction.delete(gate)
+        transaction.set_data(path, json.dumps({"recipe": "lock", "node": name}).encode())
+        transaction.delete(f"{path}/{name}")
+    wait_until(lambda: waiter.done() or len(client.get_children(path)) == 2)
+    assert not waiter.done()
+    client.delete(plain)
+    assert waiter.result(LIMIT_S)
+
+
 @pytest.mark.parametrize("fault", ["deleted znodes", "expired session"])
 def test_waiters_behind_a_lost_holder_of_their_own_client_get_the_lock(ensemble, client, path, spawn, fault):
     lock, tokens = Lock(client, path), set()

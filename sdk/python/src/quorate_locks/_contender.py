@@ -196,11 +196,15 @@ class _Contender:
     async def _accept_grant(self) -> bool:
         """Returns true if the predecessor has granted us the lock, which takes no further list."""
         own = self._line.neighbours.get(self._place.name)
-        grant = own.grant if own else None
+        record, owner = own.grant if own else None, self._tenure.owner
         if not self._place.find_successor():
             # The next step lists the children for a successor, and reads the record in the same round trip.
             return False
-        record, owner = grant or await self._directory.record(), self._tenure.owner
+        if not record:
+            # The record still names a znode that was deleted after its grant, and a plain lock may have taken over.
+            reading, presence = self._directory.read(), self._directory.read_child(self._place.name)
+            await presence
+            record = await self._directory.record(reading)
         if record.holder != self._place.name or self._session.has_ended(owner) or not self._session.confirms(owner):
             return False
         self._place.token, self._place.record = record.token, record
