@@ -110,3 +110,18 @@ func TestAnEventCallbackCannotUseItsOwnConnection(t *testing.T) {
 	conns <- other
 	check(t, <-results, nil)
 }
+
+func TestAnInnerReleaseLeavesTheOuterWorkTimeToStop(t *testing.T) {
+	t.Parallel()
+	link := quoratetest.Config{Servers: 1}.Start(t).Link()
+	conn, _, err := zk.Connect(link.Servers, 12*time.Second, zk.WithLogInfo(false))
+	check(t, err, nil)
+	defer conn.Close()
+	err = NewLock(conn, "/lock").Run(background, func(ctx context.Context, _ int64) error {
+		check(t, NewLock(conn, "/inner").Run(ctx, func(context.Context, int64) error { link.Cut(); return nil }), nil)
+		return untilStopped(ctx)
+	})
+	if !errors.Is(err, ErrStopped) || errors.Is(err, ErrLost) {
+		t.Fatalf("got %v", err)
+	}
+}

@@ -226,7 +226,12 @@ func (t *tenure) end(err error) time.Duration {
 	case t.grant.token == 0:
 		return time.Second
 	}
-	return time.Duration(max(0, ageEnd-t.session.age(t.grant.owner)) * float64(t.session.timeout()))
+	until := ageEnd
+	if t.outer != nil || t.source != nil && !isClosed(t.source.ended) {
+		// The outer work cannot obey its stop signal while it waits for this release.
+		until = ageStop
+	}
+	return time.Duration(max(0, until-t.session.age(t.grant.owner)) * float64(t.session.timeout()))
 }
 
 // isOfContext returns true if err only reports that ctx is done.

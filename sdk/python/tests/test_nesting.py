@@ -175,3 +175,14 @@ def test_a_state_listener_cannot_take_a_lock(ensemble, client, path):
     client.add_listener(listener)
     ensemble.expire(client.client_id[0])
     assert path in str(errors.get(timeout=LIMIT_S))
+
+
+def test_an_inner_release_leaves_the_outer_block_time_to_stop(ensemble, connect, path):
+    link = ensemble.link()
+    client = connect(link.connect, 12, connection_retry={"max_tries": -1, "max_delay": 0.2})
+    with pytest.raises(Stopped) as raised, Lock(client, path).hold() as lease:
+        with Lock(client, f"{path}-inner").hold():
+            link.cut()
+        lease.stopping.wait(LIMIT_S)
+        lease.check()
+    assert raised.type is Stopped

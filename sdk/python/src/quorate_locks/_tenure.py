@@ -174,6 +174,8 @@ class Tenure:
                 else:
                     self.cause, self.reason = SHUT_DOWN, f"the work was ended by {type(error).__name__}"
             self.has_ended, self.frame, self.task, self.on_stop = True, None, None, None
+            # The outer work cannot obey its stop signal while it waits for this release.
+            until = END if all(it.has_ended for it in self.enclosing + self.inherited) else STOP
             self.enclosing, self.followed, self.inherited = [], [], []
         self.stopping.set()
         self.runtime.loop.post(self.wake.set)
@@ -183,7 +185,7 @@ class Tenure:
             return max(0.0, _PROMPT_S - self.runtime.silence_s)
         if not self.has_begun:
             return max(0.0, SILENT_S - self.runtime.silence_s)
-        return max(0.0, END - self.session.age(self.owner)) * self.session.timeout_s
+        return max(0.0, until - self.session.age(self.owner)) * self.session.timeout_s
 
     def conclude(self, error: BaseException | None) -> None:
         """Decides the result of every entry point: raises if the lock may have been lost before the work ended."""

@@ -436,7 +436,9 @@ final class Tenure implements Lease {
         if (loss != null || failure != null && cause.equals(UNCONFIRMED)) {
             return 0;
         }
-        return (long) (Math.max(0, Session.END - session.age(owner)) * session.timeoutNs());
+        // The outer work cannot obey its stop signal while it waits for this release.
+        double until = enclosing != null ? Session.STOP : Session.END;
+        return (long) (Math.max(0, until - session.age(owner)) * session.timeoutNs());
     }
 
     /** Adopts a loss that only the release has revealed. */

@@ -35,6 +35,7 @@ class FailoverTest extends ServerTestBase {
         CompletableFuture<Boolean> disabled = spawn(() -> survives("/off", "NIO", Options.DEFAULT.withLeaveSilentServer(false)));
         CompletableFuture<Long> handshake = spawn(this::acquireAfterASilentHandshake);
         CompletableFuture<Boolean> crowded = spawn(this::tryBehindDisconnectedWaiters);
+        CompletableFuture<Object> nested = spawn(this::releaseAnInnerLockInAPartition);
         QuorateExtension.Link cut = quorate.link();
         cut.cut();
         DistributedLock unreachable = new DistributedLock(start(builder(cut.connect())), "/lock");
@@ -43,6 +44,17 @@ class FailoverTest extends ServerTestBase {
         assertEquals(List.of(true, true, false, false), List.of(nio.join(), netty.join(), disabled.join(), timed.join()));
         assertTrue(handshake.join() > 0);
         assertEquals(KeeperException.ConnectionLossException.class, failureOf(crowded).getClass());
+        assertEquals(LockException.Stopped.class, failureOf(nested).getClass());
+    }
+
+    private Object releaseAnInnerLockInAPartition() throws Exception {
+        QuorateExtension.Link link = quorate.link();
+        CuratorFramework own = start(builder(link.connect()).sessionTimeoutMs(TIMEOUT_MS));
+        return new DistributedLock(own, "/outer").call(outer -> {
+            new DistributedLock(own, "/inner").run(inner -> link.cut());
+            Thread.sleep(Long.MAX_VALUE);
+            return null;
+        });
     }
 
     private boolean tryBehindDisconnectedWaiters() throws Exception {
