@@ -57,8 +57,11 @@ impl Waiting {
     }
 
     pub(crate) fn set(&self, obstacle: Obstacle) {
-        self.obstacle
-            .send_if_modified(|old| std::mem::replace(old, obstacle.clone()) != obstacle);
+        self.obstacle.send_if_modified(|current| {
+            let is_changed = *current != obstacle;
+            *current = obstacle;
+            is_changed
+        });
     }
 
     /// Resolves with the reason when the request should give up. After `limit`, the servers get `attempt` to complete it.
