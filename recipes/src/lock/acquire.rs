@@ -30,6 +30,8 @@ use crate::{Error, Lease, OnSessionLoss};
 
 /// The time to read who holds it, for the error of a request that was refused.
 const HOLDER_LIMIT: Duration = Duration::from_secs(1);
+/// How often the holder is read within that time.
+const HOLDER_READS: u32 = 20;
 /// How many of a client's waiters for one lock have a znode. The others queue in the client, so that the list which each waiter
 /// reads stays short.
 pub(crate) const WAITERS_WITH_ZNODES: usize = 8;
@@ -155,10 +157,25 @@ impl Acquire {
                 (limit, attempt.max(ATTEMPT_MIN))
             }
         };
+        let confirms = matches!(self.wait_limit, WaitLimit::ForHolder(_));
+        let expired = async {
+            let outlasts_delay = self.wait_limit.is_try();
+            let obstacle = waiting.expired(limit, attempt, outlasts_delay).await;
+            if !confirms || obstacle != Obstacle::Contender {
+                return Ok(obstacle);
+            }
+            // A silent server hides a release, so the request keeps its place for as long as leaving that server takes.
+            let bound = attempt.max(schedule.session_timeout / 2);
+            match tokio::time::timeout(bound, self.confirm_holder(&waiting)).await {
+                Ok(Some(holder)) => Err(self.held_by(holder, limit)),
+                Ok(None) => Ok(waiting.expired(Duration::ZERO, attempt, false).await),
+                Err(_) => Ok(Obstacle::Servers),
+            }
+        };
         let obstacle = tokio::select! {
             biased;
             acquired = self.wait(&in_use, &waiting) => return acquired,
-            obstacle = waiting.expired(limit, attempt, self.wait_limit.is_try()) => obstacle,
+            obstacle = expired => obstacle?,
             error = self.disconnected_after(limit) => return Err(error),
         };
         Err(self.late(limit, obstacle, schedule).await)
@@ -200,6 +217,29 @@ impl Acquire {
         Ok(())
     }
 
+    /// Reads who holds the lock. During a handover there is no holder, so the read is repeated unless this request is next.
+    async fn confirm_holder(&self, waiting: &Waiting) -> Option<Holder> {
+        for _ in 0..HOLDER_READS {
+            let holder = self.in_the_way().await.ok().flatten();
+            if !waiting.is_queued() {
+                break;
+            }
+            if holder.is_some() {
+                return holder;
+            }
+            tokio::time::sleep(HOLDER_LIMIT / HOLDER_READS).await;
+        }
+        None
+    }
+
+    fn held_by(&self, holder: Holder, waited: Duration) -> Error {
+        Error::HeldByAnother {
+            path: self.options.line.path.clone(),
+            holder: holder.identity,
+            waited,
+        }
+    }
+
     /// Why it was not obtained within `waited`.
     async fn late(&self, waited: Duration, obstacle: Obstacle, schedule: Schedule) -> Error {
         let (client, path) = (self.options.client(), &self.options.line.path);
@@ -217,11 +257,7 @@ impl Acquire {
         }
         let limit = HOLDER_LIMIT.min(schedule.session_timeout);
         match tokio::time::timeout(limit, self.in_the_way()).await {
-            Ok(Ok(Some(holder))) => Error::HeldByAnother {
-                path: path.clone(),
-                holder: holder.identity,
-                waited,
-            },
+            Ok(Ok(Some(holder))) => self.held_by(holder, waited),
             _ => Error::TimedOut { waited },
         }
     }

@@ -97,7 +97,7 @@ impl Contenders {
         {
             return Ok(seen.clone());
         }
-        self.write_record_from(known, place.path(), granted, |record| {
+        let write = self.write_record_from(known, place.path(), granted, |record| {
             // `write_record_from` has put the token of a holder that did not release into the record.
             let token = record.token(Zxid::ZERO);
             record.penalize_lost(node, token, self.client.clock().wall());
@@ -106,8 +106,13 @@ impl Contenders {
             if self.kind == Kind::Election {
                 record.tenure_mut().rank = rank.map(|rank| rank.to_string());
             }
-        })
-        .await
+        });
+        let (stored, was_response_lost) = write.await?;
+        // The lock may have been broken while this client was disconnected.
+        if was_response_lost && self.client.exists(place.path()).await?.is_none() {
+            return Err(self.displaced());
+        }
+        Ok(stored)
     }
 
     /// Grants it to one of several who may hold it together: they must not wait for each other's
@@ -198,17 +203,17 @@ impl Contenders {
         is_done: impl Fn(&Record) -> bool,
         change: impl Fn(&mut Record),
     ) -> Result<StoredRecord, Error> {
-        self.write_record_from(None, node, is_done, change).await
+        Ok(self.write_record_from(None, node, is_done, change).await?.0)
     }
 
-    /// The same, from a known record: its version tells if it has changed since.
+    /// The same, from a known record: its version tells if it has changed since. Also returns whether the response to the write was lost.
     async fn write_record_from(
         &self,
         mut known: Option<StoredRecord>,
         node: &str,
         is_done: impl Fn(&Record) -> bool,
         change: impl Fn(&mut Record),
-    ) -> Result<StoredRecord, Error> {
+    ) -> Result<(StoredRecord, bool), Error> {
         let mut may_be_done = false;
         for _ in 0..ATTEMPTS_MAX {
             let read = match known.take() {
@@ -219,7 +224,7 @@ impl Contenders {
                 return Err(self.displaced());
             };
             if may_be_done && is_done(&seen.record) {
-                return Ok(seen);
+                return Ok((seen, true));
             }
             if seen.record.is_taken() {
                 // What is written now hides the zxid that was the token.
@@ -231,7 +236,7 @@ impl Contenders {
             match transaction.if_version(seen.stat.version).await {
                 Ok(committed) => {
                     seen.stat = set_stat(&committed).unwrap_or(seen.stat);
-                    return Ok(seen);
+                    return Ok((seen, false));
                 }
                 Err(error)
                     if error.target().index() == Some(SET) && error.is(Reason::BadVersion) => {}

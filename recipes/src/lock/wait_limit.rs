@@ -64,6 +64,10 @@ impl Waiting {
         });
     }
 
+    pub(crate) fn is_queued(&self) -> bool {
+        *self.obstacle.borrow() == Obstacle::Contender
+    }
+
     /// Resolves with the reason when the request should give up. After `limit`, the servers get `attempt` to complete it.
     pub(crate) async fn expired(
         &self,

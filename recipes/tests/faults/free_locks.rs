@@ -1,10 +1,11 @@
 //! A free lock is granted, a refusal states its reason, and a crowd of waiters stays cheap.
 
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use quorate_client::Client;
 use quorate_recipes::{Error, Mutex, Semaphore};
-use quorate_testing::{TestServer, Which};
+use quorate_testing::{OpCode, TestServer, Which};
 
 use crate::setup::{SOON, connect, connect_for, names, soon, start, until};
 
@@ -176,4 +177,59 @@ async fn a_limited_wait_on_a_hung_server_times_out_and_leaves_no_znode() {
     );
     server.hang(false);
     soon("the lock", lock.run(async |_| ())).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_limited_wait_gets_a_lock_that_was_released_while_its_client_was_disconnected() {
+    let server = TestServer::start().await.unwrap();
+    let holder = connect_for(&server, SOON).await;
+    let client = connect_for(&server, SOON).await;
+    let guard = Mutex::new(&holder, "/lock").acquire().await.unwrap();
+    let limit = Duration::from_secs(2);
+    let request = Mutex::new(&client, "/lock").acquire();
+    let mut request = pin!(request.wait_for_holder(limit).into_future());
+    let queued = async {
+        until("the waiter", async || {
+            names(&holder, "/lock").await.len() == 2
+        })
+        .await;
+        client.sync("/").await.unwrap();
+    };
+    tokio::select! {
+        biased;
+        () = queued => {}
+        early = &mut request => panic!("{early:?}"),
+    }
+    server.refuse_connections(true).await;
+    let _cut = server.cut_before_next(OpCode::SetData);
+    client.set("/absent", "").await.unwrap_err();
+    guard.release().await.unwrap();
+    let early = tokio::time::timeout(limit, &mut request).await;
+    assert!(early.is_err(), "{early:?}");
+    server.refuse_connections(false).await;
+    let _guard = soon("the grant", request).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_grant_that_was_broken_while_its_response_was_lost_does_not_count() {
+    let (server, operator) = start().await;
+    let client = connect_for(&server, SOON).await;
+    operator.create("/lock", "").await.unwrap();
+    let plain = operator.create("/lock/plain-lock-", "");
+    plain.ephemeral().sequential().await.unwrap();
+    let plain = names(&operator, "/lock").await.remove(0);
+    let waiter = tokio::spawn(Mutex::new(&client, "/lock").acquire().into_future());
+    until("the waiter", async || {
+        names(&operator, "/lock").await.len() == 2
+    })
+    .await;
+    server.refuse_connections(true).await;
+    let lost = server.cut_after_commit(OpCode::Multi);
+    operator.delete(&format!("/lock/{plain}")).await.unwrap();
+    lost.happened().await.unwrap();
+    let broken = names(&operator, "/lock").await.remove(0);
+    operator.delete(&format!("/lock/{broken}")).await.unwrap();
+    server.refuse_connections(false).await;
+    let _guard = soon("the grant", waiter).await.unwrap().unwrap();
+    assert_eq!(names(&operator, "/lock").await.len(), 1);
 }
